@@ -8,38 +8,41 @@ from pathlib import Path
 from hack.markup import code, plain, table
 
 ROOT = Path(__file__).resolve().parents[1]
-LISTED = (
+SECTIONS = (
     ("sentences", "sentence", "What the pages say", ("line", "what it says")),
     ("reports", "failure", "What fails", ("spec", "what fails", "what becomes of it")),
     ("reports", "report", "Bug reports", ("#", "report", "what is right")),
 )
 
 
-def lines() -> Iterator[str]:
-    """Test cases of Karpenter v0.30 (T), of today's (V) and of Kubernetes' node shutdown (ids with
-    a hyphen), in our words: a test here, or left out with a code and a reason.
+def render_lines() -> Iterator[str]:
+    """Test cases of Karpenter v0.30 (T), current Karpenter (V) and Kubernetes node shutdown (ids
+    with
+    a hyphen), paraphrased. Each has a test here, or is excluded with a code and a reason.
     R-numbers are [rulings](rulings.md).
     """
     cases = tomllib.loads((ROOT / "tests/cases.toml").read_text())["case"]
-    status = [one["status"].partition(" ")[0].partition(":") for one in cases]
-    left_out = [name for kind, _, name in status if kind == "excluded"]
-    run = len(cases) - len(left_out)
+    status = [case["status"].partition(" ")[0].partition(":") for case in cases]
+    excluded = [name for kind, _, name in status if kind == "excluded"]
+    run = len(cases) - len(excluded)
     yield from ("", f"**{run} of {len(cases)} run: {100 * run / max(len(cases), 1):.0f} %.**")
-    yield from (f"- {count} {code(name)}" for name, count in sorted(Counter(left_out).items()))
+    yield from (f"- {count} {code(name)}" for name, count in sorted(Counter(excluded).items()))
     yield from table(
         ("case", "what it says", "here"),
-        ((one["id"], plain(one["summary"]), where(one["status"])) for one in cases),
+        ((case["id"], plain(case["summary"]), format_status(case["status"])) for case in cases),
     )
-    for file, kind, title, head in LISTED:
-        listed = tomllib.loads((ROOT / f"tests/{file}.toml").read_text())[kind]
+    for file, kind, title, header in SECTIONS:
+        entries = tomllib.loads((ROOT / f"tests/{file}.toml").read_text())[kind]
         yield from ("", f"## {title}")
-        rows = [tuple(one.values()) for one in listed]
-        yield from table((*head, "here"), ((*map(plain, row[:-1]), where(row[-1])) for row in rows))
+        rows = [tuple(entry.values()) for entry in entries]
+        yield from table(
+            (*header, "here"), ((*map(plain, row[:-1]), format_status(row[-1])) for row in rows)
+        )
 
 
-def where(status: str) -> str:
+def format_status(status: str) -> str:
     if not status.startswith("test:"):
-        name, _, why = status.removeprefix("excluded:").partition(" ")
-        return f"left out, {code(name)}" + (f": {plain(why)}" if why else "")
+        name, _, reason = status.removeprefix("excluded:").partition(" ")
+        return f"left out, {code(name)}" + (f": {plain(reason)}" if reason else "")
     path, _, test = status.removeprefix("test:").partition("::")
     return f"[`{test}`](../{path})"

@@ -1,6 +1,6 @@
-"""The picture in docs/engine.md: the worked example's plan as bars, drawn as SVG.
+"""Renders the plan of the worked example in docs/engine.md as an SVG bar chart.
 
-It is drawn from what the engine answers. The same answer is the same picture to the byte.
+The output depends only on the engine's result and is reproducible byte for byte.
 """
 
 from __future__ import annotations
@@ -9,18 +9,18 @@ import html
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from tests.engine.worked_example import NODE, PODS, SCENE, THERE, TYPES
+from tests.engine.worked_example import BOUND_POD, NODE, PODS, STATE, TYPES
 from unmoor.engine import solving
-from unmoor.engine.plan import Plan
-from unmoor.engine.requests import requests_of
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.requests import pod_requests
 from unmoor.model import names
-from unmoor.model.money import usd_per_h
+from unmoor.model.money import format_usd_per_h
 
-WIDE, LEFT, TOP, ROW, BAR = 760, 150, 46, 74, 34
-CPU_WIDE = 130
-"""Pixels for one cpu."""
-THIN = 3
-"""Who asks for no cpu is a line."""
+WIDTH, LEFT, TOP, ROW, BAR = 760, 150, 46, 74, 34
+CPU_WIDTH = 130
+"""Pixels per CPU."""
+MIN_BLOCK_WIDTH = 3
+"""The width of a pod without a CPU request."""
 STYLE = """
 text { font: 13px sans-serif; fill: #24292f }
 .small { font-size: 12px; fill: #57606a }
@@ -34,7 +34,7 @@ text { font: 13px sans-serif; fill: #24292f }
 
 
 class Block(NamedTuple):
-    """A pod: as wide as the cpu it asks for."""
+    """A pod, drawn as wide as its CPU request."""
 
     name: str
     cpu: float
@@ -42,65 +42,69 @@ class Block(NamedTuple):
 
 
 class Bar(NamedTuple):
-    """A node or a machine: how wide it is, and what is on it from left to right."""
+    """A node or machine with its pods from left to right."""
 
     name: str
     style: str
     cpu: float
     pods: list[Block]
-    below: str
+    caption: str
 
 
-def worked() -> str:
-    """Ask the engine, and draw what it says."""
-    bars = list(_bars(solving.solve(SCENE, PODS)))
+def render_worked_example() -> str:
+    """Solve the example and render the result."""
+    bars = list(_build_bars(solving.solve(STATE, PODS)))
     height = TOP + ROW * len(bars)
     return "\n".join(
         (
-            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDE} {height}">',
+            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}">',
             f"<style>{STYLE}</style>",
-            f'<rect class="paper" width="{WIDE}" height="{height}"/>',
-            *(_text(LEFT + cpu * CPU_WIDE, 34, f"{cpu} cpu", "small") for cpu in range(5)),
-            *(line for row, bar in enumerate(bars) for line in _drawn(TOP + row * ROW, bar)),
+            f'<rect class="paper" width="{WIDTH}" height="{height}"/>',
+            *(_text(LEFT + cpu * CPU_WIDTH, 34, f"{cpu} cpu", "small") for cpu in range(5)),
+            *(line for row, bar in enumerate(bars) for line in _render_bar(TOP + row * ROW, bar)),
             "</svg>",
             "",
         )
     )
 
 
-def _bars(plan: Plan) -> Iterator[Bar]:
-    asked = {pod.key: _cpu(requests_of(pod)) for pod in (THERE, *PODS)}
-    names_of = {pod.key: pod.metadata.name for pod in (THERE, *PODS)}
+def _build_bars(plan: SchedulingResult) -> Iterator[Bar]:
+    cpu_requests = {pod.key: _cpu(pod_requests(pod)) for pod in (BOUND_POD, *PODS)}
+    pod_names = {pod.key: pod.metadata.name for pod in (BOUND_POD, *PODS)}
 
-    def placed(where: str) -> list[Block]:
-        keys = [key for key, at in plan.placements.items() if at == where]
-        return [Block(names_of[key], asked[key], "placed") for key in keys]
+    def blocks_on(node_name: str) -> list[Block]:
+        keys = [key for key, target in plan.placements.items() if target == node_name]
+        return [Block(pod_names[key], cpu_requests[key], "placed") for key in keys]
 
-    there = Block(names_of[THERE.key], asked[THERE.key], "there")
+    existing = Block(pod_names[BOUND_POD.key], cpu_requests[BOUND_POD.key], "there")
     yield Bar(
-        NODE.name, "node", _cpu(NODE.allocatable), [there, *placed(NODE.name)], "a node of zone 1"
+        NODE.name,
+        "node",
+        _cpu(NODE.allocatable),
+        [existing, *blocks_on(NODE.name)],
+        "a node of zone 1",
     )
-    types = {one.name: one for one in TYPES}
+    types = {instance_type.name: instance_type for instance_type in TYPES}
     for machine in plan.machines:
         zone = (machine.requirements.get(names.ZONE).only_value or "").removeprefix("test-")
         cheapest = types[machine.instance_types[0]]
-        room = _cpu(cheapest.allocatable)
-        below = (
+        allocatable = _cpu(cheapest.allocatable)
+        caption = (
             f"to be bought for {zone.replace('-', ' ')}: {cheapest.name}, "
-            f"{room:g} of {_cpu(cheapest.capacity):g} cpu for pods, "
-            f"{usd_per_h(machine.price_usd_per_h)}"
+            f"{allocatable:g} of {_cpu(cheapest.capacity):g} cpu for pods, "
+            f"{format_usd_per_h(machine.price_usd_per_h)}"
         )
-        yield Bar(machine.name, "machine", room, placed(machine.name), below)
-    for key, (refusal, *_) in plan.refused.items():
-        block = Block(names_of[key], asked[key], "refused")
-        yield Bar("nowhere", "", 0, [block], str(refusal))
+        yield Bar(machine.name, "machine", allocatable, blocks_on(machine.name), caption)
+    for key, (failure, *_) in plan.unschedulable.items():
+        block = Block(pod_names[key], cpu_requests[key], "refused")
+        yield Bar("nowhere", "", 0, [block], str(failure))
 
 
 def _cpu(amounts: Mapping[str, int]) -> float:
     return amounts.get("cpu", 0) / 1000
 
 
-def _drawn(top: int, bar: Bar) -> Iterator[str]:
+def _render_bar(top: int, bar: Bar) -> Iterator[str]:
     yield _text(14, top + 22, bar.name)
     if bar.style:
         yield _box(LEFT, top, bar.cpu, bar.style)
@@ -108,13 +112,13 @@ def _drawn(top: int, bar: Bar) -> Iterator[str]:
     for block in bar.pods:
         yield _box(x, top, block.cpu, block.style)
         yield _text(x + 8, top + 22, block.name)
-        x += block.cpu * CPU_WIDE
-    yield _text(LEFT, top + BAR + 17, bar.below, "small")
+        x += block.cpu * CPU_WIDTH
+    yield _text(LEFT, top + BAR + 17, bar.caption, "small")
 
 
 def _box(x: float, top: int, cpu: float, style: str) -> str:
-    wide = max(cpu * CPU_WIDE, THIN)
-    return f'<rect class="{style}" x="{x:g}" y="{top}" width="{wide:g}" height="{BAR}"/>'
+    width = max(cpu * CPU_WIDTH, MIN_BLOCK_WIDTH)
+    return f'<rect class="{style}" x="{x:g}" y="{top}" width="{width:g}" height="{BAR}"/>'
 
 
 def _text(x: float, y: float, text: str, style: str = "") -> str:

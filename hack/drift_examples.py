@@ -1,6 +1,4 @@
-"""An example or more for each field that a machine may drift by, as data: the page shows them, and
-``tests/policy/test_drift_examples.py`` plays them.
-"""
+"""Examples for each field that can cause drift, shown in the docs and run by the tests."""
 
 from __future__ import annotations
 
@@ -13,13 +11,13 @@ ACCOUNT = {
     "subnets": "subnet-a zone=z1 team=shop\nsubnet-b zone=z2 team=web",
     "securityGroups": "sg-1 team=shop\nsg-2 team=shop role=nodes\nsg-3 team=web",
 }
-"""What the account of the examples holds."""
+"""The cloud resources of the example account."""
 LABELS = {
     "node.kubernetes.io/instance-type": "m5.large",
     "karpenter.sh/capacity-type": "on-demand",
     "kubernetes.io/arch": "amd64",
 }
-"""What the machine of the examples is."""
+"""The labels of the example machine."""
 SPECS: dict[str, dict[str, object]] = {
     PROVISIONER: {"providerRef": {"name": "default"}},
     NODE_TEMPLATE: {
@@ -28,11 +26,11 @@ SPECS: dict[str, dict[str, object]] = {
         "amiSelector": {"team": "shop"},
     },
 }
-"""What the two objects say besides the field of an example."""
+"""The base spec of each object, to which an example's field is added."""
 
 
 class Example(NamedTuple):
-    """The value of the field, as YAML, when the machine was made, and now. ``image``: a new one."""
+    """A field's YAML value at launch and now. ``image`` is an image published since."""
 
     before: str
     now: str

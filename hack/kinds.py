@@ -1,4 +1,4 @@
-"""What the page of kinds says of those that a simulated cluster only stores, or does not serve."""
+"""Text for the kinds page: volumes, stored-only kinds and kinds that are not served."""
 
 ONLY_STORED = """
 A simulated cluster takes these, too, so that a folder of manifests can be applied or loaded as it
@@ -7,7 +7,7 @@ But nobody acts on them: a Service has an address and no endpoints, a ResourceQu
 a LimitRange gives no defaults to pods, a Role allows nothing to anybody, and no namespace gets a
 ServiceAccount by itself. Their values are hardly judged: what a real server would refuse may pass.
 """
-VOLUMES_SAID = """
+VOLUMES_TEXT = """
 The simulated scheduler looks at claims, volumes and classes as a real one does. A claim of a class
 with a provisioner gets a volume: at once, or, if the class waits for the first consumer, when its
 pod has been given a node, in whose zone it then lies. Nothing provides for classes without a

@@ -11,7 +11,7 @@ def table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> Iterator[st
 
 
 def plain(text: str | None) -> str:
-    """A docstring as Markdown on one line."""
+    """Convert a docstring to one line of Markdown."""
     joined = " ".join((text or "").split())
     joined = re.sub(r":\w+:``?~?([^`]+)``?", r"`\1`", joined)
     return re.sub(r":\w+:`~?([^`]+)`", r"`\1`", joined).replace("``", "`")

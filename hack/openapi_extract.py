@@ -1,9 +1,8 @@
-"""Writes the schemas of the built-in kinds: src/unmoor/sim/data/openapi.json.
+"""Generates src/unmoor/sim/data/openapi.json, the schemas of the built-in kinds.
 
 Starts the real control plane (hack/controlplane/build.sh), reads its OpenAPI v3, and keeps the
-schema of each built-in kind that the embedded server serves, with all that it is made of. Only
-descriptions are dropped: types, defaults and the ``x-kubernetes-*`` extensions (list types, merge
-keys, group, version and kind) are what the server reads.
+schema of each built-in kind that the embedded server serves, with everything it references. Only
+descriptions are dropped: the server needs types, defaults and the ``x-kubernetes-*`` extensions.
 
     .venv/bin/python -m hack.openapi_extract
 """
@@ -14,10 +13,10 @@ from typing import Any
 
 from hack.openapi_fields import GROUP_VERSION_KIND, REF, fetch
 from tests.controlplane import ControlPlane
-from unmoor.sim.stored import SERVED
+from unmoor.sim.stored import SERVED_KINDS
 
 TARGET = Path(__file__).parent.parent / "src" / "unmoor" / "sim" / "data" / "openapi.json"
-MORE = {
+EXTRA_KINDS = {
     "api/v1": ("Binding", "Status"),
     "apis/apiextensions.k8s.io/v1": ("CustomResourceDefinition",),
     "apis/authorization.k8s.io/v1": (
@@ -28,60 +27,60 @@ MORE = {
     "apis/events.k8s.io/v1": ("Event",),
     "apis/policy/v1": ("Eviction",),
 }
-"""What is served beside the kinds that a server has tables of."""
+"""Kinds that are served but not stored."""
 
 
-def wanted() -> dict[str, set[str]]:
-    """The kinds to keep, by the path of their group and version."""
-    found = {path: set(kinds) for path, kinds in MORE.items()}
-    for resource in (one for one in SERVED.values() if one.is_built_in):
+def list_served_kinds() -> dict[str, set[str]]:
+    """Return the kinds to keep, by group-version path."""
+    kinds_by_path = {path: set(kinds) for path, kinds in EXTRA_KINDS.items()}
+    for resource in (served for served in SERVED_KINDS.values() if served.is_built_in):
         prefix = "apis" if resource.group else "api"
-        found.setdefault(f"{prefix}/{resource.api_version}", set()).add(resource.kind)
-    return found
+        kinds_by_path.setdefault(f"{prefix}/{resource.api_version}", set()).add(resource.kind)
+    return kinds_by_path
 
 
-def bare(schema: Any) -> Any:
-    """Drop descriptions, but not a field that is called so."""
+def strip_descriptions(schema: Any) -> Any:
+    """Drop descriptions, but keep fields named ``description``."""
     if isinstance(schema, list):
-        return [bare(one) for one in schema]
+        return [strip_descriptions(child) for child in schema]
     if not isinstance(schema, dict):
         return schema
     return {
-        name: {field: bare(one) for field, one in value.items()}
+        name: {field: strip_descriptions(child) for field, child in value.items()}
         if name == "properties"
-        else bare(value)
+        else strip_descriptions(value)
         for name, value in schema.items()
         if name != "description" or not isinstance(value, str)
     }
 
 
-def references(schema: Any) -> set[str]:
-    """The names of all schemas that this one refers to."""
+def find_references(schema: Any) -> set[str]:
+    """Return the names of all schemas that this one references."""
     if isinstance(schema, list):
-        return set().union(*map(references, schema))
+        return set().union(*map(find_references, schema))
     if not isinstance(schema, dict):
         return set()
-    found = set().union(*map(references, schema.values()))
+    refs = set().union(*map(find_references, schema.values()))
     if isinstance(schema.get("$ref"), str):
-        found.add(schema["$ref"].removeprefix(REF))
-    return found
+        refs.add(schema["$ref"].removeprefix(REF))
+    return refs
 
 
-def reachable(schemas: dict[str, Any], kinds: set[str]) -> dict[str, Any]:
-    """The schemas of these kinds and of their lists, and all that they are made of."""
+def collect_schemas(schemas: dict[str, Any], kinds: set[str]) -> dict[str, Any]:
+    """Return the schemas of these kinds and their lists, with everything they reference."""
     lists = {f"{kind}List" for kind in kinds}
-    waiting = [
+    pending = [
         name
         for name, schema in schemas.items()
-        if any(one["kind"] in kinds | lists for one in schema.get(GROUP_VERSION_KIND, ()))
+        if any(gvk["kind"] in kinds | lists for gvk in schema.get(GROUP_VERSION_KIND, ()))
     ]
-    found: dict[str, Any] = {}
-    while waiting:
-        name = waiting.pop()
-        if name not in found:
-            found[name] = bare(schemas[name])
-            waiting += sorted(references(found[name]))
-    return found
+    collected: dict[str, Any] = {}
+    while pending:
+        name = pending.pop()
+        if name not in collected:
+            collected[name] = strip_descriptions(schemas[name])
+            pending += sorted(find_references(collected[name]))
+    return collected
 
 
 def main() -> None:
@@ -89,9 +88,9 @@ def main() -> None:
     with ControlPlane(components=[]) as plane:
         version = fetch(plane, "/version")["gitVersion"]
         paths = fetch(plane, "/openapi/v3")["paths"]
-        for path, kinds in wanted().items():
+        for path, kinds in list_served_kinds().items():
             document = fetch(plane, paths[path]["serverRelativeURL"])
-            schemas |= reachable(document["components"]["schemas"], kinds)
+            schemas |= collect_schemas(document["components"]["schemas"], kinds)
     lines = [
         f"{json.dumps(name)}: {json.dumps(schemas[name], separators=(',', ':'), sort_keys=True)}"
         for name in sorted(schemas)

@@ -1,9 +1,8 @@
-"""Writes which fields the real API has: tests/model/data/openapi-fields.json.
+"""Generates tests/model/data/openapi-fields.json, the field names of the real API.
 
-Starts the real control plane (hack/controlplane/build.sh), reads its OpenAPI, and keeps the names
-of the fields of each built-in kind that we use, and of what they are made of. Descriptions and
-types are dropped: the test only wants to know whether a name exists, since a name that does not
-exist decodes to its default without a word.
+Starts the real control plane (hack/controlplane/build.sh), reads its OpenAPI, and keeps the field
+names of each built-in kind that unmoor uses, nested types included. A test checks the model against
+them, because a misspelled field silently decodes to its default.
 
     .venv/bin/python -m hack.openapi_fields
 """
@@ -27,14 +26,14 @@ def fetch(plane: ControlPlane, path: str) -> dict[str, Any]:
     request = urllib.request.Request(  # noqa: S310 - our own server
         plane.url + path, headers={"Authorization": f"Bearer {controlplane.ADMIN_TOKEN}"}
     )
-    trust = ssl.create_default_context(cafile=plane.ca_file)
-    with urllib.request.urlopen(request, context=trust) as response:  # noqa: S310
-        answer: dict[str, Any] = json.load(response)
-        return answer
+    ssl_context = ssl.create_default_context(cafile=plane.ca_file)
+    with urllib.request.urlopen(request, context=ssl_context) as response:  # noqa: S310
+        body: dict[str, Any] = json.load(response)
+        return body
 
 
-def reference(schema: dict[str, Any]) -> str:
-    """The schema that a field, its items or its values refer to; "" for plain values."""
+def find_reference(schema: dict[str, Any]) -> str:
+    """Return the schema that a field, its items or its values reference; "" for scalars."""
     if "$ref" in schema:
         return str(schema["$ref"]).removeprefix(REF)
     for inner in (
@@ -42,23 +41,25 @@ def reference(schema: dict[str, Any]) -> str:
         schema.get("items"),
         schema.get("additionalProperties"),
     ):
-        if isinstance(inner, dict) and (found := reference(inner)):
-            return found
+        if isinstance(inner, dict) and (ref := find_reference(inner)):
+            return ref
     return ""
 
 
-def reachable(schemas: dict[str, Any], start: str) -> dict[str, dict[str, str]]:
-    """Fields, and what each refers to, of a schema and all that it is made of."""
-    found: dict[str, dict[str, str]] = {}
-    waiting = [start]
-    while waiting:
-        name = waiting.pop()
-        if name in found:
+def collect_fields(schemas: dict[str, Any], start: str) -> dict[str, dict[str, str]]:
+    """Return the fields and their references for a schema and everything it references."""
+    fields: dict[str, dict[str, str]] = {}
+    pending = [start]
+    while pending:
+        name = pending.pop()
+        if name in fields:
             continue
         properties = schemas[name].get("properties", {})
-        found[name] = {field: reference(schema) for field, schema in sorted(properties.items())}
-        waiting += [ref for ref in found[name].values() if ref]
-    return found
+        fields[name] = {
+            field: find_reference(schema) for field, schema in sorted(properties.items())
+        }
+        pending += [ref for ref in fields[name].values() if ref]
+    return fields
 
 
 def main() -> None:
@@ -67,7 +68,7 @@ def main() -> None:
     with ControlPlane(components=[]) as plane:
         version = fetch(plane, "/version")["gitVersion"]
         paths = fetch(plane, "/openapi/v3")["paths"]
-        for resource in (one for one in KINDS.values() if one.is_built_in):
+        for resource in (kind for kind in KINDS.values() if kind.is_built_in):
             prefix = "apis" if resource.group else "api"
             document = fetch(plane, paths[f"{prefix}/{resource.api_version}"]["serverRelativeURL"])
             schemas = document["components"]["schemas"]
@@ -81,7 +82,7 @@ def main() -> None:
                 for name, schema in schemas.items()
                 if identity in schema.get(GROUP_VERSION_KIND, ())
             )
-            fields |= reachable(schemas, kinds[resource.kind])
+            fields |= collect_fields(schemas, kinds[resource.kind])
     lines = [f"{json.dumps(name)}: {json.dumps(fields[name])}" for name in sorted(fields)]
     TARGET.write_text(
         f'{{"version": {json.dumps(version)},\n"kinds": {json.dumps(kinds, indent=1)},\n'

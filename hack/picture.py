@@ -1,6 +1,6 @@
-"""The pictures in the README and docs/shutdown.md: a run of the demo, drawn as SVG.
+"""Renders a run of the demo as SVG, for the README and docs/shutdown.md.
 
-The same run is the same picture to the byte. It refers to nothing outside itself.
+The images are self-contained and reproducible byte for byte.
 """
 
 import io
@@ -16,35 +16,35 @@ from rich.console import Console
 from rich.text import Text
 
 UNMOOR = Path(sys.executable).with_name("unmoor")
-BEGINS = "The bill falls"
-"""What comes before it is the cluster coming up, and nodes that go for other reasons."""
-SHUTDOWNS = "A node reboots"
-ALIKE = ("A newer image", "What came of it")
-OVER = " is Succeeded"
-"""Between these two, what comes after the first command that is over is like that one."""
-LIMIT_S = 60
+FIRST_HEADING = "The bill falls"
+"""Earlier output shows cluster startup and other kinds of disruption."""
+SHUTDOWN_HEADING = "A node reboots"
+REPETITIVE_SECTION = ("A newer image", "What came of it")
+COMMAND_DONE = " is Succeeded"
+"""Between the two headings, commands after the first finished one are elided."""
+TIMEOUT_S = 60
 COLUMNS = 96
-BYTES_MAX = 74_000
-STAMP = re.compile(r" *\d+:\d\d\.\d  \w+ +")
-"""The beginning of a line of the story; what does not fit is indented below it."""
-OUTSIDE = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTALL)
+MAX_BYTES = 74_000
+LINE_PREFIX = re.compile(r" *\d+:\d\d\.\d  \w+ +")
+"""The timestamp and source of a timeline line; continuation lines are indented past it."""
+EXTERNAL_REFERENCES = re.compile(r"\s*@font-face \{.*?\}|\s*<!--.*?-->", re.DOTALL)
 
 
-def demo() -> str:
-    """Draw consolidation, drift and what came of them."""
-    story = _story()
-    shown = story[story.plain.index(BEGINS) : story.plain.index(SHUTDOWNS) - 1]
-    return _drawn(_shortened(shown.split("\n")))
+def render_demo() -> str:
+    """Render consolidation, drift and the summary."""
+    output = _run_demo()
+    shown = output[output.plain.index(FIRST_HEADING) : output.plain.index(SHUTDOWN_HEADING) - 1]
+    return _render_svg(_elide_repeats(shown.split("\n")))
 
 
-def shutdowns() -> str:
-    """Draw the reboot and the power cut."""
-    story = _story()
-    return _drawn(story[story.plain.index(SHUTDOWNS) :].split("\n"))
+def render_shutdowns() -> str:
+    """Render the reboot and the power failure."""
+    output = _run_demo()
+    return _render_svg(output[output.plain.index(SHUTDOWN_HEADING) :].split("\n"))
 
 
 @cache
-def _story() -> Text:
+def _run_demo() -> Text:
     run = subprocess.run(
         [UNMOOR, "demo", "--pace", "0"],
         env={
@@ -58,12 +58,12 @@ def _story() -> Text:
         capture_output=True,
         text=True,
         check=True,
-        timeout=LIMIT_S,
+        timeout=TIMEOUT_S,
     )
     return Text.from_ansi(run.stdout)
 
 
-def _drawn(lines: Iterable[Text]) -> str:
+def _render_svg(lines: Iterable[Text]) -> str:
     console = Console(
         record=True,
         width=COLUMNS,
@@ -74,30 +74,30 @@ def _drawn(lines: Iterable[Text]) -> str:
     )
     console.print()
     for line in lines:
-        for part in _wrapped(console, line):
+        for part in _wrap_line(console, line):
             console.print(part, no_wrap=True)
-    drawn = OUTSIDE.sub("", console.export_svg(title="unmoor demo", unique_id="demo"))
-    assert len(drawn) <= BYTES_MAX, f"the picture has {len(drawn)} bytes: show less"
-    return drawn
+    svg = EXTERNAL_REFERENCES.sub("", console.export_svg(title="unmoor demo", unique_id="demo"))
+    assert len(svg) <= MAX_BYTES, f"the picture has {len(svg)} bytes: show less"
+    return svg
 
 
-def _shortened(lines: Iterable[Text]) -> Iterator[Text]:
-    """Count the commands that are like the one before them, and leave their lines out."""
-    first, last = ALIKE
-    is_alike, over = False, 0
+def _elide_repeats(lines: Iterable[Text]) -> Iterator[Text]:
+    """Replace repeated commands with their count."""
+    first, last = REPETITIVE_SECTION
+    in_section, finished = False, 0
     for line in lines:
-        if line.plain in ALIKE:
-            is_alike = line.plain == first
+        if line.plain in REPETITIVE_SECTION:
+            in_section = line.plain == first
             if line.plain == last:
-                yield from (Text(f"           ... and so {over - 1} more, one by one"), Text())
-        if not (is_alike and over):
+                yield from (Text(f"           ... and so {finished - 1} more, one by one"), Text())
+        if not (in_section and finished):
             yield line
-        over += is_alike and OVER in line.plain
+        finished += in_section and COMMAND_DONE in line.plain
 
 
-def _wrapped(console: Console, line: Text) -> Iterator[Text]:
-    stamp = STAMP.match(line.plain)
-    indent = stamp.end() if stamp else 0
+def _wrap_line(console: Console, line: Text) -> Iterator[Text]:
+    prefix = LINE_PREFIX.match(line.plain)
+    indent = prefix.end() if prefix else 0
     parts = line[indent:].wrap(console, COLUMNS - indent) if len(line) > indent else [Text()]
     for number, part in enumerate(parts):
         yield Text.assemble(line[:indent] if number == 0 else " " * indent, part)

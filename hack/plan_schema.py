@@ -1,10 +1,10 @@
-"""The JSON Schema of ``unmoor plan -o json``, from the types that it is written by."""
+"""Generates the JSON Schema of ``unmoor plan -o json`` from its structs."""
 
 import json
 
 import msgspec
 
-from unmoor.lifecycle.planning.document import Plan
+from unmoor.lifecycle.planning.document import PlanDocument
 
 HEAD = {
     "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -12,5 +12,5 @@ HEAD = {
 }
 
 
-def text() -> str:
-    return json.dumps(HEAD | msgspec.json.schema(Plan), indent=1) + "\n"
+def render_schema() -> str:
+    return json.dumps(HEAD | msgspec.json.schema(PlanDocument), indent=1) + "\n"

@@ -1,7 +1,7 @@
-"""What is said with each reason: read off the code of the packages that decide.
+"""Extracts the messages of each verdict reason from the source code.
 
-A verdict's sentence stands beside its reason, so the sentences can be collected without running
-anything. ``hack/docs.py`` writes the page.
+A message appears next to its reason, so static analysis is enough. ``hack/docs.py`` writes the
+page.
 """
 
 import ast
@@ -14,30 +14,30 @@ from typing import NamedTuple
 from unmoor.policy.verdict import Reason
 
 SRC = Path(__file__).resolve().parents[1] / "src/unmoor"
-DECIDING = ("policy", "lifecycle")
+SCANNED_PACKAGES = ("policy", "lifecycle")
 
 
-class Row(NamedTuple):
-    """One reason: its value, its sentences, and the modules that give it."""
+class ReasonRow(NamedTuple):
+    """A reason's value, its messages, and the modules that use it."""
 
     reason: str
-    words: tuple[str, ...]
+    messages: tuple[str, ...]
     modules: tuple[str, ...]
 
 
-def sections() -> Iterator[tuple[str, list[Row]]]:
-    """The members of the enumeration under the comments that head them."""
+def list_sections() -> Iterator[tuple[str, list[ReasonRow]]]:
+    """Yield the enum members, grouped by their heading comments."""
     text = (SRC / "policy/verdict.py").read_text()
-    title, rows = "", list[Row]()
+    title, rows = "", list[ReasonRow]()
     for line in text.partition("class Reason(StrEnum):")[2].partition("\nclass ")[0].splitlines():
         member = re.fullmatch(r"    ([A-Z_]+) = .+", line)
         heading = re.fullmatch(r"    # (.+?)(?: \([^)]*\))?\.?", line)
         meaning = re.fullmatch(r'    """(.)(.*)\."""', line)
         if member:
-            rows.append(row_of(member[1]))
+            rows.append(build_row(member[1]))
         elif meaning and rows:
-            # The words stand nowhere in one piece, so their meaning stands below the reason.
-            rows[-1] = rows[-1]._replace(words=(meaning[1].lower() + meaning[2],))
+            # The message cannot be extracted in one piece, so the member's docstring is used.
+            rows[-1] = rows[-1]._replace(messages=(meaning[1].lower() + meaning[2],))
         elif heading:
             if rows:
                 yield title, rows
@@ -45,103 +45,105 @@ def sections() -> Iterator[tuple[str, list[Row]]]:
     yield title, rows
 
 
-def row_of(name: str) -> Row:
-    here = sayings().get(name, [])
-    words = [words for _, words in here if words]
-    modules = sorted({module for module, _ in here})
-    return Row(Reason[name].value, tuple(dict.fromkeys(words)), tuple(modules))
+def build_row(name: str) -> ReasonRow:
+    usages = collect_usages().get(name, [])
+    messages = [messages for _, messages in usages if messages]
+    modules = sorted({module for module, _ in usages})
+    return ReasonRow(Reason[name].value, tuple(dict.fromkeys(messages)), tuple(modules))
 
 
 @functools.cache
-def sayings() -> dict[str, list[tuple[str, str]]]:
-    """Every use of a reason in the packages that decide: the module, and the words beside it."""
-    found: dict[str, list[tuple[str, str]]] = {}
-    for path, function in functions():
-        for name, words in said_in(function):
-            found.setdefault(name, []).append((path.relative_to(SRC).as_posix(), words))
-    return found
+def collect_usages() -> dict[str, list[tuple[str, str]]]:
+    """Return the module and message of every use of a reason, by reason name."""
+    usages: dict[str, list[tuple[str, str]]] = {}
+    for path, function in list_functions():
+        for name, message in extract_messages(function):
+            usages.setdefault(name, []).append((path.relative_to(SRC).as_posix(), message))
+    return usages
 
 
 @functools.cache
-def functions() -> tuple[tuple[Path, ast.FunctionDef], ...]:
-    paths = sorted(path for package in DECIDING for path in (SRC / package).rglob("*.py"))
-    paths = [path for path in paths if path.parent.name != "explaining"]  # it only repeats them
+def list_functions() -> tuple[tuple[Path, ast.FunctionDef], ...]:
+    paths = sorted(path for package in SCANNED_PACKAGES for path in (SRC / package).rglob("*.py"))
+    paths = [path for path in paths if path.parent.name != "explaining"]  # Only repeats reasons.
     bodies = [(path, ast.parse(path.read_text()).body) for path in paths]
     return tuple(
         (p, node) for p, body in bodies for node in body if isinstance(node, ast.FunctionDef)
     )
 
 
-def said_in(function: ast.FunctionDef) -> Iterator[tuple[str, str]]:
-    """(reason, words) wherever a reason is an argument: the words are an argument beside it."""
-    known: dict[str, str] = {}
+def extract_messages(function: ast.FunctionDef) -> Iterator[tuple[str, str]]:
+    """Yield (reason, message) wherever a reason is passed as an argument next to a message."""
+    variables: dict[str, str] = {}
     last = ""
-    yield from reasons_among(function.args.defaults, [], known)
+    yield from find_reasons(function.args.defaults, [], variables)
     for node in sorted(ast.walk(function), key=lambda node: getattr(node, "lineno", 0)):
         match node:
             case ast.Assign(value=ast.Attribute(value=ast.Name(id="Reason"), attr=last)):
                 pass
             case ast.Assign(targets=[ast.Name(id=name)], value=value):
-                known[name] = words_of(value, known)
+                variables[name] = render_message(value, variables)
                 if last and name == "message":
-                    yield last, known[name]
+                    yield last, variables[name]
             case ast.Call(args=args, keywords=keywords):
-                given = {keyword.arg: keyword.value for keyword in keywords}
-                beside = [given["message"]] if "message" in given else args
-                yield from reasons_among([*args, *given.values()], beside, known)
+                kwargs = {keyword.arg: keyword.value for keyword in keywords}
+                siblings = [kwargs["message"]] if "message" in kwargs else args
+                yield from find_reasons([*args, *kwargs.values()], siblings, variables)
             case ast.Tuple(elts=parts):
-                yield from reasons_among(parts, parts, known)
+                yield from find_reasons(parts, parts, variables)
             case _:
                 pass
 
 
-def reasons_among(
-    parts: list[ast.expr], beside: list[ast.expr], known: dict[str, str]
+def find_reasons(
+    parts: list[ast.expr], siblings: list[ast.expr], variables: dict[str, str]
 ) -> Iterator[tuple[str, str]]:
-    words = next((words for part in beside if (words := words_of(part, known))), "")
+    message = next(
+        (message for part in siblings if (message := render_message(part, variables))), ""
+    )
     for part in parts:
         for node in (part.body, part.orelse) if isinstance(part, ast.IfExp) else (part,):
             match node:
                 case ast.Attribute(value=ast.Name(id="Reason"), attr=name):
-                    yield name, words
+                    yield name, message
                 case _:
                     pass
 
 
-def words_of(message: ast.expr, known: dict[str, str]) -> str:
-    """A sentence as a person reads it; "" for what is none, or is made elsewhere."""
+def render_message(message: ast.expr, variables: dict[str, str]) -> str:
+    """Render a message expression; "" if it is not a message or is built elsewhere."""
     match message:
         case ast.Constant(value=str() as text) if " " in text:
             return text
         case ast.JoinedStr(values=values):
-            return "".join(part_of(value) for value in values)
+            return "".join(render_part(value) for value in values)
         case ast.Name(id=name):
-            return known.get(name, "")
+            return variables.get(name, "")
         case ast.Call(func=ast.Name(id=name) | ast.Attribute(attr=name)):
-            return " · ".join(sentences_of(name))
+            return " · ".join(find_returned_messages(name))
         case _:
             return ""
 
 
-def sentences_of(name: str) -> Iterator[str]:
-    """What a function of this name returns as text."""
-    for _, function in functions():
+def find_returned_messages(name: str) -> Iterator[str]:
+    """Yield the f-strings that functions with this name return."""
+    for _, function in list_functions():
         if function.name == name:
             for node in ast.walk(function):
                 if isinstance(node, ast.Return) and isinstance(node.value, ast.JoinedStr):
-                    yield words_of(node.value, {})
+                    yield render_message(node.value, {})
 
 
-def part_of(value: ast.expr) -> str:
+def render_part(value: ast.expr) -> str:
     match value:
         case ast.Constant(value=text):
             return str(text)
         case ast.FormattedValue(value=ast.Attribute(attr=name) | ast.Name(id=name)):
             return f"{{{name}}}"
         case ast.FormattedValue(
-            value=ast.Call(func=ast.Name(id="counted"), args=[_, ast.Constant(value=str() as what)])
+            value=ast.Call(func=ast.Name(id="counted"), args=[_, ast.Constant(value=str() as noun)])
         ):
-            return f"{{number}} {what}s"
+            return f"{{number}} {noun}s"
         case ast.FormattedValue(value=ast.Call(func=ast.Name(id=name))) if (
             name[0] == "_" or name == "named"
         ):

@@ -1,8 +1,7 @@
-"""Same seed, same story: run the swarm under two hash seeds and compare what it prints.
+"""Checks determinism: runs the swarm under two hash seeds and compares the output.
 
-A set or a dict of strings whose order reaches a decision shows up here and nowhere else. Of
-each seed a digest of every write is compared: when, who, what. The first line that differs is the
-report.
+This is the only check that catches set or dict ordering that affects a decision. For each seed, a
+digest of every write (time, client, content) is compared. The first differing line is reported.
 
     python hack/swarm_twice.py --seeds 1-12 [other options of `unmoor swarm`]
 """
@@ -15,12 +14,12 @@ from itertools import zip_longest
 from pathlib import Path
 
 HASH_SEEDS = ("1", "2")
-LIMIT_S = 600
+TIMEOUT_S = 600
 UNMOOR = Path(sys.executable).with_name("unmoor")
 
 
 def start(seeds: str, hash_seed: str, options: list[str]) -> subprocess.Popen[str]:
-    """Start one swarm; the two run side by side, on the two cores a machine of ours has."""
+    """Start one single-process swarm; the two runs execute in parallel."""
     return subprocess.Popen(
         [str(UNMOOR), "swarm", "--seeds", seeds, "--jobs", "1", "--output", "json", *options],
         env={**os.environ, "PYTHONHASHSEED": hash_seed, "NO_COLOR": "1", "COLUMNS": "100"},
@@ -33,33 +32,33 @@ def start(seeds: str, hash_seed: str, options: list[str]) -> subprocess.Popen[st
 def main() -> int:
     parser = argparse.ArgumentParser(description="Compare one swarm under two hash seeds.")
     parser.add_argument("--seeds", default="1-12", help="range of seeds, as in `unmoor swarm`")
-    known, options = parser.parse_known_args()
-    seeds = known.seeds
+    args, options = parser.parse_known_args()
+    seeds = args.seeds
 
     runs = [start(seeds, hash_seed, options) for hash_seed in HASH_SEEDS]
     try:
-        stories = [run.communicate(timeout=LIMIT_S)[0].splitlines() for run in runs]
+        outputs = [run.communicate(timeout=TIMEOUT_S)[0].splitlines() for run in runs]
     finally:
         for run in runs:
             run.kill()
 
-    for run, hash_seed, story in zip(runs, HASH_SEEDS, stories, strict=True):
-        if run.returncode != 0 or not story:
-            print("\n".join(story))
+    for run, hash_seed, output in zip(runs, HASH_SEEDS, outputs, strict=True):
+        if run.returncode != 0 or not output:
+            print("\n".join(output))
             print(
                 f"swarm-twice: PYTHONHASHSEED={hash_seed}: exit {run.returncode}", file=sys.stderr
             )
             return 1
-    for number, (one, other) in enumerate(zip_longest(*stories), start=1):
-        if one != other:
+    for number, (first, second) in enumerate(zip_longest(*outputs), start=1):
+        if first != second:
             print(
                 f"swarm-twice: seeds {seeds}, line {number} depends on the hash seed",
                 file=sys.stderr,
             )
-            for hash_seed, line in zip(HASH_SEEDS, (one, other), strict=True):
+            for hash_seed, line in zip(HASH_SEEDS, (first, second), strict=True):
                 print(f"  PYTHONHASHSEED={hash_seed}: {line}", file=sys.stderr)
             return 1
-    print(f"swarm-twice: seeds {seeds} tell the same story twice: {stories[0][-1]}")
+    print(f"swarm-twice: seeds {seeds} tell the same story twice: {outputs[0][-1]}")
     return 0
 
 

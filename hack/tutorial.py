@@ -1,9 +1,9 @@
-"""Do what the README's tutorial says, as a reader would, and hold it to what it shows.
+"""Runs the README's tutorial and checks the output that it shows.
 
-Every `sh` block of the section is run in order, in one bash, from the project's directory. A block
-fails when one of its commands does. A `text` block shows what the block before it prints: each of
-its lines must come, in that order; `...` stands for lines that are not shown, and names, addresses,
-ages and times may differ.
+The `sh` blocks of the section run in order, in one bash, from the project directory. A block fails
+when one of its commands does. A `text` block is the expected output of the preceding block: its
+lines must appear in order, `...` stands for omitted lines, and names, addresses, ages and times may
+differ.
 
     python hack/tutorial.py    run it, with the kubectl on PATH or that of `make controlplane`
 """
@@ -29,14 +29,14 @@ ROOT = Path(__file__).resolve().parents[1]
 README = ROOT / "README.md"
 SECTION = "## Tutorial"
 BUILD = ROOT / "hack/controlplane/build.sh"
-LEFT_OVER = ROOT / "unmoor-sim.kubeconfig"
-BLOCK_LIMIT_S = 300.0
-LOOK_S = 0.1
+STALE_KUBECONFIG = ROOT / "unmoor-sim.kubeconfig"
+BLOCK_TIMEOUT_S = 300.0
+POLL_S = 0.1
 GRACE_S = 2.0
-MARK = "--- block ended"
+END_MARKER = "--- block ended"
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-LEFT_OUT = "..."
-VARIES = (
+ELLIPSIS = "..."
+NORMALIZATIONS = (
     (r"i-[0-9a-f]{17}", "NODE"),
     (r"-[0-9a-f]{10}(-\w+)?\b", "-HASH"),
     (r"\b\d+\.\d+\.\d+\.\d+\b", "ADDRESS"),
@@ -46,71 +46,71 @@ VARIES = (
     (r"\b\d+\.\d{4}\b", "MONEY"),
     (r"\s+", " "),
 )
-"""What differs from run to run, and what it is compared as."""
+"""Patterns that vary between runs, and their placeholders."""
 
 
 class Block(NamedTuple):
-    """What a reader pastes, what is said before it, and what shall come of it."""
+    """A shell block, the sentence that introduces it, and its expected output."""
 
-    about: str
+    description: str
     commands: str
     expected: tuple[str, ...]
 
 
-class Failed(Exception):
-    """The tutorial does not hold; says why."""
+class TutorialError(Exception):
+    """The tutorial failed."""
 
 
-def section(text: str) -> str:
-    """The tutorial in a page, without its heading."""
-    _, found, rest = text.partition(f"{SECTION}\n")
-    if not found:
-        raise Failed(f"there is no section {SECTION!r}")
-    return re.split(r"^## ", rest, maxsplit=1, flags=re.MULTILINE)[0]
+def extract_section(text: str) -> str:
+    """Return the tutorial section of a page, without its heading."""
+    _, heading, body = text.partition(f"{SECTION}\n")
+    if not heading:
+        raise TutorialError(f"there is no section {SECTION!r}")
+    return re.split(r"^## ", body, maxsplit=1, flags=re.MULTILINE)[0]
 
 
-def blocks(text: str) -> list[Block]:
-    """Its blocks in order; raises Failed for one that is neither pasted nor compared."""
-    found: list[Block] = []
+def parse_blocks(text: str) -> list[Block]:
+    """Parse the blocks in order. Raises TutorialError for one that is neither run nor compared."""
+    parsed: list[Block] = []
     end = 0
     for fence in FENCE.finditer(text):
         language, body = fence.groups()
         if language == "sh":
-            about = text[end : fence.start()].strip().rpartition("\n\n")[2]
-            found.append(Block(_first_sentence(about), body, ()))
-        elif language == "text" and found and not found[-1].expected:
-            found[-1] = found[-1]._replace(expected=tuple(body.splitlines()))
+            description = text[end : fence.start()].strip().rpartition("\n\n")[2]
+            parsed.append(Block(_first_sentence(description), body, ()))
+        elif language == "text" and parsed and not parsed[-1].expected:
+            parsed[-1] = parsed[-1]._replace(expected=tuple(body.splitlines()))
         else:
-            raise Failed(f"what is this block for? ```{language}: {body[:60]!r}")
+            raise TutorialError(f"what is this block for? ```{language}: {body[:60]!r}")
         end = fence.end()
-    return found
+    return parsed
 
 
-def _first_sentence(about: str) -> str:
-    return re.split(r"(?<=[.:]) ", " ".join(about.split()), maxsplit=1)[0]
+def _first_sentence(description: str) -> str:
+    return re.split(r"(?<=[.:]) ", " ".join(description.split()), maxsplit=1)[0]
 
 
-def alike(line: str) -> str:
-    """What two runs have in common in this line."""
-    for pattern, name in VARIES:
+def normalize(line: str) -> str:
+    """Replace the parts of a line that vary between runs."""
+    for pattern, name in NORMALIZATIONS:
         line = re.sub(pattern, name, line)
     return line.strip()
 
 
-def missing(expected: Iterable[str], printed: Iterable[str]) -> str:
-    """The first line that should have come and did not, "" when all came."""
-    rest = iter([alike(line) for line in printed])
+def find_missing_line(expected: Iterable[str], output: Iterable[str]) -> str:
+    """Return the first expected line that was not printed, or ""."""
+    remaining = iter([normalize(line) for line in output])
     for line in expected:
-        if line.strip() != LEFT_OUT and alike(line) not in rest:
+        if line.strip() != ELLIPSIS and normalize(line) not in remaining:
             return line
     return ""
 
 
 class Shell:
-    """One bash, in which a reader would paste one block after the other."""
+    """One bash process that runs the blocks in sequence."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        """Start it, with a process group of its own."""
+        """Start bash in its own process group."""
         self._bash = subprocess.Popen(
             ["bash", "--noprofile", "--norc", "-e"],
             cwd=ROOT,
@@ -126,40 +126,40 @@ class Shell:
         self._reader = threading.Thread(target=self._read, args=(self._bash.stdout,), daemon=True)
         self._reader.start()
 
-    def _read(self, printed: IO[str]) -> None:
-        with printed:
-            for line in printed:
+    def _read(self, output: IO[str]) -> None:
+        with output:
+            for line in output:
                 self._lines.put(line.rstrip("\n"))
 
-    def run(self, file: Path, limit_s: float) -> Iterator[str]:
-        """The lines that a block prints; raises Failed when a command fails or time is up."""
+    def run(self, file: Path, timeout_s: float) -> Iterator[str]:
+        """Yield a block's output. Raises TutorialError if a command fails or times out."""
         assert self._bash.stdin is not None
-        self._bash.stdin.write(f"source {shlex.quote(str(file))} </dev/null\necho '{MARK}'\n")
+        self._bash.stdin.write(f"source {shlex.quote(str(file))} </dev/null\necho '{END_MARKER}'\n")
         self._bash.stdin.flush()
-        ends_at = perf_counter() + limit_s
+        ends_at = perf_counter() + timeout_s
         while True:
             try:
-                line = self._lines.get(timeout=LOOK_S)
+                line = self._lines.get(timeout=POLL_S)
             except queue.Empty:
-                # What runs in the background may hold the pipe open when bash has ended.
+                # A background process may keep the pipe open after bash has exited.
                 if self._bash.poll() is not None:
-                    raise Failed(f"a command failed: {self._bash.returncode}") from None
+                    raise TutorialError(f"a command failed: {self._bash.returncode}") from None
                 if perf_counter() > ends_at:
-                    raise Failed(f"it did not end within {limit_s:g} s") from None
+                    raise TutorialError(f"it did not end within {timeout_s:g} s") from None
                 continue
-            if line == MARK:
+            if line == END_MARKER:
                 return
             yield line
 
-    def end(self) -> None:
-        """End it, with everything that it has left running."""
+    def close(self) -> None:
+        """Terminate bash and everything that it left running."""
         with suppress(ProcessLookupError):  # the group is gone when all of it has ended
             os.killpg(self._bash.pid, signal.SIGTERM)
             ends_at = perf_counter() + GRACE_S
             while perf_counter() < ends_at:
                 self._bash.poll()
                 os.killpg(self._bash.pid, 0)
-                threading.Event().wait(LOOK_S)
+                threading.Event().wait(POLL_S)
             os.killpg(self._bash.pid, signal.SIGKILL)
         self._bash.wait()
         self._reader.join(GRACE_S)
@@ -167,56 +167,62 @@ class Shell:
         self._bash.stdin.close()
 
 
-def play(found: list[Block], environment: Mapping[str, str], limit_s: float) -> None:
-    """Run them all, and print them as they run."""
+def run_blocks(parsed: list[Block], environment: Mapping[str, str], timeout_s: float) -> None:
+    """Run the blocks, echoing commands and output."""
     shell = Shell(environment)
     try:
         with tempfile.TemporaryDirectory() as directory:
-            for number, block in enumerate(found, start=1):
-                print(f"\n[{number}/{len(found)}] {block.about}", flush=True)
+            for number, block in enumerate(parsed, start=1):
+                print(f"\n[{number}/{len(parsed)}] {block.description}", flush=True)
                 for line in block.commands.splitlines():
                     print(f"  $ {line}", flush=True)
                 file = Path(directory) / f"block-{number}.sh"
                 file.write_text(block.commands)
-                printed = []
-                for line in shell.run(file, limit_s):
+                output = []
+                for line in shell.run(file, timeout_s):
                     print(f"    {line}", flush=True)
-                    printed.append(line)
-                if absent := missing(block.expected, printed):
-                    raise Failed(f"block {number} did not print, or not in its place: {absent}")
+                    output.append(line)
+                if absent := find_missing_line(block.expected, output):
+                    raise TutorialError(
+                        f"block {number} did not print, or not in its place: {absent}"
+                    )
     finally:
-        shell.end()
+        shell.close()
 
 
-def with_kubectl() -> dict[str, str]:
-    """The environment, with a kubectl on its PATH."""
+def env_with_kubectl() -> dict[str, str]:
+    """Return the environment with a kubectl on PATH."""
     if shutil.which("kubectl"):
         return dict(os.environ)
-    where = subprocess.run([BUILD, "--where"], check=True, capture_output=True, text=True)
-    built = where.stdout.strip()
+    result = subprocess.run([BUILD, "--where"], check=True, capture_output=True, text=True)
+    built = result.stdout.strip()
     if shutil.which("kubectl", path=built) is None:
-        raise Failed("there is no kubectl: install it, or build one with `make controlplane`")
+        raise TutorialError(
+            "there is no kubectl: install it, or build one with `make controlplane`"
+        )
     return {**os.environ, "PATH": f"{os.environ['PATH']}:{built}"}
 
 
-def hold(page: Path, limit_s: float) -> int:
-    """Run the tutorial of a page; how many blocks it has."""
-    if LEFT_OVER.exists():
-        raise Failed(f"{LEFT_OVER} is there: end the `unmoor sim up` that uses it, or remove it")
-    found = blocks(section(page.read_text()))
-    play(found, with_kubectl(), limit_s)
-    return len(found)
+def run_tutorial(page: Path, timeout_s: float) -> int:
+    """Run the tutorial of a page and return its number of blocks."""
+    if STALE_KUBECONFIG.exists():
+        raise TutorialError(
+            f"{STALE_KUBECONFIG} is there: end the `unmoor sim up` that uses it, or remove it"
+        )
+    parsed = parse_blocks(extract_section(page.read_text()))
+    run_blocks(parsed, env_with_kubectl(), timeout_s)
+    return len(parsed)
 
 
 def main() -> int:
     argparse.ArgumentParser(description="Run the README's tutorial.").parse_args()
-    began = perf_counter()
+    started_at = perf_counter()
     try:
-        count = hold(README, BLOCK_LIMIT_S)
-    except Failed as failure:
+        count = run_tutorial(README, BLOCK_TIMEOUT_S)
+    except TutorialError as failure:
         print(f"tutorial: {failure}", file=sys.stderr)
         return 1
-    print(f"\ntutorial: {count} blocks hold, {perf_counter() - began:.0f} s")
+    print(f"\ntutorial: {count} blocks hold, {perf_counter() - started_at:.0f} s")
     return 0
 
 

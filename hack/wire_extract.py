@@ -1,8 +1,8 @@
-"""Writes how the built-in kinds look as protobuf: src/unmoor/sim/data/wire.json.
+"""Generates src/unmoor/sim/data/wire.json, the protobuf layout of the built-in kinds.
 
-Go clients send what they have as protobuf, so the embedded server must be able to read it. The
-numbers of the fields stand in the tags of the API's Go types; hack/controlplane/wire prints them
-from the very modules that the real control plane is built of.
+Go clients send protobuf, so the embedded server must decode it. The field numbers are in the struct
+tags of the API's Go types; hack/controlplane/wire prints them from the modules that the real
+control plane is built from.
 
     .venv/bin/python -m hack.wire_extract
 """
@@ -16,15 +16,15 @@ TARGET = HERE.parent / "src" / "unmoor" / "sim" / "data" / "wire.json"
 
 
 def main() -> None:
-    printed = subprocess.run(
+    result = subprocess.run(
         ["go", "run", "./wire"], cwd=HERE / "controlplane", check=True, capture_output=True
     )
-    found = json.loads(printed.stdout)
+    layouts = json.loads(result.stdout)
     lines = [
         f"{json.dumps(name)}: {json.dumps(fields, separators=(',', ':'))}"
-        for name, fields in sorted(found["messages"].items())
+        for name, fields in sorted(layouts["messages"].items())
     ]
-    kinds = json.dumps(found["kinds"], indent=1, sort_keys=True)
+    kinds = json.dumps(layouts["kinds"], indent=1, sort_keys=True)
     TARGET.write_text(
         f'{{"kinds": {kinds},\n"messages": {{\n' + ",\n".join(lines) + "\n}}\n", encoding="utf-8"
     )

@@ -1,7 +1,7 @@
-"""Objects for tests: keyword-only, sensible defaults, fixed names and times.
+"""Builders of test objects, with fixed names and times.
 
-Whatever a test does not name is ordinary: a node that is ready and ours, a pod that a ReplicaSet
-owns and that runs, a machine that has come to life. ``moment(30)`` is thirty seconds later.
+The defaults are a Ready managed node, a running ReplicaSet pod and an initialized Machine.
+``moment(30)`` is thirty seconds after NOW.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from unmoor.model.disruption_budget import (
 )
 from unmoor.model.instance import CloudInstance, InstanceState
 from unmoor.model.machine import (
-    LIVING_CONDITIONS,
+    LIFECYCLE_CONDITIONS,
     READY,
     Machine,
+    MachineResources,
     MachineSpec,
     MachineStatus,
-    ResourceRequirements,
     TemplateRef,
 )
 from unmoor.model.moment import Moment
@@ -35,7 +35,7 @@ from unmoor.model.pod import Pod, PodSpec, PodStatus
 from unmoor.model.provisioner import Consolidation, Provisioner, ProvisionerSpec
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.selector import LabelSelector
-from unmoor.model.snapshot import Identity
+from unmoor.model.snapshot import OperatorIdentity
 from unmoor.model.taint import Taint, Toleration
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -43,7 +43,7 @@ NOW = datetime(2024, 5, 1, 12, 0, 0, tzinfo=UTC)
 LONG_AGO = NOW - timedelta(days=1)
 CLUSTER = "harbour"
 SCHEME = "sim"
-IDENTITY = Identity(cluster=CLUSTER, scheme=SCHEME)
+IDENTITY = OperatorIdentity(cluster=CLUSTER, scheme=SCHEME)
 CAPACITY: dict[str, str | int | float] = {"cpu": "4", "memory": "8Gi", "pods": "110"}
 TOLERATES_CORDON = Toleration(key=names.UNSCHEDULABLE, operator="Exists", effect="NoSchedule")
 
@@ -75,7 +75,7 @@ DAEMON_SET = owner("DaemonSet", "agent")
 
 
 class NodeFields(TypedDict, total=False):
-    """What a test may say about a node."""
+    """Optional arguments of ``node``."""
 
     provider_id: str
     labels: dict[str, str]
@@ -94,33 +94,40 @@ class NodeFields(TypedDict, total=False):
     capacity: dict[str, str | int | float]
 
 
-def node(name: str = "a", **given: Unpack[NodeFields]) -> Node:
-    """A node of ours. ``is_joined`` False: as the kubelet alone makes it."""
-    is_joined, disruption = given.get("is_joined", True), given.get("disruption", "")
-    ours = {names.MANAGED_BY: CLUSTER} if given.get("is_ours", True) and is_joined else {}
-    marked = {names.DISRUPTION: disruption, names.CORDONED: disruption} if disruption else {}
-    joined = _labels(name) | {names.REGISTERED: "true", names.INITIALIZED: "true"}
+def node(name: str = "a", **overrides: Unpack[NodeFields]) -> Node:
+    """A managed node. With ``is_joined=False``, as the kubelet creates it, unregistered."""
+    is_joined, disruption = overrides.get("is_joined", True), overrides.get("disruption", "")
+    managed = {names.MANAGED_BY: CLUSTER} if overrides.get("is_ours", True) and is_joined else {}
+    disruption_annotations = (
+        {names.DISRUPTION: disruption, names.CORDONED: disruption} if disruption else {}
+    )
+    registered_labels = _labels(name) | {names.REGISTERED: "true", names.INITIALIZED: "true"}
     return Node(
         metadata=ObjectMeta(
             name=name,
             uid=f"uid-node-{name}",
             resource_version="1",
-            creation_timestamp=given.get("created_at", LONG_AGO),
-            deletion_timestamp=given.get("deleted_at"),
-            labels=(joined if is_joined else {names.HOSTNAME: name}) | given.get("labels", {}),
-            annotations=ours | marked | given.get("annotations", {}),
-            finalizers=given.get("finalizers", (names.TERMINATION_FINALIZER,)) if is_joined else (),
-            owner_references=given.get("owners", ()),
+            creation_timestamp=overrides.get("created_at", LONG_AGO),
+            deletion_timestamp=overrides.get("deleted_at"),
+            labels=(registered_labels if is_joined else {names.HOSTNAME: name})
+            | overrides.get("labels", {}),
+            annotations=managed | disruption_annotations | overrides.get("annotations", {}),
+            finalizers=overrides.get("finalizers", (names.TERMINATION_FINALIZER,))
+            if is_joined
+            else (),
+            owner_references=overrides.get("owners", ()),
         ),
         spec=NodeSpec(
-            provider_id=given.get("provider_id", f"{SCHEME}:///{name}"),
-            unschedulable=given.get("is_cordoned", False) or bool(disruption),
-            taints=given.get("taints", ()),
+            provider_id=overrides.get("provider_id", f"{SCHEME}:///{name}"),
+            unschedulable=overrides.get("is_cordoned", False) or bool(disruption),
+            taints=overrides.get("taints", ()),
         ),
         status=NodeStatus(
-            capacity=given.get("capacity", CAPACITY),
-            allocatable=given.get("allocatable", CAPACITY),
-            conditions=(condition("Ready", "True" if given.get("is_ready", True) else "False"),),
+            capacity=overrides.get("capacity", CAPACITY),
+            allocatable=overrides.get("allocatable", CAPACITY),
+            conditions=(
+                condition("Ready", "True" if overrides.get("is_ready", True) else "False"),
+            ),
         ),
     )
 
@@ -136,7 +143,7 @@ def _labels(name: str) -> dict[str, str]:
 
 
 class PodFields(TypedDict, total=False):
-    """What a test may say about a pod."""
+    """Optional arguments of ``pod``."""
 
     on: str
     namespace: str
@@ -156,41 +163,41 @@ class PodFields(TypedDict, total=False):
     created_at: datetime
 
 
-def pod(name: str = "web-1", **given: Unpack[PodFields]) -> Pod:
+def pod(name: str = "web-1", **overrides: Unpack[PodFields]) -> Pod:
     """A running pod of a ReplicaSet. ``gone_by`` makes it terminate."""
-    ready = (condition("Ready", "True" if given.get("is_ready", True) else "False"),)
+    ready = (condition("Ready", "True" if overrides.get("is_ready", True) else "False"),)
     return Pod(
         metadata=ObjectMeta(
             name=name,
-            namespace=given.get("namespace", "shop"),
-            uid=given.get("uid", "") or f"uid-pod-{given.get('namespace', 'shop')}-{name}",
+            namespace=overrides.get("namespace", "shop"),
+            uid=overrides.get("uid", "") or f"uid-pod-{overrides.get('namespace', 'shop')}-{name}",
             resource_version="1",
-            creation_timestamp=given.get("created_at", LONG_AGO),
-            deletion_timestamp=given.get("gone_by"),
+            creation_timestamp=overrides.get("created_at", LONG_AGO),
+            deletion_timestamp=overrides.get("gone_by"),
             deletion_grace_period_seconds=None
-            if given.get("gone_by") is None
-            else given.get("grace_s", 30),
-            labels=given.get("labels", {"app": "web"}),
-            annotations=given.get("annotations", {}),
-            owner_references=given.get("owners", (REPLICA_SET,)),
+            if overrides.get("gone_by") is None
+            else overrides.get("grace_s", 30),
+            labels=overrides.get("labels", {"app": "web"}),
+            annotations=overrides.get("annotations", {}),
+            owner_references=overrides.get("owners", (REPLICA_SET,)),
         ),
         spec=PodSpec(
-            node_name=given.get("on", "a"),
-            priority_class_name=given.get("priority_class", ""),
-            termination_grace_period_seconds=given.get("grace_s", 30),
-            tolerations=given.get("tolerations", ()),
-            volumes=given.get("volumes", ()),
+            node_name=overrides.get("on", "a"),
+            priority_class_name=overrides.get("priority_class", ""),
+            termination_grace_period_seconds=overrides.get("grace_s", 30),
+            tolerations=overrides.get("tolerations", ()),
+            volumes=overrides.get("volumes", ()),
         ),
         status=PodStatus(
-            phase=given.get("phase", "Running"),
-            conditions=given.get("conditions", ready),
-            nominated_node_name=given.get("nominated_to", ""),
+            phase=overrides.get("phase", "Running"),
+            conditions=overrides.get("conditions", ready),
+            nominated_node_name=overrides.get("nominated_to", ""),
         ),
     )
 
 
 def daemon_pod(name: str = "agent-1", *, on: str = "a") -> Pod:
-    """A pod that every node has."""
+    """A DaemonSet pod."""
     return pod(
         name, on=on, namespace="kube-system", owners=(DAEMON_SET,), tolerations=(TOLERATES_CORDON,)
     )
@@ -202,7 +209,7 @@ def mirror_pod(name: str = "proxy-1", *, on: str = "a") -> Pod:
 
 
 class MachineFields(TypedDict, total=False):
-    """What a test may say about a machine."""
+    """Optional arguments of ``machine``."""
 
     provider_id: str
     provisioner: str
@@ -223,38 +230,40 @@ class MachineFields(TypedDict, total=False):
     is_new: bool
 
 
-def machine(name: str = "m-a", **given: Unpack[MachineFields]) -> Machine:
-    """A machine of ours that is up; ``is_new`` makes it one that nobody has looked at yet."""
-    is_new = given.get("is_new", False)
-    ours = {names.MANAGED_BY: CLUSTER} if given.get("is_ours", True) else {}
-    living = tuple(condition(kind) for kind in (*LIVING_CONDITIONS, READY))
-    known = f"{SCHEME}:///{name.removeprefix('m-')}"
+def machine(name: str = "m-a", **overrides: Unpack[MachineFields]) -> Machine:
+    """An initialized managed Machine; with ``is_new``, one that was never reconciled."""
+    is_new = overrides.get("is_new", False)
+    managed = {names.MANAGED_BY: CLUSTER} if overrides.get("is_ours", True) else {}
+    ready_conditions = tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, READY))
+    default_provider_id = f"{SCHEME}:///{name.removeprefix('m-')}"
     return Machine(
         metadata=ObjectMeta(
             name=name,
             uid=f"uid-machine-{name}",
             resource_version="1",
-            creation_timestamp=given.get("created_at", LONG_AGO),
-            deletion_timestamp=given.get("deleted_at"),
-            labels=({} if is_new else _labels(given.get("node_name", "a")))
-            | {names.PROVISIONER_NAME: given.get("provisioner", "default")}
-            | given.get("labels", {}),
-            annotations=ours | given.get("annotations", {}),
-            finalizers=() if is_new else given.get("finalizers", (names.TERMINATION_FINALIZER,)),
-            owner_references=given.get("owners", ()),
+            creation_timestamp=overrides.get("created_at", LONG_AGO),
+            deletion_timestamp=overrides.get("deleted_at"),
+            labels=({} if is_new else _labels(overrides.get("node_name", "a")))
+            | {names.PROVISIONER_NAME: overrides.get("provisioner", "default")}
+            | overrides.get("labels", {}),
+            annotations=managed | overrides.get("annotations", {}),
+            finalizers=()
+            if is_new
+            else overrides.get("finalizers", (names.TERMINATION_FINALIZER,)),
+            owner_references=overrides.get("owners", ()),
         ),
         spec=MachineSpec(
-            taints=given.get("taints", ()),
-            startup_taints=given.get("startup_taints", ()),
-            resources=ResourceRequirements(requests=given.get("requests", {})),
-            requirements=given.get("requirements", ()),
+            taints=overrides.get("taints", ()),
+            startup_taints=overrides.get("startup_taints", ()),
+            resources=MachineResources(requests=overrides.get("requests", {})),
+            requirements=overrides.get("requirements", ()),
         ),
         status=MachineStatus(
-            node_name="" if is_new else given.get("node_name", "a"),
-            provider_id=given.get("provider_id", "" if is_new else known),
-            capacity={} if is_new else (given.get("capacity", CAPACITY)),
+            node_name="" if is_new else overrides.get("node_name", "a"),
+            provider_id=overrides.get("provider_id", "" if is_new else default_provider_id),
+            capacity={} if is_new else (overrides.get("capacity", CAPACITY)),
             allocatable={} if is_new else CAPACITY,
-            conditions=given.get("conditions", () if is_new else living),
+            conditions=overrides.get("conditions", () if is_new else ready_conditions),
         ),
     )
 
@@ -268,7 +277,7 @@ def provisioner(
     deleted_at: datetime | None = None,
     weight: int | None = None,
 ) -> Provisioner:
-    """A valid provisioner with nothing switched on."""
+    """A valid provisioner with no disruption method enabled."""
     consolidation = None if is_consolidated is None else Consolidation(enabled=is_consolidated)
     return Provisioner(
         metadata=ObjectMeta(
@@ -288,8 +297,8 @@ def provisioner(
     )
 
 
-class BudgetFields(TypedDict, total=False):
-    """What a test may say about a budget."""
+class PdbFields(TypedDict, total=False):
+    """Optional arguments of ``pdb``."""
 
     namespace: str
     allowed: int
@@ -301,26 +310,26 @@ class BudgetFields(TypedDict, total=False):
     policy: str
 
 
-def budget(name: str = "web", **given: Unpack[BudgetFields]) -> PodDisruptionBudget:
-    """A budget over the pods labelled app=web that allows nothing."""
+def pdb(name: str = "web", **overrides: Unpack[PdbFields]) -> PodDisruptionBudget:
+    """A PDB that selects app=web and allows no disruptions."""
     return PodDisruptionBudget(
         metadata=ObjectMeta(
             name=name,
-            namespace=given.get("namespace", "shop"),
+            namespace=overrides.get("namespace", "shop"),
             uid=f"uid-budget-{name}",
             resource_version="1",
         ),
         spec=PodDisruptionBudgetSpec(
-            min_available=given.get("min_available", 1),
-            max_unavailable=given.get("max_unavailable"),
-            selector=LabelSelector(match_labels=given.get("selector", {"app": "web"})),
-            unhealthy_pod_eviction_policy=given.get("policy", "IfHealthyBudget"),
+            min_available=overrides.get("min_available", 1),
+            max_unavailable=overrides.get("max_unavailable"),
+            selector=LabelSelector(match_labels=overrides.get("selector", {"app": "web"})),
+            unhealthy_pod_eviction_policy=overrides.get("policy", "IfHealthyBudget"),
         ),
         status=PodDisruptionBudgetStatus(
-            disruptions_allowed=given.get("allowed", 0),
-            current_healthy=given.get("healthy", 1),
-            desired_healthy=given.get("needed", 1),
-            expected_pods=given.get("healthy", 1),
+            disruptions_allowed=overrides.get("allowed", 0),
+            current_healthy=overrides.get("healthy", 1),
+            desired_healthy=overrides.get("needed", 1),
+            expected_pods=overrides.get("healthy", 1),
         ),
     )
 
@@ -334,7 +343,7 @@ def disruption(
     created_at: datetime = NOW,
     **status: Any,
 ) -> disruptions.Disruption:
-    """A command about nodes of these names."""
+    """A Disruption of the named nodes."""
     return disruptions.Disruption(
         metadata=ObjectMeta(
             name=name,
@@ -346,12 +355,12 @@ def disruption(
             method=method,
             nodes=tuple(
                 disruptions.DisruptedNode(
-                    name=one,
-                    uid=f"uid-node-{one}",
-                    machine=f"m-{one}",
-                    machine_uid=f"uid-machine-m-{one}",
+                    name=node_name,
+                    uid=f"uid-node-{node_name}",
+                    machine=f"m-{node_name}",
+                    machine_uid=f"uid-machine-m-{node_name}",
                 )
-                for one in nodes
+                for node_name in nodes
             ),
         ),
         status=disruptions.DisruptionStatus(phase=phase, **status),
@@ -359,7 +368,7 @@ def disruption(
 
 
 class InstanceFields(TypedDict, total=False):
-    """What a test may say about an instance."""
+    """Optional arguments of ``instance``."""
 
     state: InstanceState
     cluster: str
@@ -369,32 +378,32 @@ class InstanceFields(TypedDict, total=False):
     labels: dict[str, str]
 
 
-def instance(name: str = "a", **given: Unpack[InstanceFields]) -> CloudInstance:
+def instance(name: str = "a", **overrides: Unpack[InstanceFields]) -> CloudInstance:
     """A running instance of this cluster."""
     return CloudInstance(
         provider_id=f"{SCHEME}:///{name}",
-        state=given.get("state", InstanceState.RUNNING),
+        state=overrides.get("state", InstanceState.RUNNING),
         instance_type="m.large",
         zone="z1",
         capacity_type=names.ON_DEMAND,
-        cluster=given.get("cluster", CLUSTER),
-        token=given.get("token", ""),
-        machine=given.get("machine_name", "") or f"m-{name}",
-        launched_at=given.get("launched_at", LONG_AGO),
-        labels=given.get("labels", {}),
+        cluster=overrides.get("cluster", CLUSTER),
+        token=overrides.get("token", ""),
+        machine=overrides.get("machine_name", "") or f"m-{name}",
+        launched_at=overrides.get("launched_at", LONG_AGO),
+        labels=overrides.get("labels", {}),
         capacity={"cpu": 4000, "memory": 8 * 2**30, "pods": 110},
         allocatable={"cpu": 3900, "memory": 7 * 2**30, "pods": 110},
     )
 
 
-def changed(obj: T, **fields: Any) -> T:
-    """The same object with some fields changed; ``metadata__labels`` reaches one level down."""
+def replace_fields(obj: T, **fields: Any) -> T:
+    """Copy an object with fields replaced; ``metadata__labels`` reaches one level down."""
     direct: dict[str, Any] = {}
     for name, value in fields.items():
-        part, deeper, attribute = name.partition("__")
-        if deeper:
-            held = direct.get(part, getattr(obj, part))
-            direct[part] = msgspec.structs.replace(held, **{attribute: value})
+        part, separator, attribute = name.partition("__")
+        if separator:
+            parent = direct.get(part, getattr(obj, part))
+            direct[part] = msgspec.structs.replace(parent, **{attribute: value})
         else:
             direct[part] = value
     return msgspec.structs.replace(obj, **direct)

@@ -1,6 +1,6 @@
-"""Certificates of the test control plane: one authority for servers and clients.
+"""Certificates of the test control plane, with one CA for servers and clients.
 
-Kubernetes reads a user from a certificate's common name and its groups from the organization.
+Kubernetes takes the user from a certificate's common name, and the groups from its organization.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ AUTHORITY: Final = {NameOID.COMMON_NAME: "unmoor test authority"}
 
 
 def write(directory: Path) -> None:
-    """One authority for servers and clients, and the key that signs service account tokens."""
+    """Write the CA, the server and admin certificates, and the service account signing key."""
     admin = {NameOID.COMMON_NAME: "certificate-admin", NameOID.ORGANIZATION_NAME: "system:masters"}
-    here = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
-    names = [here, x509.DNSName("localhost"), x509.DNSName("kubernetes.default.svc")]
+    loopback = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
+    names = [loopback, x509.DNSName("localhost"), x509.DNSName("kubernetes.default.svc")]
     ca = x509.BasicConstraints(ca=True, path_length=0)
-    signs = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
+    key_usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
 
     authority = _write_key(directory / "ca.key")
     _write_key(directory / "accounts.key")
     for stem, subject, extensions in (
-        ("ca", AUTHORITY, [(ca, True), (signs, True)]),
+        ("ca", AUTHORITY, [(ca, True), (key_usage, True)]),
         ("server", {NameOID.COMMON_NAME: "server"}, [(x509.SubjectAlternativeName(names), False)]),
         ("admin", admin, []),
     ):
@@ -41,7 +41,7 @@ def write(directory: Path) -> None:
 
 
 def issue(directory: Path, common_name: str, stem: Path) -> None:
-    """One more client of the authority in ``directory``: ``stem`` with .crt and .key."""
+    """Issue a client certificate from the CA in ``directory``, as ``stem``.crt and .key."""
     pem = (directory / "ca.key").read_bytes()
     authority = serialization.load_pem_private_key(pem, None)
     assert isinstance(authority, ec.EllipticCurvePrivateKey)

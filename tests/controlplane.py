@@ -1,18 +1,12 @@
-"""The real Kubernetes control plane, started for some tests and gone after them.
+"""A real Kubernetes control plane for tests, and the reference for the simulator.
 
-It is the judge of everything that we imitate: etcd, API server, controller manager and
-scheduler, built from source by hack/controlplane/build.sh and run as plain processes on the
-loopback interface. There is no kubelet: nodes are objects, and a node stays ready only as long
-as somebody writes its heartbeat.
+etcd, kube-apiserver, kube-controller-manager and kube-scheduler are built by
+hack/controlplane/build.sh and run as processes on the loopback interface. There is no kubelet, so a
+node stays Ready only while a test writes its heartbeat.
 
-    with controlplane.ControlPlane() as plane:
-        plane.wait_for_service_account()
-        plane.kubectl("create", "deployment", "web", "--image=web")
-
-Nothing outlives the tests. All programs are in one process group led by a keeper, a shell that
-reads from a pipe of ours; when this process ends, however it ends, the pipe closes and the
-keeper kills its group. (PR_SET_PDEATHSIG was rejected: it fires when the *thread* that started
-a child ends.)
+All components share a process group led by a watchdog shell that reads from our pipe. When this
+process exits, the pipe closes and the watchdog kills the group. PR_SET_PDEATHSIG would not do: it
+fires when the parent *thread* exits.
 """
 
 import contextlib
@@ -53,43 +47,45 @@ ADMIN_TOKEN: Final = "admin-token"
 UNPRIVILEGED_TOKEN: Final = "unprivileged-token"
 
 POLL_S: Final = 0.05
-READY_S: Final = 60.0  # a start takes 2 s; the rest is for a crowded machine
+READY_S: Final = 60.0  # A start takes 2 s; the rest allows for a loaded machine.
 TERMINATE_S: Final = 10.0  # then a component is killed
 LOG_TAIL_LINES: Final = 15
 
 
 class ControlPlaneError(RuntimeError):
-    """The control plane did not do what the harness asked of it; says where the logs are."""
+    """The control plane failed. The message names the log file."""
 
 
 def binaries_or_skip() -> Path:
-    """The directory with the built programs; without them the test skips, and fails in CI."""
+    """Return the directory of the binaries. Without them, skip the test, or fail in CI."""
     if subprocess.run([BUILD, "--check"], check=False).returncode != 0:
         go = "" if shutil.which("go") else "install Go, which is not on PATH, then "
-        tools.refuse(
+        tools.skip_or_fail(
             "the real Kubernetes control plane",
             f"{go}run hack/controlplane/build.sh (about 5 minutes the first time)",
         )
-    where = subprocess.run([BUILD, "--where"], check=True, capture_output=True, text=True)
-    return Path(where.stdout.strip())
+    result = subprocess.run([BUILD, "--where"], check=True, capture_output=True, text=True)
+    return Path(result.stdout.strip())
 
 
-def eventually(what: str, probe: Callable[[], T], *, timeout_s: float = 30.0) -> T:
-    """Ask again until the answer is true, and return it: real servers take real time."""
+def eventually(description: str, probe: Callable[[], T], *, timeout_s: float = 30.0) -> T:
+    """Poll until the result is truthy, and return it. Uses real time."""
     deadline = time.monotonic() + timeout_s  # noqa: TID251 - see the docstring
-    while not (answer := probe()):
+    while not (result := probe()):
         if time.monotonic() > deadline:  # noqa: TID251
-            raise ControlPlaneError(f"no {what} within {timeout_s:g} s; last answer: {answer!r}")
+            raise ControlPlaneError(
+                f"no {description} within {timeout_s:g} s; last answer: {result!r}"
+            )
         time.sleep(POLL_S)  # noqa: TID251
-    return answer
+    return result
 
 
 @dataclass(frozen=True)
 class NodeMonitor:
-    """How soon the controller manager gives up on a silent node; Kubernetes' own defaults.
+    """kube-controller-manager's node monitor timing, with the Kubernetes defaults.
 
-    It then says Ready=Unknown and taints the node NoSchedule. The NoExecute taint follows only
-    while another node is ready: when all fall silent, the controller suspects itself.
+    An unresponsive node becomes Ready=Unknown and is tainted NoSchedule. The NoExecute taint
+    follows only while another node is Ready.
     """
 
     period_s: float = 5.0
@@ -98,13 +94,12 @@ class NodeMonitor:
 
 
 class ControlPlane:
-    """One control plane with data, ports, certificates and logs of its own.
+    """A control plane with its own data, ports, certificates and logs.
 
-    `directory` is kept when given (logs and kubeconfig; etcd's data goes), else it is a temporary
-    one. etcd and the API server always run, the other `components` when named; without the
-    controller manager nobody makes service accounts, so the admission plugin that demands them
-    is off. `extra_args` come last on the command line and so win. Enter it as a context, or call
-    `start` and `stop`.
+    `directory` is kept if given, except for etcd's data. etcd and the API server always run, other
+    `components` when named. Without the controller manager, the ServiceAccount admission plugin is
+    disabled. `extra_args` override the defaults. Use it as a context manager, or call `start` and
+    `stop`.
     """
 
     def __init__(
@@ -127,23 +122,23 @@ class ControlPlane:
         self._node_monitor = node_monitor or NodeMonitor()
         self.ports = {component: ports.free() for component in ALL}
         self._peer_port = ports.free()
-        self._keeper: subprocess.Popen[bytes] | None = None
+        self._watchdog: subprocess.Popen[bytes] | None = None
         self._running: dict[Component, subprocess.Popen[bytes]] = {}
 
     @property
     def url(self) -> str:
-        """Where the API server answers, with a certificate that `ca_file` vouches for."""
+        """The API server's URL. `ca_file` verifies its certificate."""
         return f"https://127.0.0.1:{self.ports['kube-apiserver']}"
 
     def log_file(self, component: Component) -> Path:
-        """What the component says, over all its restarts."""
+        """The component's log, across restarts."""
         return self.directory / f"{component}.log"
 
     def pids(self) -> dict[Component, int]:
         """The process of each running component."""
         return {component: process.pid for component, process in self._running.items()}
 
-    # ------------------------------------------------------------------------------- life and death
+    # Lifecycle
 
     def __enter__(self) -> Self:
         self.start()
@@ -159,7 +154,7 @@ class ControlPlane:
 
     def start(self) -> None:
         """Start everything and return when it is ready; on failure nothing is left running."""
-        self._keeper = subprocess.Popen(
+        self._watchdog = subprocess.Popen(
             ["/bin/sh", "-c", "trap '' INT TERM HUP; read -r _; kill -KILL 0"],
             stdin=subprocess.PIPE,
             process_group=0,
@@ -171,7 +166,7 @@ class ControlPlane:
                 self._launch(component)
                 self._await_ready(component)
             clients = [c for c in self._components if c not in self._running]
-            for component in clients:  # at once: they do not need each other
+            for component in clients:  # In parallel: they are independent.
                 self._launch(component)
             for component in clients:
                 self._await_ready(component)
@@ -180,7 +175,7 @@ class ControlPlane:
             raise
 
     def stop(self) -> None:
-        """Kill everything, as no one will miss the data, and remove what is temporary."""
+        """Kill all components and remove temporary files."""
         self._kill_all()
         shutil.rmtree(self.directory / "etcd", ignore_errors=True)
         if not self._directory_is_kept:
@@ -192,7 +187,7 @@ class ControlPlane:
         self._await_ready(component)
 
     def stop_component(self, component: Component) -> None:
-        """Ask one component to end, and return when it is gone and its port is free."""
+        """Stop one component, and wait until its port is free."""
         process = self._running.pop(component)
         process.terminate()
         try:
@@ -204,11 +199,11 @@ class ControlPlane:
         eventually(f"free port {port} after {component}", lambda: ports.is_free(port))
 
     def restart_apiserver(self) -> None:
-        """Same port, same data, all connections cut; the others find it again by themselves."""
+        """Restart on the same port and data, dropping all connections."""
         self.stop_component("kube-apiserver")
         self.start_component("kube-apiserver")
 
-    # ------------------------------------------------------------------------------------------ use
+    # Client
 
     def kubectl(
         self,
@@ -226,7 +221,7 @@ class ControlPlane:
             text=True,
             check=False,
             timeout=timeout_s,
-            # Caches and preferences stay in our directory; no proxy comes between.
+            # Keep kubectl's caches in our directory, and bypass any proxy.
             env={"KUBECONFIG": str(self.kubeconfig), "HOME": str(self.directory)},
         )
         if check and result.returncode != 0:
@@ -235,8 +230,8 @@ class ControlPlane:
 
     def get(self, *args: str) -> dict[str, Any]:
         """`kubectl get`, decoded."""
-        answer: dict[str, Any] = json.loads(self.kubectl("get", *args, "--output=json").stdout)
-        return answer
+        decoded: dict[str, Any] = json.loads(self.kubectl("get", *args, "--output=json").stdout)
+        return decoded
 
     def create(self, *manifests: Mapping[str, object]) -> None:
         """`kubectl create` all of them in one go; status is kept where the server keeps it."""
@@ -244,15 +239,15 @@ class ControlPlane:
         self.kubectl("create", "--filename=-", input=json.dumps(body))
 
     def wait_for_service_account(self, namespace: str = "default", name: str = "default") -> None:
-        """Until it exists no pod may be created there; the controller manager makes it."""
-        find = ("get", "serviceaccount", name, f"--namespace={namespace}", "--ignore-not-found")
-        eventually(f"service account {namespace}/{name}", lambda: self.kubectl(*find).stdout)
+        """Wait for the ServiceAccount, without which no pod can be created."""
+        command = ("get", "serviceaccount", name, f"--namespace={namespace}", "--ignore-not-found")
+        eventually(f"service account {namespace}/{name}", lambda: self.kubectl(*command).stdout)
 
-    # ------------------------------------------------------------------------------------ mechanics
+    # Internals
 
     def _launch(self, component: Component) -> None:
         assert component not in self._running, f"{component} is already running"
-        assert self._keeper is not None, "start comes before start_component"
+        assert self._watchdog is not None, "start comes before start_component"
         with self.log_file(component).open("ab") as log:
             self._running[component] = subprocess.Popen(
                 [
@@ -265,7 +260,7 @@ class ControlPlane:
                 stderr=log,
                 cwd=self.directory,
                 env={"HOME": str(self.directory), "PATH": os.defpath},
-                process_group=self._keeper.pid,
+                process_group=self._watchdog.pid,
             )
 
     def _await_ready(self, component: Component) -> None:
@@ -283,7 +278,7 @@ class ControlPlane:
         tail = "\n".join(log.read_text(errors="replace").splitlines()[-LOG_TAIL_LINES:])
         if process.returncode is not None:
             del self._running[component]
-        self._directory_is_kept = True  # the log is what the reader needs now
+        self._directory_is_kept = True  # Keep the log for debugging.
         raise ControlPlaneError(f"{component} is {state}; the end of {log}:\n{tail}")
 
     def _is_ready(self, component: Component) -> bool:
@@ -304,20 +299,21 @@ class ControlPlane:
                 return False
 
     def _kill_all(self) -> None:
-        if self._keeper is None:
+        if self._watchdog is None:
             return
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(self._keeper.pid, signal.SIGKILL)
-        for process in (*self._running.values(), self._keeper):
+            os.killpg(self._watchdog.pid, signal.SIGKILL)
+        for process in (*self._running.values(), self._watchdog):
             process.wait()
-        assert self._keeper.stdin is not None
-        self._keeper.stdin.close()
+        assert self._watchdog.stdin is not None
+        self._watchdog.stdin.close()
         self._running.clear()
-        self._keeper = None
+        self._watchdog = None
 
     def _write_users(self) -> None:
         (self.directory / "tokens.csv").write_text(
-            f"{ADMIN_TOKEN},admin,admin-uid,system:masters\n{UNPRIVILEGED_TOKEN},nobody,nobody-uid\n"
+            f"{ADMIN_TOKEN},admin,admin-uid,system:masters\n"
+            f"{UNPRIVILEGED_TOKEN},nobody,nobody-uid\n"
         )
         users: dict[str, dict[str, str]] = {
             TOKEN: {"token": ADMIN_TOKEN},
@@ -341,23 +337,23 @@ class ControlPlane:
         self.kubeconfig.write_text(json.dumps(config, indent=2))
 
     def _arguments(self, component: Component) -> list[str]:
-        here, etcd = self.directory, f"http://127.0.0.1:{self.ports['etcd']}"
-        served = [
+        directory, etcd = self.directory, f"http://127.0.0.1:{self.ports['etcd']}"
+        serving_flags = [
             f"--secure-port={self.ports[component]}",
             "--bind-address=127.0.0.1",
-            f"--tls-cert-file={here}/server.crt",
-            f"--tls-private-key-file={here}/server.key",
+            f"--tls-cert-file={directory}/server.crt",
+            f"--tls-private-key-file={directory}/server.key",
         ]
         client = [f"--kubeconfig={self.kubeconfig}", "--leader-elect=false"]
         match component:
             case "etcd":
                 return self._etcd_arguments(etcd)
             case "kube-apiserver":
-                return [*served, f"--etcd-servers={etcd}", *self._apiserver_arguments()]
+                return [*serving_flags, f"--etcd-servers={etcd}", *self._apiserver_arguments()]
             case "kube-controller-manager":
-                return [*served, *client, *self._controller_manager_arguments()]
+                return [*serving_flags, *client, *self._controller_manager_arguments()]
             case "kube-scheduler":
-                return [*served, *client]
+                return [*serving_flags, *client]
 
     def _etcd_arguments(self, url: str) -> list[str]:
         peer = f"http://127.0.0.1:{self._peer_port}"
@@ -373,21 +369,24 @@ class ControlPlane:
         ]
 
     def _apiserver_arguments(self) -> list[str]:
-        here, is_alone = self.directory, "kube-controller-manager" not in self._components
+        directory, lacks_controller_manager = (
+            self.directory,
+            "kube-controller-manager" not in self._components,
+        )
         return [
             f"--client-ca-file={self.ca_file}",
-            f"--token-auth-file={here}/tokens.csv",
+            f"--token-auth-file={directory}/tokens.csv",
             "--authorization-mode=RBAC",
             "--service-account-issuer=https://kubernetes.default.svc",
-            f"--service-account-key-file={here}/accounts.key",
-            f"--service-account-signing-key-file={here}/accounts.key",
+            f"--service-account-key-file={directory}/accounts.key",
+            f"--service-account-signing-key-file={directory}/accounts.key",
             "--service-cluster-ip-range=10.0.0.0/24",
             # Loopback may not be advertised, and a machine may have nothing else.
             "--advertise-address=192.0.2.1",
             "--endpoint-reconciler-type=none",
-            # Else open watches hold up the end of the process for a minute.
+            # Otherwise open watches delay the shutdown by a minute.
             "--shutdown-watch-termination-grace-period=1s",
-            *(["--disable-admission-plugins=ServiceAccount"] if is_alone else []),
+            *(["--disable-admission-plugins=ServiceAccount"] if lacks_controller_manager else []),
         ]
 
     def _controller_manager_arguments(self) -> list[str]:

@@ -1,7 +1,7 @@
-"""Ports for the servers of tests, below the range that the kernel hands to outgoing connections.
+"""Ports for test servers, below the kernel's ephemeral range.
 
-So nobody takes a server's port while it restarts. Nor do other tests: a process takes ports from
-blocks of its own, each marked by a lock that ends with the process.
+No outgoing connection can take a port while its server restarts. Each test process locks its own
+blocks of ports.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Final
 
 FIRST: Final = 20_000
 BLOCKS: Final = 180
-IN_A_BLOCK: Final = 64
+BLOCK_SIZE: Final = 64
 
 
 def is_free(port: int) -> bool:
-    """Nobody listens there now."""
+    """Check that nothing listens on the port."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -31,27 +31,27 @@ def is_free(port: int) -> bool:
 
 
 def free() -> int:
-    """The next port that nobody listens on. Raises RuntimeError when there is none."""
+    """Return the next free port. Raises RuntimeError if there is none."""
     for port in _PORTS:
         if is_free(port):
             return port
-    raise RuntimeError(f"no free port from {FIRST} to {FIRST + BLOCKS * IN_A_BLOCK}")
+    raise RuntimeError(f"no free port from {FIRST} to {FIRST + BLOCKS * BLOCK_SIZE}")
 
 
-def _own() -> Iterator[int]:
-    """All ports of one block after the other, and then again."""
-    ours: list[int] = []
-    for turn in range(BLOCKS):
-        block = (os.getpid() + turn) % BLOCKS
-        if _take(block):
-            ours += range(FIRST + block * IN_A_BLOCK, FIRST + (block + 1) * IN_A_BLOCK)
-            yield from ours[-IN_A_BLOCK:]
-    while any(map(is_free, ours)):
-        yield from ours
+def _reserved_ports() -> Iterator[int]:
+    """Yield the ports of each block that can be locked, then cycle through them."""
+    reserved: list[int] = []
+    for offset in range(BLOCKS):
+        block = (os.getpid() + offset) % BLOCKS
+        if _lock_block(block):
+            reserved += range(FIRST + block * BLOCK_SIZE, FIRST + (block + 1) * BLOCK_SIZE)
+            yield from reserved[-BLOCK_SIZE:]
+    while any(map(is_free, reserved)):
+        yield from reserved
 
 
-def _take(block: int) -> bool:
-    """False when another process has it."""
+def _lock_block(block: int) -> bool:
+    """Return False if another process holds the block."""
     path = Path(tempfile.gettempdir()) / f"unmoor-ports-{os.getuid()}-{block}"
     lock = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
@@ -62,4 +62,4 @@ def _take(block: int) -> bool:
     return True  # and keep it open
 
 
-_PORTS: Final = _own()
+_PORTS: Final = _reserved_ports()

@@ -1,4 +1,4 @@
-"""The dump of a cluster that Karpenter v1 ran (tests/data/README.md)."""
+"""The dump of a cluster that Karpenter v1 managed (tests/data/README.md)."""
 
 from __future__ import annotations
 
@@ -7,24 +7,26 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from unmoor.app.replay.world import Restored
-from unmoor.app.survey import Options, Survey, adoption, from_files
+from unmoor.app.survey import ClusterSnapshot, SnapshotOptions, adoption, from_files
 from unmoor.model import kinds
 from unmoor.model.provisioner import Consolidation
-from unmoor.sim.world import Delays, World
+from unmoor.sim.world import Environment, SimDelays
 
 DUMP = Path(__file__).parent / "data" / "karpenter-n100.json.gz"
 TYPES = DUMP.with_name("karpenter-n100-types.json")
 
 
-def consolidating() -> Survey:
-    """With consolidation switched on, as it was for Karpenter right after the dump."""
-    survey = from_files([DUMP], Options(prices=str(TYPES), keeps_raw=True))
-    (pool,) = survey.store.sorted(kinds.PROVISIONERS)
+def load_with_consolidation() -> ClusterSnapshot:
+    """Load the dump with consolidation enabled, as it was for Karpenter right afterwards."""
+    snapshot = from_files([DUMP], SnapshotOptions(prices=str(TYPES), keeps_raw=True))
+    (pool,) = snapshot.store.sorted(kinds.PROVISIONERS)
     spec = replace(pool.spec, consolidation=Consolidation(enabled=True))
-    adoption.put(survey.store, replace(pool, spec=spec))
-    return survey
+    adoption.overwrite(snapshot.store, replace(pool, spec=spec))
+    return snapshot
 
 
-async def world_of(survey: Survey, given: dict[str, str], delays: Delays) -> World:
-    """A world with a surveyed cluster in it, and these settings."""
-    return Restored(survey, settings=given, delays=delays)
+async def restore_env(
+    snapshot: ClusterSnapshot, overrides: dict[str, str], delays: SimDelays
+) -> Environment:
+    """Restore a snapshot into a simulated cluster with these settings."""
+    return Restored(snapshot, settings=overrides, delays=delays)

@@ -37,70 +37,78 @@ SHUTDOWN = {
     "STO-": 4,
     "VOL-": 7,
 }
-WANTED = {
+EXPECTED_IDS = {
     *(f"{group}{n}" for group, last in SHUTDOWN.items() for n in range(1, last + 1)),
     *(f"T{number:03}" for number in range(1, 457)),
     *("V405", "V407"),
 }
 
 
-def order(case: str) -> tuple[bool, str]:
+def sort_key(case: str) -> tuple[bool, str]:
     return "-" in case, re.sub(r"\d+", lambda number: number[0].zfill(3), case)
 
 
 @functools.cache
-def names_in(path: str) -> set[str]:
+def function_names(path: str) -> set[str]:
     module = ast.parse((ROOT / path).read_text())
     kinds = (ast.FunctionDef, ast.AsyncFunctionDef)
     return {node.name for node in module.body if isinstance(node, kinds)}
 
 
-def test_every_named_test_exists() -> None:
-    both = (*CASES, *SENTENCES)
-    named = [one["status"].removeprefix("test:") for one in both if one["status"][:5] == "test:"]
-    missing = [test for test in named if test.split("::")[1] not in names_in(test.split("::")[0])]
+def test_every_referenced_test_exists() -> None:
+    entries = (*CASES, *SENTENCES)
+    referenced = [
+        case["status"].removeprefix("test:") for case in entries if case["status"][:5] == "test:"
+    ]
+    missing = [
+        test
+        for test in referenced
+        if test.split("::")[1] not in function_names(test.split("::")[0])
+    ]
 
     assert missing == []
 
 
-def test_every_named_test_names_its_case() -> None:
-    """In its name, or, where it is a row of a table, beside the row."""
-    silent = []
-    for one in CASES:
-        path, _, test = one["status"].removeprefix("test:").partition("::")
-        if test and not test.startswith(f"test_{one['id'].lower().replace('-', '_')}_"):
-            silent += [one["id"]] * (f"# {one['id']}\n" not in (ROOT / path).read_text())
+def test_every_referenced_test_mentions_its_case() -> None:
+    """In the test's name, or in a comment beside its parameters."""
+    unmentioned = []
+    for case in CASES:
+        path, _, test = case["status"].removeprefix("test:").partition("::")
+        if test and not test.startswith(f"test_{case['id'].lower().replace('-', '_')}_"):
+            unmentioned += [case["id"]] * (f"# {case['id']}\n" not in (ROOT / path).read_text())
 
-    assert silent == []
+    assert unmentioned == []
 
 
-def test_nine_of_ten_run() -> None:
-    run = [one for one in CASES if one["status"].startswith("test:")]
+def test_at_least_90_percent_of_cases_are_tested() -> None:
+    tested = [case for case in CASES if case["status"].startswith("test:")]
 
-    assert len(run) >= 0.9 * len(CASES)
+    assert len(tested) >= 0.9 * len(CASES)
 
 
 def test_every_exclusion_has_a_code_and_a_reason() -> None:
-    excluded = [one["status"] for one in CASES if one["status"][:5] != "test:"]
+    excluded = [case["status"] for case in CASES if case["status"][:5] != "test:"]
 
     assert [status for status in excluded if not CODE.match(status)] == []
 
 
-def test_every_case_is_there_once_and_in_order() -> None:
-    listed = [one["id"] for one in CASES]
+def test_cases_are_complete_unique_and_sorted() -> None:
+    listed = [case["id"] for case in CASES]
 
-    assert listed == sorted(set(listed), key=order)
-    assert sorted(WANTED - set(listed)) == []
-
-
-def test_every_case_says_what_it_is() -> None:
-    assert [one["id"] for one in CASES if len(one["summary"].split()) < 3] == []
+    assert listed == sorted(set(listed), key=sort_key)
+    assert sorted(EXPECTED_IDS - set(listed)) == []
 
 
-def test_every_sentence_has_its_place_and_a_test() -> None:
-    listed = [one["at"] for one in SENTENCES]
+def test_every_case_has_a_summary() -> None:
+    assert [case["id"] for case in CASES if len(case["summary"].split()) < 3] == []
+
+
+def test_every_sentence_has_a_location_and_a_test() -> None:
+    listed = [sentence["at"] for sentence in SENTENCES]
 
     assert [at for at in listed if not re.fullmatch(r"00[1-4]:\d{1,3}", at)] == []
     assert listed == sorted(listed, key=lambda at: [int(part) for part in at.split(":")])
-    assert [one["at"] for one in SENTENCES if not one["status"].startswith("test:")] == []
-    assert len({one["summary"] for one in SENTENCES}) == len(SENTENCES)
+    assert [
+        sentence["at"] for sentence in SENTENCES if not sentence["status"].startswith("test:")
+    ] == []
+    assert len({sentence["summary"] for sentence in SENTENCES}) == len(SENTENCES)

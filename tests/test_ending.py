@@ -1,4 +1,4 @@
-"""The clock by which processes end: it counts what they wait for, and not what others do."""
+"""The shutdown timer counts a process's own waits, but not CPU contention."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import pytest
 from tests import ending
 
 BUSY = "while True: pass"
-ENDS = """
+EXITS_ON_SIGTERM = """
 import signal, sys, time
 
 def end(*_):
@@ -34,7 +34,7 @@ WORKS = (
 
 
 @contextlib.asynccontextmanager
-async def started(program: str) -> AsyncIterator[asyncio.subprocess.Process]:
+async def spawn(program: str) -> AsyncIterator[asyncio.subprocess.Process]:
     process = await asyncio.create_subprocess_exec(sys.executable, "-c", program, stdout=PIPE)
     try:
         yield process
@@ -44,32 +44,32 @@ async def started(program: str) -> AsyncIterator[asyncio.subprocess.Process]:
         await process.wait()
 
 
-async def took(how: str) -> tuple[float, float]:
-    """Seconds of its own, and of everybody."""
-    async with started(ENDS.format(how=how)) as process:
+async def measure_exit(how: str) -> tuple[float, float]:
+    """Return the process's own time and the wall time."""
+    async with spawn(EXITS_ON_SIGTERM.format(how=how)) as process:
         assert process.stdout is not None
         await process.stdout.readline()
-        begun_s = asyncio.get_running_loop().time()
-        code, took_s = await ending.told(process, signal.SIGTERM)
+        started_s = asyncio.get_running_loop().time()
+        code, took_s = await ending.signal_and_wait(process, signal.SIGTERM)
         assert code == 3
-        return took_s, asyncio.get_running_loop().time() - begun_s
+        return took_s, asyncio.get_running_loop().time() - started_s
 
 
-async def test_what_it_waits_for_counts() -> None:
-    took_s, _ = await took(SLEEPS)
+async def test_sleep_is_counted() -> None:
+    took_s, _ = await measure_exit(SLEEPS)
 
     assert took_s >= 0.5
 
 
 @pytest.mark.skipif(not Path("/proc/self/schedstat").exists(), reason="nobody says who waited")
-async def test_what_others_do_does_not() -> None:
-    """One processor for all: it gets a third of it."""
+async def test_cpu_contention_is_not_counted() -> None:
+    """Three processes share one CPU."""
     before = os.sched_getaffinity(0)
     os.sched_setaffinity(0, {min(before)})
     try:
-        async with started(BUSY), started(BUSY):
-            took_s, passed_s = await took(WORKS)
+        async with spawn(BUSY), spawn(BUSY):
+            took_s, wall_s = await measure_exit(WORKS)
     finally:
         os.sched_setaffinity(0, before)
 
-    assert took_s < passed_s * 3 / 4
+    assert took_s < wall_s * 3 / 4

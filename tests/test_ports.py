@@ -1,4 +1,4 @@
-"""Two processes that run tests do not give out the same ports."""
+"""Two test processes never get the same ports."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ print(*(ports.free() for _ in range(200)))
 """
 
 
-def test_each_process_has_ports_of_its_own() -> None:
-    ours = {ports.free() for _ in range(100)}
-    pid = (min(ours) - ports.FIRST) // ports.IN_A_BLOCK
+def test_processes_get_disjoint_ports() -> None:
+    own_ports = {ports.free() for _ in range(100)}
+    pid = (min(own_ports) - ports.FIRST) // ports.BLOCK_SIZE
 
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", OTHER.format(pid=pid)],
         cwd=Path(__file__).parents[1],
         capture_output=True,
@@ -29,6 +29,6 @@ def test_each_process_has_ports_of_its_own() -> None:
         timeout=60,
     )
 
-    theirs = {int(one) for one in done.stdout.split()}
-    assert len(theirs) == 200
-    assert not ours & theirs
+    other_ports = {int(port) for port in result.stdout.split()}
+    assert len(other_ports) == 200
+    assert not own_ports & other_ports

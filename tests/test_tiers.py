@@ -61,11 +61,11 @@ def test_the_table_lists_existing_tests_once_under_known_stages():
         ("bench/test_new.py::test_new", {"bench"}, "bench"),
         ("plans/test_plans_are_legal.py::test_new", set(), "ci_slow"),
         ("plans/test_plans_are_legal.py::test_new", {"e2e"}, "ci_e2e"),
-        ("plans/test_plans_are_legal.py::test_the_sample", set(), "quick"),
+        ("plans/test_plans_are_legal.py::test_sample_cluster_plan_is_valid", set(), "quick"),
         ("chaos/e2e/test_new.py::test_new", {"e2e"}, "soak_e2e"),
     ],
 )
 def test_stage_follows_markers_and_the_most_specific_entry(test, markers, stage):
     module, function = test.split("::")
 
-    assert tiers.stage_of(PurePosixPath(module), function, markers) == stage
+    assert tiers.resolve_stage(PurePosixPath(module), function, markers) == stage

@@ -8,7 +8,7 @@ TABLE = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
 LISTED = {entry: stage for stage, entries in TABLE.items() for entry in entries}
 
 
-def stage_of(module, function, markers):
+def resolve_stage(module, function, markers):
     """`module` is a path relative to tests/; `markers` are the names of the test's markers."""
     if "bench" in markers:
         return "bench"

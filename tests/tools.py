@@ -1,8 +1,7 @@
-"""Outside programs a test needs: loud on a laptop, a failure on the build machine.
+"""External programs that tests need.
 
-A test that quietly skips itself proves nothing, so there are two answers only. Where CI=true a
-missing tool fails the test; anywhere else the test is skipped, and `tests/conftest.py` lists each
-missing tool at the end of the run.
+With CI=true a missing tool fails the test. Elsewhere the test is skipped, and `tests/conftest.py`
+lists the missing tools at the end of the run.
 """
 
 import os
@@ -13,26 +12,26 @@ from typing import NoReturn
 import pytest
 
 missing: dict[str, str] = {}
-"""What was asked for and not found in this process: the tool, and how to get it."""
+"""The tools that this process did not find, and how to install each."""
 
 
-def on_build_machine() -> bool:
+def is_ci() -> bool:
     return os.environ.get("CI") == "true"
 
 
-def refuse(what: str, remedy: str) -> NoReturn:
-    """End the running test for want of `what`: skipped on a laptop, failed where CI=true."""
+def skip_or_fail(tool: str, remedy: str) -> NoReturn:
+    """Skip the running test for a missing tool, or fail it with CI=true."""
     __tracebackhide__ = True
-    missing[what] = remedy
-    if on_build_machine():
-        pytest.fail(f"{what} is missing, and CI=true forbids to skip: {remedy}", pytrace=False)
-    pytest.skip(f"{what} is missing: {remedy}")
+    missing[tool] = remedy
+    if is_ci():
+        pytest.fail(f"{tool} is missing, and CI=true forbids to skip: {remedy}", pytrace=False)
+    pytest.skip(f"{tool} is missing: {remedy}")
 
 
 def require(tool: str, remedy: str = "install it, or put it on PATH") -> Path:
     """Path of an executable: a name on PATH, or a path to something we build ourselves."""
     __tracebackhide__ = True
-    found = shutil.which(tool)
-    if found is None:
-        refuse(tool, remedy)
-    return Path(found)
+    path = shutil.which(tool)
+    if path is None:
+        skip_or_fail(tool, remedy)
+    return Path(path)

@@ -1,11 +1,10 @@
-"""unmoor takes Kubernetes nodes out of service safely, and only when it is worth it.
+"""unmoor removes Kubernetes nodes safely, and only when the disruption pays off.
 
-A view of the world and a moment go in; a step comes out. The packages below each answer one
-question, and imports point down only:
+Each controller is a pure function from a View and a Moment to a Step. Imports point down only:
 
-    app -> sim | kube | cloud | host -> runtime -> lifecycle -> policy -> engine -> model
+app -> sim | kube | cloud | host -> runtime -> lifecycle -> policy -> engine -> model
 
-This module holds the version and nothing else, so that importing it is free.
+This module defines only the version, so importing it is cheap.
 """
 
 __all__ = ["__version__"]

@@ -1,6 +1,6 @@
-"""A small cluster behind the HTTP face of the embedded API server, and what may go wrong with it.
+"""A small simulated cluster served over loopback HTTP, with injectable API failures.
 
-Commands under test run as processes of their own, so they need a server that they can reach.
+Commands under test run as subprocesses, so they need a reachable server.
 """
 
 from __future__ import annotations
@@ -20,55 +20,56 @@ from unmoor.model.base import Ref
 from unmoor.model.kinds import KINDS
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError, Query
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.cast import everybody
-from unmoor.sim.actors.kubelet import HOLLOW, HollowKubelets, KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays, Machines
-from unmoor.sim.apiserver.server import Server
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.cast import all_components
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL, HollowKubelets, KubeletDelays
+from unmoor.sim.actors.machines import InstanceController, InstanceDelays
+from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.http import Asked, HttpFace
+from unmoor.sim.http import HttpApiServer, RequestInfo
 
 UNMOOR = Path(sys.executable).with_name("unmoor")
-QUICK = KubeletDelays(boot_s=(0.1, 0.1), ready_s=(0.1, 0.1), start_s=(0.05, 0.1), stop_s=(0.1, 0.2))
+FAST_KUBELET_DELAYS = KubeletDelays(
+    boot_s=(0.1, 0.1), ready_s=(0.1, 0.1), start_s=(0.05, 0.1), stop_s=(0.1, 0.2)
+)
 
 
-class Cluster:
-    """A server, its address in a kubeconfig, and the API port to it for tests."""
+class LoopbackCluster:
+    """An API server, its kubeconfig and a direct client for the test."""
 
     def __init__(self, directory: Path) -> None:
         clock = SystemClock()
         self.clock = clock
-        self.server = Server(clock=lambda: clock.now().wall)
+        self.server = ApiServer(clock=lambda: clock.now().wall)
         self.api = DirectApi(self.server)
         self.kubeconfig = directory / "kubeconfig"
-        self.missing: set[str] = set()
-        """Kinds that are not served."""
-        self.refused: set[tuple[str, str]] = set()
-        """(verb, kind) that are forbidden."""
-        self.hung: set[str] = set()
-        """Kinds that are not answered about any more, and how many wait."""
-        self.waiting = 0
-        self.asked: set[Asked] = set()
-        """Every request, as RBAC would look at it."""
+        self.unserved_kinds: set[str] = set()
+        self.forbidden: set[tuple[str, str]] = set()
+        """Forbidden (verb, kind) pairs."""
+        self.hanging_kinds: set[str] = set()
+        """Kinds whose requests never get a response."""
+        self.hanging_requests = 0
+        self.requests: set[RequestInfo] = set()
+        """The RBAC attributes of every request."""
 
-    async def gate(self, asked: Asked) -> None:
-        """Note the request, and do to it what the test has said."""
-        self.asked.add(asked)
-        if asked.kind in self.hung:
-            self.waiting += 1
+    async def intercept(self, request: RequestInfo) -> None:
+        """Record the request and apply the configured failure."""
+        self.requests.add(request)
+        if request.kind in self.hanging_kinds:
+            self.hanging_requests += 1
             await asyncio.Event().wait()
-        if asked.kind in self.missing:
+        if request.kind in self.unserved_kinds:
             raise ApiError(404, "NotFound", "the server could not find the requested resource")
-        if (asked.verb, asked.kind) in self.refused:
-            raise ApiError(403, "Forbidden", f"you may not {asked.verb} {asked.resource}")
+        if (request.verb, request.kind) in self.forbidden:
+            raise ApiError(403, "Forbidden", f"you may not {request.verb} {request.resource}")
 
-    async def node(self, name: str) -> None:
-        labels = {HOLLOW: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
+    async def create_node(self, name: str) -> None:
+        labels = {HOLLOW_LABEL: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
         body: dict[str, Any] = {"metadata": {"name": name, "labels": labels}}
         await self.api.create(Ref("Node", name), body)
 
-    async def machine(self, name: str, *, cluster_name: str) -> None:
-        """A Machine of the Provisioner "default", which is created first if need be."""
+    async def create_machine(self, name: str, *, cluster_name: str) -> None:
+        """Create a Machine, and the Provisioner "default" if it is missing."""
         if ("", "default") not in self.server.store.tables["Provisioner"].objects:
             spec: dict[str, Any] = {"providerRef": {"name": "any"}}
             provisioner = {"metadata": {"name": "default"}, "spec": spec}
@@ -85,7 +86,7 @@ class Cluster:
         }
         await self.api.create(Ref("Machine", name), body)
 
-    async def deployment(
+    async def create_deployment(
         self,
         name: str,
         replicas: int,
@@ -119,34 +120,38 @@ class Cluster:
                 },
             )
 
-    def running_on(self, node: str) -> list[str]:
+    def running_pods(self, node: str) -> list[str]:
         pods = self.server.list(KINDS["Pod"], Query(fields=f"spec.nodeName={node}")).items
         return [
             p["metadata"]["name"] for p in pods if p.get("status", {}).get("phase") == "Running"
         ]
 
-    async def until(self, what: str, probe: Any, within_s: float = 20.0) -> None:
-        ends_at = self.clock.now().mono + within_s
-        pause_s = 0.05
-        while not probe():
-            assert self.clock.now().mono < ends_at, f"{what}: not within {within_s:g} s"
-            await asyncio.sleep(pause_s)
+    async def wait_until(self, description: str, condition: Any, timeout_s: float = 20.0) -> None:
+        deadline_s = self.clock.now().mono + timeout_s
+        interval_s = 0.05
+        while not condition():
+            assert self.clock.now().mono < deadline_s, f"{description}: not within {timeout_s:g} s"
+            await asyncio.sleep(interval_s)
 
 
 @asynccontextmanager
-async def cluster(directory: Path) -> AsyncIterator[Cluster]:
-    """A cluster with a scheduler, controllers and hollow kubelets, behind a loopback port."""
-    built = Cluster(directory)
-    stage = Stage(built.api, built.clock, Random(0))
-    types = {one.name: one for one in ec2_types()}
-    machines = Machines(stage, MachineDelays(launch_s=(0.1, 0.1), shut_down_s=(0.1, 0.1)))
-    cast = everybody(machines, HollowKubelets(stage, types, QUICK), built.server.resources)
-    async with HttpFace(built.server, gate=built.gate) as face:
-        built.kubeconfig.write_text(json.dumps(face.kubeconfig()))
-        playing = asyncio.create_task(stage.run(cast))
+async def serve_cluster(directory: Path) -> AsyncIterator[LoopbackCluster]:
+    """Serve a cluster with a scheduler, controllers and hollow kubelets on loopback."""
+    loopback = LoopbackCluster(directory)
+    context = ControllerContext(loopback.api, loopback.clock, Random(0))
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    machines = InstanceController(
+        context, InstanceDelays(launch_s=(0.1, 0.1), shut_down_s=(0.1, 0.1))
+    )
+    components = all_components(
+        machines, HollowKubelets(context, types, FAST_KUBELET_DELAYS), loopback.server.resources
+    )
+    async with HttpApiServer(loopback.server, before_request=loopback.intercept) as http_server:
+        loopback.kubeconfig.write_text(json.dumps(http_server.kubeconfig()))
+        components_task = asyncio.create_task(context.run(components))
         try:
-            yield built
+            yield loopback
         finally:
-            playing.cancel()
+            components_task.cancel()
             with suppress(asyncio.CancelledError):
-                await playing
+                await components_task

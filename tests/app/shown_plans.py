@@ -1,4 +1,4 @@
-"""Plan documents with round numbers, for the tests of the text and of the page."""
+"""Plan documents with round numbers, for the renderer tests."""
 
 from datetime import UTC, datetime
 
@@ -6,24 +6,24 @@ import msgspec
 
 from unmoor.lifecycle.planning import document as doc
 
-HOSTILE = "[/x][red]\x1b[2J\x9b\u202e\n</script><!--<img src=x onerror=alert(1)>$data"
+INJECTION_PAYLOAD = "[/x][red]\x1b[2J\x9b\u202e\n</script><!--<img src=x onerror=alert(1)>$data"
 
 
-def halving(size: int, pods: int = 2) -> doc.Plan:
-    """Nodes at 0.2 USD/h that are 40 % full; one by one, each even one empties into the next."""
+def halving_plan(size: int, pods: int = 2) -> doc.PlanDocument:
+    """Build a plan for 40% full nodes at 0.2 USD/h; each even node drains into the next."""
     nodes = [_node(number, pods) for number in range(size)]
     blockers = tuple(
-        doc.Blocker(
+        doc.PlanBlocker(
             "PDB", f"shop/b{n}", "allows none", "widen it", (f"node-{n}",), n / 10, n * 73, n > 1
         )
         for n in range(size - 1, 0, -2)
     )
-    return doc.Plan(
+    return doc.PlanDocument(
         at=datetime(2026, 1, 5, tzinfo=UTC),
         commands=tuple(_command(n // 2, *nodes[n : n + 2]) for n in range(0, size, 2)),
-        before=doc.Totals(size, 0, size * 0.2, size * 146),
-        after=doc.Totals(size // 2, 0, size * 0.1, size * 73),
-        bound=doc.Bound(size * 0.08, "resources", ""),
+        before=doc.PlanTotals(size, 0, size * 0.2, size * 146),
+        after=doc.PlanTotals(size // 2, 0, size * 0.1, size * 73),
+        bound=doc.PlanLowerBound(size * 0.08, "resources", ""),
         blockers=blockers,
         nodes=tuple(nodes),
         is_complete=True,
@@ -33,24 +33,24 @@ def halving(size: int, pods: int = 2) -> doc.Plan:
     )
 
 
-def hostile() -> doc.Plan:
+def plan_with_injection() -> doc.PlanDocument:
     """A plan with markup, escape sequences and script in every kind of string."""
     plan = msgspec.structs.replace(
-        halving(4),
+        halving_plan(4),
         warnings=("shop",),
         what_if=("shop",),
         controller="shop",
-        left_out=(doc.LeftOut("shop", "", "", ""),),
+        left_out=(doc.PlanIgnoredInput("shop", "", "", ""),),
     )
     text = msgspec.json.encode(plan)
-    words = b"shop node- general m5 us-east nothing catalogue widen allows consolidation not-"
-    for word in words.split():
-        text = text.replace(word, msgspec.json.encode(HOSTILE)[1:-1] + word)
-    return msgspec.json.decode(text, type=doc.Plan)
+    markers = b"shop node- general m5 us-east nothing catalogue widen allows consolidation not-"
+    for marker in markers.split():
+        text = text.replace(marker, msgspec.json.encode(INJECTION_PAYLOAD)[1:-1] + marker)
+    return msgspec.json.decode(text, type=doc.PlanDocument)
 
 
-def _node(number: int, pods: int) -> doc.Node:
-    return doc.Node(
+def _node(number: int, pods: int) -> doc.PlanNode:
+    return doc.PlanNode(
         name=f"node-{number}",
         provisioner="general",
         instance_type="m5.xlarge",
@@ -59,28 +59,30 @@ def _node(number: int, pods: int) -> doc.Node:
         price_per_hour=0.2,
         cpu=4000,
         memory=2**34,
-        pods=tuple(doc.Pod(f"shop/web-{number}-{n}", 1600 // pods, 0, False) for n in range(pods)),
+        pods=tuple(
+            doc.PlanPod(f"shop/web-{number}-{n}", 1600 // pods, 0, False) for n in range(pods)
+        ),
         removed_by=None if number % 2 else number // 2,
         stays=(
-            doc.Stay("drift", "not-drifted", "it has not drifted"),
-            doc.Stay("consolidation", "not-cheaper", "nothing cheaper would do"),
+            doc.PlanSkipReason("drift", "not-drifted", "it has not drifted"),
+            doc.PlanSkipReason("consolidation", "not-cheaper", "nothing cheaper would do"),
         ),
     )
 
 
-def _command(number: int, node: doc.Node, to: doc.Node) -> doc.Command:
-    return doc.Command(
+def _command(number: int, node: doc.PlanNode, destination: doc.PlanNode) -> doc.PlanCommand:
+    return doc.PlanCommand(
         method="consolidation",
         reason="its pods fit elsewhere",
         nodes=(node.name,),
         node_refs=(),
         replacements=(),
-        moves=tuple(doc.Move(pod.name, to.name, node.name) for pod in node.pods),
+        moves=tuple(doc.PlanMove(pod.name, destination.name, node.name) for pod in node.pods),
         saving_per_hour=0.2,
         saving_per_month=146,
         disruption_cost=2,
         budgets=(doc.BudgetUse("PDB", "shop/web", 2, 1),),
-        risks=(doc.Risk(doc.RiskKind.LONG_GRACE, node.pods[0].name, "may take 1h to stop"),),
+        risks=(doc.PlanRisk(doc.RiskKind.LONG_GRACE, node.pods[0].name, "may take 1h to stop"),),
         is_estimate=number > 0,
         start_seconds=number * 2400,
         duration_seconds=2400,

@@ -1,4 +1,4 @@
-"""``unmoor sim up`` as a process of its own, which every test of it needs."""
+"""Runs ``unmoor sim up`` as a subprocess."""
 
 from __future__ import annotations
 
@@ -12,46 +12,46 @@ from typing import Any
 
 from tests import ending
 from tests.app.loopback import UNMOOR
-from unmoor.app.cluster import connected
+from unmoor.app.cluster import connect
 from unmoor.model.base import JSON
 from unmoor.model.kinds import Resource
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api
 
-PATIENCE_S = 60.0
-LOOK_S = 0.05
+TIMEOUT_S = 60.0
+POLL_INTERVAL_S = 0.05
 
 
-class Up:
-    """One cluster that is up: what it said, and its API."""
+class SimProcess:
+    """A running simulated cluster: its output and an API client."""
 
-    def __init__(self, process: asyncio.subprocess.Process, first: JSON, api: Api) -> None:
-        self.process, self.first, self.api = process, first, api
-        self.said: list[JSON] = []
-        self.errors = ""
-        self._reading = asyncio.create_task(self._read())
+    def __init__(self, process: asyncio.subprocess.Process, up_event: JSON, api: Api) -> None:
+        self.process, self.up_event, self.api = process, up_event, api
+        self.events: list[JSON] = []
+        self.stderr = ""
+        self._reader_task = asyncio.create_task(self._read())
 
     async def _read(self) -> None:
         assert self.process.stdout is not None
         async for line in self.process.stdout:
-            self.said.append(json.loads(line))
+            self.events.append(json.loads(line))
 
-    def texts(self, who: str) -> list[str]:
-        return [one["text"] for one in self.said if one.get("who") == who]
+    def messages_from(self, actor: str) -> list[str]:
+        return [event["text"] for event in self.events if event.get("who") == actor]
 
-    async def all(self, resource: Resource[Any]) -> tuple[JSON, ...]:
+    async def list_all(self, resource: Resource[Any]) -> tuple[JSON, ...]:
         return (await self.api.list(resource.raw())).items
 
-    async def stop(self, number: int = signal.SIGTERM) -> tuple[int, float]:
-        """Exit code, and how long it took."""
-        code, took_s = await ending.told(self.process, number)
-        await self._reading
+    async def stop(self, signum: int = signal.SIGTERM) -> tuple[int, float]:
+        """Send a signal; return the exit code and the time until exit."""
+        code, duration_s = await ending.signal_and_wait(self.process, signum)
+        await self._reader_task
         assert self.process.stderr is not None
-        self.errors = (await self.process.stderr.read()).decode()
-        return code, took_s
+        self.stderr = (await self.process.stderr.read()).decode()
+        return code, duration_s
 
 
-async def launched(*args: str, stdin: bytes | None = None) -> asyncio.subprocess.Process:
+async def launch(*args: str, stdin: bytes | None = None) -> asyncio.subprocess.Process:
     process = await asyncio.create_subprocess_exec(
         UNMOOR,
         "sim",
@@ -68,37 +68,39 @@ async def launched(*args: str, stdin: bytes | None = None) -> asyncio.subprocess
     return process
 
 
-async def refused(*args: str) -> str:
-    """What a call says that does not come to serve anything."""
-    process = await launched(*args)
-    _, said = await asyncio.wait_for(process.communicate(), PATIENCE_S)
+async def run_expecting_failure(*args: str) -> str:
+    """Return the stderr of an invocation that fails before serving."""
+    process = await launch(*args)
+    _, stderr = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
     assert process.returncode == 1
-    return said.decode()
+    return stderr.decode()
 
 
 @asynccontextmanager
-async def up(kubeconfig: Path, *args: str, stdin: bytes | None = None) -> AsyncIterator[Up]:
-    """On a free port; killed at the end if it still runs."""
-    process = await launched("--port=0", f"--kubeconfig={kubeconfig}", *args, stdin=stdin)
+async def start_sim(
+    kubeconfig: Path, *args: str, stdin: bytes | None = None
+) -> AsyncIterator[SimProcess]:
+    """Start on a free port; kill the process at the end if it is still running."""
+    process = await launch("--port=0", f"--kubeconfig={kubeconfig}", *args, stdin=stdin)
     try:
         assert process.stdout is not None
-        line = await asyncio.wait_for(process.stdout.readline(), PATIENCE_S)
+        line = await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
         assert process.stderr is not None
         assert line, (await process.stderr.read()).decode()
-        async with connected(str(kubeconfig), "", SystemClock()) as api:
-            yield Up(process, json.loads(line), api)
+        async with connect(str(kubeconfig), "", SystemClock()) as api:
+            yield SimProcess(process, json.loads(line), api)
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
 
 
-async def until(what: str, probe: Callable[[], Awaitable[Any]]) -> Any:
-    """Ask until the answer is true."""
+async def wait_until(description: str, condition: Callable[[], Awaitable[Any]]) -> Any:
+    """Poll until the result is truthy, and return it."""
     loop = asyncio.get_running_loop()
-    ends_at = loop.time() + PATIENCE_S
-    pause_s = LOOK_S
-    while not (found := await probe()):
-        assert loop.time() < ends_at, f"{what}: not within {PATIENCE_S:g} s"
-        await asyncio.sleep(pause_s)
-    return found
+    deadline_s = loop.time() + TIMEOUT_S
+    interval_s = POLL_INTERVAL_S
+    while not (result := await condition()):
+        assert loop.time() < deadline_s, f"{description}: not within {TIMEOUT_S:g} s"
+        await asyncio.sleep(interval_s)
+    return result

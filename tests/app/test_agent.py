@@ -1,4 +1,4 @@
-"""``unmoor agent --check-config`` with neither a bus nor a cluster."""
+"""``unmoor agent --check-config`` without D-Bus or a cluster."""
 
 import json
 import subprocess
@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from unmoor.app.cli import main
 
 
-def agent(root: Path, flags: str, file: str = "") -> Result:
+def run_agent(root: Path, flags: str, file: str = "") -> Result:
     (root / "config").write_text(file)
     return CliRunner().invoke(
         main,
@@ -31,48 +31,55 @@ def agent(root: Path, flags: str, file: str = "") -> Result:
     ],
 )
 def test_flags_override_the_file(tmp_path: Path, flags: str, file: str, periods: list[int]) -> None:
-    done = agent(tmp_path, f"--check-config -o json {flags}", file)
-    report = json.loads(done.stdout)
+    result = run_agent(tmp_path, f"--check-config -o json {flags}", file)
+    report = json.loads(result.stdout)
 
-    assert (done.exit_code, report["schedule"]["limitS"]) == (0, sum(periods))
-    assert [one["periodS"] for one in report["schedule"]["phases"]] == periods
+    assert (result.exit_code, report["schedule"]["limitS"]) == (0, sum(periods))
+    assert [phase["periodS"] for phase in report["schedule"]["phases"]] == periods
     assert not Path(report["writes"]).exists()
 
 
-def test_by_default_it_is_inactive(tmp_path: Path) -> None:
-    assert agent(tmp_path, "--check-config").stdout.startswith("The agent is inactive")
+def test_agent_is_inactive_by_default(tmp_path: Path) -> None:
+    assert run_agent(tmp_path, "--check-config").stdout.startswith("The agent is inactive")
 
 
 def test_r23_equal_periods_are_valid_with_a_warning(tmp_path: Path) -> None:
     flags = "--shutdown-grace-period=10s --shutdown-grace-period-critical-pods=10s"
-    done = agent(tmp_path, f"--check-config {flags}")
-    said = " ".join(done.stdout.split())
+    result = run_agent(tmp_path, f"--check-config {flags}")
+    output = " ".join(result.stdout.split())
 
-    assert done.exit_code == 0
-    for words in ("regular pods get 0 s", "stop static pods", "pods were not checked"):
-        assert words in said
+    assert result.exit_code == 0
+    for expected in ("regular pods get 0 s", "stop static pods", "pods were not checked"):
+        assert expected in output
 
 
 @pytest.mark.parametrize("file", ["{", "[1]", "kind: Pod", "a: 2026-99-99", "\0"])
 @pytest.mark.parametrize("mode", ["", "--check-config"])
 def test_every_error_is_reported(tmp_path: Path, file: str, mode: str) -> None:
     flags = "--feature-gates=Other=true,GracefulNodeShutdown=false --shutdown-grace-period=5s"
-    done = agent(tmp_path, f"{mode} {flags} --shutdown-grace-period-by-pod-priority=x=1", file)
-    said = " ".join(done.output.split())
+    result = run_agent(
+        tmp_path, f"{mode} {flags} --shutdown-grace-period-by-pod-priority=x=1", file
+    )
+    output = " ".join(result.output.split())
 
-    assert done.exit_code == 1
-    for words in ("give a KubeletConf", "'Other' is unknown", "requires feature", "priority 'x'"):
-        assert words in said
+    assert result.exit_code == 1
+    for expected in (
+        "give a KubeletConf",
+        "'Other' is unknown",
+        "requires feature",
+        "priority 'x'",
+    ):
+        assert expected in output
 
 
 @pytest.mark.parametrize("mode", ["", "--check-config"])
-def test_a_misspelt_key_is_named_beside_errors(tmp_path: Path, mode: str) -> None:
-    done = agent(tmp_path, f"{mode} --config-dir={tmp_path}/no", "shutdownGracePeriods: 30s")
-    said = " ".join(done.output.split())
+def test_misspelled_key_is_reported_with_other_errors(tmp_path: Path, mode: str) -> None:
+    result = run_agent(tmp_path, f"{mode} --config-dir={tmp_path}/no", "shutdownGracePeriods: 30s")
+    output = " ".join(result.output.split())
 
-    assert done.exit_code == 1
-    assert "give a readable directory" in said
-    assert "did you mean shutdownGracePeriod?" in said
+    assert result.exit_code == 1
+    assert "give a readable directory" in output
+    assert "did you mean shutdownGracePeriod?" in output
 
 
 def test_drop_ins_are_merged_as_by_the_kubelet(tmp_path: Path) -> None:
@@ -86,14 +93,14 @@ def test_drop_ins_are_merged_as_by_the_kubelet(tmp_path: Path) -> None:
     }.items():
         (tmp_path / "d" / name).write_text(text)
     flags = f"--check-config --config-dir={tmp_path}/d"
-    report = json.loads(agent(tmp_path, f"{flags} -o json", "shutdownGracePeriod: 9s").stdout)
+    report = json.loads(run_agent(tmp_path, f"{flags} -o json", "shutdownGracePeriod: 9s").stdout)
 
-    assert [one["priority"] for one in report["schedule"]["phases"]] == [2]
+    assert [phase["priority"] for phase in report["schedule"]["phases"]] == [2]
     gate_off = "featureGates: {GracefulNodeShutdown: false}"
-    assert agent(tmp_path, flags, gate_off).stdout.startswith("The agent is inactive")
+    assert run_agent(tmp_path, flags, gate_off).stdout.startswith("The agent is inactive")
 
 
-def test_it_imports_no_heavy_package_that_it_does_not_use() -> None:
+def test_agent_does_not_import_unused_heavy_packages() -> None:
     unmoor = Path(sys.executable).with_name("unmoor")
     command = [
         sys.executable,

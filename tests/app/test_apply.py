@@ -1,4 +1,4 @@
-"""``unmoor apply`` in virtual time: what it carries out, and above all what it does not."""
+"""``unmoor apply`` in virtual time: what it executes and what it rejects."""
 
 from __future__ import annotations
 
@@ -13,81 +13,100 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from tests.app.small_dumps import budget, kept, node, pod, surveyed
+from tests.app.small_dumps import load_snapshot, node, pdb, pod, protected_node
 from unmoor.app.applying import plan_file
-from unmoor.app.applying.run import Result, Run
-from unmoor.app.applying.target import Target
+from unmoor.app.applying.run import ApplyResult, PlanRunner
+from unmoor.app.applying.target import TargetCluster
 from unmoor.app.cli.command import Failure
 from unmoor.app.replay.world import Restored
-from unmoor.app.survey import Options
-from unmoor.lifecycle.planning.applying import Mode
+from unmoor.app.survey import SnapshotOptions
+from unmoor.lifecycle.planning.applying import ApplyMode
 from unmoor.lifecycle.planning.digest import with_digest
-from unmoor.lifecycle.planning.document import Plan
-from unmoor.lifecycle.planning.report import plan_of
-from unmoor.lifecycle.planning.sequence import Scope
+from unmoor.lifecycle.planning.document import PlanDocument
+from unmoor.lifecycle.planning.report import build_plan
+from unmoor.lifecycle.planning.sequence import PlanScope
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.runtime import controller
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 from unmoor.runtime.ports import ApiError
 from unmoor.runtime.store import Store
 from unmoor.sim import virtual
 from unmoor.sim.actors.kubelet import READY, KubeletDelays
-from unmoor.sim.gate import Gate
+from unmoor.sim.gate import ApiGate
 
-THREE = (kept("a"), node("b"), node("c"), pod("web-0", "b"), pod("web-1", "c"), budget("web", 1))
-DEAR = (kept("a"), node("b", "m5.4xlarge"), pod("db-0", "a", "1500m"), pod("web-0", "b", "1500m"))
+THREE_NODES = (
+    protected_node("a"),
+    node("b"),
+    node("c"),
+    pod("web-0", "b"),
+    pod("web-1", "c"),
+    pdb("web", 1),
+)
+OVERSIZED_NODE = (
+    protected_node("a"),
+    node("b", "m5.4xlarge"),
+    pod("db-0", "a", "1500m"),
+    pod("web-0", "b", "1500m"),
+)
 START_S = 5.0
-both_modes = pytest.mark.parametrize("mode", Mode)
+both_modes = pytest.mark.parametrize("mode", ApplyMode)
 
 
-class Stage:
-    """A cluster, its plan, and what apply writes. ``on``: what happens at a line of progress."""
+class ApplyHarness:
+    """A cluster, its plan and apply's writes. ``hooks`` run on matching progress messages."""
 
-    plan: Plan
+    plan: PlanDocument
 
-    def __init__(self, world: Restored) -> None:
-        self.world, self.view, self.server = world, world.stage.store, world.server
-        self.writes: list[Call] = []
+    def __init__(self, env: Restored) -> None:
+        self.env, self.view, self.server = env, env.stage.store, env.server
+        self.writes: list[ApiCall] = []
         self.forbidden: set[tuple[str, str]] = set()
-        self.on: dict[str, Callable[[], object]] = {}
-        self.target = Target(Gate(world.api, before=self._call), world.clock, Options(), self._said)
+        self.hooks: dict[str, Callable[[], object]] = {}
+        self.target = TargetCluster(
+            ApiGate(env.api, before=self._intercept),
+            env.clock,
+            SnapshotOptions(),
+            self._on_progress,
+        )
 
-    def _call(self, call: Call) -> None:
+    def _intercept(self, call: ApiCall) -> None:
         if (call.verb, call.ref.kind) in self.forbidden:
             raise ApiError(403, "Forbidden", "not you")
         if call.is_write:
             self.writes.append(call)
 
-    def _said(self, text: str) -> None:
-        for words in [one for one in self.on if one in text]:
-            self.on.pop(words)()
+    def _on_progress(self, text: str) -> None:
+        for trigger in [key for key in self.hooks if key in text]:
+            self.hooks.pop(trigger)()
 
     async def make_plan(self, steps: int | None = None) -> None:
-        now = await self.target.survey()
-        self.plan = with_digest(plan_of(now.store, now.moment, Scope(steps=steps)))
+        snapshot = await self.target.take_snapshot()
+        self.plan = with_digest(build_plan(snapshot.store, snapshot.moment, PlanScope(steps=steps)))
 
     async def edit_provisioner(self, **spec: Any) -> None:
         self.server.patch(kinds.PROVISIONERS.ref("workers"), {"spec": spec})
-        await self.world.clock.sleep(START_S)
+        await self.env.clock.sleep(START_S)
 
-    async def apply(self) -> list[Result]:
-        run = Run(self.target, self.plan, await self.target.mode())
+    async def apply(self) -> list[ApplyResult]:
+        run = PlanRunner(self.target, self.plan, await self.target.detect_mode())
         self.task = asyncio.create_task(run.apply(1800))
         await asyncio.wait([self.task])
         assert self.task.cancelled() or self.task.result() is None
-        await self.world.clock.sleep(START_S)
+        await self.env.clock.sleep(START_S)
         return run.results
 
     async def states(self) -> list[str]:
-        return [one.state for one in await self.apply()]
+        return [result.state for result in await self.apply()]
 
     def nodes(self) -> str:
-        """Cordoned ones in capitals."""
-        there = self.view.sorted(kinds.NODES)
-        return "".join(one.name.upper() if one.is_cordoned else one.name for one in there)
+        """Return the node names, with cordoned nodes in upper case."""
+        current_nodes = self.view.sorted(kinds.NODES)
+        return "".join(
+            node.name.upper() if node.is_cordoned else node.name for node in current_nodes
+        )
 
     def put(self, body: JSON) -> None:
         meta = body["metadata"]
@@ -95,305 +114,324 @@ class Stage:
             kinds.KINDS[body["kind"]].ref(meta["name"], meta.get("namespace", "")), body
         )
 
-    def protect(self) -> None:
+    def protect_pod(self) -> None:
         meta = {"annotations": {names.DO_NOT_EVICT: "true"}}
         self.server.patch(kinds.PODS.ref("web-1", "default"), {"metadata": meta})
 
-    def set(self, key: str, value: str) -> None:
+    def set_setting(self, key: str, value: str) -> None:
         self.server.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": {key: value}})
 
     def cordon(self, name: str, *, to: bool = True) -> None:
         self.server.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": to}})
 
 
-def play(
+def run_scenario(
     directory: Path,
-    mode: Mode | None,
-    story: Callable[[Stage], Awaitable[None]],
-    objects: tuple[JSON, ...] = THREE,
+    mode: ApplyMode | None,
+    scenario: Callable[[ApplyHarness], Awaitable[None]],
+    objects: tuple[JSON, ...] = THREE_NODES,
 ) -> None:
-    """DIRECT: a plain node group. None: unmoor's cluster, while unmoor is down."""
-    survey = surveyed(directory, *objects)
-    if mode is Mode.DIRECT:
-        survey = replace(survey, store=Store(survey.store.settings, survey.store.identity))
-        for one in objects:
-            survey.store.fold(one["kind"], one)
+    """DIRECT uses a plain node group; None uses a managed cluster with unmoor stopped."""
+    snapshot = load_snapshot(directory, *objects)
+    if mode is ApplyMode.DIRECT:
+        snapshot = replace(snapshot, store=Store(snapshot.store.settings, snapshot.store.identity))
+        for body in objects:
+            snapshot.store.ingest(body["kind"], body)
 
     async def main() -> None:
-        async with Restored(survey, settings={"unmoor.applyOnly": "true"}) as world:
-            stage, unmoor = Stage(world), world.unmoor(options=controller.Options())
-            if mode is Mode.CONTROLLER:
+        async with Restored(snapshot, settings={"unmoor.applyOnly": "true"}) as env:
+            harness, unmoor = ApplyHarness(env), env.unmoor(options=controller.OperatorOptions())
+            if mode is ApplyMode.CONTROLLER:
                 await unmoor.start()
-            await world.clock.sleep(START_S)
-            await stage.make_plan()
-            await story(stage)
+            await env.clock.sleep(START_S)
+            await harness.make_plan()
+            await scenario(harness)
             await unmoor.stop()
 
     virtual.run(main())
 
 
 @both_modes
-def test_a_plan_is_carried_out_once_and_a_preview_writes_nothing(
-    tmp_path: Path, mode: Mode
-) -> None:
-    async def story(stage: Stage) -> None:
-        preview = Run(stage.target, stage.plan, mode)
+def test_plan_is_applied_once_and_preview_does_not_write(tmp_path: Path, mode: ApplyMode) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        preview = PlanRunner(harness.target, harness.plan, mode)
         await preview.preview()
-        assert (preview.results[0].state, stage.writes) == ("ready", [])
-        (result,) = await stage.apply()
-        assert (result.state, stage.nodes()) == ("done", "a")
-        assert [one.is_ready for one in stage.view.pods_on("a")] == [True, True]
-        written = {(one.subresource or one.verb, one.ref.kind) for one in stage.writes}
-        if mode is Mode.CONTROLLER:
+        assert (preview.results[0].state, harness.writes) == ("ready", [])
+        (result,) = await harness.apply()
+        assert (result.state, harness.nodes()) == ("done", "a")
+        assert [moved.is_ready for moved in harness.view.pods_on("a")] == [True, True]
+        written = {(call.subresource or call.verb, call.ref.kind) for call in harness.writes}
+        if mode is ApplyMode.CONTROLLER:
             assert written == {("create", "Disruption")}
         else:
             assert {verb for verb, kind in written if kind == "Pod"} == {"eviction"}
             for notes in (preview.results[0].notes, result.notes):
                 assert "aws:///us-east-1a/i-b of node b KEEPS RUNNING" in str(notes)
-        stage.writes.clear()
-        assert (await stage.states(), stage.writes) == (["already-done"], [])
+        harness.writes.clear()
+        assert (await harness.states(), harness.writes) == (["already-done"], [])
 
-    play(tmp_path, mode, story)
-
-
-def with_uids(stage: Stage, *nodes: str) -> None:
-    (one,) = stage.plan.commands
-    refs = tuple(replace(ref, uid="other") if ref.name in nodes else ref for ref in one.node_refs)
-    stage.plan = replace(stage.plan, commands=(replace(one, node_refs=refs),))
+    run_scenario(tmp_path, mode, scenario)
 
 
-CHANGES: dict[str, Callable[[Stage], object]] = {
-    "do-not-evict": Stage.protect,
-    "default/web": lambda stage: stage.put(budget("web", 0)),
-    "now runs pod default/new-0": lambda stage: stage.put(pod("new-0", "b", owner="CloneSet")),
-    "now need 1 new machine": lambda stage: stage.cordon("a"),
-    "paused": lambda stage: stage.set("unmoor.paused", "true"),
-    "only observed": lambda stage: stage.set("unmoor.observe", "consolidation"),
-    "nodesGoingMost": lambda stage: stage.set("unmoor.nodesGoingMost", "1"),
-    "node b was recreated": lambda stage: with_uids(stage, "b"),
-    "another cluster": lambda stage: with_uids(stage, "b", "c"),
-    "no PodDisruptionBudget": lambda stage: stage.forbidden.add(("list", "PodDisruptionBudget")),
+def change_node_uids(harness: ApplyHarness, *nodes: str) -> None:
+    (command,) = harness.plan.commands
+    refs = tuple(
+        replace(ref, uid="other") if ref.name in nodes else ref for ref in command.node_refs
+    )
+    harness.plan = replace(harness.plan, commands=(replace(command, node_refs=refs),))
+
+
+CHANGES: dict[str, Callable[[ApplyHarness], object]] = {
+    "do-not-evict": ApplyHarness.protect_pod,
+    "default/web": lambda harness: harness.put(pdb("web", 0)),
+    "now runs pod default/new-0": lambda harness: harness.put(pod("new-0", "b", owner="CloneSet")),
+    "now need 1 new machine": lambda harness: harness.cordon("a"),
+    "paused": lambda harness: harness.set_setting("unmoor.paused", "true"),
+    "only observed": lambda harness: harness.set_setting("unmoor.observe", "consolidation"),
+    "nodesGoingMost": lambda harness: harness.set_setting("unmoor.nodesGoingMost", "1"),
+    "node b was recreated": lambda harness: change_node_uids(harness, "b"),
+    "another cluster": lambda harness: change_node_uids(harness, "b", "c"),
+    "no PodDisruptionBudget": lambda harness: harness.forbidden.add(
+        ("list", "PodDisruptionBudget")
+    ),
 }
 
 
-@pytest.mark.parametrize(("said", "mode"), list(zip(CHANGES, cycle(Mode))))
-def test_a_broken_assumption_is_named_and_nothing_written(
-    tmp_path: Path, mode: Mode, said: str
+@pytest.mark.parametrize(("expected", "mode"), list(zip(CHANGES, cycle(ApplyMode))))
+def test_failed_precondition_is_reported_without_writes(
+    tmp_path: Path, mode: ApplyMode, expected: str
 ) -> None:
-    async def story(stage: Stage) -> None:
-        CHANGES[said](stage)
-        stage.plan = replace(stage.plan, commands=stage.plan.commands * 2)
-        first, second = await stage.apply()
-        assert (first.state, second.state, stage.writes) == ("refused", "not-started", [])
-        assert said in str(first.reasons)
+    async def scenario(harness: ApplyHarness) -> None:
+        CHANGES[expected](harness)
+        harness.plan = replace(harness.plan, commands=harness.plan.commands * 2)
+        first, second = await harness.apply()
+        assert (first.state, second.state, harness.writes) == ("refused", "not-started", [])
+        assert expected in str(first.reasons)
 
-    play(tmp_path, mode, story)
+    run_scenario(tmp_path, mode, scenario)
 
 
 @both_modes
-def test_a_pod_that_is_protected_after_the_check_stays(tmp_path: Path, mode: Mode) -> None:
-    async def story(stage: Stage) -> None:
-        stage.on = {"is cordoned": stage.protect, "is Pending": stage.protect}
-        (result,) = await stage.apply()
+def test_pod_protected_after_validation_is_not_evicted(tmp_path: Path, mode: ApplyMode) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        harness.hooks = {"is cordoned": harness.protect_pod, "is Pending": harness.protect_pod}
+        (result,) = await harness.apply()
         assert result.has_stopped
         assert "do-not-evict" in str(result.reasons)
-        assert "c" in stage.nodes()
-        assert stage.view.get(kinds.PODS, "web-1", "default")
+        assert "c" in harness.nodes()
+        assert harness.view.get(kinds.PODS, "web-1", "default")
 
-    play(tmp_path, mode, story)
+    run_scenario(tmp_path, mode, scenario)
 
 
 @both_modes
-def test_an_interrupted_run_is_taken_up_again(tmp_path: Path, mode: Mode) -> None:
-    async def story(stage: Stage) -> None:
+def test_interrupted_run_can_be_resumed(tmp_path: Path, mode: ApplyMode) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
         def interrupt() -> None:
-            stage.task.cancel()
+            harness.task.cancel()
 
-        stage.on = {"web-1: terminating": interrupt, "is Pending": interrupt}
-        assert await stage.states() == ["interrupted"]
-        assert stage.nodes() == ("ac" if mode is Mode.DIRECT else "aBC")
-        assert (await stage.states(), stage.nodes()) == (["done"], "a")
-        assert len(stage.server.list(kinds.DISRUPTIONS).items) == (mode is Mode.CONTROLLER)
+        harness.hooks = {"web-1: terminating": interrupt, "is Pending": interrupt}
+        assert await harness.states() == ["interrupted"]
+        assert harness.nodes() == ("ac" if mode is ApplyMode.DIRECT else "aBC")
+        assert (await harness.states(), harness.nodes()) == (["done"], "a")
+        assert len(harness.server.list(kinds.DISRUPTIONS).items) == (mode is ApplyMode.CONTROLLER)
 
-    play(tmp_path, mode, story)
-
-
-def test_the_controller_may_have_started_the_same_by_itself(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        stage.set("unmoor.applyOnly", "false")
-        while stage.nodes() == "abc":
-            await stage.world.clock.sleep(START_S)
-        assert (await stage.states(), stage.nodes(), stage.writes) == (["done"], "a", [])
-
-    play(tmp_path, Mode.CONTROLLER, story)
+    run_scenario(tmp_path, mode, scenario)
 
 
-def test_a_later_run_finds_the_node_of_a_replacement(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        (first,), name = stage.plan.commands, "replacement-0"
-        assert await stage.states() == ["done"]
-        assert len(stage.view.all(kinds.NODES)) == 2
-        await stage.world.successors.scale_down(stage.view.pods_of("db")[0])
-        await stage.world.clock.sleep(20 * START_S)
+def test_apply_follows_identical_command_started_by_controller(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        harness.set_setting("unmoor.applyOnly", "false")
+        while harness.nodes() == "abc":
+            await harness.env.clock.sleep(START_S)
+        assert (await harness.states(), harness.nodes(), harness.writes) == (["done"], "a", [])
+
+    run_scenario(tmp_path, ApplyMode.CONTROLLER, scenario)
+
+
+def test_later_run_resolves_replacement_node(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        (first,), name = harness.plan.commands, "replacement-0"
+        assert await harness.states() == ["done"]
+        assert len(harness.view.all(kinds.NODES)) == 2
+        await harness.env.successors.scale_down(harness.view.pods_owned_by("db")[0])
+        await harness.env.clock.sleep(20 * START_S)
         refs = (DisruptedNode(name, name, name, name),)
         second = replace(first, nodes=(name,), node_refs=refs, replacements=())
-        stage.plan = replace(stage.plan, commands=(first, second))
-        assert (await stage.states(), stage.nodes()) == (["already-done", "done"], "a")
-        assert await stage.states() == ["already-done"] * 2
+        harness.plan = replace(harness.plan, commands=(first, second))
+        assert (await harness.states(), harness.nodes()) == (["already-done", "done"], "a")
+        assert await harness.states() == ["already-done"] * 2
 
-    play(tmp_path, Mode.CONTROLLER, story, DEAR)
-
-
-def test_a_replacement_takes_a_controller(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        assert "takes a running unmoor" in (await stage.apply())[0].reasons[0]
-        assert not stage.writes
-
-    play(tmp_path, Mode.DIRECT, story, DEAR)
+    run_scenario(tmp_path, ApplyMode.CONTROLLER, scenario, OVERSIZED_NODE)
 
 
-def test_a_termination_is_refused(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        (one,) = stage.plan.commands
-        stage.plan = replace(stage.plan, commands=(replace(one, method="termination"),))
-        assert await stage.states() == ["refused"]
-        for name in one.nodes:
-            stage.server.delete(kinds.NODES.ref(name))
-        assert (await stage.states(), stage.nodes(), stage.writes) == (["already-done"], "a", [])
+def test_replacement_requires_controller(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        assert "takes a running unmoor" in (await harness.apply())[0].reasons[0]
+        assert not harness.writes
 
-    play(tmp_path, Mode.CONTROLLER, story)
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, OVERSIZED_NODE)
 
 
-KEEP = {"metadata": {"annotations": {names.SCALE_DOWN_DISABLED: "true"}}}
-MISHAPS: dict[str, tuple[str, Callable[[Stage], object]]] = {
-    "uncordoned b": ("c is cordoned", lambda stage: stage.cordon("b", to=False)),
-    "uncordoned node b": ("pods ready", lambda stage: stage.cordon("b", to=False)),
-    "now protected": ("pods ready", lambda stage: stage.server.patch(kinds.NODES.ref("b"), KEEP)),
-    "a pod came": ("pods ready", lambda stage: stage.put(pod("late", "b", owner=""))),
-    "not you": ("is cordoned", lambda stage: stage.forbidden.add(("delete", "Node"))),
+def test_termination_command_is_rejected(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        (command,) = harness.plan.commands
+        harness.plan = replace(harness.plan, commands=(replace(command, method="termination"),))
+        assert await harness.states() == ["refused"]
+        for name in command.nodes:
+            harness.server.delete(kinds.NODES.ref(name))
+        assert (await harness.states(), harness.nodes(), harness.writes) == (
+            ["already-done"],
+            "a",
+            [],
+        )
+
+    run_scenario(tmp_path, ApplyMode.CONTROLLER, scenario)
+
+
+PROTECT_NODE = {"metadata": {"annotations": {names.SCALE_DOWN_DISABLED: "true"}}}
+INTERFERENCES: dict[str, tuple[str, Callable[[ApplyHarness], object]]] = {
+    "uncordoned b": ("c is cordoned", lambda harness: harness.cordon("b", to=False)),
+    "uncordoned node b": ("pods ready", lambda harness: harness.cordon("b", to=False)),
+    "now protected": (
+        "pods ready",
+        lambda harness: harness.server.patch(kinds.NODES.ref("b"), PROTECT_NODE),
+    ),
+    "a pod came": ("pods ready", lambda harness: harness.put(pod("late", "b", owner=""))),
+    "not you": ("is cordoned", lambda harness: harness.forbidden.add(("delete", "Node"))),
 }
 
 
-@pytest.mark.parametrize("said", MISHAPS)
-def test_a_failure_lifts_our_cordons_only(tmp_path: Path, said: str) -> None:
-    async def story(stage: Stage) -> None:
-        when, happen = MISHAPS[said]
-        stage.world.kubelets.delays = KubeletDelays(start_s=(10, 10))
-        stage.cordon("c")
-        stage.on = {when: lambda: happen(stage)}
-        assert said in str((await stage.apply())[0].reasons)
-        assert stage.nodes() == "abC"
+@pytest.mark.parametrize("expected", INTERFERENCES)
+def test_failure_removes_only_own_cordons(tmp_path: Path, expected: str) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        trigger, interfere = INTERFERENCES[expected]
+        harness.env.kubelets.delays = KubeletDelays(start_s=(10, 10))
+        harness.cordon("c")
+        harness.hooks = {trigger: lambda: interfere(harness)}
+        assert expected in str((await harness.apply())[0].reasons)
+        assert harness.nodes() == "abC"
 
-    play(tmp_path, Mode.DIRECT, story)
-
-
-@pytest.mark.parametrize("said", ["uncordoned", "do-not-evict"])
-def test_a_person_can_stop_a_drain(tmp_path: Path, said: str) -> None:
-    async def story(stage: Stage) -> None:
-        stage.world.kubelets.delays = KubeletDelays(start_s=(10, 10))
-        ways = {"uncordoned": lambda: stage.cordon("b", to=False), "do-not-evict": stage.protect}
-        stage.on = {"web-0: terminating": ways[said]}
-        assert said in str((await stage.apply())[0].reasons)
-        assert (stage.nodes(), [one.name for one in stage.view.pods_on("b")]) == ("ab", ["web-1"])
-
-    pods = (pod("web-0", "b"), pod("web-1", "b"), budget("web", 1))
-    play(tmp_path, Mode.DIRECT, story, (kept("a"), node("b"), *pods))
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario)
 
 
-def test_cordons_are_lifted_after_a_short_outage(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
+@pytest.mark.parametrize("expected", ["uncordoned", "do-not-evict"])
+def test_user_can_abort_drain(tmp_path: Path, expected: str) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        harness.env.kubelets.delays = KubeletDelays(start_s=(10, 10))
+        actions = {
+            "uncordoned": lambda: harness.cordon("b", to=False),
+            "do-not-evict": harness.protect_pod,
+        }
+        harness.hooks = {"web-0: terminating": actions[expected]}
+        assert expected in str((await harness.apply())[0].reasons)
+        assert (harness.nodes(), [remaining.name for remaining in harness.view.pods_on("b")]) == (
+            "ab",
+            ["web-1"],
+        )
+
+    pods = (pod("web-0", "b"), pod("web-1", "b"), pdb("web", 1))
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, (protected_node("a"), node("b"), *pods))
+
+
+def test_uncordon_is_retried_after_short_outage(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
         def fail() -> None:
-            stage.forbidden.add(("get", "Node"))
-            asyncio.get_running_loop().call_later(START_S, stage.forbidden.clear)
+            harness.forbidden.add(("get", "Node"))
+            asyncio.get_running_loop().call_later(START_S, harness.forbidden.clear)
 
-        stage.on = {"is cordoned": fail}
-        assert (await stage.states(), stage.nodes()) == (["failed"], "abc")
+        harness.hooks = {"is cordoned": fail}
+        assert (await harness.states(), harness.nodes()) == (["failed"], "abc")
 
-    play(tmp_path, Mode.DIRECT, story)
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario)
 
 
-def test_a_workload_is_not_taken_for_one_with_a_longer_name(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        stage.put(pod("db-0", "b", owner="StatefulSet"))
-        assert "now runs pod default/db-0" in str((await stage.apply())[0].reasons)
+def test_workload_is_not_confused_with_longer_name(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        harness.put(pod("db-0", "b", owner="StatefulSet"))
+        assert "now runs pod default/db-0" in str((await harness.apply())[0].reasons)
 
     exporter = pod("db-exporter-x7k2p", "b")
     exporter["metadata"]["ownerReferences"][0] |= {"name": "db-exporter", "uid": "exporter"}
-    play(tmp_path, Mode.DIRECT, story, (kept("a"), node("b"), exporter))
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, (protected_node("a"), node("b"), exporter))
 
 
-def test_a_roll_that_avoids_the_next_node_is_carried_out(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        await stage.edit_provisioner(ttlSecondsUntilExpired=3600)
-        await stage.make_plan(steps=1)
-        (one,) = stage.plan.commands
-        assert (one.method, len(one.nodes), len(one.replacements)) == ("expiration", 1, 1)
-        (result,) = await stage.apply()
+def test_rollout_that_avoids_next_candidate_is_applied(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        await harness.edit_provisioner(ttlSecondsUntilExpired=3600)
+        await harness.make_plan(steps=1)
+        (command,) = harness.plan.commands
+        assert (command.method, len(command.nodes), len(command.replacements)) == (
+            "expiration",
+            1,
+            1,
+        )
+        (result,) = await harness.apply()
         assert (result.reasons, result.state) == ((), "done")
 
-    play(tmp_path, Mode.CONTROLLER, story, THREE[1:])
+    run_scenario(tmp_path, ApplyMode.CONTROLLER, scenario, THREE_NODES[1:])
 
 
-def test_no_machine_is_launched_where_its_provisioner_forbids_it_by_now(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
+def test_replacement_is_rejected_after_provisioner_requirements_change(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
         spot = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["spot"]}
         small = {"key": names.INSTANCE_TYPE, "operator": "In", "values": ["m5.large"]}
-        await stage.edit_provisioner(requirements=[small, spot])
-        await stage.make_plan()
-        assert stage.plan.commands[0].replacements[0].capacity_type == "spot"
-        await stage.edit_provisioner(requirements=[small, spot | {"values": ["on-demand"]}])
-        assert names.CAPACITY_TYPE in str((await stage.apply())[0].reasons)
-        assert not stage.writes
+        await harness.edit_provisioner(requirements=[small, spot])
+        await harness.make_plan()
+        assert harness.plan.commands[0].replacements[0].capacity_type == "spot"
+        await harness.edit_provisioner(requirements=[small, spot | {"values": ["on-demand"]}])
+        assert names.CAPACITY_TYPE in str((await harness.apply())[0].reasons)
+        assert not harness.writes
 
-    play(tmp_path, Mode.CONTROLLER, story, DEAR)
+    run_scenario(tmp_path, ApplyMode.CONTROLLER, scenario, OVERSIZED_NODE)
 
 
-def test_no_node_is_deleted_while_its_pods_do_not_come_back(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        assert "not ready again" in (await stage.apply())[0].reasons[0]
-        assert stage.nodes() == "ab"
+def test_node_is_not_deleted_until_moved_pods_are_ready(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        assert "not ready again" in (await harness.apply())[0].reasons[0]
+        assert harness.nodes() == "ab"
 
     failing = pod("web-0", "b")
     failing["metadata"]["annotations"] = {READY: "false"}
-    play(tmp_path, Mode.DIRECT, story, (kept("a"), node("b"), failing))
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, (protected_node("a"), node("b"), failing))
 
 
-def test_a_dead_unmoor_keeps_its_finalizers_and_an_observer_is_no_controller(
+def test_observer_is_not_a_controller_and_finalizers_are_kept(
     tmp_path: Path,
 ) -> None:
-    async def story(stage: Stage) -> None:
-        observer = stage.world.unmoor(options=controller.Options(is_observing=True))
+    async def scenario(harness: ApplyHarness) -> None:
+        observer = harness.env.unmoor(options=controller.OperatorOptions(is_observing=True))
         await observer.start()
-        await stage.world.clock.sleep(START_S)
+        await harness.env.clock.sleep(START_S)
         with pytest.raises(Failure, match="--observe"):
-            await stage.target.mode()
+            await harness.target.detect_mode()
         await observer.kill()
         with pytest.raises(Failure, match="has stopped meanwhile"):
-            await stage.target.check_mode(Mode.CONTROLLER)
-        (result,) = await stage.apply()
-        assert (result.state, stage.nodes()) == ("done", "aBC")
+            await harness.target.check_mode(ApplyMode.CONTROLLER)
+        (result,) = await harness.apply()
+        assert (result.state, harness.nodes()) == ("done", "aBC")
         assert "until unmoor runs again" in result.notes[0]
 
-    play(tmp_path, None, story)
+    run_scenario(tmp_path, None, scenario)
 
 
-def test_only_an_unchanged_plan_of_the_real_cluster_is_read(tmp_path: Path) -> None:
-    survey = surveyed(tmp_path, *THREE)
-    plan = plan_of(survey.store, survey.moment, Scope())
+def test_plan_file_rejects_edited_what_if_and_unsafe_plans(tmp_path: Path) -> None:
+    snapshot = load_snapshot(tmp_path, *THREE_NODES)
+    plan = build_plan(snapshot.store, snapshot.moment, PlanScope())
 
     def saved(**changes: Any) -> bytes:
         return msgspec.json.encode(with_digest(replace(plan, **changes)))
 
     formatted = json.dumps(json.loads(saved()), indent=2, sort_keys=True).encode("utf-16")
-    assert plan_file.read(formatted, "f").commands == plan.commands
-    for text, said in (
+    assert plan_file.read_plan(formatted, "f").commands == plan.commands
+    for text, expected in (
         (saved().replace(b'"b"', b'"a"'), "was edited"),
         (msgspec.json.encode(plan), "digest"),
         (saved(what_if=("--delete node/a",)), "what-if"),
         (saved(is_safe=False), "incomplete"),
         (saved(api_version="v9"), "'v9'"),
         (saved(commands=(replace(plan.commands[0], nodes=("a",)),)), "inconsistent"),
-        *((one, "not a plan") for one in (saved()[:99], b"", b"[]", b"\x80", b"[" * 99_999)),
+        *((data, "not a plan") for data in (saved()[:99], b"", b"[]", b"\x80", b"[" * 99_999)),
     ):
-        with pytest.raises(Failure, match=said):
-            plan_file.read(text, "f")
+        with pytest.raises(Failure, match=expected):
+            plan_file.read_plan(text, "f")

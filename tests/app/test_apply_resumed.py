@@ -1,4 +1,4 @@
-"""``unmoor apply`` is stopped part of the way and run again, in virtual time."""
+"""``unmoor apply`` is interrupted and run again, in virtual time."""
 
 from __future__ import annotations
 
@@ -7,122 +7,134 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import kept, node, pod
-from tests.app.test_apply import Stage, both_modes, play
-from unmoor.app.applying.run import Run
-from unmoor.app.applying.target import Target
-from unmoor.app.survey import Options
-from unmoor.lifecycle.planning.applying import Mode
+from tests.app.small_dumps import node, pod, protected_node
+from tests.app.test_apply import ApplyHarness, both_modes, run_scenario
+from unmoor.app.applying.run import PlanRunner
+from unmoor.app.applying.target import TargetCluster
+from unmoor.app.survey import SnapshotOptions
+from unmoor.lifecycle.planning.applying import ApplyMode
 from unmoor.model import kinds, names
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 from unmoor.sim.actors.kubelet import READY, KubeletDelays
-from unmoor.sim.gate import Gate
+from unmoor.sim.gate import ApiGate
 
-UNGUARDED = (kept("a"), node("b"), node("c"), pod("web-0", "b"), pod("web-1", "c"))
+WITHOUT_PDB = (protected_node("a"), node("b"), node("c"), pod("web-0", "b"), pod("web-1", "c"))
 """No PodDisruptionBudget: only the wait for moved pods keeps one of them ready."""
 DIRECT_WRITES = 10
 """For each of two nodes: cordon, record, evict, remove the record, delete."""
 
 
-async def stopped(stage: Stage, mode: Mode, writes: int, *, is_killed: bool = True) -> bool:
-    """Apply until so many writes have arrived. False: it needed fewer."""
-    seen: list[Call] = []
+async def apply_until_write(
+    harness: ApplyHarness, mode: ApplyMode, writes: int, *, is_killed: bool = True
+) -> bool:
+    """Stop applying after this many writes; return False if the run needed fewer."""
+    seen: list[ApiCall] = []
 
-    def after(call: Call) -> None:
+    def after(call: ApiCall) -> None:
         if call.is_write and call.ref.kind != "Event":
             seen.append(call)
             if len(seen) == writes:
-                gate.is_shut = is_killed
+                gate.is_closed = is_killed
                 task.cancel()
 
-    gate = Gate(stage.target.api, after=after)
-    target = Target(gate, stage.world.clock, Options(), lambda _: None)
-    task = asyncio.create_task(Run(target, stage.plan, mode).apply(1800))
+    gate = ApiGate(harness.target.api, after=after)
+    target = TargetCluster(gate, harness.env.clock, SnapshotOptions(), lambda _: None)
+    task = asyncio.create_task(PlanRunner(target, harness.plan, mode).apply(1800))
     await asyncio.wait([task])
     return len(seen) >= writes
 
 
-def marks(stage: Stage) -> set[str]:
-    found = {key for one in stage.view.sorted(kinds.NODES) for key in one.metadata.annotations}
-    return found & {names.CORDONED, names.MOVED}
+def apply_annotations(harness: ApplyHarness) -> set[str]:
+    keys = {key for obj in harness.view.sorted(kinds.NODES) for key in obj.metadata.annotations}
+    return keys & {names.CORDONED, names.MOVED}
 
 
-def ready(stage: Stage) -> int:
-    return sum(one.is_ready and not one.is_deleting for one in stage.view.pods_of("web"))
+def count_ready(harness: ApplyHarness) -> int:
+    return sum(obj.is_ready and not obj.is_deleting for obj in harness.view.pods_owned_by("web"))
 
 
 @pytest.mark.parametrize(
     ("mode", "writes", "is_killed"),
     [
-        (Mode.CONTROLLER, 1, True),
-        *((Mode.DIRECT, n, True) for n in range(1, DIRECT_WRITES + 2)),
-        *((Mode.DIRECT, n, False) for n in (1, 4)),  # Ctrl-C after a cordon, after an eviction
+        (ApplyMode.CONTROLLER, 1, True),
+        *((ApplyMode.DIRECT, n, True) for n in range(1, DIRECT_WRITES + 2)),
+        *((ApplyMode.DIRECT, n, False) for n in (1, 4)),  # Ctrl-C after a cordon, after an eviction
     ],
 )
-def test_a_second_run_finishes_safely_after_any_write(
-    tmp_path: Path, mode: Mode, writes: int, *, is_killed: bool
+def test_second_run_finishes_safely_after_any_write(
+    tmp_path: Path, mode: ApplyMode, writes: int, *, is_killed: bool
 ) -> None:
-    async def story(stage: Stage) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
         disruptive: list[tuple[str, int, int]] = []
 
-        def before(call: Call) -> None:
+        def before(call: ApiCall) -> None:
             if call.verb == "delete" or call.subresource == "eviction":
                 name = call.ref.name
-                disruptive.append((name, ready(stage), len(stage.view.pods_on(name))))
+                disruptive.append((name, count_ready(harness), len(harness.view.pods_on(name))))
 
-        stage.target.api = Gate(stage.target.api, before=before)
-        stage.world.kubelets.delays = KubeletDelays(start_s=(60, 60))
-        assert await stopped(stage, mode, writes, is_killed=is_killed) is (writes <= DIRECT_WRITES)
-        (result,) = await stage.apply()
+        harness.target.api = ApiGate(harness.target.api, before=before)
+        harness.env.kubelets.delays = KubeletDelays(start_s=(60, 60))
+        assert await apply_until_write(harness, mode, writes, is_killed=is_killed) is (
+            writes <= DIRECT_WRITES
+        )
+        (result,) = await harness.apply()
         assert not result.has_stopped, result.reasons
-        assert (stage.nodes(), ready(stage), marks(stage)) == ("a", 2, set())
-        assert len(stage.server.list(kinds.DISRUPTIONS).items) == (mode is Mode.CONTROLLER)
-        if mode is Mode.DIRECT:  # each goes once, while all pods are ready; nodes go empty
+        assert (harness.nodes(), count_ready(harness), apply_annotations(harness)) == (
+            "a",
+            2,
+            set(),
+        )
+        assert len(harness.server.list(kinds.DISRUPTIONS).items) == (mode is ApplyMode.CONTROLLER)
+        if mode is ApplyMode.DIRECT:  # each is removed once, with all pods ready and the node empty
             assert sorted(disruptive) == [(name, 2, 0) for name in ("b", "c", "web-0", "web-1")]
 
-    play(tmp_path, mode, story, UNGUARDED)
+    run_scenario(tmp_path, mode, scenario, WITHOUT_PDB)
 
 
 @both_modes
-def test_a_second_run_stops_at_pods_that_never_came_back(tmp_path: Path, mode: Mode) -> None:
-    async def story(stage: Stage) -> None:
-        await stopped(stage, mode, 3)
-        (result,) = await stage.apply()
+def test_second_run_stops_if_moved_pods_never_recover(tmp_path: Path, mode: ApplyMode) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        await apply_until_write(harness, mode, 3)
+        (result,) = await harness.apply()
         assert "not ready again" in result.reasons[0]
-        if mode is Mode.DIRECT:
-            assert stage.nodes() == "ab"
+        if mode is ApplyMode.DIRECT:
+            assert harness.nodes() == "ab"
             assert f"kubectl annotate node b {names.MOVED}-" in result.reasons[-1]
-            annotate(stage, "b", {names.MOVED: None})
-            assert await stage.states() == ["done"]
+            annotate(harness, "b", {names.MOVED: None})
+            assert await harness.states() == ["done"]
 
     failing = pod("web-0", "b")
     failing["metadata"]["annotations"] = {READY: "false"}
-    play(tmp_path, mode, story, (kept("a"), node("b"), failing))
+    run_scenario(tmp_path, mode, scenario, (protected_node("a"), node("b"), failing))
 
 
-def annotate(stage: Stage, name: str, annotations: dict[str, str | None]) -> None:
-    stage.server.patch(kinds.NODES.ref(name), {"metadata": {"annotations": annotations}})
+def annotate(harness: ApplyHarness, name: str, annotations: dict[str, str | None]) -> None:
+    harness.server.patch(kinds.NODES.ref(name), {"metadata": {"annotations": annotations}})
 
 
-def test_what_a_killed_run_left_is_named_and_cleaned_up_by_the_next_plan(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        first, second = stage.plan.commands[0].nodes
-        await stopped(stage, Mode.DIRECT, 3)
-        annotate(stage, first, {names.SCALE_DOWN_DISABLED: "true"})
-        assert "kubectl uncordon b c" in (await stage.apply())[0].reasons[-1]
-        assert marks(stage) == {names.CORDONED, names.MOVED}
+def test_leftovers_of_killed_run_are_reported_and_cleaned_up(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        first, second = harness.plan.commands[0].nodes
+        await apply_until_write(harness, ApplyMode.DIRECT, 3)
+        annotate(harness, first, {names.SCALE_DOWN_DISABLED: "true"})
+        assert "kubectl uncordon b c" in (await harness.apply())[0].reasons[-1]
+        assert apply_annotations(harness) == {names.CORDONED, names.MOVED}
         for name in (first, second):
-            stage.cordon(name, to=False)
-        await stage.make_plan()
-        assert (await stage.states(), stage.nodes(), marks(stage)) == (["done"], f"a{first}", set())
+            harness.cordon(name, to=False)
+        await harness.make_plan()
+        assert (await harness.states(), harness.nodes(), apply_annotations(harness)) == (
+            ["done"],
+            f"a{first}",
+            set(),
+        )
 
-    play(tmp_path, Mode.DIRECT, story, UNGUARDED)
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario, WITHOUT_PDB)
 
 
-def test_an_unreadable_record_is_refused(tmp_path: Path) -> None:
-    async def story(stage: Stage) -> None:
-        annotate(stage, "b", {names.MOVED: "[1]"})
-        assert f"{names.MOVED} is '[1]'" in (await stage.apply())[0].reasons[0]
-        assert not stage.writes
+def test_malformed_moved_annotation_is_rejected(tmp_path: Path) -> None:
+    async def scenario(harness: ApplyHarness) -> None:
+        annotate(harness, "b", {names.MOVED: "[1]"})
+        assert f"{names.MOVED} is '[1]'" in (await harness.apply())[0].reasons[0]
+        assert not harness.writes
 
-    play(tmp_path, Mode.DIRECT, story)
+    run_scenario(tmp_path, ApplyMode.DIRECT, scenario)

@@ -1,4 +1,4 @@
-"""A budget shrinks after the plan was made: before apply's check, or before the controller's."""
+"""A PDB tightens after planning, before apply's or the controller's validation."""
 
 from __future__ import annotations
 
@@ -6,24 +6,29 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import budget, pod
-from tests.app.test_apply import THREE, Stage, play
-from unmoor.lifecycle.planning.applying import Mode
+from tests.app.small_dumps import pdb, pod
+from tests.app.test_apply import THREE_NODES, ApplyHarness, run_scenario
+from unmoor.lifecycle.planning.applying import ApplyMode
 from unmoor.model.base import JSON
 
 
-@pytest.mark.parametrize(("when", "left"), [("command 1", 3), ("is Pending", 2)])
-def test_r69_nodes_that_would_stall_together_by_now_do_not_all_go(
-    tmp_path: Path, when: str, left: int
+@pytest.mark.parametrize(("trigger", "remaining"), [("command 1", 3), ("is Pending", 2)])
+def test_r69_nodes_that_would_deadlock_on_pdb_are_not_all_removed(
+    tmp_path: Path, trigger: str, remaining: int
 ) -> None:
-    async def story(stage: Stage) -> None:
-        stage.on = {when: lambda: stage.put(at_least(2))}
-        assert "the drain would stall" in str((await stage.apply())[0].reasons)
-        assert (len(stage.nodes()), stage.nodes().islower()) == (left, True)
+    async def scenario(harness: ApplyHarness) -> None:
+        harness.hooks = {trigger: lambda: harness.put(min_available_pdb(2))}
+        assert "the drain would stall" in str((await harness.apply())[0].reasons)
+        assert (len(harness.nodes()), harness.nodes().islower()) == (remaining, True)
 
-    def at_least(ready: int) -> JSON:
-        made = budget("web", 3 - ready)
-        return made | {"spec": {"minAvailable": ready, "selector": made["spec"]["selector"]}}
+    def min_available_pdb(ready: int) -> JSON:
+        body = pdb("web", 3 - ready)
+        return body | {"spec": {"minAvailable": ready, "selector": body["spec"]["selector"]}}
 
-    naked = (pod(f"web-{on}", on, owner="") for on in "abc")
-    play(tmp_path, Mode.CONTROLLER, story, (*THREE[:3], *naked, at_least(1)))
+    bare_pods = (pod(f"web-{node_name}", node_name, owner="") for node_name in "abc")
+    run_scenario(
+        tmp_path,
+        ApplyMode.CONTROLLER,
+        scenario,
+        (*THREE_NODES[:3], *bare_pods, min_available_pdb(1)),
+    )

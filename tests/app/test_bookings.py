@@ -1,105 +1,103 @@
-"""A machine that was ordered and that nobody came to is known, whoever was expected."""
+"""Tracking of machines that were created but never ran a pod."""
 
 from __future__ import annotations
 
-from unmoor.app.bookings import WASTED_MAX, Bookings
+from unmoor.app.bookings import MAX_DELETED_UNUSED, UnusedMachineTracker
 
-ONE, OTHER = ("shop", "web-1"), ("shop", "web-2")
-
-
-def booked() -> Bookings:
-    found = Bookings()
-    found.order("general-a")
-    found.promise({"machine/general-a": (ONE, OTHER), "node/b": (("shop", "db-0"),)})
-    return found
+WEB_1, WEB_2 = ("shop", "web-1"), ("shop", "web-2")
 
 
-def test_a_pod_that_is_planned_somewhere_is_promised_a_place_until_the_next_plan() -> None:
-    bookings = booked()
-    assert bookings.is_promised(ONE)
-
-    bookings.promise({"machine/general-a": (OTHER,)})
-
-    assert not bookings.is_promised(ONE)
-    bookings.refuse(OTHER)
-    assert not bookings.is_promised(OTHER)
+def make_tracker() -> UnusedMachineTracker:
+    tracker = UnusedMachineTracker()
+    tracker.machine_created("general-a")
+    tracker.set_nominations({"machine/general-a": (WEB_1, WEB_2), "node/b": (("shop", "db-0"),)})
+    return tracker
 
 
-def test_a_machine_is_not_used_once_all_its_pods_are_elsewhere_or_gone() -> None:
-    bookings = booked()
-    bookings.join("general-a", "i-a")
+def test_nomination_lasts_until_next_plan() -> None:
+    tracker = make_tracker()
+    assert tracker.is_nominated(WEB_1)
 
-    assert bookings.use(ONE, "i-b") == []
-    assert bookings.leave(OTHER) == ["general-a"]
-    assert bookings.unused() == ["general-a"]
-    assert bookings.leave(OTHER) == [], "that is told once"
+    tracker.set_nominations({"machine/general-a": (WEB_2,)})
 
-
-def test_a_pod_that_comes_uses_it_whoever_it_is() -> None:
-    bookings = booked()
-    bookings.join("general-a", "i-a")
-
-    assert bookings.use(("shop", "guest"), "i-a") == []
-
-    assert bookings.is_used("i-a")
-    assert not bookings.is_ordered("general-a")
-    assert bookings.unused() == []
+    assert not tracker.is_nominated(WEB_1)
+    tracker.clear_nomination(WEB_2)
+    assert not tracker.is_nominated(WEB_2)
 
 
-def test_a_node_that_had_its_pod_before_its_machine_names_it_is_used() -> None:
-    bookings = booked()
-    bookings.use(ONE, "i-a")
-    bookings.join("general-a", "i-a")
+def test_machine_is_unneeded_once_its_pods_are_bound_elsewhere_or_deleted() -> None:
+    tracker = make_tracker()
+    tracker.machine_registered("general-a", "i-a")
 
-    assert bookings.unused() == []
-
-
-def test_a_pod_that_goes_with_its_node_is_not_expected_itself() -> None:
-    """Its successor is: that it is gone leaves no machine over."""
-    bookings = Bookings()
-    bookings.use(ONE, "i-old")
-    bookings.order("general-a")
-    bookings.promise({"machine/general-a": (ONE,)})
-
-    assert bookings.leave(ONE) == []
+    assert tracker.pod_bound(WEB_1, "i-b") == []
+    assert tracker.pod_deleted(WEB_2) == ["general-a"]
+    assert tracker.list_unused() == ["general-a"]
+    assert tracker.pod_deleted(WEB_2) == [], "that is told once"
 
 
-def test_a_machine_that_has_no_node_is_not_unused_yet_and_one_of_a_person_never() -> None:
-    bookings = booked()
-    bookings.join("by-hand", "i-c")
+def test_any_bound_pod_marks_machine_as_used() -> None:
+    tracker = make_tracker()
+    tracker.machine_registered("general-a", "i-a")
 
-    assert bookings.unused() == []
+    assert tracker.pod_bound(("shop", "guest"), "i-a") == []
+
+    assert tracker.is_used("i-a")
+    assert not tracker.is_awaiting_pods("general-a")
+    assert tracker.list_unused() == []
 
 
-def test_what_is_gone_is_forgotten() -> None:
-    bookings = Bookings()
+def test_pod_bound_before_registration_marks_machine_as_used() -> None:
+    tracker = make_tracker()
+    tracker.pod_bound(WEB_1, "i-a")
+    tracker.machine_registered("general-a", "i-a")
 
-    for number in range(10 * WASTED_MAX):
+    assert tracker.list_unused() == []
+
+
+def test_already_bound_pod_is_not_expected_on_machine() -> None:
+    """Its replacement pod is expected instead, so its deletion frees no machine."""
+    tracker = UnusedMachineTracker()
+    tracker.pod_bound(WEB_1, "i-old")
+    tracker.machine_created("general-a")
+    tracker.set_nominations({"machine/general-a": (WEB_1,)})
+
+    assert tracker.pod_deleted(WEB_1) == []
+
+
+def test_unregistered_and_user_created_machines_are_not_unused() -> None:
+    tracker = make_tracker()
+    tracker.machine_registered("by-hand", "i-c")
+
+    assert tracker.list_unused() == []
+
+
+def test_deleted_objects_are_dropped() -> None:
+    tracker = UnusedMachineTracker()
+
+    for number in range(10 * MAX_DELETED_UNUSED):
         machine, node, pod = f"general-{number}", f"i-{number}", ("shop", f"web-{number}")
-        bookings.order(machine)
-        bookings.promise({f"machine/{machine}": (pod,)})
-        bookings.join(machine, node)
+        tracker.machine_created(machine)
+        tracker.set_nominations({f"machine/{machine}": (pod,)})
+        tracker.machine_registered(machine, node)
         if number % 2:
-            bookings.use(pod, node)
-        bookings.leave(pod)
-        bookings.remove(node)
-        bookings.end(machine)
+            tracker.pod_bound(pod, node)
+        tracker.pod_deleted(pod)
+        tracker.node_deleted(node)
+        tracker.machine_deleted(machine)
 
-    assert bookings.known == WASTED_MAX
-    assert bookings.unused() == sorted(
-        f"general-{number}" for number in range(8 * WASTED_MAX, 10 * WASTED_MAX, 2)
+    assert tracker.size == MAX_DELETED_UNUSED
+    assert tracker.list_unused() == sorted(
+        f"general-{number}" for number in range(8 * MAX_DELETED_UNUSED, 10 * MAX_DELETED_UNUSED, 2)
     )
 
 
-def test_a_machine_that_is_gone_was_still_not_used_and_one_that_never_came_up_is_no_matter() -> (
-    None
-):
-    bookings = booked()
-    bookings.order("general-b")
-    bookings.join("general-a", "i-a")
+def test_deleted_machine_stays_unused_only_if_it_registered() -> None:
+    tracker = make_tracker()
+    tracker.machine_created("general-b")
+    tracker.machine_registered("general-a", "i-a")
 
-    bookings.end("general-a")
-    bookings.end("general-b")
+    tracker.machine_deleted("general-a")
+    tracker.machine_deleted("general-b")
 
-    assert bookings.unused() == ["general-a"]
-    assert not bookings.is_ordered("general-b")
+    assert tracker.list_unused() == ["general-a"]
+    assert not tracker.is_awaiting_pods("general-b")

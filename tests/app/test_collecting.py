@@ -1,4 +1,4 @@
-"""No cycles are looked for while a cluster is listed; afterwards as ever."""
+"""The cycle collector is disabled during the initial cache sync only."""
 
 from __future__ import annotations
 
@@ -7,42 +7,42 @@ import gc
 
 import pytest
 
-from tests.runtime.followed import Followed
-from tests.runtime.scripted import Slow, passes
-from unmoor.app.collecting import FIRST_LISTS_S, settle
+from tests.runtime.followed import InformerHarness
+from tests.runtime.scripted import SlowRequest, advance_time
+from unmoor.app.collecting import INITIAL_SYNC_TIMEOUT_S, pause_gc_until_synced
 from unmoor.model.kinds import NODES
 from unmoor.sim.virtual import run
 
 
-@pytest.mark.parametrize("delay_s", [1.0, FIRST_LISTS_S + 60.0], ids=["quick", "slow"])
-def test_the_collector_rests_while_all_is_listed_but_not_for_ever(delay_s: float) -> None:
-    followed = Followed()
-    followed.api.put("Node", "a")
-    followed.api.plan("list", Slow(delay_s))
+@pytest.mark.parametrize("delay_s", [1.0, INITIAL_SYNC_TIMEOUT_S + 60.0], ids=["quick", "slow"])
+def test_gc_is_disabled_during_initial_sync_up_to_timeout(delay_s: float) -> None:
+    harness = InformerHarness()
+    harness.api.put("Node", "a")
+    harness.api.inject("list", SlowRequest(delay_s))
     frozen = gc.get_freeze_count()
 
     async def main() -> None:
-        follow = asyncio.create_task(followed.informer.run((NODES,)))
-        settling = asyncio.create_task(settle(followed.informer))
-        await passes(0.5)
+        informer_task = asyncio.create_task(harness.informer.run((NODES,)))
+        gc_task = asyncio.create_task(pause_gc_until_synced(harness.informer))
+        await advance_time(0.5)
         assert not gc.isenabled()
-        await settling
+        await gc_task
         assert gc.isenabled()
-        assert asyncio.get_running_loop().time() == min(delay_s, FIRST_LISTS_S)
-        follow.cancel()
+        assert asyncio.get_running_loop().time() == min(delay_s, INITIAL_SYNC_TIMEOUT_S)
+        informer_task.cancel()
 
     run(main())
     assert gc.get_freeze_count() > frozen
 
 
-def test_whoever_is_stopped_before_leaves_the_collector_at_work() -> None:
-    followed = Followed()
-    followed.api.plan("list", Slow(5.0))
+def test_cancellation_reenables_gc() -> None:
+    harness = InformerHarness()
+    harness.api.inject("list", SlowRequest(5.0))
 
     async def main() -> None:
-        settling = asyncio.create_task(settle(followed.informer))
-        await passes(1.0)
-        settling.cancel()
+        gc_task = asyncio.create_task(pause_gc_until_synced(harness.informer))
+        await advance_time(1.0)
+        gc_task.cancel()
 
     run(main())
 

@@ -1,4 +1,4 @@
-"""What holds for every command: quick help with examples, one-line errors, exit codes."""
+"""Conventions for all commands: fast help with examples, one-line errors, exit codes."""
 
 import json
 import subprocess
@@ -16,7 +16,7 @@ from unmoor.app.cli import COMMANDS, main
 from unmoor.app.cli.command import DURATION
 from unmoor.model.crds import all_crds
 
-HEAVY = (
+HEAVY_PACKAGES = (
     "cryptography",
     "aiohttp",
     "rich",
@@ -32,12 +32,12 @@ def invoke(*args: str) -> tuple[int, str, str]:
     return result.exit_code, result.stdout, result.stderr
 
 
-def commands() -> list[tuple[str, ...]]:
+def list_commands() -> list[tuple[str, ...]]:
     assert isinstance(main, click.Group)
     context = click.Context(main)
     names: list[tuple[str, ...]] = []
     for name in COMMANDS:
-        if name == "demo":  # its author's tests look at it
+        if name == "demo":  # covered by the demo's own tests
             continue
         command = main.get_command(context, name)
         assert command is not None
@@ -51,18 +51,18 @@ def commands() -> list[tuple[str, ...]]:
 def test_help_imports_nothing_heavy() -> None:
     program = (
         "import sys; from unmoor.app.cli import main; main(['--help'], standalone_mode=False); "
-        f"print([name for name in {HEAVY!r} if name in sys.modules], file=sys.stderr)"
+        f"print([name for name in {HEAVY_PACKAGES!r} if name in sys.modules], file=sys.stderr)"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60
     )
 
-    assert done.stderr.strip() == "[]"
-    assert "drain" in done.stdout
+    assert result.stderr.strip() == "[]"
+    assert "drain" in result.stdout
 
 
-@pytest.mark.parametrize("command", commands(), ids=" ".join)
-def test_every_command_shows_an_example_and_takes_an_output(command: tuple[str, ...]) -> None:
+@pytest.mark.parametrize("command", list_commands(), ids=" ".join)
+def test_every_command_has_example_and_output_option(command: tuple[str, ...]) -> None:
     code, out, _ = invoke(*command, "--help")
 
     assert code == 0
@@ -71,7 +71,7 @@ def test_every_command_shows_an_example_and_takes_an_output(command: tuple[str, 
     assert "Exit codes: 0 it held; 1 it did not hold or failed; 2 the call itself" in out
 
 
-def test_the_overview_names_every_command() -> None:
+def test_overview_lists_every_command() -> None:
     _, out, _ = invoke("--help")
 
     assert [line.split()[0] for line in out.split("Commands:\n")[1].splitlines() if line][
@@ -107,7 +107,7 @@ def test_the_overview_names_every_command() -> None:
     ],
     ids=" ".join,
 )
-def test_a_wrong_call_is_exit_code_2_and_says_what_is_wrong(args: tuple[str, ...]) -> None:
+def test_usage_error_exits_with_2(args: tuple[str, ...]) -> None:
     code, out, err = invoke(*args)
 
     assert code == 2
@@ -116,27 +116,27 @@ def test_a_wrong_call_is_exit_code_2_and_says_what_is_wrong(args: tuple[str, ...
 
 
 @pytest.mark.parametrize(
-    ("said", "words"),
+    ("typo", "expected"),
     [("drian", "'drian'. Did you mean 'drain'?"), ("teleport", "No such command 'teleport'.\n")],
 )
-def test_a_command_that_is_misspelt_is_guessed(said: str, words: str) -> None:
-    code, _, err = invoke(said, "a")
+def test_misspelled_command_gets_suggestion(typo: str, expected: str) -> None:
+    code, _, err = invoke(typo, "a")
 
     assert code == 2
-    assert words in err
+    assert expected in err
 
 
-def test_what_a_duration_is_is_said_alike_in_the_help_and_in_the_refusal() -> None:
-    _, told, _ = invoke("drain", "--help")
-    _, _, refused = invoke("drain", "a", "--timeout", "1.5")
+def test_help_and_error_describe_durations_consistently() -> None:
+    _, help_text, _ = invoke("drain", "--help")
+    _, _, error = invoke("drain", "a", "--timeout", "1.5")
 
-    assert "a whole number alone is seconds" in " ".join(told.split())
-    said = "write numbers with units, as in 1h30m or 300ms; a whole number alone is seconds"
-    assert said in " ".join(refused.split())
+    assert "a whole number alone is seconds" in " ".join(help_text.split())
+    expected = "write numbers with units, as in 1h30m or 300ms; a whole number alone is seconds"
+    assert expected in " ".join(error.split())
     assert DURATION.convert("90", None, None) == DURATION.convert("1m30s", None, None) == 90.0
 
 
-def test_the_version_is_found_where_other_programs_have_it() -> None:
+def test_version_flag_matches_version_command() -> None:
     assert invoke("--version") == invoke("version")
 
 
@@ -145,7 +145,7 @@ def test_version() -> None:
     assert json.loads(invoke("version", "-o", "json")[1])["version"] == unmoor.__version__
 
 
-def test_crds_are_the_definitions_in_both_forms() -> None:
+def test_crds_prints_yaml_and_json() -> None:
     documents = list(yaml.safe_load_all(invoke("crds")[1]))
     listed = json.loads(invoke("crds", "-o", "json")[1])
 
@@ -158,9 +158,7 @@ def test_crds_are_the_definitions_in_both_forms() -> None:
 @pytest.mark.parametrize(
     "command", [("run",), ("drain", "node/a"), ("drain", "a", "--dry-run"), ("sim", "nodes")]
 )
-def test_a_missing_kubeconfig_is_one_line_with_a_remedy(
-    command: tuple[str, ...], tmp_path: Path
-) -> None:
+def test_missing_kubeconfig_is_one_line_error(command: tuple[str, ...], tmp_path: Path) -> None:
     missing = tmp_path / "nowhere"
 
     code, out, err = invoke(*command, "--kubeconfig", str(missing))
@@ -176,21 +174,21 @@ def test_a_missing_kubeconfig_is_one_line_with_a_remedy(
     [("version",), ("crds",), ("--help",), ("drain", "--help"), ("demo", "-o", "json")],
     ids=" ".join,
 )
-def test_a_full_disk_is_said_in_one_line(args: tuple[str, ...]) -> None:
+def test_full_disk_is_one_line_error(args: tuple[str, ...]) -> None:
     full = Path("/dev/full")
     if not full.exists():
-        tools.refuse("/dev/full", "run on Linux, which has a device that is always full")
+        tools.skip_or_fail("/dev/full", "run on Linux, which has a device that is always full")
     with full.open("w") as stream:
         program = [sys.executable, "-c", "from unmoor.app.cli import main; main()", *args]
-        done = subprocess.run(
+        result = subprocess.run(
             program, check=False, stdout=stream, stderr=subprocess.PIPE, text=True, timeout=60
         )
 
-    assert done.returncode == 1
-    assert done.stderr == "unmoor: the output cannot be written: No space left on device\n"
+    assert result.returncode == 1
+    assert result.stderr == "unmoor: the output cannot be written: No space left on device\n"
 
 
-def test_a_kubeconfig_that_never_ends_is_refused() -> None:
+def test_oversized_kubeconfig_is_rejected() -> None:
     code, _, err = invoke("drain", "a", "--kubeconfig", "/dev/zero")
 
     assert (code, len(err.splitlines())) == (1, 1)

@@ -1,4 +1,4 @@
-"""``unmoor demo``: the shipped story holds, any folder plays, and a bad one is explained."""
+"""``unmoor demo`` on the bundled example, on custom folders and on invalid input."""
 
 from __future__ import annotations
 
@@ -21,50 +21,44 @@ SHOP = ROOT / "examples" / "shop"
 DEPLOY = ROOT / "deploy"
 
 
-def play(*args: str) -> Result:
-    """Run ``unmoor demo``."""
+def run_demo(*args: str) -> Result:
     return CliRunner().invoke(main, ["demo", *args])
 
 
-def ending_of(result: Result) -> dict[str, Any]:
-    """The JSON that it ends with."""
-    ending: dict[str, Any] = json.loads(result.stdout)
-    return ending
+def parse_result(result: Result) -> dict[str, Any]:
+    report: dict[str, Any] = json.loads(result.stdout)
+    return report
 
 
-def test_the_shipped_story_holds_and_tells_what_it_cost() -> None:
-    """Machines are ordered for pods that wait; one node is drained under its budget, another goes
-    when it has been empty long enough.
-    """
-    result = play("-o", "json")
-    ending = ending_of(result)
+def test_bundled_demo_passes_and_reports_cost() -> None:
+    result = run_demo("-o", "json")
+    report = parse_result(result)
 
     assert result.exit_code == 0, result.output
-    assert len(ending["checks"]) > 3
-    assert all(check["held"] for check in ending["checks"])
-    assert [check["held"] for check in ending["shutdowns"]["checks"]] == 5 * [True]
-    assert len(ending["nodes_removed"]) == 12
-    assert ending["evictions"] == 18
-    assert ending["refusals"] > 0, "the budget had to hold something back"
-    assert 0 < ending["usd_per_h_after"] < ending["usd_per_h_before"]
-    assert ending["spent_usd"] > 0
-    saved = ending["saved"]
+    assert len(report["checks"]) > 3
+    assert all(check["held"] for check in report["checks"])
+    assert [check["held"] for check in report["shutdowns"]["checks"]] == 5 * [True]
+    assert len(report["nodes_removed"]) == 12
+    assert report["evictions"] == 18
+    assert report["refusals"] > 0, "the budget had to hold something back"
+    assert 0 < report["usd_per_h_after"] < report["usd_per_h_before"]
+    assert report["spent_usd"] > 0
+    saved = report["saved"]
     assert (saved["commands"], saved["moved_pods"]) == (2, 1)
-    done = {one.pop("method"): one for one in ending["done"]}
-    assert done["drift"] == {"commands": 5, "nodes": 5, "moved_pods": 12}
-    assert done["emptiness"] == {"commands": 1, "nodes": 1, "moved_pods": 0}
-    assert saved["moved_pods"] + 12 + 3 + 2 == ending["evictions"], "no pod moved more than once"
+    by_method = {summary.pop("method"): summary for summary in report["done"]}
+    assert by_method["drift"] == {"commands": 5, "nodes": 5, "moved_pods": 12}
+    assert by_method["emptiness"] == {"commands": 1, "nodes": 1, "moved_pods": 0}
+    assert saved["moved_pods"] + 12 + 3 + 2 == report["evictions"], "no pod moved more than once"
     # The other two nodes that are gone cost less.
-    fallen = ending["usd_per_h_before"] - ending["usd_per_h_after"]
+    cost_drop = report["usd_per_h_before"] - report["usd_per_h_after"]
     mailer_usd_per_h = 0.02907  # the spot node that is added last
-    assert 0 < saved["usd_per_h"] <= fallen + mailer_usd_per_h
+    assert 0 < saved["usd_per_h"] <= cost_drop + mailer_usd_per_h
 
 
-def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
-    """The lines that a person follows."""
-    told = play().stdout
+def test_timeline_is_printed_in_order() -> None:
+    output = run_demo().stdout
 
-    beats = [
+    milestones = [
         "The cluster comes up",
         "kubectl apply: deployment/shop/cart",
         "finds no place",
@@ -108,40 +102,36 @@ def test_the_story_is_told_in_order_and_names_who_does_what() -> None:
         *("db-data is detached", "db-0 is ready", "removed the taint"),
         "held    pod/shop/db-0 runs on another node",
     ]
-    for beat in beats:
-        _, found, told = told.partition(beat)
-        assert found, f"not told, or not in its place: {beat}"
+    for milestone in milestones:
+        _, match, output = output.partition(milestone)
+        assert match, f"not told, or not in its place: {milestone}"
 
 
-def test_same_seed_same_story() -> None:
-    """Two runs are equal to the letter, and another seed differs."""
-    first, again, other = (play(str(QUICKSTART), "--seed", seed).stdout for seed in "778")
+def test_same_seed_gives_same_output() -> None:
+    first, again, other = (run_demo(str(QUICKSTART), "--seed", seed).stdout for seed in "778")
     assert first == again
     assert first != other
 
 
-def test_a_budget_that_allows_nothing_is_said_and_fails(tmp_path: Path) -> None:
-    """What does not hold ends with exit code 1, and the blocker is named."""
+def test_blocking_pdb_is_reported_and_fails_demo(tmp_path: Path) -> None:
     for file in QUICKSTART.iterdir():
         text = file.read_text().replace("minAvailable: 5", "minAvailable: 6")
         (tmp_path / file.name).write_text(text)
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
     assert "held by disruption budget shop/cart: 0 disruptions allowed" in result.stdout
     assert "was drained, ended and released" in result.stderr
 
 
-def test_machines_of_another_owner_are_left_alone(tmp_path: Path) -> None:
-    """Without the annotation a machine is nobody's that we know of: it is never launched, and pods
-    get machines of their own.
-    """
+def test_unmanaged_machines_are_not_launched(tmp_path: Path) -> None:
+    """Without the managed-by annotation, the pods get new machines instead."""
     for file in QUICKSTART.iterdir():
         text = file.read_text().replace("    unmoor.dev/managed-by: quickstart", "    a: b")
         (tmp_path / file.name).write_text(text)
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
     assert "launched general-a:" not in result.stdout
@@ -153,13 +143,13 @@ PROVISIONER = (
     "{apiVersion: karpenter.sh/v1alpha5, kind: Provisioner, metadata: {name: a}, "
     "spec: {ttlSecondsAfterEmpty: 1}}"
 )
-BOMB = "a0: &a0 [x]\n" + "".join(
+ALIAS_BOMB = "a0: &a0 [x]\n" + "".join(
     f"a{n + 1}: &a{n + 1} [{', '.join([f'*a{n}'] * 10)}]\n" for n in range(30)
 )
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         pytest.param("a: [", "is neither YAML nor JSON", id="not-yaml"),
         pytest.param("a: [", "a.yaml is neither YAML nor JSON: while parsing", id="which-file"),
@@ -187,7 +177,7 @@ BOMB = "a0: &a0 [x]\n" + "".join(
         pytest.param(f"{POD}, labels: !!set {{a}}}}", "cannot be said in JSON", id="set"),
         pytest.param(f"{POD}}}\nspec: &again [*again]", "too deep or too large", id="holds-itself"),
         pytest.param(f"{POD}}}\nspec: {'[' * 101}{']' * 101}", "too deep or too large", id="deep"),
-        pytest.param(BOMB, "too deep or too large", id="grows"),
+        pytest.param(ALIAS_BOMB, "too deep or too large", id="grows"),
         pytest.param(
             f"{POD}, labels: [a]}}\nspec: {{nodeNam: a, hostNetwork: 1e30}}",
             "Pod a: metadata.labels is ['a']: write an object; spec.containers is missing: write "
@@ -230,33 +220,31 @@ BOMB = "a0: &a0 [x]\n" + "".join(
         pytest.param("\x00", "is neither YAML nor JSON", id="binary"),
     ],
 )
-def test_what_cannot_be_used_is_named(tmp_path: Path, text: str, said: str) -> None:
-    """One line with the file, the value and the remedy; no traceback."""
+def test_invalid_manifest_is_one_line_error(tmp_path: Path, text: str, expected: str) -> None:
     (tmp_path / "a.yaml").write_text(text)
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
-    assert said in result.stderr
+    assert expected in result.stderr
     assert len(result.stderr.splitlines()) == 1
 
 
-def test_machines_without_pods_come_up_and_nothing_is_drained() -> None:
-    result = play(str(QUICKSTART.parent / "three-zones"))
+def test_folder_without_pods_drains_nothing() -> None:
+    result = run_demo(str(QUICKSTART.parent / "three-zones"))
 
     assert result.exit_code == 0, result.output
     assert "there are no pods, so there is nothing to drain" in result.stdout
     assert "0 nodes removed\n" in result.stdout
 
 
-def test_a_folder_may_hold_what_nobody_acts_on(tmp_path: Path) -> None:
-    """As a person's folder does: services, accounts, roles."""
+def test_folder_may_contain_passive_kinds(tmp_path: Path) -> None:
     for file in (*QUICKSTART.iterdir(), DEPLOY / "rbac.yaml"):
         shutil.copy(file, tmp_path)
     service = "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {ports: [{port: 80}]}}"
     (tmp_path / "service.yaml").write_text(service)
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 0, result.output
     assert "kubectl apply: service/default/a" in result.stdout
@@ -282,41 +270,41 @@ spec:
 WIDGET = "{apiVersion: example.com/v1, kind: Widget, metadata: {name: a}, spec: {}}"
 
 
-def test_kinds_that_nobody_serves_are_left_out(tmp_path: Path) -> None:
-    """In one line, and all else is played; a kind that is defined is served."""
+def test_unserved_kinds_are_skipped(tmp_path: Path) -> None:
+    """A kind whose CRD is in the folder is served."""
     for file in QUICKSTART.iterdir():
         shutil.copy(file, tmp_path)
     other = WIDGET.replace("v1", "v1beta1")
-    more = (HPA, CRON_JOB, WIDGET, other, DEFINITION)
-    (tmp_path / "more.yaml").write_text("\n---\n".join(more))
+    extra = (HPA, CRON_JOB, WIDGET, other, DEFINITION)
+    (tmp_path / "more.yaml").write_text("\n---\n".join(extra))
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 0, result.output
-    left_out = "1 CronJob, 1 HorizontalPodAutoscaler, 1 Widget"
-    assert f"left out, as the cluster does not serve them: {left_out}\n" in result.stderr
+    skipped = "1 CronJob, 1 HorizontalPodAutoscaler, 1 Widget"
+    assert f"left out, as the cluster does not serve them: {skipped}\n" in result.stderr
     assert "kubectl apply: widget/default/a" in result.stdout
 
 
-def test_a_definition_that_cannot_be_used_is_named(tmp_path: Path) -> None:
+def test_invalid_crd_is_reported(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text(DEFINITION.replace("scope: Namespaced", "scope: 3"))
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
     assert "CustomResourceDefinition widgets.example.com: spec.scope is 3" in result.stderr
 
 
-def test_a_folder_without_machines_and_provisioners_is_told_what_it_lacks() -> None:
-    result = play(str(QUICKSTART / "3-shop.yaml"))
+def test_folder_without_machines_or_provisioners_fails() -> None:
+    result = run_demo(str(QUICKSTART / "3-shop.yaml"))
 
     assert result.exit_code == 1
     assert "there is neither a Provisioner nor a Machine among the manifests" in result.stderr
     assert "examples/shop/1-provisioners.yaml" in result.stderr
 
 
-def test_machines_that_are_given_are_used_before_others_are_ordered() -> None:
-    result = play(str(QUICKSTART))
+def test_existing_machines_are_used_before_provisioning() -> None:
+    result = run_demo(str(QUICKSTART))
 
     assert result.exit_code == 0, result.output
     assert "launched general-a: m5.large in us-east-1a" in result.stdout
@@ -324,33 +312,31 @@ def test_machines_that_are_given_are_used_before_others_are_ordered() -> None:
     assert "ordered" not in first.partition("A node is deleted")[0]
 
 
-def test_a_pod_that_fits_nowhere_is_told_and_fails(tmp_path: Path) -> None:
+def test_unschedulable_pod_is_reported_and_fails_demo(tmp_path: Path) -> None:
     for file in SHOP.iterdir():
         text = file.read_text().replace("memory: 5Gi", "memory: 5Pi")
         (tmp_path / file.name).write_text(text)
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
     assert "no type has room for cpu 250m, memory 5Pi (the largest in memory is " in result.stdout
     assert "this did not hold: every pod has a place" in result.stderr
     assert "nothing has changed for 6" in result.stdout, "it goes on when nothing comes of waiting"
-    waiting = re.search(r"broken  every pod has a place \((.*)\)", result.stdout)
-    assert waiting, "in one line, however long"
+    pending = re.search(r"broken  every pod has a place \((.*)\)", result.stdout)
+    assert pending, "in one line, however long"
     deleted = result.stdout.partition("kubectl delete node")[2]
-    assert all(f"pod {pod} is gone" not in deleted for pod in waiting[1].split(", "))
+    assert all(f"pod {pod} is gone" not in deleted for pod in pending[1].split(", "))
 
 
-def test_a_folder_that_is_not_there_is_named(tmp_path: Path) -> None:
-    """It says which."""
-    result = play(str(tmp_path / "nowhere"))
+def test_missing_folder_is_reported(tmp_path: Path) -> None:
+    result = run_demo(str(tmp_path / "nowhere"))
 
     assert result.exit_code == 1
     assert "nowhere does not exist" in result.stderr
 
 
-def test_the_example_is_what_a_real_server_would_take() -> None:
-    """Every document names a kind and a name, and each file opens by saying what it is for."""
+def test_example_manifests_are_complete_and_commented() -> None:
     files = sorted(QUICKSTART.iterdir())
     assert files
     for file in files:
@@ -359,40 +345,38 @@ def test_the_example_is_what_a_real_server_would_take() -> None:
 
         assert text.startswith("# ")
         assert documents
-        assert all(one["kind"] and one["metadata"]["name"] for one in documents)
+        assert all(document["kind"] and document["metadata"]["name"] for document in documents)
 
 
-def test_a_null_is_a_field_that_is_not_there(tmp_path: Path) -> None:
+def test_null_fields_are_dropped(tmp_path: Path) -> None:
     (tmp_path / "a.yaml").write_text(
         "{apiVersion: v1, kind: Node, metadata: {name: a, labels: null}}"
     )
 
-    ((_, body),) = manifests.read(tmp_path)
+    ((_, body),) = manifests.read_manifests(tmp_path)
 
     assert body["metadata"] == {"name": "a"}
 
 
-def test_a_time_may_stand_there_without_quotes(tmp_path: Path) -> None:
-    """As kubectl writes it: text in JSON, a date only in YAML."""
+def test_unquoted_timestamp_stays_a_string(tmp_path: Path) -> None:
     text = (
         "{apiVersion: v1, kind: Node, metadata: {name: a, creationTimestamp: 2024-01-01T00:00:00Z}}"
     )
     (tmp_path / "a.yaml").write_text(text)
 
-    ((_, body),) = manifests.read(tmp_path)
+    ((_, body),) = manifests.read_manifests(tmp_path)
 
     assert body["metadata"]["creationTimestamp"] == "2024-01-01T00:00:00Z"
 
 
 @pytest.mark.parametrize("kind", ["folder", "broken link"])
-def test_what_is_no_file_is_named(tmp_path: Path, kind: str) -> None:
-    """It says which, and the others are not played without it."""
+def test_unreadable_file_is_reported(tmp_path: Path, kind: str) -> None:
     if kind == "folder":
         (tmp_path / "a.yaml").mkdir()
     else:
         (tmp_path / "a.yaml").symlink_to(tmp_path / "nowhere")
 
-    result = play(str(tmp_path))
+    result = run_demo(str(tmp_path))
 
     assert result.exit_code == 1
     assert "a.yaml" in result.stderr

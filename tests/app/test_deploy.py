@@ -1,4 +1,4 @@
-"""What ``deploy/`` has as an example is an example that works."""
+"""The examples in ``deploy/`` work."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ from click.testing import CliRunner
 
 from unmoor.app import price_books
 from unmoor.app.cli import main
-from unmoor.app.cli.run import PLACEHOLDER, run
+from unmoor.app.cli.run import CLUSTER_NAME_PLACEHOLDER, run
 from unmoor.cloud.aws.infra import build_template
 from unmoor.model.settings import SETTINGS
 
@@ -17,23 +17,22 @@ DEPLOY = Path(__file__).parents[2] / "deploy"
 NAME = "prices"
 
 
-def documents(text: str) -> dict[str, Any]:
-    """By kind."""
-    return {one["kind"]: one for one in yaml.safe_load_all(text)}
+def documents_by_kind(text: str) -> dict[str, Any]:
+    return {document["kind"]: document for document in yaml.safe_load_all(text)}
 
 
-def with_prices(text: str) -> str:
-    """Take the # away, as the comment says; sentences begin with a capital letter and stay."""
+def uncomment_prices(text: str) -> str:
+    """Uncomment the YAML lines; comments that start with a capital letter are prose and stay."""
     return re.sub(r"(?m)^( *)# (?=[-a-z ])", r"\1", text)
 
 
-def test_the_example_of_prices_is_mounted_where_it_is_looked_for(tmp_path: Path) -> None:
+def test_price_example_is_mounted_at_configured_path(tmp_path: Path) -> None:
     plain = (DEPLOY / "deployment.yaml").read_text()
-    pod = documents(with_prices(plain))["Deployment"]["spec"]["template"]["spec"]
-    config = documents((DEPLOY / "prices.yaml").read_text())["ConfigMap"]
+    pod = documents_by_kind(uncomment_prices(plain))["Deployment"]["spec"]["template"]["spec"]
+    config = documents_by_kind((DEPLOY / "prices.yaml").read_text())["ConfigMap"]
     [container], [volume] = pod["containers"], pod["volumes"]
     [mount] = container["volumeMounts"]
-    [path] = [one.partition("=")[2] for one in container["args"] if one.startswith("--prices=")]
+    [path] = [arg.partition("=")[2] for arg in container["args"] if arg.startswith("--prices=")]
 
     assert volume == {"name": NAME, "configMap": {"name": config["metadata"]["name"]}}
     assert config["metadata"]["namespace"] == "karpenter"
@@ -42,28 +41,32 @@ def test_the_example_of_prices_is_mounted_where_it_is_looked_for(tmp_path: Path)
     assert path == f"{mount['mountPath']}/{file}"
 
     (tmp_path / file).write_text(text)
-    offer, about = price_books.offer(str(tmp_path / file))
-    assert about == ""
-    offered = offer.types_by_name["c6a.large"].offerings
-    known = {one.zone: one.price_usd_per_h for one in offered if one.capacity_type == "on-demand"}
-    assert (known["us-east-1a"], known["us-east-1b"]) == (0.071, 0.078)
+    catalog, warning = price_books.load_catalog(str(tmp_path / file))
+    assert warning == ""
+    offerings = catalog.types_by_name["c6a.large"].offerings
+    prices = {
+        offering.zone: offering.price_usd_per_h
+        for offering in offerings
+        if offering.capacity_type == "on-demand"
+    }
+    assert (prices["us-east-1a"], prices["us-east-1b"]) == (0.071, 0.078)
 
-    args = [one.replace(path, str(tmp_path / file)) for one in container["args"]]
+    args = [arg.replace(path, str(tmp_path / file)) for arg in container["args"]]
     result = CliRunner().invoke(main, args)
-    assert PLACEHOLDER in result.output, "the only thing that is still wrong with it"
+    assert CLUSTER_NAME_PLACEHOLDER in result.output, "the only thing that is still wrong with it"
 
 
-def test_nothing_of_it_is_asked_for_unless_it_is_wanted() -> None:
-    pod = documents((DEPLOY / "deployment.yaml").read_text())["Deployment"]["spec"]["template"][
-        "spec"
-    ]
+def test_price_example_is_disabled_by_default() -> None:
+    pod = documents_by_kind((DEPLOY / "deployment.yaml").read_text())["Deployment"]["spec"][
+        "template"
+    ]["spec"]
 
-    assert pod["containers"][0]["args"] == ["run", f"--cluster-name={PLACEHOLDER}"]
+    assert pod["containers"][0]["args"] == ["run", f"--cluster-name={CLUSTER_NAME_PLACEHOLDER}"]
     assert "volumes" not in pod
 
 
-def test_the_aws_patch_and_settings_fit_the_deployment_and_the_stack() -> None:
-    deployment = documents((DEPLOY / "deployment.yaml").read_text())["Deployment"]
+def test_aws_patch_and_settings_match_deployment_and_stack() -> None:
+    deployment = documents_by_kind((DEPLOY / "deployment.yaml").read_text())["Deployment"]
     patch = yaml.safe_load((DEPLOY / "aws/deployment-patch.yaml").read_text())
     config = yaml.safe_load((DEPLOY / "aws/settings.yaml").read_text())
     [container] = patch["spec"]["template"]["spec"]["containers"]

@@ -1,4 +1,4 @@
-"""``unmoor drain`` as a person runs it: a process against a server on the loopback interface."""
+"""``unmoor drain`` as a subprocess against a loopback API server."""
 
 import asyncio
 import json
@@ -9,21 +9,21 @@ from pathlib import Path
 import pytest
 
 from tests.app import loopback
-from tests.app.loopback import UNMOOR, Cluster
+from tests.app.loopback import UNMOOR, LoopbackCluster
 from tests.kube.listener import Listener, pump
 from unmoor.model.base import Ref
 
-PATIENCE_S = 30.0
+TIMEOUT_S = 30.0
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with loopback.cluster(tmp_path) as built:
-        await built.node("a")
-        yield built
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback.serve_cluster(tmp_path) as served:
+        await served.create_node("a")
+        yield served
 
 
-async def start(cluster: Cluster, *args: str) -> asyncio.subprocess.Process:
+async def start(cluster: LoopbackCluster, *args: str) -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(
         UNMOOR,
         "drain",
@@ -35,39 +35,43 @@ async def start(cluster: Cluster, *args: str) -> asyncio.subprocess.Process:
     )
 
 
-async def drain(cluster: Cluster, *args: str) -> tuple[int, list[str], str]:
-    """Exit code, lines of stdout without their times, and stderr."""
-    return await ended(await start(cluster, *args))
+async def drain(cluster: LoopbackCluster, *args: str) -> tuple[int, list[str], str]:
+    """Return the exit code, the stdout lines without timestamps, and stderr."""
+    return await wait_for_exit(await start(cluster, *args))
 
 
-async def ended(process: asyncio.subprocess.Process) -> tuple[int, list[str], str]:
-    out, err = await asyncio.wait_for(process.communicate(), PATIENCE_S)
+async def wait_for_exit(process: asyncio.subprocess.Process) -> tuple[int, list[str], str]:
+    out, err = await asyncio.wait_for(process.communicate(), TIMEOUT_S)
     assert process.returncode is not None
-    return process.returncode, [_untimed(line) for line in out.decode().splitlines()], err.decode()
+    return (
+        process.returncode,
+        [_strip_time(line) for line in out.decode().splitlines()],
+        err.decode(),
+    )
 
 
-def _untimed(line: str) -> str:
+def _strip_time(line: str) -> str:
     return line.partition(" ")[2] if line[2:3] == ":" else line
 
 
-async def ready(cluster: Cluster, count: int, node: str = "a") -> None:
-    def settled() -> bool:
-        if len(cluster.running_on(node)) != count:
+async def wait_for_pods(cluster: LoopbackCluster, count: int, node: str = "a") -> None:
+    def is_ready() -> bool:
+        if len(cluster.running_pods(node)) != count:
             return False
-        budgets = list(cluster.server.store.tables["PodDisruptionBudget"].objects.values())
-        return all(b.get("status", {}).get("currentHealthy") == count for b in budgets)
+        pdbs = list(cluster.server.store.tables["PodDisruptionBudget"].objects.values())
+        return all(b.get("status", {}).get("currentHealthy") == count for b in pdbs)
 
-    await cluster.until(f"{count} pods run and are counted", settled)
+    await cluster.wait_until(f"{count} pods run and are counted", is_ready)
 
 
-def cordoned(cluster: Cluster, node: str) -> bool:
+def is_cordoned(cluster: LoopbackCluster, node: str) -> bool:
     return bool(cluster.server.get(Ref("Node", node))["spec"].get("unschedulable"))
 
 
-async def test_a_node_is_emptied_under_its_budget_and_stays_cordoned(cluster: Cluster) -> None:
-    await cluster.deployment("web", 2, available=1)
-    await ready(cluster, 2)
-    await cluster.node("b")
+async def test_drain_respects_pdb_and_leaves_node_cordoned(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=1)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
 
     code, lines, err = await drain(cluster, "node/a")
 
@@ -75,49 +79,49 @@ async def test_a_node_is_emptied_under_its_budget_and_stays_cordoned(cluster: Cl
     assert lines[0] == "node/a cordoned"
     assert sum(line.endswith(" gone") for line in lines) == 2
     assert lines[-1].startswith("node/a drained: 2 pods in ")
-    assert cluster.running_on("a") == []
-    assert cordoned(cluster, "a")
-    assert not cordoned(cluster, "b")
+    assert cluster.running_pods("a") == []
+    assert is_cordoned(cluster, "a")
+    assert not is_cordoned(cluster, "b")
 
 
 @pytest.mark.slow
-async def test_a_held_node_is_exit_code_1_names_the_budget_and_leaves_the_rest_alone(
-    cluster: Cluster,
+async def test_blocked_drain_exits_1_names_pdb_and_skips_later_nodes(
+    cluster: LoopbackCluster,
 ) -> None:
-    await cluster.deployment("web", 2, available=2)
-    await ready(cluster, 2)
-    await cluster.node("b")
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
 
     code, lines, err = await drain(cluster, "a", "b", "--timeout", "6s", "-o", "json")
 
-    told = [json.loads(line) for line in lines]
+    events = [json.loads(line) for line in lines]
     assert code == 1
-    first, *pods, how, rest = err.splitlines()
+    first, *pods, advice, not_started = err.splitlines()
     assert first == "unmoor: node/a is not drained and stays cordoned"
     assert len(pods) == 2
     assert all("is held by disruption budget default/web: 0 disruptions" in pod for pod in pods)
-    assert how == "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back"
-    assert rest == "  not begun: b"
-    assert {"node": "a", "state": "cordoned"}.items() <= told[0].items()
-    assert {change["state"] for change in told[:-1]} == {"cordoned", "waiting", "held"}
-    assert told[-1]["drained"] == []
-    assert told[-1]["not_begun"] == ["b"]
-    assert len(told[-1]["nodes"][0]["left"]) == 2
-    assert len(cluster.running_on("a")) == 2
-    assert not cordoned(cluster, "b")
+    assert advice == "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back"
+    assert not_started == "  not begun: b"
+    assert {"node": "a", "state": "cordoned"}.items() <= events[0].items()
+    assert {event["state"] for event in events[:-1]} == {"cordoned", "waiting", "held"}
+    assert events[-1]["drained"] == []
+    assert events[-1]["not_begun"] == ["b"]
+    assert len(events[-1]["nodes"][0]["left"]) == 2
+    assert len(cluster.running_pods("a")) == 2
+    assert not is_cordoned(cluster, "b")
 
 
-async def test_interrupted_it_says_what_it_leaves_and_how_to_go_on(cluster: Cluster) -> None:
-    await cluster.deployment("web", 2, available=2)
-    await ready(cluster, 2)
+async def test_interrupt_prints_state_and_next_steps(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
     process = await start(cluster, "a")
-    await cluster.until("the cordon", lambda: cordoned(cluster, "a"))
+    await cluster.wait_until("the cordon", lambda: is_cordoned(cluster, "a"))
     assert process.stdout is not None
-    seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), PATIENCE_S)
+    seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), TIMEOUT_S)
 
     process.send_signal(signal.SIGINT)
-    process.send_signal(signal.SIGTERM)  # as `timeout` does it, to the process and its group
-    code, _, err = await ended(process)
+    process.send_signal(signal.SIGTERM)  # `timeout` signals the process and its group
+    code, _, err = await wait_for_exit(process)
 
     assert b"node/a cordoned" in seen
     assert code == 1
@@ -125,19 +129,19 @@ async def test_interrupted_it_says_what_it_leaves_and_how_to_go_on(cluster: Clus
         "unmoor: interrupted: node/a stays cordoned with 2 pods to go\n"
         "  `unmoor drain a` goes on, `kubectl uncordon a` gives it back\n"
     )
-    assert cordoned(cluster, "a")
+    assert is_cordoned(cluster, "a")
 
 
-async def test_interrupted_its_json_has_its_last_object_too(cluster: Cluster) -> None:
-    await cluster.deployment("web", 2, available=2)
-    await ready(cluster, 2)
-    await cluster.node("b")
+async def test_interrupt_still_prints_json_summary(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
+    await cluster.create_node("b")
     process = await start(cluster, "a", "b", "-o", "json")
     assert process.stdout is not None
-    await asyncio.wait_for(process.stdout.readuntil(b'"held"'), PATIENCE_S)
+    await asyncio.wait_for(process.stdout.readuntil(b'"held"'), TIMEOUT_S)
 
     process.send_signal(signal.SIGINT)
-    code, lines, err = await ended(process)
+    code, lines, err = await wait_for_exit(process)
 
     last = json.loads(lines[-1])
     assert code == 1
@@ -149,26 +153,26 @@ async def test_interrupted_its_json_has_its_last_object_too(cluster: Cluster) ->
 
 
 @pytest.mark.parametrize(
-    ("given", "why"),
+    ("timeout", "expected"),
     [
         ("0", "0 leaves no time: leave --timeout out to wait for ever"),
         ("5", "5 s are too few: no node is drained before its cordon is 5 s old"),
         ("300ms", "0.3 s are too few"),
     ],
 )
-async def test_a_timeout_that_no_drain_can_keep_is_refused(
-    cluster: Cluster, given: str, why: str
+async def test_too_short_timeout_is_rejected(
+    cluster: LoopbackCluster, timeout: str, expected: str
 ) -> None:
-    code, _, err = await drain(cluster, "a", "--timeout", given)
+    code, _, err = await drain(cluster, "a", "--timeout", timeout)
 
     assert code == 2
-    assert why in err
-    assert not cordoned(cluster, "a")
+    assert expected in err
+    assert not is_cordoned(cluster, "a")
 
 
 @pytest.mark.slow
-async def test_whoever_has_not_seen_the_pods_claims_nothing(cluster: Cluster) -> None:
-    cluster.hung.add("Pod")
+async def test_result_is_unknown_if_pods_were_never_listed(cluster: LoopbackCluster) -> None:
+    cluster.hanging_kinds.add("Pod")
 
     code, lines, err = await drain(cluster, "a", "--timeout", "5100ms", "-o", "json")
 
@@ -177,50 +181,50 @@ async def test_whoever_has_not_seen_the_pods_claims_nothing(cluster: Cluster) ->
     assert (node["is_cordoned"], node["left"]) == (None, None)
     assert err.startswith("unmoor: node/a is not drained and was not changed\n")
     assert err.endswith("  `unmoor drain a` tries again\n")
-    assert not cordoned(cluster, "a")
+    assert not is_cordoned(cluster, "a")
 
 
 class Relay(Listener):
-    """A way to a server that can be closed."""
+    """A TCP proxy that can be closed."""
 
     def __init__(self, port: int) -> None:
         super().__init__()
         self._target = port
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        there, onward = await asyncio.open_connection("127.0.0.1", self._target)
-        self.writers.add(onward)
-        await asyncio.gather(pump(reader, onward), pump(there, writer))
+        upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", self._target)
+        self.writers.add(upstream_writer)
+        await asyncio.gather(pump(reader, upstream_writer), pump(upstream_reader, writer))
 
 
-async def test_a_server_that_goes_away_is_told_once_in_words(cluster: Cluster) -> None:
-    await cluster.deployment("web", 2, available=2)
-    await ready(cluster, 2)
+async def test_api_outage_is_reported_once(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
     config = json.loads(cluster.kubeconfig.read_text())
-    way = config["clusters"][0]["cluster"]
-    async with Relay(int(way["server"].rpartition(":")[2])) as relay:
-        way["server"] = f"https://127.0.0.1:{relay.port}"
+    endpoint = config["clusters"][0]["cluster"]
+    async with Relay(int(endpoint["server"].rpartition(":")[2])) as relay:
+        endpoint["server"] = f"https://127.0.0.1:{relay.port}"
         cluster.kubeconfig.write_text(json.dumps(config))
         process = await start(cluster, "a")
         assert process.stdout is not None
-        seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), PATIENCE_S)
-    seen += await asyncio.wait_for(process.stdout.readuntil(b" tried again"), PATIENCE_S)
+        seen = await asyncio.wait_for(process.stdout.readuntil(b" held"), TIMEOUT_S)
+    seen += await asyncio.wait_for(process.stdout.readuntil(b" tried again"), TIMEOUT_S)
 
     process.send_signal(signal.SIGINT)
-    code, lines, err = await ended(process)
+    code, lines, err = await wait_for_exit(process)
 
-    said = seen.decode() + "\n".join(lines)
+    output = seen.decode() + "\n".join(lines)
     assert code == 1
-    assert said.count("node/a: the cluster cannot be reached: ") == 1
-    assert " until it can. Ctrl-C ends that and leaves the node as it is" in said
-    assert "cannot be followed" not in said
-    assert "Error" not in said
+    assert output.count("node/a: the cluster cannot be reached: ") == 1
+    assert " until it can. Ctrl-C ends that and leaves the node as it is" in output
+    assert "cannot be followed" not in output
+    assert "Error" not in output
     assert "stays cordoned with 2 pods to go" in err
 
 
-async def test_a_rehearsal_writes_nothing_and_asks_the_server(cluster: Cluster) -> None:
-    await cluster.deployment("web", 2, available=1)
-    await ready(cluster, 2)
+async def test_dry_run_queries_server_without_writing(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=1)
+    await wait_for_pods(cluster, 2)
     before = cluster.server.version
 
     code, lines, _ = await drain(cluster, "a", "--dry-run")
@@ -232,14 +236,14 @@ async def test_a_rehearsal_writes_nothing_and_asks_the_server(cluster: Cluster) 
         "  note: budget default/web lets 1 pod go at once, and this node has 2 under it"
     )
     assert lines[4] == "  nothing was written"
-    assert len(cluster.running_on("a")) == 2
+    assert len(cluster.running_pods("a")) == 2
     assert cluster.server.version == before
-    assert not cordoned(cluster, "a")
+    assert not is_cordoned(cluster, "a")
 
 
 @pytest.mark.slow
-async def test_pods_that_others_refuse_to_evict_are_named_before_the_first_goes(
-    cluster: Cluster,
+async def test_risky_pods_are_listed_before_first_eviction(
+    cluster: LoopbackCluster,
 ) -> None:
     meta = {
         "name": "lonely",
@@ -250,37 +254,37 @@ async def test_pods_that_others_refuse_to_evict_are_named_before_the_first_goes(
         "containers": [{"name": "c", "image": "c"}],
         "volumes": [{"name": "scratch", "emptyDir": {}}],
     }
-    lonely = Ref("Pod", "lonely", namespace="default")
-    await cluster.api.create(lonely, {"metadata": meta, "spec": spec})
-    await cluster.until("the pod runs", lambda: cluster.running_on("a") == ["lonely"])
+    bare_pod = Ref("Pod", "lonely", namespace="default")
+    await cluster.api.create(bare_pod, {"metadata": meta, "spec": spec})
+    await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a") == ["lonely"])
 
-    _, rehearsed, _ = await drain(cluster, "a", "--dry-run")
+    _, dry_run, _ = await drain(cluster, "a", "--dry-run")
     code, lines, _ = await drain(cluster, "a", "-o", "json")
 
-    assert rehearsed[1].split(maxsplit=2)[2] == (
+    assert dry_run[1].split(maxsplit=2)[2] == (
         "grace 30 s, nobody makes another one, its emptyDir data are lost, "
         "it is annotated karpenter.sh/do-not-evict, which a drain by hand does not heed"
     )
-    told = [json.loads(line) for line in lines]
+    events = [json.loads(line) for line in lines]
     assert code == 0
-    assert (told[0]["state"], told[1]["state"]) == ("note", "cordoned")
-    assert told[0]["message"] == (
+    assert (events[0]["state"], events[1]["state"]) == ("note", "cordoned")
+    assert events[0]["message"] == (
         "evicted all the same: 1 that nobody makes again (default/lonely); "
         "1 whose emptyDir data are lost (default/lonely); "
         "1 annotated karpenter.sh/do-not-evict (default/lonely)"
     )
-    those = ["default/lonely"]
-    assert told[-1]["nodes"][0]["caveats"] == {
-        "bare": those,
-        "do-not-evict": those,
-        "emptyDir": those,
+    expected_pods = ["default/lonely"]
+    assert events[-1]["nodes"][0]["caveats"] == {
+        "bare": expected_pods,
+        "do-not-evict": expected_pods,
+        "emptyDir": expected_pods,
     }
 
 
-async def test_a_rehearsal_is_exit_code_1_when_a_pod_would_be_held(cluster: Cluster) -> None:
+async def test_dry_run_exits_1_if_eviction_is_blocked(cluster: LoopbackCluster) -> None:
     scratch = [{"name": "scratch", "emptyDir": {}}]
-    await cluster.deployment("web", 1, available=1, volumes=scratch)
-    await ready(cluster, 1)
+    await cluster.create_deployment("web", 1, available=1, volumes=scratch)
+    await wait_for_pods(cluster, 1)
 
     code, lines, err = await drain(cluster, "a", "--dry-run", "-o", "json")
 
@@ -292,31 +296,31 @@ async def test_a_rehearsal_is_exit_code_1_when_a_pod_would_be_held(cluster: Clus
 
 
 @pytest.mark.slow
-async def test_a_reader_that_has_enough_is_no_error_of_ours(cluster: Cluster) -> None:
-    await cluster.deployment("web", 2, available=2)
-    await ready(cluster, 2)
+async def test_closed_stdout_causes_no_traceback(cluster: LoopbackCluster) -> None:
+    await cluster.create_deployment("web", 2, available=2)
+    await wait_for_pods(cluster, 2)
     process = await start(cluster, "a", "--timeout", "6s")
     assert process.stdout is not None
-    await asyncio.wait_for(process.stdout.readline(), PATIENCE_S)
+    await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
 
     process.stdout._transport.close()  # type: ignore[attr-defined]
     assert process.stderr is not None
-    err = await asyncio.wait_for(process.stderr.read(), PATIENCE_S)
+    err = await asyncio.wait_for(process.stderr.read(), TIMEOUT_S)
 
     assert await process.wait() == 1
     assert b"Traceback" not in err
 
 
-async def test_no_such_node_and_nothing_is_touched(cluster: Cluster) -> None:
+async def test_missing_node_fails_before_any_change(cluster: LoopbackCluster) -> None:
     code, _, err = await drain(cluster, "a", "nope")
 
     assert code == 1
     assert err == "unmoor: node/nope: no such node; `kubectl get nodes` lists them\n"
-    assert not cordoned(cluster, "a")
+    assert not is_cordoned(cluster, "a")
 
 
-async def test_a_cordon_that_is_forbidden_ends_it_at_once(cluster: Cluster) -> None:
-    cluster.refused.add(("patch", "Node"))
+async def test_forbidden_cordon_fails_immediately(cluster: LoopbackCluster) -> None:
+    cluster.forbidden.add(("patch", "Node"))
 
     code, _, err = await drain(cluster, "a")
 

@@ -1,15 +1,15 @@
-"""One node's drain in virtual time: what is shown, how it ends, what it leaves."""
+"""The drain of one node in virtual time: progress events, result and final state."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
 
-from tests.scenarios.virtual import QUICK
+from tests.scenarios.virtual import FAST_DELAYS
 from unmoor.app.cli.command import Failure
-from unmoor.app.draining import Change, Drained, Draining, Ports
-from unmoor.app.forecast import look_ahead
-from unmoor.app.progress import line_of, outcome_of
+from unmoor.app.draining import DrainEvent, DrainPorts, DrainResult, NodeDrainer
+from unmoor.app.forecast import dry_run_drain
+from unmoor.app.progress import format_event, format_result
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import names
@@ -18,25 +18,25 @@ from unmoor.model.kinds import EVENTS, PODS
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import virtual
-from unmoor.sim.actors.kubelet import HOLLOW
-from unmoor.sim.world import World
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL
+from unmoor.sim.world import Environment
 
 APP = "web"
 
 
-class Scene:
-    """A world with hollow nodes, and the drain of one."""
+class DrainHarness:
+    """A simulated cluster with hollow nodes, in which node "a" is drained."""
 
-    def __init__(self, world: World) -> None:
-        self.world = world
-        self.api: Api = world.api
-        self.changes: list[Change] = []
+    def __init__(self, env: Environment) -> None:
+        self.env = env
+        self.api: Api = env.api
+        self.events: list[DrainEvent] = []
 
-    async def node(self, name: str) -> None:
-        labels = {HOLLOW: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
+    async def create_node(self, name: str) -> None:
+        labels = {HOLLOW_LABEL: names.TRUE, names.INSTANCE_TYPE: "m5.large"}
         await self.api.create(Ref("Node", name), {"metadata": {"name": name, "labels": labels}})
 
-    async def workload(self, replicas: int, available: int) -> None:
+    async def create_workload(self, replicas: int, available: int) -> None:
         labels = {"app": APP}
         pod = {
             "metadata": {"labels": labels},
@@ -54,252 +54,264 @@ class Scene:
                 "spec": {"minAvailable": available, "selector": {"matchLabels": labels}},
             },
         )
-        await self.world.clock.sleep(self.settled_s)
-        assert len(await self.pods()) == replicas
+        await self.env.clock.sleep(self.startup_s)
+        assert len(await self.ready_pods()) == replicas
 
-    settled_s = 5.0
+    startup_s = 5.0
 
-    async def pods(self, node: str = "a") -> list[str]:
+    async def ready_pods(self, node: str = "a") -> list[str]:
         page = await self.api.list(PODS, Query(fields=f"spec.nodeName={node}"))
         return [pod.name for pod in page.items if pod.is_ready]
 
     async def drain(
         self, *, deadline_s: float | None = None, timeout_s: float | None = None
-    ) -> Drained:
-        recorder = EventRecorder(self.api, self.world.clock)
-        ports = Ports(self.api, self.world.clock, recorder)
-        drained = await Draining(ports, "a", self.changes.append).run(
+    ) -> DrainResult:
+        recorder = EventRecorder(self.api, self.env.clock)
+        ports = DrainPorts(self.api, self.env.clock, recorder)
+        result = await NodeDrainer(ports, "a", self.events.append).run(
             deadline_s=deadline_s, timeout_s=timeout_s
         )
         await recorder.flush()
-        return drained
+        return result
 
-    def shown(self) -> list[str]:
-        return [line_of(change).partition(" ")[2] for change in self.changes]
+    def printed_lines(self) -> list[str]:
+        return [format_event(event).partition(" ")[2] for event in self.events]
 
 
-def played(story: Callable[[Scene], Awaitable[None]]) -> None:
-    """Run a story in a new world with one node, "a"."""
+def run_scenario(scenario: Callable[[DrainHarness], Awaitable[None]]) -> None:
+    """Run a scenario in a new cluster with one node, "a"."""
 
-    async def play() -> None:
-        async with _scene() as scene:
-            await story(scene)
+    async def main() -> None:
+        async with _harness() as harness:
+            await scenario(harness)
 
-    virtual.run(play())
+    virtual.run(main())
 
 
 @asynccontextmanager
-async def _scene() -> AsyncIterator[Scene]:
-    types = {one.name: one for one in ec2_types()}
-    async with World(1, cloud=SimulatedCloud, types=types, delays=QUICK) as world:
-        scene = Scene(world)
-        await scene.node("a")
-        yield scene
+async def _harness() -> AsyncIterator[DrainHarness]:
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    async with Environment(1, cloud=SimulatedCloud, types=types, delays=FAST_DELAYS) as env:
+        harness = DrainHarness(env)
+        await harness.create_node("a")
+        yield harness
 
 
-def test_pods_go_one_by_one_under_their_budget_and_it_is_shown() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.workload(2, available=1)
-        await scene.node("b")
+def test_pods_are_evicted_within_pdb_and_progress_is_reported() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=1)
+        await harness.create_node("b")
 
-        drained = await scene.drain()
+        result = await harness.drain()
 
-        assert drained.is_drained
-        assert drained.moved == 2
-        assert (drained.left, drained.blockers) == ((), ())
-        assert scene.shown()[0] == "node/a cordoned"
-        by_pod = [change.state for change in scene.changes if change.pod]
+        assert result.is_drained
+        assert result.moved == 2
+        assert (result.remaining, result.blockers) == ((), ())
+        assert harness.printed_lines()[0] == "node/a cordoned"
+        by_pod = [event.state for event in harness.events if event.pod]
         assert by_pod.count("gone") == 2
         assert by_pod.count("terminating") == 2
-        for pod in {change.pod for change in scene.changes if change.pod}:
-            states = [change.state for change in scene.changes if change.pod == pod]
+        for pod in {event.pod for event in harness.events if event.pod}:
+            states = [event.state for event in harness.events if event.pod == pod]
             assert states in (
                 ["waiting", "terminating", "gone"],
                 ["waiting", "held", "terminating", "gone"],
             )
         assert "held" in by_pod
-        assert outcome_of(drained) == f"node/a drained: 2 pods in {drained.took_s:g} s"
-        assert await scene.pods("a") == []
-        assert len(await scene.pods("b")) == 2
-        events = (await scene.api.list(EVENTS.raw())).items
+        assert format_result(result) == f"node/a drained: 2 pods in {result.duration_s:g} s"
+        assert await harness.ready_pods("a") == []
+        assert len(await harness.ready_pods("b")) == 2
+        events = (await harness.api.list(EVENTS.raw())).items
         assert sum(event["reason"] == "Evicted" for event in events) == 2
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_at_the_timeout_it_says_what_holds_it() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.workload(2, available=2)
+def test_timeout_reports_blockers() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=2)
 
-        drained = await scene.drain(timeout_s=3600.0)
+        result = await harness.drain(timeout_s=3600.0)
 
-        assert not drained.is_drained
-        assert drained.took_s == 3600.0
-        assert drained.left is not None
-        assert len(drained.left) == 2
-        assert len(drained.blockers) == 2
-        assert all("is held by disruption budget default/web" in why for why in drained.blockers)
-        assert outcome_of(drained).startswith("node/a not drained after 3600 s; pods left: default")
-        assert len(await scene.pods()) == 2
-        # Held is said once for each pod, however often it was asked.
-        assert [change.state for change in scene.changes].count("held") == 2
-        held = next(line for line in scene.shown() if " held: " in line)
-        assert held.partition(" held: ")[2].startswith("by disruption budget default/web: 0 ")
+        assert not result.is_drained
+        assert result.duration_s == 3600.0
+        assert result.remaining is not None
+        assert len(result.remaining) == 2
+        assert len(result.blockers) == 2
+        assert all(
+            "is held by disruption budget default/web" in reason for reason in result.blockers
+        )
+        assert format_result(result).startswith(
+            "node/a not drained after 3600 s; pods left: default"
+        )
+        assert len(await harness.ready_pods()) == 2
+        # Each pod is reported as blocked once, regardless of retries.
+        assert [event.state for event in harness.events].count("held") == 2
+        blocked_line = next(line for line in harness.printed_lines() if " held: " in line)
+        assert blocked_line.partition(" held: ")[2].startswith(
+            "by disruption budget default/web: 0 "
+        )
 
-    played(story)
-
-
-def test_at_the_deadline_pods_go_past_their_budget() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.workload(2, available=2)
-
-        drained = await scene.drain(deadline_s=60.0)
-
-        assert drained.is_drained
-        assert 59.0 <= drained.took_s < 75.0
-        assert any("it is deleted past its disruption budget" in line for line in scene.shown())
-
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_cordon_of_a_person_is_not_claimed() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.api.patch(Ref("Node", "a"), {"spec": {"unschedulable": True}})
+def test_deadline_overrides_pdb() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=2)
 
-        drained = await scene.drain()
+        result = await harness.drain(deadline_s=60.0)
 
-        node = await scene.api.get(Ref("Node", "a"))
-        assert drained.is_drained
-        assert scene.shown()[0] == "node/a cordoned: it was cordoned before"
+        assert result.is_drained
+        assert 59.0 <= result.duration_s < 75.0
+        assert any(
+            "it is deleted past its disruption budget" in line for line in harness.printed_lines()
+        )
+
+    run_scenario(scenario)
+
+
+def test_existing_user_cordon_is_not_claimed() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.api.patch(Ref("Node", "a"), {"spec": {"unschedulable": True}})
+
+        result = await harness.drain()
+
+        node = await harness.api.get(Ref("Node", "a"))
+        assert result.is_drained
+        assert harness.printed_lines()[0] == "node/a cordoned: it was cordoned before"
         assert names.CORDONED not in node["metadata"].get("annotations", {})
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_pods_that_stay_are_not_waited_for() -> None:
-    async def story(scene: Scene) -> None:
+def test_daemonset_pods_are_not_waited_for() -> None:
+    async def scenario(harness: DrainHarness) -> None:
         labels = {"app": "agent"}
         pod = {
             "metadata": {"labels": labels},
             "spec": {"containers": [{"name": "c", "image": "c"}]},
         }
-        await scene.api.create(
+        await harness.api.create(
             Ref("DaemonSet", "agent", namespace="default"),
             {
                 "metadata": {"name": "agent", "namespace": "default"},
                 "spec": {"selector": {"matchLabels": labels}, "template": pod},
             },
         )
-        await scene.world.clock.sleep(scene.settled_s)
+        await harness.env.clock.sleep(harness.startup_s)
 
-        drained = await scene.drain()
+        result = await harness.drain()
 
-        assert drained.is_drained
-        assert drained.moved == 0
-        assert len(await scene.pods()) == 1
+        assert result.is_drained
+        assert result.moved == 0
+        assert len(await harness.ready_pods()) == 1
 
-    played(story)
+    run_scenario(scenario)
 
 
 @pytest.mark.parametrize(
-    ("finalizers", "ends"),
+    ("finalizers", "expected"),
     [
         ([], ["gone"]),
         (["example.com/keep"], ["finished: its finalizers keep it: example.com/keep"]),
     ],
 )
-def test_a_pod_that_has_ended_and_is_still_there_is_finished(
-    finalizers: list[str], ends: list[str]
+def test_terminal_pod_kept_by_finalizer_is_finished(
+    finalizers: list[str], expected: list[str]
 ) -> None:
-    async def story(scene: Scene) -> None:
+    async def scenario(harness: DrainHarness) -> None:
         spec = {"nodeName": "a", "containers": [{"name": "c", "image": "c"}]}
         meta = {"name": "one", "namespace": "default", "finalizers": finalizers}
-        await scene.api.create(
+        await harness.api.create(
             Ref("Pod", "one", namespace="default"), {"metadata": meta, "spec": spec}
         )
-        await scene.world.clock.sleep(scene.settled_s)
+        await harness.env.clock.sleep(harness.startup_s)
 
-        drained = await scene.drain()
+        result = await harness.drain()
 
-        assert drained.is_drained
-        words = [line.partition("pod/default/one ")[2] for line in scene.shown()]
-        assert [word for word in words if word][2:] == ends
+        assert result.is_drained
+        suffixes = [line.partition("pod/default/one ")[2] for line in harness.printed_lines()]
+        assert [suffix for suffix in suffixes if suffix][2:] == expected
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_pod_that_completes_meanwhile_is_finished_and_not_gone() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.workload(1, available=1)
-        (pod,) = await scene.pods()
+def test_pod_that_completes_during_drain_is_finished() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(1, available=1)
+        (pod,) = await harness.ready_pods()
 
-        def complete_once_held(change: Change) -> None:
-            scene.changes.append(change)
-            if change.state == "held":
+        def complete_once_blocked(event: DrainEvent) -> None:
+            harness.events.append(event)
+            if event.state == "held":
                 ref = Ref("Pod", pod, namespace="default")
                 body = {"status": {"phase": "Succeeded"}}
-                scene.world.server.patch(ref, body, subresource="status")
+                harness.env.server.patch(ref, body, subresource="status")
 
-        ports = Ports(scene.api, scene.world.clock, EventRecorder(scene.api, scene.world.clock))
-        drained = await Draining(ports, "a", complete_once_held).run(
+        ports = DrainPorts(
+            harness.api, harness.env.clock, EventRecorder(harness.api, harness.env.clock)
+        )
+        result = await NodeDrainer(ports, "a", complete_once_blocked).run(
             deadline_s=None, timeout_s=600.0
         )
 
-        assert drained.is_drained
-        assert [change.state for change in scene.changes if change.pod][-1] == "finished"
+        assert result.is_drained
+        assert [event.state for event in harness.events if event.pod][-1] == "finished"
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_pod_that_cannot_be_read_holds_it_and_a_rehearsal_says_so() -> None:
-    async def story(scene: Scene) -> None:
-        odd = Ref("Pod", "odd", namespace="default")
+def test_undecodable_pod_blocks_drain_and_dry_run() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        undecodable = Ref("Pod", "odd", namespace="default")
         container = {"name": "c", "image": "c"}
         spec = {"nodeName": "a", "hostNetwork": "yes", "containers": [container]}
         meta = {"name": "odd", "namespace": "default"}
-        await scene.api.create(odd, {"metadata": meta, "spec": spec})
-        outlook = await look_ahead(scene.api, "a", scene.world.clock.now())
-        assert [(one.pod, one.what) for one in outlook.pods] == [("default/odd", "held")]
-        assert not outlook.is_clear
+        await harness.api.create(undecodable, {"metadata": meta, "spec": spec})
+        dry_run = await dry_run_drain(harness.api, "a", harness.env.clock.now())
+        assert [(prediction.pod, prediction.action) for prediction in dry_run.pods] == [
+            ("default/odd", "held")
+        ]
+        assert not dry_run.is_drainable
 
-        drained = await scene.drain(timeout_s=60.0)
+        result = await harness.drain(timeout_s=60.0)
 
-        assert not drained.is_drained
-        assert drained.left == ("default/odd",)
-        (why,) = [one for one in drained.blockers if "delete the pod" in one]
-        assert '`$.spec.hostNetwork`, where "yes" stands' in why
+        assert not result.is_drained
+        assert result.remaining == ("default/odd",)
+        (reason,) = [blocker for blocker in result.blockers if "delete the pod" in blocker]
+        assert '`$.spec.hostNetwork`, where "yes" stands' in reason
 
-        await scene.api.delete(odd, DeleteOptions(grace_s=0))
-        assert (await scene.drain()).is_drained
+        await harness.api.delete(undecodable, DeleteOptions(grace_s=0))
+        assert (await harness.drain()).is_drained
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_node_that_is_deleted_meanwhile_ends_it() -> None:
-    async def story(scene: Scene) -> None:
-        def delete_once_cordoned(change: Change) -> None:
-            scene.changes.append(change)
-            if change.state == "cordoned":
-                scene.world.server.delete(Ref("Node", "a"), DeleteOptions())
+def test_node_deletion_aborts_drain() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        def delete_once_cordoned(event: DrainEvent) -> None:
+            harness.events.append(event)
+            if event.state == "cordoned":
+                harness.env.server.delete(Ref("Node", "a"), DeleteOptions())
 
-        recorder = EventRecorder(scene.api, scene.world.clock)
-        ports = Ports(scene.api, scene.world.clock, recorder)
-        await scene.workload(1, available=1)
+        recorder = EventRecorder(harness.api, harness.env.clock)
+        ports = DrainPorts(harness.api, harness.env.clock, recorder)
+        await harness.create_workload(1, available=1)
 
-        drained = await Draining(ports, "a", delete_once_cordoned).run(
+        result = await NodeDrainer(ports, "a", delete_once_cordoned).run(
             deadline_s=None, timeout_s=600.0
         )
 
-        assert not drained.is_drained
-        assert "the node does not exist any more" in drained.blockers
-        assert drained.took_s < 1.0
+        assert not result.is_drained
+        assert "the node does not exist any more" in result.blockers
+        assert result.duration_s < 1.0
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_cordon_that_is_forbidden_ends_it() -> None:
-    class Refusing:
-        """The API, but nodes may not be patched."""
+def test_forbidden_cordon_aborts_drain() -> None:
+    class ForbiddingApi:
+        """Forwards all calls, but forbids patches."""
 
         def __init__(self, api: Api) -> None:
             self._api = api
@@ -310,80 +322,81 @@ def test_a_cordon_that_is_forbidden_ends_it() -> None:
         async def patch(self, ref: Ref, *_: object, **__: object) -> object:
             raise ApiError(403, "Forbidden", f"you may not patch {ref}")
 
-    async def story(scene: Scene) -> None:
-        scene.api = Refusing(scene.api)  # type: ignore[assignment]
+    async def scenario(harness: DrainHarness) -> None:
+        harness.api = ForbiddingApi(harness.api)  # type: ignore[assignment]
 
         with pytest.raises(Failure, match="node/a cannot be cordoned: you may not patch node/a"):
-            await scene.drain()
+            await harness.drain()
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_when_the_time_is_over_before_the_first_look_it_claims_nothing() -> None:
-    async def story(scene: Scene) -> None:
-        drained = await scene.drain(timeout_s=0.0)
+def test_timeout_before_first_reconcile_gives_unknown_result() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        result = await harness.drain(timeout_s=0.0)
 
-        assert (drained.is_drained, drained.is_cordoned, drained.left) == (False, None, None)
-        assert drained.blockers == ("nobody had looked yet which pods are on it",)
-        assert outcome_of(drained) == "node/a not drained after 0 s; pods left: not known"
-        node = await scene.api.get(Ref("Node", "a"))
+        assert (result.is_drained, result.is_cordoned, result.remaining) == (False, None, None)
+        assert result.blockers == ("nobody had looked yet which pods are on it",)
+        assert format_result(result) == "node/a not drained after 0 s; pods left: not known"
+        node = await harness.api.get(Ref("Node", "a"))
         assert "unschedulable" not in node["spec"]
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_what_an_empty_node_is_waited_for_is_said() -> None:
-    async def story(scene: Scene) -> None:
-        drained = await scene.drain()
+def test_empty_node_reports_wait_after_cordon() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        result = await harness.drain()
 
-        assert drained.is_drained
-        assert drained.took_s == 5.0
-        _, said = scene.shown()
-        assert said == (
+        assert result.is_drained
+        assert result.duration_s == 5.0
+        _, note = harness.printed_lines()
+        assert note == (
             "node/a: no pod is waited for on node a, which is drained once its cordon is 5 s old: "
             "pods that were bound just before it may still appear"
         )
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_pod_that_gets_stuck_is_not_gone_and_has_not_moved() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.workload(1, available=0)
-        (pod,) = await scene.pods()
-        scene.world.kubelets.crash("a", for_s=3600.0)
+def test_stuck_pod_is_not_counted_as_moved() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(1, available=0)
+        (pod,) = await harness.ready_pods()
+        harness.env.kubelets.crash("a", for_s=3600.0)
 
-        drained = await scene.drain()
+        result = await harness.drain()
 
-        assert [change.state for change in scene.changes if change.pod] == [
+        assert [event.state for event in harness.events if event.pod] == [
             "waiting",
             "terminating",
             "stuck",
         ]
-        (stuck,) = [line for line in scene.shown() if " stuck: " in line]
+        (stuck,) = [line for line in harness.printed_lines() if " stuck: " in line]
         assert stuck.startswith(f"pod/default/{pod} stuck: should have been gone at ")
         assert "look at its finalizers" in stuck
-        assert drained.is_drained
-        assert (drained.moved, drained.left, drained.given_up) == (0, (), (f"default/{pod}",))
-        told = outcome_of(drained)
-        assert told == (
-            f"node/a drained: 0 pods in {drained.took_s:g} s, but for 1 pod given up: default/{pod}"
+        assert result.is_drained
+        assert (result.moved, result.remaining, result.abandoned) == (0, (), (f"default/{pod}",))
+        summary = format_result(result)
+        assert summary == (
+            f"node/a drained: 0 pods in {result.duration_s:g} s, but for 1 pod given up: "
+            f"default/{pod}"
         )
 
-    played(story)
+    run_scenario(scenario)
 
 
-def test_a_pod_that_gets_stuck_is_not_among_those_that_are_left() -> None:
-    async def story(scene: Scene) -> None:
-        await scene.workload(2, available=1)
-        scene.world.kubelets.crash("a", for_s=3600.0)
+def test_stuck_pod_is_not_counted_as_remaining() -> None:
+    async def scenario(harness: DrainHarness) -> None:
+        await harness.create_workload(2, available=1)
+        harness.env.kubelets.crash("a", for_s=3600.0)
 
-        drained = await scene.drain(timeout_s=200.0)
+        result = await harness.drain(timeout_s=200.0)
 
-        assert not drained.is_drained
-        assert [len(pods or ()) for pods in (drained.left, drained.given_up)] == [1, 1]
-        assert drained.left != drained.given_up
-        (blocker,) = drained.blockers
+        assert not result.is_drained
+        assert [len(pods or ()) for pods in (result.remaining, result.abandoned)] == [1, 1]
+        assert result.remaining != result.abandoned
+        (blocker,) = result.blockers
         assert "is held by disruption budget default/web" in blocker
 
-    played(story)
+    run_scenario(scenario)

@@ -1,4 +1,4 @@
-"""What shrinks in the evening of a rehearsal, and what consolidation is said to have saved."""
+"""The demo's scale-down targets and consolidation summary."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from unmoor.model.snapshot import View
 
 
 def command(name: str, phase: DisruptionPhase, saving: str = "0.25") -> Any:
-    made = builders.disruption(name, method=name.partition("-")[0], phase=phase)
-    spec = builders.changed(made.spec, saving_per_hour=saving, moved_pods=3)
-    return builders.changed(made, spec=spec)
+    disruption = builders.disruption(name, method=name.partition("-")[0], phase=phase)
+    spec = builders.replace_fields(disruption.spec, saving_per_hour=saving, moved_pods=3)
+    return builders.replace_fields(disruption, spec=spec)
 
 
 @pytest.mark.parametrize(
-    ("kind", "said", "replicas"),
+    ("kind", "annotation", "replicas"),
     [
         ("Deployment", "3", 3),
         ("Deployment", "0", 0),
@@ -30,25 +30,28 @@ def command(name: str, phase: DisruptionPhase, saving: str = "0.25") -> Any:
         ("StatefulSet", "3", None),
     ],
 )
-def test_a_deployment_says_how_many_it_needs(
-    kind: str, said: str | None, replicas: int | None
+def test_scale_target_is_read_from_deployment_annotation(
+    kind: str, annotation: str | None, replicas: int | None
 ) -> None:
-    annotations = {} if said is None else {evening.REPLICAS: said}
+    annotations = {} if annotation is None else {evening.REPLICAS_ANNOTATION: annotation}
     ref = Ref(kind, "web", "shop")
     body = {"metadata": {"name": "web", "annotations": annotations}}
 
-    found = evening.wanted([(ref, body)])
+    targets = evening.find_scale_targets([(ref, body)])
 
-    assert found == (() if replicas is None else ((ref, replicas),))
+    assert targets == (() if replicas is None else ((ref, replicas),))
 
 
-def test_only_what_consolidation_has_done_is_saved() -> None:
-    view = View.of(
+def test_summary_counts_only_succeeded_consolidations() -> None:
+    view = View.from_objects(
         command("consolidation-1", DisruptionPhase.SUCCEEDED),
         command("consolidation-2", DisruptionPhase.SUCCEEDED),
         command("consolidation-3", DisruptionPhase.CANCELLED),
         command("emptiness-1", DisruptionPhase.SUCCEEDED),
     )
 
-    assert str(evening.saved(view)) == "consolidation: 2 commands save 0.5 USD/h and moved 6 pods"
-    assert evening.saved(View()) == evening.Saved()
+    assert (
+        str(evening.summarize_consolidation(view))
+        == "consolidation: 2 commands save 0.5 USD/h and moved 6 pods"
+    )
+    assert evening.summarize_consolidation(View()) == evening.ConsolidationSummary()

@@ -1,4 +1,4 @@
-"""Lines of looks at the whole cluster, and of what the cloud has none of (spec 10.3)."""
+"""Log lines for disruption and provisioning passes, and for unavailable offerings."""
 
 from __future__ import annotations
 
@@ -6,52 +6,52 @@ import io
 
 import pytest
 
-from tests.app.test_logs import WALL, lines, record
-from tests.app.test_metrics import HandClock
+from tests.app.test_logs import WALL, logged_lines, record
+from tests.app.test_metrics import FakeClock
 from unmoor.app import logs
 from unmoor.app.log_lines import QUEUE_DEPTH
 from unmoor.app.logs import LogObserver
-from unmoor.lifecycle.effects import Avoid, Fact
+from unmoor.lifecycle.effects import Avoid, MetricSample
 from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
-from unmoor.runtime.story import Outcome, Record
+from unmoor.runtime.story import EffectOutcome, StepRecord
 
 
 @pytest.fixture
 def stream() -> io.StringIO:
-    written = io.StringIO()
-    logs.configure(level="debug", form="json", stream=written)
-    return written
+    buffer = io.StringIO()
+    logs.configure_logging(level="debug", log_format="json", stream=buffer)
+    return buffer
 
 
-def looking(at_s: float, *facts: Fact, name: str = "deprovisioning") -> Record:
-    return Record(name, "all", Moment(WALL, at_s), 1, Step(facts=facts), ())
+def pass_record(at_s: float, *samples: MetricSample, name: str = "deprovisioning") -> StepRecord:
+    return StepRecord(name, "all", Moment(WALL, at_s), 1, Step(metrics=samples), ())
 
 
-def test_a_long_time_between_two_looks_is_told(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_long_gap_between_passes_is_logged(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
     for at_s in (0.0, 60.0, 130.5):
-        observer(looking(at_s))
-        observer(looking(at_s * 100, name="steering"))
+        observer(pass_record(at_s))
+        observer(pass_record(at_s * 100, name="steering"))
 
-    (line,) = lines(stream)
+    (line,) = logged_lines(stream)
     assert (line["level"], line["message"]) == ("debug", "long time between two looks")
     assert line["after_s"] == 70.5
 
 
-def test_how_many_pods_wait_is_told_when_it_changes(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_pending_pod_count_is_logged_on_change(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
     for count in (0.0, 3.0, 3.0, 2.0, 0.0):
-        observer(looking(0.0, Fact(QUEUE_DEPTH, value=count), name="provisioning"))
+        observer(pass_record(0.0, MetricSample(QUEUE_DEPTH, value=count), name="provisioning"))
 
-    told = [(line["level"], line["message"], line["pods"]) for line in lines(stream)]
-    assert told == [("info", "pods without a place", 3), ("info", "pods without a place", 2)]
+    logged = [(line["level"], line["message"], line["pods"]) for line in logged_lines(stream)]
+    assert logged == [("info", "pods without a place", 3), ("info", "pods without a place", 2)]
 
 
-def test_an_offering_of_which_no_machine_comes_up_is_named(stream: io.StringIO) -> None:
-    avoid = Avoid(subject="uid m5.large z1 spot", times=2, why="it did not come up")
-    LogObserver(HandClock())(record(Outcome(avoid)))
+def test_excluded_offering_is_logged(stream: io.StringIO) -> None:
+    avoid = Avoid(subject="uid m5.large z1 spot", count=2, cause="it did not come up")
+    LogObserver(FakeClock())(record(EffectOutcome(avoid)))
 
-    (line,) = lines(stream)
+    (line,) = logged_lines(stream)
     assert (line["level"], line["message"]) == ("debug", "offering left alone")
     assert (line["offering"], line["why"]) == ("m5.large z1 spot", "it did not come up")

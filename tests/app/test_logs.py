@@ -1,4 +1,4 @@
-"""Log lines are constant messages with fields, and the same thing is not said all the time."""
+"""Log lines are constant messages with fields, and repeats are suppressed."""
 
 import io
 import json
@@ -10,7 +10,7 @@ import pytest
 import structlog
 
 from tests import builders
-from tests.app.test_metrics import HandClock
+from tests.app.test_metrics import FakeClock
 from unmoor.app import logs
 from unmoor.app.logs import LogObserver
 from unmoor.lifecycle.effects import (
@@ -18,8 +18,8 @@ from unmoor.lifecycle.effects import (
     Create,
     Delete,
     Evict,
-    Fact,
     Launch,
+    MetricSample,
     Observe,
     Patch,
     Publish,
@@ -27,15 +27,15 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Ref
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.instance import LaunchRequest
 from unmoor.model.kinds import CONFIG_MAPS, PODS
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Asked, Problem, ProblemKind
+from unmoor.model.observation import Problem, ProblemKind, QueryKind
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
-from unmoor.runtime.story import Outcome, Record, Story
+from unmoor.runtime.story import EffectOutcome, StepRecord, Trace
 
 NODE = Ref("Node", "a", uid="u1")
 POD = Ref("Pod", "web-1", namespace="shop", uid="u2")
@@ -45,22 +45,22 @@ WALL = datetime(2026, 1, 1, tzinfo=UTC)
 
 @pytest.fixture
 def stream() -> io.StringIO:
-    written = io.StringIO()
-    logs.configure(level="debug", form="json", stream=written)
-    return written
+    buffer = io.StringIO()
+    logs.configure_logging(level="debug", log_format="json", stream=buffer)
+    return buffer
 
 
-def lines(stream: io.StringIO) -> list[dict[str, Any]]:
+def logged_lines(stream: io.StringIO) -> list[dict[str, Any]]:
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
-def record(*outcomes: Outcome, at_s: float = 0.0, crash: str = "", **step: Any) -> Record:
-    return Record("termination", "a", Moment(WALL, at_s), 1, Step(**step), outcomes, crash)
+def record(*outcomes: EffectOutcome, at_s: float = 0.0, crash: str = "", **step: Any) -> StepRecord:
+    return StepRecord("termination", "a", Moment(WALL, at_s), 1, Step(**step), outcomes, crash)
 
 
-def waiting(message: str = "3 pods left", **more: Any) -> Verdict:
+def waiting_verdict(message: str = "3 pods left", **kwargs: Any) -> Verdict:
     return Verdict(
-        subject=NODE, method=Method.TERMINATION, reason=Reason.PODS_LEFT, message=message, **more
+        subject=NODE, method=Method.TERMINATION, reason=Reason.PODS_LEFT, message=message, **kwargs
     )
 
 
@@ -68,7 +68,7 @@ LAUNCHED = Patch(
     ref=MACHINE,
     body={"status": {"providerID": "sim:///z/i-1", "allocatable": {"cpu": "2"}}},
     subresource="status",
-    facts=(Fact("machines_launched"),),
+    metrics=(MetricSample("machines_launched"),),
 )
 EFFECTS: list[tuple[AnyEffect, str, str]] = [
     (Patch(ref=NODE, body={"spec": {"unschedulable": True}}), "info", "cordoned node"),
@@ -82,12 +82,12 @@ EFFECTS: list[tuple[AnyEffect, str, str]] = [
     ),
     (LAUNCHED, "info", "launched machine"),
     (
-        Patch(ref=MACHINE, body={}, facts=(Fact("machines_registered"),)),
+        Patch(ref=MACHINE, body={}, metrics=(MetricSample("machines_registered"),)),
         "debug",
         "machine registered",
     ),
     (
-        Patch(ref=MACHINE, body={}, facts=(Fact("machines_initialized"),)),
+        Patch(ref=MACHINE, body={}, metrics=(MetricSample("machines_initialized"),)),
         "debug",
         "machine initialized",
     ),
@@ -105,22 +105,20 @@ EFFECTS: list[tuple[AnyEffect, str, str]] = [
 
 
 @pytest.mark.parametrize(("effect", "level", "message"), EFFECTS, ids=[m for _, _, m in EFFECTS])
-def test_an_effect_has_its_line(
-    effect: AnyEffect, level: str, message: str, stream: io.StringIO
-) -> None:
-    LogObserver(HandClock())(record(Outcome(effect)))
+def test_effect_is_logged(effect: AnyEffect, level: str, message: str, stream: io.StringIO) -> None:
+    LogObserver(FakeClock())(record(EffectOutcome(effect)))
 
-    (line,) = lines(stream)
+    (line,) = logged_lines(stream)
     assert (line["level"], line["message"], line["controller"]) == (level, message, "termination")
 
 
-def test_a_launch_names_the_instance(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
-    observer.view = View.of(builders.machine("m"))
+def test_launch_line_identifies_instance(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
+    observer.view = View.from_objects(builders.machine("m"))
 
-    observer(record(Outcome(LAUNCHED)))
+    observer(record(EffectOutcome(LAUNCHED)))
 
-    (line,) = lines(stream)
+    (line,) = logged_lines(stream)
     assert line["machine"] == "m"
     assert (line["instance-type"], line["zone"]) == ("m.large", "z1")
     assert line["capacity-type"] == "on-demand"
@@ -131,14 +129,14 @@ def test_a_launch_names_the_instance(stream: io.StringIO) -> None:
 @pytest.mark.parametrize(
     "effect",
     [
-        Observe(asked=Asked.INSTANCE, subject="sim:///z/i-1"),
+        Observe(kind=QueryKind.INSTANCE, subject="sim:///z/i-1"),
         Publish(regarding=NODE, reason="Evicted", message="gone"),
     ],
 )
-def test_questions_and_events_have_none(effect: AnyEffect, stream: io.StringIO) -> None:
-    LogObserver(HandClock())(record(Outcome(effect)))
+def test_queries_and_events_are_not_logged(effect: AnyEffect, stream: io.StringIO) -> None:
+    LogObserver(FakeClock())(record(EffectOutcome(effect)))
 
-    assert lines(stream) == []
+    assert logged_lines(stream) == []
 
 
 @pytest.mark.parametrize(
@@ -151,112 +149,119 @@ def test_questions_and_events_have_none(effect: AnyEffect, stream: io.StringIO) 
         (ProblemKind.FORBIDDEN, "error", "eviction failed"),
     ],
 )
-def test_a_problem_has_its_level(
+def test_failure_log_level(
     kind: ProblemKind, level: str, message: str, stream: io.StringIO
 ) -> None:
-    LogObserver(HandClock())(record(Outcome(Evict(ref=POD), Problem(kind, "in their words"))))
+    LogObserver(FakeClock())(record(EffectOutcome(Evict(ref=POD), Problem(kind, "in their words"))))
 
-    (line,) = lines(stream)
+    (line,) = logged_lines(stream)
     assert (line["level"], line["message"]) == (level, message)
     assert line["error"] == "in their words"
     assert line["effect"] == "evict pod/shop/web-1"
 
 
-def failed(effect: AnyEffect, words: str, at_s: float, row: str = "machine") -> Record:
-    outcome = Outcome(effect, Problem(ProblemKind.INVALID, words))
-    return Record(row, "m", Moment(WALL, at_s), 1, Step(), (outcome,))
+def failed_record(
+    effect: AnyEffect, error: str, at_s: float, reconciler: str = "machine"
+) -> StepRecord:
+    outcome = EffectOutcome(effect, Problem(ProblemKind.INVALID, error))
+    return StepRecord(reconciler, "m", Moment(WALL, at_s), 1, Step(), (outcome,))
 
 
-def test_a_failure_is_told_once_until_it_changes(stream: io.StringIO) -> None:
-    """Nonsense in ``karpenter.sh/linked`` makes the cloud refuse a question every ten seconds."""
-    observer = LogObserver(HandClock())
-    look = Observe(asked=Asked.INSTANCE, subject="nonsense")
+def test_failure_is_logged_once_until_it_changes(stream: io.StringIO) -> None:
+    """An invalid ``karpenter.sh/linked`` makes a cloud query fail every ten seconds."""
+    observer = LogObserver(FakeClock())
+    query = Observe(kind=QueryKind.INSTANCE, subject="nonsense")
 
     for at_s in range(0, 600, 10):
-        observer(failed(look, "'nonsense' is no sim:///zone/name", at_s))
-    observer(failed(look, "no such zone", 600))
-    observer(record(Outcome(look)))
-    observer(failed(look, "no such zone", 620))
-    observer(failed(look, "no such zone", 620 + 24 * 3600))
+        observer(failed_record(query, "'nonsense' is no sim:///zone/name", at_s))
+    observer(failed_record(query, "no such zone", 600))
+    observer(record(EffectOutcome(query)))
+    observer(failed_record(query, "no such zone", 620))
+    observer(failed_record(query, "no such zone", 620 + 24 * 3600))
 
-    assert [line["error"] for line in lines(stream)] == [
+    assert [line["error"] for line in logged_lines(stream)] == [
         "'nonsense' is no sim:///zone/name",
         *["no such zone"] * 2,
     ]
 
 
-def test_failures_that_take_turns_are_told_once_each(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_alternating_failures_are_logged_once_each(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
 
     for at_s in range(10):
-        observer(failed(LAUNCHED, "refused" if at_s % 2 else "timeout", at_s))
+        observer(failed_record(LAUNCHED, "refused" if at_s % 2 else "timeout", at_s))
 
-    assert [line["error"] for line in lines(stream)] == ["timeout", "refused"]
+    assert [line["error"] for line in logged_lines(stream)] == ["timeout", "refused"]
 
 
 @pytest.mark.parametrize(
     "effect", [effect for effect, _, _ in EFFECTS], ids=[m for _, _, m in EFFECTS]
 )
-def test_each_effect_and_each_controller_fails_for_itself(
+def test_failures_are_deduplicated_per_effect_and_controller(
     effect: AnyEffect, stream: io.StringIO
 ) -> None:
-    observer = LogObserver(HandClock())
+    observer = LogObserver(FakeClock())
     other = Delete(ref=Ref("Node", "other", uid="u9"))
 
-    for one, row in [(effect, "machine"), (effect, "garbage"), (other, "machine")] * 2:
-        observer(failed(one, "no", 1.0, row))
+    for attempt, reconciler in [(effect, "machine"), (effect, "garbage"), (other, "machine")] * 2:
+        observer(failed_record(attempt, "no", 1.0, reconciler))
 
-    assert len(lines(stream)) == 3
+    assert len(logged_lines(stream)) == 3
 
 
-def test_how_soon_the_same_is_told_again_is_a_setting(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
-    observer.view = View.of(settings=Settings(cadence=Cadence(log_dedupe_s=60)))
+def test_dedupe_interval_is_configurable(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
+    observer.view = View.from_objects(settings=Settings(cadence=Timing(log_dedupe_s=60)))
 
     for at_s in (0, 59, 60):
-        observer(failed(LAUNCHED, "no", at_s))
-        observer(record(at_s=at_s, verdicts=(waiting(),)))
+        observer(failed_record(LAUNCHED, "no", at_s))
+        observer(record(at_s=at_s, verdicts=(waiting_verdict(),)))
 
-    assert len(lines(stream)) == 4
+    assert len(logged_lines(stream)) == 4
 
 
-def test_a_crash_is_told_once_until_the_step_has_succeeded(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_crash_is_logged_once_until_step_succeeds(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
 
     for at_s, crash in enumerate(["KeyError: 1", "KeyError: 1", "KeyError: 2", "", "KeyError: 2"]):
         observer(record(at_s=at_s, crash=crash))
 
-    assert [line["error"][-1] for line in lines(stream)] == ["1", "2", "2"]
+    assert [line["error"][-1] for line in logged_lines(stream)] == ["1", "2", "2"]
 
 
-def test_a_verdict_is_told_once_until_it_changes_or_a_day_has_passed(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_verdict_is_logged_once_until_it_changes_or_a_day_passes(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
 
     for at_s, message in [(0, "3 left"), (1, "3 left"), (2, "2 left"), (90_000, "2 left")]:
-        observer(record(at_s=at_s, verdicts=(waiting(message),)))
+        observer(record(at_s=at_s, verdicts=(waiting_verdict(message),)))
 
-    assert [line["because"] for line in lines(stream)] == ["3 left", "2 left", "2 left"]
-    assert {line["message"] for line in lines(stream)} == {"waiting"}
+    assert [line["because"] for line in logged_lines(stream)] == ["3 left", "2 left", "2 left"]
+    assert {line["message"] for line in logged_lines(stream)} == {"waiting"}
 
 
-def test_several_verdicts_of_one_reason_do_not_push_each_other_out(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_verdicts_with_same_reason_do_not_evict_each_other(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
 
     for at_s in range(3):
-        observer(record(at_s=at_s, verdicts=(waiting("pod a is held"), waiting("pod b is held"))))
-    observer(record(at_s=4, verdicts=(waiting("pod b is held"),)))
+        observer(
+            record(
+                at_s=at_s,
+                verdicts=(waiting_verdict("pod a is held"), waiting_verdict("pod b is held")),
+            )
+        )
+    observer(record(at_s=4, verdicts=(waiting_verdict("pod b is held"),)))
 
-    assert [line["because"] for line in lines(stream)] == ["pod a is held", "pod b is held"]
+    assert [line["because"] for line in logged_lines(stream)] == ["pod a is held", "pod b is held"]
 
 
-def test_warnings_and_decisions_are_louder_than_waiting(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_warnings_and_decisions_log_above_debug(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
 
-    observer(record(verdicts=(waiting("a"),)))
-    observer(record(verdicts=(waiting("b", is_warning=True),)))
-    observer(record(verdicts=(waiting("c", is_refusal=False),)))
+    observer(record(verdicts=(waiting_verdict("a"),)))
+    observer(record(verdicts=(waiting_verdict("b", is_warning=True),)))
+    observer(record(verdicts=(waiting_verdict("c", is_refusal=False),)))
 
-    assert [(line["level"], line["message"]) for line in lines(stream)] == [
+    assert [(line["level"], line["message"]) for line in logged_lines(stream)] == [
         ("debug", "waiting"),
         ("warning", "needs attention"),
         ("info", "decided"),
@@ -274,25 +279,26 @@ def test_warnings_and_decisions_are_louder_than_waiting(stream: io.StringIO) -> 
         pytest.param(Reason.LAUNCH_FAILED, True, "warning", id="a launch failed: it is repeated"),
     ],
 )
-def test_errors(stream: io.StringIO, reason: Reason, *, is_warning: bool, level: str) -> None:
-    """Spec 10.3, 6.1 and 6.3."""
-    verdict = msgspec.structs.replace(waiting("a", is_warning=is_warning), reason=reason)
-    LogObserver(HandClock())(record(verdicts=(verdict,)))
+def test_verdict_log_level(
+    stream: io.StringIO, reason: Reason, *, is_warning: bool, level: str
+) -> None:
+    verdict = msgspec.structs.replace(waiting_verdict("a", is_warning=is_warning), reason=reason)
+    LogObserver(FakeClock())(record(verdicts=(verdict,)))
 
-    assert [line["level"] for line in lines(stream)] == [level]
+    assert [line["level"] for line in logged_lines(stream)] == [level]
 
 
-def test_a_crash_tells_its_story(stream: io.StringIO) -> None:
-    observer, story = LogObserver(HandClock()), Story()
-    observer.story = story
-    before = record(Outcome(Evict(ref=POD)), verdicts=(waiting(),))
+def test_crash_is_logged_with_trace(stream: io.StringIO) -> None:
+    observer, trace = LogObserver(FakeClock()), Trace()
+    observer.trace = trace
+    before = record(EffectOutcome(Evict(ref=POD)), verdicts=(waiting_verdict(),))
     crash = record(at_s=1.0, crash="Traceback\n  somewhere\nZeroDivisionError: a bug\n")
 
-    for one in (before, crash):
-        story(one)
-        observer(one)
+    for step_record in (before, crash):
+        trace(step_record)
+        observer(step_record)
 
-    line = lines(stream)[-1]
+    line = logged_lines(stream)[-1]
     assert line["level"] == "error"
     assert line["error"] == "ZeroDivisionError: a bug"
     assert "says  3 pods left" in line["story"]
@@ -300,85 +306,93 @@ def test_a_crash_tells_its_story(stream: io.StringIO) -> None:
     assert "CRASH Traceback" in line["story"]
 
 
-def test_a_refused_object_is_an_error_and_a_broken_watch_a_warning(stream: io.StringIO) -> None:
-    observer = LogObserver(HandClock())
+def test_invalid_object_is_error_and_failed_watch_is_warning(stream: io.StringIO) -> None:
+    observer = LogObserver(FakeClock())
 
-    observer.report(CONFIG_MAPS, "configmap/mine: data[batchMaxDuration] is 'x': it cannot be used")
-    observer.report(PODS, "pod/shop/web-1 cannot be read: expected str")
-    observer.report(PODS, "GET /api/v1/pods: ConnectionResetError")
+    observer.log_informer_error(
+        CONFIG_MAPS, "configmap/mine: data[batchMaxDuration] is 'x': it cannot be used"
+    )
+    observer.log_informer_error(PODS, "pod/shop/web-1 cannot be read: expected str")
+    observer.log_informer_error(PODS, "GET /api/v1/pods: ConnectionResetError")
 
-    assert [(line["level"], line["message"]) for line in lines(stream)] == [
+    assert [(line["level"], line["message"]) for line in logged_lines(stream)] == [
         ("error", "object refused"),
         ("error", "object refused"),
         ("warning", "watch interrupted"),
     ]
 
 
-def test_a_server_that_is_away_does_not_fill_the_log(stream: io.StringIO) -> None:
-    clock = HandClock()
+def test_api_outage_does_not_flood_log(stream: io.StringIO) -> None:
+    clock = FakeClock()
     observer = LogObserver(clock)
 
     for _ in range(10):
-        observer.report(PODS, "GET /api/v1/pods: refused")
+        observer.log_informer_error(PODS, "GET /api/v1/pods: refused")
         clock.mono += 9.0
-    observer.report(PODS, "GET /api/v1/pods: 503")
+    observer.log_informer_error(PODS, "GET /api/v1/pods: 503")
 
-    assert [line["error"].split()[-1] for line in lines(stream)] == ["refused", "refused", "503"]
+    assert [line["error"].split()[-1] for line in logged_lines(stream)] == [
+        "refused",
+        "refused",
+        "503",
+    ]
 
 
-def test_an_object_that_stays_refused_is_told_once(stream: io.StringIO) -> None:
-    """A kubelet may write its unreadable node every ten seconds."""
-    clock = HandClock()
+def test_invalid_object_is_logged_once(stream: io.StringIO) -> None:
+    """A kubelet may update its undecodable Node every ten seconds."""
+    clock = FakeClock()
     observer = LogObserver(clock)
 
     for _ in range(10):
-        observer.report(PODS, "pod/shop/web-1 cannot be read: expected str")
-        observer.report(PODS, "pod/shop/web-2 cannot be read: expected str")
+        observer.log_informer_error(PODS, "pod/shop/web-1 cannot be read: expected str")
+        observer.log_informer_error(PODS, "pod/shop/web-2 cannot be read: expected str")
         clock.mono += 600.0
 
-    assert [line["error"].split()[0] for line in lines(stream)] == [
+    assert [line["error"].split()[0] for line in logged_lines(stream)] == [
         "pod/shop/web-1",
         "pod/shop/web-2",
     ]
 
 
-def test_the_lease_is_told_of_as_what_it_is(stream: io.StringIO) -> None:
-    clock = HandClock()
+def test_lease_error_is_logged_with_own_message(stream: io.StringIO) -> None:
+    clock = FakeClock()
     observer = LogObserver(clock)
 
     for _ in range(4):
-        observer.lease_problem("lease/karpenter/unmoor is not held: 403 Forbidden")
+        observer.log_lease_error("lease/karpenter/unmoor is not held: 403 Forbidden")
         clock.mono += 25.0
 
-    assert [line["message"] for line in lines(stream)] == ["lease neither taken nor renewed"] * 2
+    assert [line["message"] for line in logged_lines(stream)] == [
+        "lease neither taken nor renewed"
+    ] * 2
 
 
-def test_a_clock_that_is_wrong_is_told_once_a_day(stream: io.StringIO) -> None:
-    clock = HandClock()
+def test_clock_skew_is_logged_once_a_day(stream: io.StringIO) -> None:
+    clock = FakeClock()
     observer = LogObserver(clock)
 
     for hour in range(25):
-        observer.clock_problem(f"our clock is at least {hour + 5} s behind")
+        observer.log_clock_skew(f"our clock is at least {hour + 5} s behind")
         clock.mono += 3600.0
 
-    assert [line["problem"] for line in lines(stream)] == [
+    assert [line["problem"] for line in logged_lines(stream)] == [
         "our clock is at least 5 s behind",
         "our clock is at least 29 s behind",
     ]
-    assert {line["level"] for line in lines(stream)} == {"warning"}
+    assert {line["level"] for line in logged_lines(stream)} == {"warning"}
 
 
-def test_a_setting_that_is_refused_is_told_by_whoever_applies_it(stream: io.StringIO) -> None:
-    """The event on the ConfigMap is the row's; its line is that of ``report``."""
-    refused = msgspec.structs.replace(waiting(), reason=Reason.SETTINGS_INVALID)
+def test_invalid_setting_verdict_is_not_logged_again(stream: io.StringIO) -> None:
+    """The reconciler publishes the event; the informer callback writes the log line."""
+    invalid = msgspec.structs.replace(waiting_verdict(), reason=Reason.SETTINGS_INVALID)
 
-    LogObserver(HandClock())(record(verdicts=(refused,)))
+    LogObserver(FakeClock())(record(verdicts=(invalid,)))
 
-    assert lines(stream) == []
+    assert logged_lines(stream) == []
 
 
-def test_text_is_one_line_that_can_be_read_back(stream: io.StringIO) -> None:
-    logs.configure(level="info", form="text", stream=stream)
+def test_text_format_is_one_parsable_line(stream: io.StringIO) -> None:
+    logs.configure_logging(level="info", log_format="text", stream=stream)
     log = structlog.get_logger()
 
     log.debug("not shown")
@@ -390,9 +404,9 @@ def test_text_is_one_line_that_can_be_read_back(stream: io.StringIO) -> None:
     )
 
 
-def test_what_strangers_wrote_is_cut_and_a_story_is_not(stream: io.StringIO) -> None:
+def test_long_fields_are_truncated_except_trace(stream: io.StringIO) -> None:
     structlog.get_logger().info("shown", because="x" * 70_000, story="y" * 70_000)
 
-    (line,) = lines(stream)
-    assert line["because"] == "x" * logs.FIELD_CHARS_MAX + "... (70000 characters)"
+    (line,) = logged_lines(stream)
+    assert line["because"] == "x" * logs.MAX_FIELD_CHARS + "... (70000 characters)"
     assert len(line["story"]) == 70_000

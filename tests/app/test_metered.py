@@ -1,4 +1,4 @@
-"""What the cloud refuses is counted by kind, and passed on as it is (T380)."""
+"""Cloud errors are counted by kind and re-raised unchanged (T380)."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import CloudError, Unreachable
 
 
-class Refusing:
-    """A cloud that answers every look at an instance with one error, or with the instance's id."""
+class StubCloud:
+    """A cloud whose ``get`` raises the given error, or returns the provider ID."""
 
     scheme = "test"
 
@@ -35,27 +35,27 @@ class Refusing:
         pytest.param(Unreachable("no answer"), "unreachable"),
     ],
 )
-async def test_an_error_is_counted_by_its_kind(error: Exception, label: str) -> None:
+async def test_error_is_counted_by_kind(error: Exception, label: str) -> None:
     metrics = Metrics(SystemClock())
-    cloud: Any = Refusing(error)
+    cloud: Any = StubCloud(error)
 
     with pytest.raises(type(error)) as caught:
         await MeteredCloud(cloud, metrics, SystemClock()).get("test:///a")
 
     assert caught.value is error
     lines = [line for line in metrics.render().decode().splitlines() if "errors_total{" in line]
-    (told,) = [line for line in lines if 'method="Get"' in line]
-    assert f'error="{label}"' in told
-    assert told.endswith(" 1.0")
+    (sample,) = [line for line in lines if 'method="Get"' in line]
+    assert f'error="{label}"' in sample
+    assert sample.endswith(" 1.0")
 
 
-async def test_an_answer_is_timed_and_no_error() -> None:
+async def test_successful_call_is_timed_and_not_an_error() -> None:
     metrics = Metrics(SystemClock())
-    cloud: Any = Refusing(None)
+    cloud: Any = StubCloud(None)
 
-    found: Any = await MeteredCloud(cloud, metrics, SystemClock()).get("test:///a")
+    result: Any = await MeteredCloud(cloud, metrics, SystemClock()).get("test:///a")
 
     text = metrics.render().decode()
-    assert found == "test:///a"
+    assert result == "test:///a"
     assert 'cloudprovider_duration_seconds_count{controller="unmoor",method="Get"' in text
     assert 'method="Get",provider="test",error' not in text

@@ -1,4 +1,4 @@
-"""Metrics have Karpenter's names (spec 10.1) and count what effects say when they succeed."""
+"""Metrics use Karpenter's names, and record the samples of effects that succeed."""
 
 import ast
 import math
@@ -9,30 +9,30 @@ from pathlib import Path
 import pytest
 
 import unmoor.lifecycle
-from unmoor.app.metric_table import OURS_TABLE, RECONCILER_TABLE, TABLE
+from unmoor.app.metric_table import CONTROLLER_RUNTIME_METRICS, KARPENTER_METRICS, UNMOOR_METRICS
 from unmoor.app.metrics import (
     BUCKETS_S,
-    SERIES_MAX,
-    WINDOW_MAX,
+    MAX_SERIES,
+    MAX_WINDOW_SIZE,
     WINDOW_S,
     Metrics,
-    quantile_of,
+    compute_quantile,
 )
-from unmoor.lifecycle.effects import Evict, Fact
+from unmoor.lifecycle.effects import Evict, MetricSample
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Ref
 from unmoor.model.moment import Moment
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.runtime.executor import ThreadExecutor
 from unmoor.runtime.loop import InlineExecutor
-from unmoor.runtime.story import Outcome, Record
+from unmoor.runtime.story import EffectOutcome, StepRecord
 
 WALL = datetime(2026, 1, 1, tzinfo=UTC)
 NODE = Ref("Node", "a")
 
 
-class HandClock:
-    """A clock that a test turns."""
+class FakeClock:
+    """A clock that the test advances."""
 
     def __init__(self) -> None:
         self.mono = 100.0
@@ -45,68 +45,85 @@ class HandClock:
 
 
 @pytest.fixture
-def clock() -> HandClock:
-    return HandClock()
+def clock() -> FakeClock:
+    return FakeClock()
 
 
 @pytest.fixture
-def metrics(clock: HandClock) -> Metrics:
+def metrics(clock: FakeClock) -> Metrics:
     return Metrics(clock)
 
 
 def samples(metrics: Metrics) -> dict[str, float]:
     """Every sample as ``name{label="value"}``, labels sorted."""
-    return parsed(metrics.render().decode())
+    return parse_metrics(metrics.render().decode())
 
 
-def parsed(text: str) -> dict[str, float]:
-    """The text format, read plainly: the library's own parser renames what it does not expect."""
-    told = [line.rpartition(" ") for line in text.splitlines() if not line.startswith("#")]
-    return {name: float(value) for name, _, value in told}
+def parse_metrics(text: str) -> dict[str, float]:
+    """Parse the text format by hand, since the library's parser renames some samples."""
+    parts = [line.rpartition(" ") for line in text.splitlines() if not line.startswith("#")]
+    return {name: float(value) for name, _, value in parts}
 
 
-def record(*outcomes: Outcome, **more: object) -> Record:
-    given: dict[str, object] = {"reconciler": "termination", "step": Step(), "crash": "", **more}
-    step, name = given["step"], given["reconciler"]
+def record(*outcomes: EffectOutcome, **overrides: object) -> StepRecord:
+    fields: dict[str, object] = {
+        "reconciler": "termination",
+        "step": Step(),
+        "crash": "",
+        **overrides,
+    }
+    step, name = fields["step"], fields["reconciler"]
     assert isinstance(step, Step)
-    return Record(str(name), "a", Moment(WALL, 100.0), 1, step, outcomes, crash=str(given["crash"]))
+    return StepRecord(
+        str(name), "a", Moment(WALL, 100.0), 1, step, outcomes, crash=str(fields["crash"])
+    )
 
 
-def evicting(*facts: Fact, problem: Problem | None = None) -> Outcome:
-    return Outcome(Evict(ref=Ref("Pod", "p", namespace="n", uid="u"), facts=facts), problem)
+def eviction_outcome(*emitted: MetricSample, problem: Problem | None = None) -> EffectOutcome:
+    return EffectOutcome(
+        Evict(ref=Ref("Pod", "p", namespace="n", uid="u"), metrics=emitted), problem
+    )
 
 
-def facts_in(source: str) -> Iterator[tuple[str, list[str] | None]]:
-    """Name and label names of each ``Fact(...)`` in a module; None where labels are a variable."""
+def find_metric_samples(source: str) -> Iterator[tuple[str, list[str] | None]]:
+    """Yield the name and label names of each ``MetricSample(...)``; None for dynamic labels."""
     for node in ast.walk(ast.parse(source)):
         match node:
-            case ast.Call(func=ast.Name(id="Fact"), args=[ast.Constant(value=str(name))]):
+            case ast.Call(func=ast.Name(id="MetricSample"), args=[ast.Constant(value=str(name))]):
                 yield name, []
             case ast.Call(
-                func=ast.Name(id="Fact"),
+                func=ast.Name(id="MetricSample"),
                 args=[ast.Constant(value=str(name)), ast.Dict(keys=keys), *_],
             ):
                 yield name, [str(key.value) for key in keys if isinstance(key, ast.Constant)]
-            case ast.Call(func=ast.Name(id="Fact"), args=[ast.Constant(value=str(name)), *_]):
+            case ast.Call(
+                func=ast.Name(id="MetricSample"), args=[ast.Constant(value=str(name)), *_]
+            ):
                 yield name, None
             case _:
                 pass
 
 
-def test_every_fact_of_the_lifecycle_is_in_the_table() -> None:
-    rows = {row.name: row for row in (*TABLE, *OURS_TABLE)}
+def test_every_lifecycle_sample_has_a_definition() -> None:
+    definitions = {
+        definition.name: definition for definition in (*KARPENTER_METRICS, *UNMOOR_METRICS)
+    }
     directory = Path(unmoor.lifecycle.__file__).parent
-    found = [fact for path in directory.glob("*.py") for fact in facts_in(path.read_text())]
+    emitted = [
+        sample
+        for path in directory.glob("*.py")
+        for sample in find_metric_samples(path.read_text())
+    ]
 
-    assert len(found) >= 10
-    for name, labels in found:
-        assert name in rows
+    assert len(emitted) >= 10
+    for name, labels in emitted:
+        assert name in definitions
         if labels is not None:
-            assert set(labels) == set(rows[name].labels), name
+            assert set(labels) == set(definitions[name].labels), name
 
 
-def test_the_names_are_karpenters() -> None:
-    names = {row.name for row in TABLE}
+def test_metric_names_match_karpenter() -> None:
+    names = {definition.name for definition in KARPENTER_METRICS}
 
     assert names == {
         "machines_created",
@@ -150,7 +167,7 @@ def test_the_names_are_karpenters() -> None:
         "cloudprovider_duration_seconds",
         "cloudprovider_errors_total",
     }
-    assert [row.name for row in RECONCILER_TABLE] == [
+    assert [definition.name for definition in CONTROLLER_RUNTIME_METRICS] == [
         "reconcile_total",
         "reconcile_errors_total",
         "reconcile_time_seconds",
@@ -160,20 +177,22 @@ def test_the_names_are_karpenters() -> None:
     assert (len(BUCKETS_S), BUCKETS_S[0], BUCKETS_S[-1]) == (45, 0.005, 600.0)
 
 
-def test_a_fact_counts_when_its_effect_has_succeeded(metrics: Metrics) -> None:
-    fact = Fact("machines_terminated", {"reason": "emptiness/delete", "provisioner": "default"})
+def test_sample_is_recorded_only_if_effect_succeeds(metrics: Metrics) -> None:
+    sample = MetricSample(
+        "machines_terminated", {"reason": "emptiness/delete", "provisioner": "default"}
+    )
 
-    metrics(record(evicting(fact)))
-    metrics(record(evicting(fact)))
-    metrics(record(evicting(fact, problem=Problem(ProblemKind.CONFLICT))))
+    metrics(record(eviction_outcome(sample)))
+    metrics(record(eviction_outcome(sample)))
+    metrics(record(eviction_outcome(sample, problem=Problem(ProblemKind.CONFLICT))))
 
     key = 'karpenter_machines_terminated{provisioner="default",reason="emptiness/delete"}'
     assert samples(metrics)[key] == 2
 
 
-def test_a_counter_is_typed_under_its_own_name_and_without_total(metrics: Metrics) -> None:
-    metrics.fact(Fact("nodes_terminated", {"provisioner": "default"}))
-    metrics.take("cloudprovider_errors_total", {"method": "Get"})
+def test_counter_is_exported_without_total_suffix(metrics: Metrics) -> None:
+    metrics.record_sample(MetricSample("nodes_terminated", {"provisioner": "default"}))
+    metrics.observe("cloudprovider_errors_total", {"method": "Get"})
 
     text = metrics.render().decode()
 
@@ -184,63 +203,63 @@ def test_a_counter_is_typed_under_its_own_name_and_without_total(metrics: Metric
     assert "_created{" not in text
 
 
-def test_a_counter_without_labels_is_there_from_the_start(metrics: Metrics) -> None:
+def test_unlabeled_counter_starts_at_zero(metrics: Metrics) -> None:
     assert samples(metrics)["karpenter_nodes_leases_deleted"] == 0
 
 
-def test_a_step_is_counted_by_what_came_of_it(metrics: Metrics, clock: HandClock) -> None:
+def test_step_is_counted_by_result(metrics: Metrics, clock: FakeClock) -> None:
     clock.mono = 100.3
     metrics(record())
     metrics(record(step=Step(wake_at=200.0)))
     metrics(record(crash="Traceback\nZeroDivisionError: a bug"))
-    metrics(record(evicting(problem=Problem(ProblemKind.UNKNOWN))))
+    metrics(record(eviction_outcome(problem=Problem(ProblemKind.UNKNOWN))))
 
-    found = samples(metrics)
+    scraped = samples(metrics)
     total = "controller_runtime_reconcile_total"
-    assert found[f'{total}{{controller="termination",result="success"}}'] == 1
-    assert found[f'{total}{{controller="termination",result="requeue_after"}}'] == 1
-    assert found[f'{total}{{controller="termination",result="error"}}'] == 2
-    assert found['controller_runtime_reconcile_errors_total{controller="termination"}'] == 2
+    assert scraped[f'{total}{{controller="termination",result="success"}}'] == 1
+    assert scraped[f'{total}{{controller="termination",result="requeue_after"}}'] == 1
+    assert scraped[f'{total}{{controller="termination",result="error"}}'] == 2
+    assert scraped['controller_runtime_reconcile_errors_total{controller="termination"}'] == 2
     bucket = "controller_runtime_reconcile_time_seconds_bucket"
-    assert found[f'{bucket}{{controller="termination",le="0.25"}}'] == 0
-    assert found[f'{bucket}{{controller="termination",le="0.35"}}'] == 4
+    assert scraped[f'{bucket}{{controller="termination",le="0.25"}}'] == 0
+    assert scraped[f'{bucket}{{controller="termination",le="0.35"}}'] == 4
 
 
-def test_a_summary_forgets_after_its_window_but_counts_for_ever(
-    metrics: Metrics, clock: HandClock
+def test_summary_quantiles_expire_but_count_and_sum_persist(
+    metrics: Metrics, clock: FakeClock
 ) -> None:
     for value in range(1, 101):
-        metrics.take("nodes_termination_time_seconds", {"provisioner": "p"}, float(value))
+        metrics.observe("nodes_termination_time_seconds", {"provisioner": "p"}, float(value))
     name = "karpenter_nodes_termination_time_seconds"
-    now = samples(metrics)
+    current = samples(metrics)
     clock.mono += WINDOW_S + 1
-    later = parsed(_scraped(metrics))
+    later = parse_metrics(_scrape(metrics))
 
-    assert now[f'{name}{{provisioner="p",quantile="0"}}'] == 1
-    assert now[f'{name}{{provisioner="p",quantile="0.5"}}'] == 50
-    assert now[f'{name}{{provisioner="p",quantile="0.99"}}'] == 99
-    assert now[f'{name}{{provisioner="p",quantile="1"}}'] == 100
+    assert current[f'{name}{{provisioner="p",quantile="0"}}'] == 1
+    assert current[f'{name}{{provisioner="p",quantile="0.5"}}'] == 50
+    assert current[f'{name}{{provisioner="p",quantile="0.99"}}'] == 99
+    assert current[f'{name}{{provisioner="p",quantile="1"}}'] == 100
     assert math.isnan(later[f'{name}{{provisioner="p",quantile="0.5"}}'])
     assert later[f'{name}_count{{provisioner="p"}}'] == 100
     assert later[f'{name}_sum{{provisioner="p"}}'] == 5050
 
 
-def _scraped(metrics: Metrics) -> str:
+def _scrape(metrics: Metrics) -> str:
     scrape = metrics.scrape(InlineExecutor())
-    with pytest.raises(StopIteration) as ended:
+    with pytest.raises(StopIteration) as stopped:
         scrape.send(None)
-    text: bytes = ended.value.value
+    text: bytes = stopped.value.value
     return text.decode()
 
 
-def test_a_summary_holds_a_bounded_number_of_observations(metrics: Metrics) -> None:
-    for value in range(WINDOW_MAX + 10):
-        metrics.take("nodes_termination_time_seconds", {"provisioner": "p"}, float(value))
+def test_summary_window_is_bounded(metrics: Metrics) -> None:
+    for value in range(MAX_WINDOW_SIZE + 10):
+        metrics.observe("nodes_termination_time_seconds", {"provisioner": "p"}, float(value))
 
-    found = samples(metrics)
+    scraped = samples(metrics)
     name = "karpenter_nodes_termination_time_seconds"
-    assert found[f'{name}{{provisioner="p",quantile="0"}}'] == 10
-    assert found[f'{name}_count{{provisioner="p"}}'] == WINDOW_MAX + 10
+    assert scraped[f'{name}{{provisioner="p",quantile="0"}}'] == 10
+    assert scraped[f'{name}_count{{provisioner="p"}}'] == MAX_WINDOW_SIZE + 10
 
 
 @pytest.mark.parametrize(
@@ -248,97 +267,102 @@ def test_a_summary_holds_a_bounded_number_of_observations(metrics: Metrics) -> N
     [([5.0], 0.0, 5.0), ([5.0], 1.0, 5.0), ([1.0, 2.0], 0.5, 1.0), ([1.0, 2.0, 3.0], 0.9, 3.0)],
 )
 def test_quantiles(values: list[float], quantile: float, expected: float) -> None:
-    assert quantile_of(values, quantile) == expected
+    assert compute_quantile(values, quantile) == expected
 
 
 def test_label_combinations_are_bounded(metrics: Metrics) -> None:
-    for number in range(SERIES_MAX + 5):
-        metrics.fact(Fact("nodes_terminated", {"provisioner": f"p{number}"}))
+    for number in range(MAX_SERIES + 5):
+        metrics.record_sample(MetricSample("nodes_terminated", {"provisioner": f"p{number}"}))
 
     assert samples(metrics)['karpenter_nodes_terminated{provisioner=""}'] == 5
 
 
-def test_eligible_machines_are_those_of_the_last_look(metrics: Metrics) -> None:
+def test_eligible_machines_reflect_last_pass(metrics: Metrics) -> None:
     name = "deprovisioning_eligible_machines"
     key = f'karpenter_{name}{{deprovisioner="emptiness"}}'
 
-    def after(*facts: Fact) -> float:
-        metrics(record(reconciler="deprovisioning", step=Step(facts=facts)))
+    def after(*emitted: MetricSample) -> float:
+        metrics(record(reconciler="deprovisioning", step=Step(metrics=emitted)))
         return samples(metrics)[key]
 
-    assert after(Fact(name, {"deprovisioner": "emptiness"}, 2)) == 2
+    assert after(MetricSample(name, {"deprovisioner": "emptiness"}, 2)) == 2
     assert after() == 2, "nobody looks while a command runs"
-    assert after(Fact(name, {"deprovisioner": "emptiness"}, 0)) == 0
+    assert after(MetricSample(name, {"deprovisioner": "emptiness"}, 0)) == 0
 
 
-def test_a_plan_is_timed_and_a_look_that_plans_nothing_is_not(metrics: Metrics) -> None:
-    depth = Fact("provisioner_scheduling_queue_depth", value=7.0)
+def test_scheduling_duration_is_recorded_only_for_provisioning_passes(metrics: Metrics) -> None:
+    depth = MetricSample("provisioner_scheduling_queue_depth", value=7.0)
     metrics(record(reconciler="provisioning", step=Step()))
-    metrics(record(reconciler="provisioning", step=Step(facts=(depth,))))
-    found = samples(metrics)
+    metrics(record(reconciler="provisioning", step=Step(metrics=(depth,))))
+    scraped = samples(metrics)
 
-    assert found["karpenter_provisioner_scheduling_queue_depth"] == 7
-    assert found["karpenter_provisioner_scheduling_duration_seconds_count"] == 1
+    assert scraped["karpenter_provisioner_scheduling_queue_depth"] == 7
+    assert scraped["karpenter_provisioner_scheduling_duration_seconds_count"] == 1
 
 
-def test_t377_gauges_of_an_object_are_replaced_and_taken_away(metrics: Metrics) -> None:
-    def said(resource: str, value: float | None, provisioner: str = "red") -> dict[str, float]:
+def test_t377_object_gauges_are_replaced_and_deleted(metrics: Metrics) -> None:
+    def set_usage(resource: str, value: float | None, provisioner: str = "red") -> dict[str, float]:
         labels = {"provisioner": provisioner, "resource_type": resource}
-        metrics.fact(Fact("provisioner_usage", labels, value))
-        found = samples(metrics).items()
-        return {name.partition("{")[2]: v for name, v in found if "provisioner_usage{" in name}
+        metrics.record_sample(MetricSample("provisioner_usage", labels, value))
+        scraped = samples(metrics).items()
+        return {name.partition("{")[2]: v for name, v in scraped if "provisioner_usage{" in name}
 
     red_cpu, red_memory = (
         f'provisioner="red",resource_type="{resource}"}}' for resource in ("cpu", "memory")
     )
-    assert said("cpu", 1) == {red_cpu: 1}
-    assert said("cpu", 2) == {red_cpu: 2}
-    assert said("memory", 3) == {red_cpu: 2, red_memory: 3}
-    assert said("pods", None) == {red_cpu: 2, red_memory: 3}
-    assert said("cpu", None) == {red_memory: 3}
-    assert said("memory", None) == {}
-    assert said("cpu", 4) == {red_cpu: 4}
+    assert set_usage("cpu", 1) == {red_cpu: 1}
+    assert set_usage("cpu", 2) == {red_cpu: 2}
+    assert set_usage("memory", 3) == {red_cpu: 2, red_memory: 3}
+    assert set_usage("pods", None) == {red_cpu: 2, red_memory: 3}
+    assert set_usage("cpu", None) == {red_memory: 3}
+    assert set_usage("memory", None) == {}
+    assert set_usage("cpu", 4) == {red_cpu: 4}
 
 
-def test_t378_the_figures_of_a_provisioner_go_with_it(metrics: Metrics) -> None:
-    def figures() -> dict[str, float]:
+def test_t378_provisioner_gauges_are_deleted_with_provisioner(metrics: Metrics) -> None:
+    def provisioner_series() -> dict[str, float]:
         return {name: v for name, v in samples(metrics).items() if '{provisioner="' in name}
 
     for provisioner in ("red", "blue"):
         for resource in ("cpu", "memory"):
             labels = {"provisioner": provisioner, "resource_type": resource}
-            metrics.fact(Fact("provisioner_limit", labels, 8))
-            metrics.fact(Fact("provisioner_usage", labels, 2))
-            metrics.fact(Fact("provisioner_usage_pct", labels, 25))
-    assert len(figures()) == 12
-    assert figures()['karpenter_provisioner_usage{provisioner="red",resource_type="cpu"}'] == 2
+            metrics.record_sample(MetricSample("provisioner_limit", labels, 8))
+            metrics.record_sample(MetricSample("provisioner_usage", labels, 2))
+            metrics.record_sample(MetricSample("provisioner_usage_pct", labels, 25))
+    assert len(provisioner_series()) == 12
+    assert (
+        provisioner_series()['karpenter_provisioner_usage{provisioner="red",resource_type="cpu"}']
+        == 2
+    )
 
-    metrics.fact(Fact("provisioner_limit", {"provisioner": "red", "resource_type": "cpu"}, None))
-    assert len(figures()) == 11
+    metrics.record_sample(
+        MetricSample("provisioner_limit", {"provisioner": "red", "resource_type": "cpu"}, None)
+    )
+    assert len(provisioner_series()) == 11
     for name in ("provisioner_limit", "provisioner_usage", "provisioner_usage_pct"):
-        metrics.fact(Fact(name, {"provisioner": "red"}, None))
-    assert sorted(figures()) == [
+        metrics.record_sample(MetricSample(name, {"provisioner": "red"}, None))
+    assert sorted(provisioner_series()) == [
         f'karpenter_provisioner_{name}{{provisioner="blue",resource_type="{resource}"}}'
         for name in ("limit", "usage_pct", "usage")
         for resource in ("cpu", "memory")
     ]
 
 
-def test_what_was_counted_or_is_not_there_is_not_taken_back(metrics: Metrics) -> None:
-    metrics.fact(Fact("nodes_terminated", {"provisioner": "red"}))
+def test_deleting_counter_or_missing_series_has_no_effect(metrics: Metrics) -> None:
+    metrics.record_sample(MetricSample("nodes_terminated", {"provisioner": "red"}))
     before = samples(metrics)
-    metrics.fact(Fact("nodes_terminated", {"provisioner": "red"}, None))
-    metrics.fact(Fact("cloudprovider_duration_seconds", {}, None))
-    metrics.fact(Fact("provisioner_usage", {"provisioner": "red"}, None))
+    metrics.record_sample(MetricSample("nodes_terminated", {"provisioner": "red"}, None))
+    metrics.record_sample(MetricSample("cloudprovider_duration_seconds", {}, None))
+    metrics.record_sample(MetricSample("provisioner_usage", {"provisioner": "red"}, None))
 
     assert samples(metrics) == before
 
 
-def test_an_unknown_fact_does_no_harm(metrics: Metrics) -> None:
-    metrics.fact(Fact("nobody_knows", {"x": "y"}))
+def test_unknown_sample_is_ignored(metrics: Metrics) -> None:
+    metrics.record_sample(MetricSample("nobody_knows", {"x": "y"}))
 
     assert not any("nobody" in name for name in samples(metrics))
 
 
-async def test_a_scrape_is_rendered_off_the_loop(metrics: Metrics) -> None:
+async def test_scrape_is_rendered_off_event_loop(metrics: Metrics) -> None:
     assert b"karpenter_nodes_leases_deleted 0.0" in await metrics.scrape(ThreadExecutor())

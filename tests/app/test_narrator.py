@@ -1,15 +1,25 @@
-"""What a rehearsal tells of unmoor, beside what the demo shows."""
+"""Timeline entries that the demo tests do not cover."""
 
 from __future__ import annotations
 
 import msgspec
 import pytest
 
-from tests.app.test_metrics import HandClock
-from tests.builders import NOW, at, changed, condition, disruption, machine, moment, node, pod
+from tests.app.test_metrics import FakeClock
+from tests.builders import (
+    NOW,
+    at,
+    condition,
+    disruption,
+    machine,
+    moment,
+    node,
+    pod,
+    replace_fields,
+)
 from tests.lifecycle.shutdown import lost
-from tests.lifecycle.shutdown.test_out_of_service import tainted
-from unmoor.app.narrator import AGAIN_S, GONE_KEPT, Line, Narrator
+from tests.lifecycle.shutdown.test_out_of_service import tainted_env
+from unmoor.app.narrator import MAX_REMOVED_NODES, REPEAT_INTERVAL_S, Timeline, TimelineEntry
 from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.lifecycle.registration import STARTUP_TAINTS_EXIST
 from unmoor.lifecycle.step import Step
@@ -19,36 +29,36 @@ from unmoor.model.kinds import MACHINES, PODS
 from unmoor.model.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_INITIALIZED, Machine
 from unmoor.model.pod import Pod
 from unmoor.policy.verdict import Method, Reason, Verdict
-from unmoor.runtime.story import Outcome, Record
+from unmoor.runtime.story import EffectOutcome, StepRecord
 
 
-def test_a_crash_that_repeats_is_told_once_and_counted() -> None:
-    said: list[Line] = []
-    narrator = Narrator(HandClock(), {}, said.append)
+def test_repeated_crash_is_reported_once_and_counted() -> None:
+    entries: list[TimelineEntry] = []
+    timeline = Timeline(FakeClock(), {}, entries.append)
 
     for crash in ("KeyError: 'a'", "KeyError: 'a'", "KeyError: 'b'"):
-        narrator.hear(Record("garbage", "all", moment(), 1, Step(), crash=crash))
+        timeline.on_step(StepRecord("garbage", "all", moment(), 1, Step(), crash=crash))
 
-    told = [line.text.removeprefix("a step of garbage crashed: ") for line in said]
-    assert told == ["KeyError: 'a'", "KeyError: 'b'"]
-    assert narrator.counts["crashes"] == 3
+    messages = [entry.text.removeprefix("a step of garbage crashed: ") for entry in entries]
+    assert messages == ["KeyError: 'a'", "KeyError: 'b'"]
+    assert timeline.counts["crashes"] == 3
 
 
-class Heard:
-    """A narrator, its clock, and what it has said."""
+class TimelineHarness:
+    """A timeline with its clock and recorded entries."""
 
     def __init__(self) -> None:
-        self.clock, self.lines = HandClock(), list[Line]()
-        self.narrator = Narrator(self.clock, {}, self.lines.append)
+        self.clock, self.entries = FakeClock(), list[TimelineEntry]()
+        self.timeline = Timeline(self.clock, {}, self.entries.append)
 
     def texts(self) -> list[str]:
-        """What was said since the last look."""
-        said = [line.text for line in self.lines]
-        self.lines.clear()
-        return said
+        """Return and clear the recorded messages."""
+        messages = [entry.text for entry in self.entries]
+        self.entries.clear()
+        return messages
 
     def warn(self, message: str, *pods: str) -> None:
-        """Refuse pods of the shop in one step; ``{}`` is the pod."""
+        """Emit one unschedulable warning per pod in a single step; ``{}`` is the pod's name."""
         verdicts = tuple(
             Verdict(
                 subject=PODS.ref(name, "shop"),
@@ -59,217 +69,242 @@ class Heard:
             )
             for name in pods or ("web-1",)
         )
-        self.narrator.hear(Record("provisioning", "all", moment(), 1, Step(verdicts=verdicts)))
+        self.timeline.on_step(
+            StepRecord("provisioning", "all", moment(), 1, Step(verdicts=verdicts))
+        )
 
-    def order(self, *pods: str) -> None:
-        """Order a machine for these pods of the shop."""
-        create = Create(ref=MACHINES.ref("general-a"), body={}, owner=None, why="for them")
-        places = {"machine/general-a": tuple(("shop", pod) for pod in pods)}
-        outcomes = (Outcome(create), Outcome(Nominate(places=places, why="planned")))
-        self.narrator.hear(Record("provisioning", "all", moment(), 1, Step(), outcomes))
+    def create_machine(self, *pods: str) -> None:
+        """Create a machine and nominate these pods to it."""
+        create = Create(ref=MACHINES.ref("general-a"), body={}, owner=None, cause="for them")
+        nominations = {"machine/general-a": tuple(("shop", pod) for pod in pods)}
+        outcomes = (
+            EffectOutcome(create),
+            EffectOutcome(Nominate(nominations=nominations, cause="planned")),
+        )
+        self.timeline.on_step(StepRecord("provisioning", "all", moment(), 1, Step(), outcomes))
 
 
 @pytest.fixture
-def heard() -> Heard:
-    return Heard()
+def harness() -> TimelineHarness:
+    return TimelineHarness()
 
 
-def waiting(name: str, why: str) -> Pod:
-    """A pod that the scheduler found no place for."""
-    unplaced = Condition(type="PodScheduled", status="False", message=why)
-    status = msgspec.structs.replace(pod().status, phase="Pending", conditions=(unplaced,))
+def unschedulable_pod(name: str, message: str) -> Pod:
+    not_scheduled = Condition(type="PodScheduled", status="False", message=message)
+    status = msgspec.structs.replace(pod().status, phase="Pending", conditions=(not_scheduled,))
     return msgspec.structs.replace(pod(name, on=""), status=status)
 
 
-def test_a_reason_is_told_when_it_changes_and_again_when_it_lasts(heard: Heard) -> None:
-    heard.warn("no type has room for cpu 1000")
-    heard.warn("no type has room for cpu 1000")
-    assert heard.texts() == ["no type has room for cpu 1000"]
+def test_warning_is_repeated_on_change_and_after_interval(harness: TimelineHarness) -> None:
+    harness.warn("no type has room for cpu 1000")
+    harness.warn("no type has room for cpu 1000")
+    assert harness.texts() == ["no type has room for cpu 1000"]
 
-    heard.warn("the limit is reached")
-    heard.warn("no type has room for cpu 1001")
-    assert heard.texts() == ["the limit is reached"], "reasons by turns are told once each"
+    harness.warn("the limit is reached")
+    harness.warn("no type has room for cpu 1001")
+    assert harness.texts() == ["the limit is reached"], "reasons by turns are told once each"
 
-    heard.clock.mono += AGAIN_S
-    heard.warn("the limit is reached")
-    assert heard.texts() == ["the limit is reached"]
+    harness.clock.mono += REPEAT_INTERVAL_S
+    harness.warn("the limit is reached")
+    assert harness.texts() == ["the limit is reached"]
 
 
-def test_what_holds_for_several_pods_is_told_in_one_line(heard: Heard) -> None:
-    heard.warn("no place for {}: the limit", "web-1", "web-2", "db-0", "db-1", "db-2")
+def test_same_warning_for_several_pods_is_one_entry(harness: TimelineHarness) -> None:
+    harness.warn("no place for {}: the limit", "web-1", "web-2", "db-0", "db-1", "db-2")
     others = "shop/web-2, shop/db-0, shop/db-1 and 1 more"
-    assert heard.texts() == [f"no place for shop/web-1: the limit; so it is with {others}"]
+    assert harness.texts() == [f"no place for shop/web-1: the limit; so it is with {others}"]
 
-    heard.warn("no place for {}: the limit", "web-1", "web-2", "job-0")
-    assert heard.texts() == ["no place for shop/job-0: the limit"]
+    harness.warn("no place for {}: the limit", "web-1", "web-2", "job-0")
+    assert harness.texts() == ["no place for shop/job-0: the limit"]
 
 
-def test_why_the_scheduler_finds_no_place_is_told_again_when_it_changes(heard: Heard) -> None:
-    see = heard.narrator.see
-    first, then = waiting("web-1", "no nodes available"), waiting("web-1", "0/1: Insufficient cpu")
-    see(None, first)
-    see(first, first)
-    see(first, then)
+def test_scheduling_failure_is_reported_again_on_change(harness: TimelineHarness) -> None:
+    on_change = harness.timeline.on_change
+    first, second = (
+        unschedulable_pod("web-1", "no nodes available"),
+        unschedulable_pod("web-1", "0/1: Insufficient cpu"),
+    )
+    on_change(None, first)
+    on_change(first, first)
+    on_change(first, second)
 
-    assert heard.texts() == [
+    assert harness.texts() == [
         "pod shop/web-1 finds no place: no nodes available",
         "pod shop/web-1 still finds no place: 0/1: Insufficient cpu",
     ]
 
 
-def test_what_changes_for_all_pods_of_an_owner_is_told_of_one(heard: Heard) -> None:
+def test_changed_scheduling_failure_is_reported_once_per_owner(harness: TimelineHarness) -> None:
     for name in ("web-1", "web-2"):
-        heard.narrator.see(None, waiting(name, "no nodes available"))
-    assert len(heard.texts()) == 2
+        harness.timeline.on_change(None, unschedulable_pod(name, "no nodes available"))
+    assert len(harness.texts()) == 2
 
     for name in ("web-1", "web-2"):
-        heard.narrator.see(waiting(name, "no nodes available"), waiting(name, "Insufficient cpu"))
+        harness.timeline.on_change(
+            unschedulable_pod(name, "no nodes available"),
+            unschedulable_pod(name, "Insufficient cpu"),
+        )
 
-    assert heard.texts() == ["pod shop/web-1 still finds no place: Insufficient cpu"]
+    assert harness.texts() == ["pod shop/web-1 still finds no place: Insufficient cpu"]
 
 
-def test_nodes_that_join_are_no_change_for_who_has_no_place_on_them(heard: Heard) -> None:
-    def said(*reasons: str, nodes: int = 2) -> Pod:
-        return waiting("web-1", f"0/{nodes} nodes are available: {', '.join(reasons)}.")
+def test_joining_nodes_do_not_repeat_scheduling_failure(harness: TimelineHarness) -> None:
+    def failing_pod(*reasons: str, nodes: int = 2) -> Pod:
+        return unschedulable_pod("web-1", f"0/{nodes} nodes are available: {', '.join(reasons)}.")
 
     small, tainted = "Insufficient cpu", "node(s) had untolerated taint(s)"
-    before = said(f"1 {small}")
-    heard.narrator.see(None, before)
-    for now in (said(f"1 {small}", f"1 {tainted}"), said(f"2 {small}")) * 3:
-        heard.narrator.see(before, now)
-        before = now
-        heard.clock.mono += AGAIN_S
-    assert heard.texts() == [
+    before = failing_pod(f"1 {small}")
+    harness.timeline.on_change(None, before)
+    for current in (failing_pod(f"1 {small}", f"1 {tainted}"), failing_pod(f"2 {small}")) * 3:
+        harness.timeline.on_change(before, current)
+        before = current
+        harness.clock.mono += REPEAT_INTERVAL_S
+    assert harness.texts() == [
         f"pod shop/web-1 finds no place: 0/2 nodes are available: 1 {small}.",
         f"pod shop/web-1 still finds no place: 0/2 nodes are available: 1 {small}, 1 {tainted}.",
     ]
 
-    heard.narrator.see(before, said(f"2 {small}", "1 Insufficient memory"))
-    assert len(heard.texts()) == 1
-    claimless = [said("its claim is not there", nodes=nodes) for nodes in (2, 3)]
-    heard.narrator.see(before, claimless[0])
-    heard.narrator.see(*claimless)
-    assert len(heard.texts()) == 1
+    harness.timeline.on_change(before, failing_pod(f"2 {small}", "1 Insufficient memory"))
+    assert len(harness.texts()) == 1
+    missing_pvc = [failing_pod("its claim is not there", nodes=nodes) for nodes in (2, 3)]
+    harness.timeline.on_change(before, missing_pvc[0])
+    harness.timeline.on_change(*missing_pvc)
+    assert len(harness.texts()) == 1
 
 
-def test_a_pod_whose_machine_is_on_its_way_is_left_in_peace(heard: Heard) -> None:
-    """Its reason changes with each node that joins; it has been said what comes for it."""
-    heard.order("web-1")
-    heard.texts()
+def test_nominated_pod_does_not_report_changed_reason(harness: TimelineHarness) -> None:
+    """Its reason changes with each joining node, and its machine was already reported."""
+    harness.create_machine("web-1")
+    harness.texts()
 
-    heard.narrator.see(waiting("web-1", "no nodes available"), waiting("web-1", "taints"))
-    assert heard.texts() == []
+    harness.timeline.on_change(
+        unschedulable_pod("web-1", "no nodes available"), unschedulable_pod("web-1", "taints")
+    )
+    assert harness.texts() == []
 
-    heard.warn("there is no place for it after all")
-    heard.narrator.see(waiting("web-1", "taints"), waiting("web-1", "Insufficient cpu"))
-    assert heard.texts()[-1] == "pod shop/web-1 still finds no place: Insufficient cpu"
+    harness.warn("there is no place for it after all")
+    harness.timeline.on_change(
+        unschedulable_pod("web-1", "taints"), unschedulable_pod("web-1", "Insufficient cpu")
+    )
+    assert harness.texts()[-1] == "pod shop/web-1 still finds no place: Insufficient cpu"
 
 
-def test_a_machine_that_nobody_uses_is_told(heard: Heard) -> None:
-    heard.order("web-1")
+def test_unneeded_machine_is_reported(harness: TimelineHarness) -> None:
+    harness.create_machine("web-1")
     old = machine("general-a", is_new=True)
-    heard.narrator.see(old, msgspec.structs.replace(old, status=machine(node_name="i-a").status))
-    heard.texts()
+    harness.timeline.on_change(
+        old, msgspec.structs.replace(old, status=machine(node_name="i-a").status)
+    )
+    harness.texts()
 
-    heard.narrator.see(waiting("web-1", ""), pod("web-1", on="i-b", is_ready=False))
+    harness.timeline.on_change(
+        unschedulable_pod("web-1", ""), pod("web-1", on="i-b", is_ready=False)
+    )
 
-    assert heard.texts() == [
+    assert harness.texts() == [
         "nobody waits for general-a: the pods that it was ordered for are elsewhere, or gone"
     ]
 
 
-def test_a_node_that_somebody_has_to_open_first_is_told_and_what_is_waited_for(
-    heard: Heard,
+def test_startup_taint_is_reported_once(
+    harness: TimelineHarness,
 ) -> None:
     message = "node i-a still has the startup taint agent-not-ready"
-    closed = Condition(
+    not_initialized = Condition(
         type=MACHINE_INITIALIZED, status="False", reason=STARTUP_TAINTS_EXIST, message=message
     )
-    joined = machine("general-a", node_name="i-a", conditions=(closed,))
-    going = msgspec.structs.replace(joined.metadata, deletion_timestamp=NOW)
-    gone = msgspec.structs.replace(joined, metadata=going)
-    heard.narrator.see(gone, gone)
+    registered = machine("general-a", node_name="i-a", conditions=(not_initialized,))
+    deleting_meta = msgspec.structs.replace(registered.metadata, deletion_timestamp=NOW)
+    deleting = msgspec.structs.replace(registered, metadata=deleting_meta)
+    harness.timeline.on_change(deleting, deleting)
 
     for _ in range(2):
-        heard.narrator.see(joined, joined)
+        harness.timeline.on_change(registered, registered)
 
-    assert heard.texts() == [f"general-a takes no pods yet: {message}"]
+    assert harness.texts() == [f"general-a takes no pods yet: {message}"]
 
 
-def test_what_is_launched_is_told_with_zone_capacity_type_and_price(heard: Heard) -> None:
-    heard.order("web-1")
-    heard.narrator.see(machine("general-a", is_new=True), machine("general-a"))
+def test_launch_is_reported_with_zone_capacity_type_and_price(harness: TimelineHarness) -> None:
+    harness.create_machine("web-1")
+    harness.timeline.on_change(machine("general-a", is_new=True), machine("general-a"))
 
-    ordered, launched = heard.lines
-    assert ordered.is_purchase
-    assert launched.is_purchase
+    created, launched = harness.entries
+    assert created.is_provisioning
+    assert launched.is_provisioning
     assert launched.text.endswith(", on-demand, price unknown")
 
-    heard.narrator.see(machine("by-hand", is_new=True), machine("by-hand"))
-    assert not heard.lines[-1].is_purchase, "nobody ordered it"
+    harness.timeline.on_change(machine("by-hand", is_new=True), machine("by-hand"))
+    assert not harness.entries[-1].is_provisioning, "nobody ordered it"
 
 
-def test_of_nodes_that_are_gone_the_latest_are_remembered(heard: Heard) -> None:
-    narrator, more = heard.narrator, 10
-    for number in range(GONE_KEPT + more):
+def test_only_most_recent_removed_nodes_are_kept(harness: TimelineHarness) -> None:
+    timeline, extra = harness.timeline, 10
+    for number in range(MAX_REMOVED_NODES + extra):
         name = f"i-{number}"
         used = machine(name, node_name=name, conditions=())
         empty = machine(name, node_name=name, conditions=(condition(MACHINE_EMPTY),))
-        narrator.see(used, empty)
-        narrator.see(node(name), node(name, deleted_at=at(0)))
-        narrator.see(node(name, deleted_at=at(0)), None)
-        narrator.see(empty, None)
+        timeline.on_change(used, empty)
+        timeline.on_change(node(name), node(name, deleted_at=at(0)))
+        timeline.on_change(node(name, deleted_at=at(0)), None)
+        timeline.on_change(empty, None)
 
-    latest = {f"i-{number}" for number in range(more, GONE_KEPT + more)}
-    kept = (narrator.removed_at, narrator.asked_at, narrator.empty_since, narrator.provisioner_of)
-    assert [set(one) for one in kept] == [latest] * 4
-    assert narrator.counts["nodes removed"] == GONE_KEPT + more
-
-
-def test_a_node_that_bears_the_name_of_one_that_is_gone_is_the_latest(heard: Heard) -> None:
-    for name in ("a", *(f"i-{number}" for number in range(GONE_KEPT - 1)), "a", "b"):
-        heard.narrator.see(node(name), None)
-
-    assert list(heard.narrator.removed_at)[-2:] == ["a", "b"]
+    latest = {f"i-{number}" for number in range(extra, MAX_REMOVED_NODES + extra)}
+    tables = (
+        timeline.removed_at,
+        timeline.deletion_requested_at,
+        timeline.empty_since,
+        timeline.provisioner_by_node,
+    )
+    assert [set(table) for table in tables] == [latest] * 4
+    assert timeline.counts["nodes removed"] == MAX_REMOVED_NODES + extra
 
 
-def test_a_machine_that_has_drifted_is_told_once_and_by_what(heard: Heard) -> None:
+def test_reused_node_name_counts_as_most_recent(harness: TimelineHarness) -> None:
+    for name in ("a", *(f"i-{number}" for number in range(MAX_REMOVED_NODES - 1)), "a", "b"):
+        harness.timeline.on_change(node(name), None)
+
+    assert list(harness.timeline.removed_at)[-2:] == ["a", "b"]
+
+
+def test_drift_is_reported_once_with_reason(harness: TimelineHarness) -> None:
     def drifted(message: str) -> Machine:
-        said = condition(MACHINE_DRIFTED, reason="AMIDrift")
-        return machine(conditions=(changed(said, message=message),))
+        drift_condition = condition(MACHINE_DRIFTED, reason="AMIDrift")
+        return machine(conditions=(replace_fields(drift_condition, message=message),))
 
-    heard.narrator.see(machine(), drifted("image a -> b"))
-    heard.narrator.see(drifted("image a -> b"), drifted("image a -> c"))
+    harness.timeline.on_change(machine(), drifted("image a -> b"))
+    harness.timeline.on_change(drifted("image a -> b"), drifted("image a -> c"))
 
-    assert heard.texts() == ["node a has drifted, AMIDrift: image a -> b"]
+    assert harness.texts() == ["node a has drifted, AMIDrift: image a -> b"]
 
 
-@pytest.mark.parametrize(("moved", "said"), [(0, ""), (1, ": 1 pod moved"), (3, ": 3 pods moved")])
-def test_a_command_that_is_over_says_how_many_pods_it_moved(
-    heard: Heard, moved: int, said: str
+@pytest.mark.parametrize(
+    ("moved", "suffix"), [(0, ""), (1, ": 1 pod moved"), (3, ": 3 pods moved")]
+)
+def test_finished_command_reports_moved_pods(
+    harness: TimelineHarness, moved: int, suffix: str
 ) -> None:
     before, after = (
         disruption("drift-1", method="drift", phase=phase)
-        for phase in (DisruptionPhase.SETTLING, DisruptionPhase.SUCCEEDED)
+        for phase in (DisruptionPhase.WORKLOAD_RECOVERY, DisruptionPhase.SUCCEEDED)
     )
-    after = changed(after, spec=changed(after.spec, moved_pods=moved))
+    after = replace_fields(after, spec=replace_fields(after.spec, moved_pods=moved))
 
-    heard.narrator.see(before, after)
+    harness.timeline.on_change(before, after)
 
-    assert heard.texts() == [f"disruption drift-1 (a) is Succeeded{said}"]
+    assert harness.texts() == [f"disruption drift-1 (a) is Succeeded{suffix}"]
 
 
-def test_an_out_of_service_taint_is_told_with_its_proof() -> None:
-    heard, bare, ours = Heard(), lost.node(), lost.node_in(tainted())
+def test_out_of_service_taint_is_reported_with_proof() -> None:
+    recorder, untainted, self_tainted = TimelineHarness(), lost.node(), lost.get_node(tainted_env())
     for old, new in (
-        (bare, ours),
-        (ours, ours),
-        (ours, bare),
-        (bare, changed(bare, spec=ours.spec)),
+        (untainted, self_tainted),
+        (self_tainted, self_tainted),
+        (self_tainted, untainted),
+        (untainted, replace_fields(untainted, spec=self_tainted.spec)),
     ):
-        heard.narrator.see(old, new)
+        recorder.timeline.on_change(old, new)
 
-    assert heard.texts() == [
+    assert recorder.texts() == [
         "tainted a out-of-service: the cloud reports sim:///a as stopped",
         "node a is no longer tainted out-of-service",
         "node a is tainted out-of-service",

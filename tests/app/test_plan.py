@@ -12,16 +12,16 @@ import pytest
 from click.testing import CliRunner, Result
 
 from tests.app import small_dumps as small
-from tests.app.survey.dumps import ROOM, claimed, listed, pod, pool
+from tests.app.survey.dumps import CAPACITY, encode_list, node_with_claim, pod, pool
 from tests.plans import dumps
 from tests.plans.dumps import N100
 from tests.tidy.tree import ROOT
 from unmoor.app.cli import main
 from unmoor.app.plan_view import sentences
-from unmoor.lifecycle.planning.document import Plan
+from unmoor.lifecycle.planning.document import PlanDocument
 
 SAMPLE = str(ROOT / "examples/sample-cluster.json.gz")
-OF_CART = "ip-10-0-13-200.ec2.internal"
+CART_NODE = "ip-10-0-13-200.ec2.internal"
 GENERAL = "provisioner/general.spec"
 
 
@@ -29,20 +29,20 @@ def run(*arguments: str) -> Result:
     return CliRunner().invoke(main, ["plan", "--from", SAMPLE, *arguments], catch_exceptions=False)
 
 
-def planned(*arguments: str) -> Any:
+def plan_json(*arguments: str) -> Any:
     result = run(*arguments, "-o", "json")
     assert result.exit_code == 0, result.stderr
     return json.loads(result.stdout)
 
 
-def test_the_json_follows_the_published_schema_and_adds_up() -> None:
-    plan = planned()
+def test_json_matches_published_schema_and_totals_add_up() -> None:
+    plan = plan_json()
     schema = json.loads((ROOT / "docs/reference/plan.schema.json").read_text())
     saved = plan["before"]["pricePerHour"] - plan["after"]["pricePerHour"]
 
     jsonschema_rs.validate(schema, plan)
     assert not jsonschema_rs.is_valid(schema, plan | {"commands": [{}]})
-    assert sum(one["savingPerHour"] for one in plan["commands"]) == pytest.approx(saved)
+    assert sum(command["savingPerHour"] for command in plan["commands"]) == pytest.approx(saved)
     assert saved > 0
 
 
@@ -59,17 +59,19 @@ def test_the_json_follows_the_published_schema_and_adds_up() -> None:
         ("--set settings.featureGates.driftEnabled=false --image ami-new", None),
     ],
 )
-def test_what_an_edit_rolls(what_if: str, reason: str | None) -> None:
+def test_what_if_edit_triggers_expected_rollout(what_if: str, reason: str | None) -> None:
     scope = "--provisioner general --method drift --method expiration --steps 1"
-    plan = planned(*what_if.split(), *scope.split())
+    plan = plan_json(*what_if.split(), *scope.split())
 
     assert " ".join(plan["whatIf"]) == what_if
-    assert [reason in one["reason"] for one in plan["commands"]] == ([True] if reason else [])
+    assert [reason in command["reason"] for command in plan["commands"]] == (
+        [True] if reason else []
+    )
     assert ("more nodes, roughly" in plan["end"]) == bool(reason)
 
 
 @pytest.mark.parametrize(
-    ("wrong", "said"),
+    ("arguments", "expected"),
     [
         ("--set provisioner/generl.spec.weight=1", 'did you mean "general"?'),
         (f"--set {GENERAL}.wieght=1", 'did you mean "weight"?'),
@@ -93,45 +95,48 @@ def test_what_an_edit_rolls(what_if: str, reason: str | None) -> None:
         ("--node nobody", 'there is no node "nobody"'),
     ],
 )
-def test_a_wrong_what_if_says_what_to_write(wrong: str, said: str) -> None:
-    result = run(*wrong.split())
+def test_invalid_what_if_suggests_fix(arguments: str, expected: str) -> None:
+    result = run(*arguments.split())
 
     assert (result.exit_code, result.stdout) == (2, "")
-    assert said in result.stderr
+    assert expected in result.stderr
 
 
-def test_a_roll_names_only_held_nodes_that_are_due() -> None:
+def test_rollout_lists_only_eligible_nodes_as_blocked() -> None:
     scope = ("--provisioner", "cart", "--steps", "1")
 
     assert "3 nodes due for drift" in run(*scope, "--image", "ami-new").stdout
     assert "Held back" not in run(*scope).stdout
 
 
-def test_the_remedy_for_consolidation_names_both_fields() -> None:
-    remedies = {one["name"]: one["remedy"] for one in planned("--provisioner", "batch")["blockers"]}
+def test_consolidation_remedy_names_both_fields() -> None:
+    remedies = {
+        blocker["name"]: blocker["remedy"]
+        for blocker in plan_json("--provisioner", "batch")["blockers"]
+    }
 
     assert "enabled to true, and remove spec.ttlSecondsAfterEmpty" in remedies["batch"]
 
 
-def test_a_hint_that_was_followed_is_not_repeated() -> None:
+def test_followed_hint_is_not_repeated() -> None:
     edit = "nodepool/default.spec.disruption.consolidateAfter=0s"
     policy = "nodepool/default.spec.disruption.consolidationPolicy=WhenEmptyOrUnderutilized"
     call = ["plan", "--from", str(N100), "--method", "drift", "-o", "json"]
 
-    for more in ([], ["--set", edit, "--set", policy]):
-        warnings = json.loads(CliRunner().invoke(main, call + more).stdout)["warnings"]
-        assert any(edit in line for line in warnings) == (not more)
+    for extra in ([], ["--set", edit, "--set", policy]):
+        warnings = json.loads(CliRunner().invoke(main, call + extra).stdout)["warnings"]
+        assert any(edit in line for line in warnings) == (not extra)
 
 
-def of_a_pool(*arguments: str) -> Result:
-    dump = listed(pool(), *claimed("a"), pod("p", "a"))
+def run_on_node_pool(*arguments: str) -> Result:
+    dump = encode_list(pool(), *node_with_claim("a"), pod("p", "a"))
     return CliRunner().invoke(
         main, ["plan", "--from", "-", *arguments], dump, catch_exceptions=False
     )
 
 
 @pytest.mark.parametrize(
-    ("edit", "code", "said"),
+    ("edit", "code", "expected"),
     [
         ("weight=3", 0, "a (consolidation)"),
         ("disruption.consolidateAfter=Never", 0, "No command"),
@@ -146,38 +151,42 @@ def of_a_pool(*arguments: str) -> Result:
         ("weight=heavy", 2, 'nodepool/main: spec.weight cannot be "heavy"'),
     ],
 )
-def test_a_node_pool_is_edited_by_its_own_fields(edit: str, code: int, said: str) -> None:
-    result = of_a_pool("--steps", "2", "--set", f"nodepool/main.spec.{edit}")
+def test_node_pool_is_edited_by_v1_fields(edit: str, code: int, expected: str) -> None:
+    result = run_on_node_pool("--steps", "2", "--set", f"nodepool/main.spec.{edit}")
 
     assert result.exit_code == code
-    assert said in result.output
+    assert expected in result.output
 
 
-def test_whom_it_predicts_is_said_once() -> None:
-    assert " ".join(of_a_pool().stdout.split()).count("predicts unmoor") == 1
+def test_other_autoscaler_is_mentioned_once() -> None:
+    assert " ".join(run_on_node_pool().stdout.split()).count("predicts unmoor") == 1
 
 
-def test_without_a_kubeconfig_a_dump_is_suggested() -> None:
+def test_missing_kubeconfig_suggests_dump() -> None:
     result = CliRunner().invoke(main, ["plan"], env={"KUBECONFIG": "/nonexistent"})
 
     assert result.exit_code == 1
     assert "--from FILE" in result.stderr
 
 
-def test_a_replacement_is_priced_in_its_cheapest_and_its_dearest_zone(tmp_path: Path) -> None:
-    def sold(name: str, cpu: str, **prices: float) -> object:
+def test_replacement_is_priced_in_cheapest_and_most_expensive_zone(tmp_path: Path) -> None:
+    def instance_type(name: str, cpu: str, **prices: float) -> object:
         offerings = [
             {"zone": f"eu-west-1{zone}", "capacityType": "on-demand", "price": price}
             for zone, price in prices.items()
         ]
-        return {"name": name, "resources": ROOM | {"cpu": cpu}, "offerings": offerings}
+        return {"name": name, "resources": CAPACITY | {"cpu": cpu}, "offerings": offerings}
 
     path = tmp_path / "types.json"
-    path.write_text(json.dumps([sold("m5.2xlarge", "8", a=1), sold("small", "2", a=0.2, b=0.3)]))
-    said = " ".join(of_a_pool("--prices", str(path)).stdout.split())
+    path.write_text(
+        json.dumps(
+            [instance_type("m5.2xlarge", "8", a=1), instance_type("small", "2", a=0.2, b=0.3)]
+        )
+    )
+    output = " ".join(run_on_node_pool("--prices", str(path)).stdout.split())
 
-    assert "(0.8000 USD/h), unverified in the dearest zone" in said
-    assert "assume: might save 511 USD a month (0.7000 USD/h)" in said
+    assert "(0.8000 USD/h), unverified in the dearest zone" in output
+    assert "assume: might save 511 USD a month (0.7000 USD/h)" in output
 
 
 @pytest.mark.parametrize(
@@ -189,44 +198,52 @@ def test_a_replacement_is_priced_in_its_cheapest_and_its_dearest_zone(tmp_path: 
         (["minAvailable=null", "maxUnavailable=0"], 0),
     ],
 )
-def test_an_edited_budget_is_counted_again(edits: list[str], allowed: int) -> None:
-    options = [f"--set=pdb/shop/cart.spec.{one}" for one in edits]
-    [command] = planned(f"--delete=node/{OF_CART}", "--steps=1", *options)["commands"]
+def test_edited_pdb_status_is_recomputed(edits: list[str], allowed: int) -> None:
+    options = [f"--set=pdb/shop/cart.spec.{edit}" for edit in edits]
+    [command] = plan_json(f"--delete=node/{CART_NODE}", "--steps=1", *options)["commands"]
 
-    assert [one["allowed"] for one in command["budgets"] if one["name"] == "shop/cart"] == [allowed]
-
-
-def test_a_drain_that_would_hang_is_said_beside_the_headline() -> None:
-    said = " ".join(run(f"--delete=node/{OF_CART}", "--steps=1").stdout.split())
-
-    assert "Command 1 hangs until shop/cart allows an eviction" in said.partition("Goes first")[0]
+    assert [
+        budget["allowed"] for budget in command["budgets"] if budget["name"] == "shop/cart"
+    ] == [allowed]
 
 
-def effect(plan: Any) -> str:
-    return dict(sentences.answers(msgspec.convert(plan, Plan))).get("Its effect", "")
+def test_blocked_drain_is_flagged_next_to_headline() -> None:
+    output = " ".join(run(f"--delete=node/{CART_NODE}", "--steps=1").stdout.split())
+
+    assert "Command 1 hangs until shop/cart allows an eviction" in output.partition("Goes first")[0]
 
 
-def test_a_what_if_is_compared_with_the_plan_without_it() -> None:
-    base, lifted = planned(), planned("--delete=pdb/shop/cart")
-    assert ("baseline" in base, effect(base)) == (False, "")
-    assert lifted["baseline"]["after"] == base["after"] != lifted["after"]
-    old, new = (one["after"]["pricePerMonth"] for one in (base, lifted))
-    assert f"ends at {old:,.0f} USD a month: saves {old - new:,.0f} USD a month" in effect(lifted)
-    assert effect(lifted).endswith("a longer --wait may change that")
+def effect_row(plan: Any) -> str:
+    return dict(sentences.summarize(msgspec.convert(plan, PlanDocument))).get("Its effect", "")
 
 
-FULL = [small.kept("a"), small.node("b"), *(small.pod(f"{n}-0", n, "1500m") for n in "ab")]
-UNPRICED = small.kept("b")
+def test_what_if_is_compared_with_baseline() -> None:
+    base, without_pdb = plan_json(), plan_json("--delete=pdb/shop/cart")
+    assert ("baseline" in base, effect_row(base)) == (False, "")
+    assert without_pdb["baseline"]["after"] == base["after"] != without_pdb["after"]
+    old, new = (plan["after"]["pricePerMonth"] for plan in (base, without_pdb))
+    assert f"ends at {old:,.0f} USD a month: saves {old - new:,.0f} USD a month" in effect_row(
+        without_pdb
+    )
+    assert effect_row(without_pdb).endswith("a longer --wait may change that")
+
+
+FULL = [
+    small.protected_node("a"),
+    small.node("b"),
+    *(small.pod(f"{n}-0", n, "1500m") for n in "ab"),
+]
+UNPRICED = small.protected_node("b")
 UNPRICED["metadata"]["labels"]["node.kubernetes.io/instance-type"] = "x9.odd"
-NO_MORE = "--set=provisioner/workers.spec.limits.resources.cpu=1"
+TIGHT_CPU_LIMIT = "--set=provisioner/workers.spec.limits.resources.cpu=1"
 
 
 @pytest.mark.parametrize(
-    ("objects", "options", "said"),
+    ("objects", "options", "expected"),
     [
-        (FULL, ["--delete=node/b", NO_MORE], "; leaves 1 more pod without a node"),
+        (FULL, ["--delete=node/b", TIGHT_CPU_LIMIT], "; leaves 1 more pod without a node"),
         (
-            [small.kept("a"), UNPRICED],
+            [small.protected_node("a"), UNPRICED],
             ["--delete=node/b"],
             "saving unknown (no price)",
         ),
@@ -234,7 +251,9 @@ NO_MORE = "--set=provisioner/workers.spec.limits.resources.cpu=1"
         (FULL, ["--at=+1h", "--delete=pod/default/b-0"], "unverified"),
     ],
 )
-def test_what_the_effect_of_a_what_if_must_not_hide(
-    tmp_path: Path, objects: list[Any], options: list[str], said: str
+def test_what_if_effect_discloses_caveats(
+    tmp_path: Path, objects: list[Any], options: list[str], expected: str
 ) -> None:
-    assert effect(dumps.planned(small.written(tmp_path, *objects), *options)).endswith(said)
+    assert effect_row(dumps.run_plan(small.write_dump(tmp_path, *objects), *options)).endswith(
+        expected
+    )

@@ -1,4 +1,4 @@
-"""What the text of a plan says. tests/e2e/test_plan_page.py opens the page in a browser."""
+"""The text output of a plan. An e2e test opens the HTML page in a browser."""
 
 import io
 
@@ -6,25 +6,25 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from tests.app.shown_plans import halving, hostile
+from tests.app.shown_plans import halving_plan, plan_with_injection
 from unmoor.app.plan_view import page, terminal
-from unmoor.lifecycle.planning.document import Plan, Replacement, Totals
+from unmoor.lifecycle.planning.document import PlanDocument, PlanReplacement, PlanTotals
 
 
-def text(plan: Plan, *, is_verbose: bool = False, encoding: str = "utf-8") -> str:
+def render_text(plan: PlanDocument, *, is_verbose: bool = False, encoding: str = "utf-8") -> str:
     with io.TextIOWrapper(io.BytesIO(), encoding) as file:
         console = Console(file=file, width=80, color_system=None)
-        terminal.show(plan, is_verbose=is_verbose, console=console)
+        terminal.print_plan(plan, is_verbose=is_verbose, console=console)
         file.seek(0)
         return file.read()
 
 
-def words(plan: Plan) -> str:
-    return " ".join(text(plan).split())
+def render_flat(plan: PlanDocument) -> str:
+    return " ".join(render_text(plan).split())
 
 
-def test_the_answer_comes_first_and_the_evidence_after_it() -> None:
-    rest = words(halving(4))
+def test_summary_precedes_details() -> None:
+    remaining = render_flat(halving_plan(4))
 
     for part in (
         "2 commands, from 4 to 2 nodes (estimate): saves 292 USD a month (50.0%).",
@@ -45,97 +45,103 @@ def test_the_answer_comes_first_and_the_evidence_after_it() -> None:
         "2. PDB shop/b1: at most 73 USD a month (not simulated: the price of its nodes)",
         "not-cheaper (2 nodes) - node-1, node-3: nothing cheaper would do",
     ):
-        assert part in rest
-        rest = rest.partition(part)[2]
+        assert part in remaining
+        remaining = remaining.partition(part)[2]
 
 
-def test_a_roll_has_its_order_duration_replacements_and_cost() -> None:
-    plan = halving(4)
-    new = Replacement("replacement-0", "general", ("a", "b"), "z", "spot", 0.3, (), {})
+def test_rollout_shows_order_duration_replacements_and_cost() -> None:
+    plan = halving_plan(4)
+    new = PlanReplacement("replacement-0", "general", ("a", "b"), "z", "spot", 0.3, (), {})
     commands = tuple(
-        replace(one, method="drift", replacements=(new,), saving_per_hour=-0.1)
-        for one in plan.commands
+        replace(command, method="drift", replacements=(new,), saving_per_hour=-0.1)
+        for command in plan.commands
     )
 
-    said = words(replace(plan, commands=commands))
+    output = render_flat(replace(plan, commands=commands))
 
-    assert "Drift roll 2 nodes in about 1 h 20 min, in this order: node-0, node-2" in said
-    assert "now node-0 after about 40 min node-2" in said
-    assert "replacement-0: a, spot, z, 0.3000 USD/h (or b)" in said
-    assert "costs an extra 146 USD a month" in said
-    assert "the first 2 nodes" in words(replace(plan, commands=commands, is_complete=False))
+    assert "Drift roll 2 nodes in about 1 h 20 min, in this order: node-0, node-2" in output
+    assert "now node-0 after about 40 min node-2" in output
+    assert "replacement-0: a, spot, z, 0.3000 USD/h (or b)" in output
+    assert "costs an extra 146 USD a month" in output
+    assert "the first 2 nodes" in render_flat(replace(plan, commands=commands, is_complete=False))
 
 
 def test_a_spot_node_is_marked() -> None:
-    plan = halving(2)
+    plan = halving_plan(2)
     nodes = (replace(plan.nodes[0], capacity_type="spot"), plan.nodes[1])
 
-    assert "node-0 m5.xlarge spot 146" in words(replace(plan, nodes=nodes))
+    assert "node-0 m5.xlarge spot 146" in render_flat(replace(plan, nodes=nodes))
 
 
 def test_long_node_names_leave_room_for_the_bars() -> None:
-    plan = halving(2)
-    plan = replace(plan, nodes=tuple(replace(one, name="x" * 57 + one.name) for one in plan.nodes))
+    plan = halving_plan(2)
+    plan = replace(
+        plan, nodes=tuple(replace(node, name="x" * 57 + node.name) for node in plan.nodes)
+    )
 
-    assert max(map(len, text(plan).splitlines())) <= 80
+    assert max(map(len, render_text(plan).splitlines())) <= 80
 
 
 def test_no_saving_is_presented_as_safe_when_input_is_missing() -> None:
-    plan = replace(halving(20), is_safe=False)
+    plan = replace(halving_plan(20), is_safe=False)
 
-    for said in (words(plan), page.render(plan)):
-        assert "NOT SAFE TO ACT ON" in said
-        assert "saves" not in said
+    for output in (render_flat(plan), page.render_page(plan)):
+        assert "NOT SAFE TO ACT ON" in output
+        assert "saves" not in output
 
 
 def test_an_unknown_price_is_not_shown_as_zero() -> None:
-    plan, totals = halving(2), Totals(2, 2, None, None)
+    plan, totals = halving_plan(2), PlanTotals(2, 2, None, None)
     commands = (replace(plan.commands[0], saving_per_hour=None),)
     blockers = (replace(plan.blockers[0], saving_per_month=None),)
 
-    said = words(
+    output = render_flat(
         replace(plan, commands=commands, blockers=blockers, before=totals, after=totals, bound=None)
     )
 
-    assert "Price unknown for 2 of 2 nodes" in said
-    assert "USD a month" not in said
+    assert "Price unknown for 2 of 2 nodes" in output
+    assert "USD a month" not in output
 
 
-def test_an_empty_cluster_is_said_to_need_nothing() -> None:
-    assert "No command" in words(halving(0))
+def test_empty_cluster_has_no_commands() -> None:
+    assert "No command" in render_flat(halving_plan(0))
 
 
-def test_5000_nodes_take_a_few_screens_of_80_columns() -> None:
-    lines = text(halving(5000, pods=5)).splitlines()
+def test_output_for_5000_nodes_is_bounded() -> None:
+    lines = render_text(halving_plan(5000, pods=5)).splitlines()
 
     assert len(lines) < 250
     assert max(map(len, lines)) <= 80
     assert "  ... and 2,477 more commands (--verbose shows all)" in lines
 
 
-def test_verbose_leaves_nothing_out() -> None:
-    said = text(halving(60, pods=5), is_verbose=True)
+def test_verbose_output_is_not_truncated() -> None:
+    output = render_text(halving_plan(60, pods=5), is_verbose=True)
 
-    assert said.count(" -> ") == 150
-    assert "node-59" in said.partition("NODES STAY")[2]
-    assert said.count("to lift") == 30
-    assert said.count("m5.xlarge") == 60
+    assert output.count(" -> ") == 150
+    assert "node-59" in output.partition("NODES STAY")[2]
+    assert output.count("to lift") == 30
+    assert output.count("m5.xlarge") == 60
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
-def test_hostile_names_are_shown_and_do_nothing(encoding: str) -> None:
-    said = text(replace(hostile(), source="größe.json"), encoding=encoding)
+def test_control_characters_in_names_are_escaped(encoding: str) -> None:
+    output = render_text(replace(plan_with_injection(), source="größe.json"), encoding=encoding)
 
-    assert said.replace("\n", "").isprintable()
-    assert r"[/x][red]\x1b[2J\x9b\u202e\n</script>" in said
-
-
-def test_hostile_names_add_no_markup_to_the_page() -> None:
-    assert page.render(hostile()).count("<") == page.render(halving(0)).count("<")
+    assert output.replace("\n", "").isprintable()
+    assert r"[/x][red]\x1b[2J\x9b\u202e\n</script>" in output
 
 
-def test_a_wait_that_the_plan_causes_is_not_its_top_blocker() -> None:
-    plan = halving(4)
-    own = replace(plan.blockers[0], kind="Setting", name="unmoor.movedWorkloadRespect")
-    assert "Top blocker PDB shop/b3" in words(replace(plan, blockers=(own, *plan.blockers)))
-    assert "Top blocker" not in words(replace(plan, blockers=(own,)))
+def test_names_cannot_inject_markup_into_page() -> None:
+    assert page.render_page(plan_with_injection()).count("<") == page.render_page(
+        halving_plan(0)
+    ).count("<")
+
+
+def test_cooldown_caused_by_plan_is_not_top_blocker() -> None:
+    plan = halving_plan(4)
+    cooldown = replace(plan.blockers[0], kind="Setting", name="unmoor.movedWorkloadRespect")
+    assert "Top blocker PDB shop/b3" in render_flat(
+        replace(plan, blockers=(cooldown, *plan.blockers))
+    )
+    assert "Top blocker" not in render_flat(replace(plan, blockers=(cooldown,)))

@@ -1,20 +1,20 @@
-"""What ``unmoor sim nodes`` tells: machines and the nodes that it plays, and only real changes."""
+"""``unmoor sim nodes`` reports only real changes, of instances and hollow nodes."""
 
 import msgspec
 import pytest
 
 from tests import builders
-from unmoor.app.playing import changes, faster
+from unmoor.app.playing import describe_change, scale_delays
 from unmoor.model.cluster import Instance, InstanceSpec, InstanceStatus
 from unmoor.sim.actors.kubelet import KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays
+from unmoor.sim.actors.machines import InstanceDelays
 
 
-def everything(name: str) -> bool:
+def all_hollow(name: str) -> bool:
     return bool(name)
 
 
-def nothing(name: str) -> bool:
+def none_hollow(name: str) -> bool:
     return not name
 
 
@@ -22,45 +22,49 @@ def instance(phase: str) -> Instance:
     spec = InstanceSpec(
         instance_type="m5.large", zone="z", capacity_type="spot", machine="m", cluster="c"
     )
-    named = msgspec.structs.replace(builders.node("i-1").metadata)
-    return Instance(metadata=named, spec=spec, status=InstanceStatus(phase=phase))
+    meta = msgspec.structs.replace(builders.node("i-1").metadata)
+    return Instance(metadata=meta, spec=spec, status=InstanceStatus(phase=phase))
 
 
-def test_an_instance_is_told_by_its_phase() -> None:
-    about = "m5.large z spot, machine/m"
+def test_instance_is_reported_by_phase() -> None:
+    detail = "m5.large z spot, machine/m"
 
-    assert changes("Instance", None, instance(""), nothing) == [("instance/i-1", "Pending", about)]
-    assert changes("Instance", instance(""), instance("Running"), nothing) == [
-        ("instance/i-1", "Running", about)
+    assert describe_change("Instance", None, instance(""), none_hollow) == [
+        ("instance/i-1", "Pending", detail)
     ]
-    assert changes("Instance", instance("Running"), None, nothing) == [("instance/i-1", "gone", "")]
+    assert describe_change("Instance", instance(""), instance("Running"), none_hollow) == [
+        ("instance/i-1", "Running", detail)
+    ]
+    assert describe_change("Instance", instance("Running"), None, none_hollow) == [
+        ("instance/i-1", "gone", "")
+    ]
 
 
-def test_only_what_is_played_is_told() -> None:
+def test_only_hollow_nodes_and_their_pods_are_reported() -> None:
     node, pod = builders.node("a"), builders.pod("web", on="a")
 
-    assert changes("Node", None, node, everything) == [("node/a", "ready", "")]
-    assert changes("Node", None, node, nothing) == []
-    assert changes("Pod", None, pod, nothing) == []
-    assert changes("Lease", None, node, everything) == []
-    (told,) = changes("Pod", None, pod, everything)
-    assert told == ("pod/shop/web", "running", "on a")
+    assert describe_change("Node", None, node, all_hollow) == [("node/a", "ready", "")]
+    assert describe_change("Node", None, node, none_hollow) == []
+    assert describe_change("Pod", None, pod, none_hollow) == []
+    assert describe_change("Lease", None, node, all_hollow) == []
+    (change,) = describe_change("Pod", None, pod, all_hollow)
+    assert change == ("pod/shop/web", "running", "on a")
 
 
-def test_a_heartbeat_is_no_news() -> None:
+def test_heartbeat_is_not_reported() -> None:
     node = builders.node("a")
-    beat = msgspec.structs.replace(
+    heartbeat = msgspec.structs.replace(
         node, metadata=msgspec.structs.replace(node.metadata, resource_version="2")
     )
 
-    assert changes("Node", node, beat, everything) == []
+    assert describe_change("Node", node, heartbeat, all_hollow) == []
 
 
 @pytest.mark.parametrize("speed", [1.0, 10.0])
 def test_speed_shortens_delays_but_not_leases(speed: float) -> None:
-    played, machines = faster(KubeletDelays(), speed), faster(MachineDelays(), speed)
+    kubelets, machines = scale_delays(KubeletDelays(), speed), scale_delays(InstanceDelays(), speed)
 
-    assert played.boot_s == (15.0 / speed, 45.0 / speed)
-    assert played.lease_every_s == 10.0
+    assert kubelets.boot_s == (15.0 / speed, 45.0 / speed)
+    assert kubelets.lease_every_s == 10.0
     assert machines.launch_s == (2.0 / speed, 15.0 / speed)
     assert machines.forget_s == (600.0, 600.0)

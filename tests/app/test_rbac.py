@@ -1,4 +1,4 @@
-"""``deploy/rbac.yaml`` allows what a running process asks for, and what its effects may ask for."""
+"""``deploy/rbac.yaml`` grants every request that the controller makes."""
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -8,20 +8,20 @@ import pytest
 import yaml
 
 from tests.app import loopback
-from tests.app.loopback import Cluster
-from tests.app.test_run import running
+from tests.app.loopback import LoopbackCluster
+from tests.app.test_run import run_controller
 from unmoor.model.base import Ref
 from unmoor.model.kinds import KINDS
-from unmoor.runtime.controller import WATCHED
-from unmoor.sim.http import Asked
+from unmoor.runtime.controller import WATCHED_KINDS
+from unmoor.sim.http import RequestInfo
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 NAMESPACES = {"ConfigMap": "karpenter", "Lease": "kube-node-lease"}
-"""Where the controller follows kinds that it does not follow everywhere."""
+"""The namespaces of kinds that are not watched cluster-wide."""
 
 
-def rules(*files: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Each rule with the namespace that it holds in, "" for all."""
+def read_rules(*files: str) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield each rule with its namespace, or "" if it is cluster-wide."""
     for file in files:
         for document in yaml.safe_load_all((DEPLOY / file).read_text()):
             if document["kind"] in {"ClusterRole", "Role"}:
@@ -29,70 +29,79 @@ def rules(*files: str) -> Iterator[tuple[str, dict[str, Any]]]:
                     yield document["metadata"].get("namespace", ""), rule
 
 
-def allows(asked: Asked, *files: str) -> bool:
-    for namespace, rule in rules(*files):
+def is_allowed(request: RequestInfo, *files: str) -> bool:
+    for namespace, rule in read_rules(*files):
         names = rule.get("resourceNames", [])
         if (
-            namespace in {"", asked.namespace}
-            and asked.group in rule["apiGroups"]
-            and asked.resource in rule["resources"]
-            and asked.verb in rule["verbs"]
-            and (not names or asked.name in names)
+            namespace in {"", request.namespace}
+            and request.group in rule["apiGroups"]
+            and request.resource in rule["resources"]
+            and request.verb in rule["verbs"]
+            and (not names or request.name in names)
         ):
             return True
     return False
 
 
-def is_simulated(asked: Asked) -> bool:
-    """Only the simulated cloud asks for it."""
-    return asked.group == "sim.unmoor.dev" or asked.namespace == "kube-system"
+def is_simulated(request: RequestInfo) -> bool:
+    """Return True for requests that only the simulated cloud makes."""
+    return request.group == "sim.unmoor.dev" or request.namespace == "kube-system"
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with loopback.cluster(tmp_path) as built:
-        await built.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
-        yield built
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback.serve_cluster(tmp_path) as served:
+        await served.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+        yield served
 
 
 @pytest.mark.slow
-async def test_a_life_of_a_node_is_within_the_rules(cluster: Cluster) -> None:
-    await cluster.machine("m1", cluster_name="shop")
-    await cluster.deployment("web", 1, available=1)
-    async with running(cluster) as unmoor:
-        await unmoor.until_said(cluster, "machine initialized")
+async def test_node_lifecycle_requests_are_allowed(cluster: LoopbackCluster) -> None:
+    await cluster.create_machine("m1", cluster_name="shop")
+    await cluster.create_deployment("web", 1, available=1)
+    async with run_controller(cluster) as unmoor:
+        await unmoor.wait_for_log(cluster, "machine initialized")
         node = cluster.server.get(Ref("Machine", "m1"))["status"]["nodeName"]
-        await cluster.until("the pod runs", lambda: cluster.running_on(node))
+        await cluster.wait_until("the pod runs", lambda: cluster.running_pods(node))
         await cluster.api.delete(Ref("Node", node))
-        await unmoor.until_said(cluster, "eviction must wait")
+        await unmoor.wait_for_log(cluster, "eviction must wait")
         await cluster.api.delete(Ref("PodDisruptionBudget", "web", namespace="default"))
-        await unmoor.until_said(cluster, "released machine")
+        await unmoor.wait_for_log(cluster, "released machine")
         await unmoor.stop()
 
     simulated = ("rbac.yaml", "rbac-simulated.yaml")
-    assert len(cluster.asked) > 30
-    assert sorted(str(one) for one in cluster.asked if not allows(one, *simulated)) == []
-    assert all(allows(one, "rbac.yaml") for one in cluster.asked if not is_simulated(one))
+    assert len(cluster.requests) > 30
+    assert (
+        sorted(str(request) for request in cluster.requests if not is_allowed(request, *simulated))
+        == []
+    )
+    assert all(
+        is_allowed(request, "rbac.yaml")
+        for request in cluster.requests
+        if not is_simulated(request)
+    )
 
 
-@pytest.mark.parametrize("resource", WATCHED, ids=lambda resource: resource.plural)
+@pytest.mark.parametrize("resource", WATCHED_KINDS, ids=lambda resource: resource.plural)
 @pytest.mark.parametrize("verb", ["list", "watch"])
-def test_whatever_is_followed_may_be_followed(resource: Any, verb: str) -> None:
+def test_watched_kinds_can_be_listed_and_watched(resource: Any, verb: str) -> None:
     namespace = NAMESPACES.get(resource.kind, "")
     name = "karpenter-global-settings" if resource.kind == "ConfigMap" else ""
 
-    assert allows(Asked(verb, resource.group, resource.plural, namespace, name), "rbac.yaml")
+    assert is_allowed(
+        RequestInfo(verb, resource.group, resource.plural, namespace, name), "rbac.yaml"
+    )
 
 
-def test_every_rule_is_about_something_that_we_know() -> None:
-    known = {(resource.group, resource.plural) for resource in KINDS.values()}
+def test_rules_name_only_known_resources_without_wildcards() -> None:
+    known_resources = {(resource.group, resource.plural) for resource in KINDS.values()}
 
-    found = list(rules("rbac.yaml", "rbac-simulated.yaml"))
-    assert len(found) > 10
-    for _, rule in found:
+    all_rules = list(read_rules("rbac.yaml", "rbac-simulated.yaml"))
+    assert len(all_rules) > 10
+    for _, rule in all_rules:
         for name in rule["resources"]:
             plural = name.partition("/")[0]
-            assert any((group, plural) in known for group in rule["apiGroups"]), name
+            assert any((group, plural) in known_resources for group in rule["apiGroups"]), name
             assert "*" not in {name, *rule["verbs"], *rule["apiGroups"]}
 
 

@@ -1,4 +1,4 @@
-"""``unmoor rescue`` as a person runs it: a process against a server on the loopback interface."""
+"""``unmoor rescue`` as a subprocess against a loopback API server."""
 
 import asyncio
 import json
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.app import loopback
-from tests.app.loopback import UNMOOR, Cluster
+from tests.app.loopback import UNMOOR, LoopbackCluster
 from tests.app.test_drain import drain
 from unmoor.model import names
 from unmoor.model.kinds import NODES
@@ -17,14 +17,14 @@ from unmoor.model.moment import rfc3339
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with loopback.cluster(tmp_path) as built:
-        await built.api.create(NODES.ref("a"), {"metadata": {"name": "a"}})
-        await report(built, "Unknown")
-        yield built
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback.serve_cluster(tmp_path) as served:
+        await served.api.create(NODES.ref("a"), {"metadata": {"name": "a"}})
+        await set_ready_status(served, "Unknown")
+        yield served
 
 
-async def report(cluster: Cluster, status: str) -> None:
+async def set_ready_status(cluster: LoopbackCluster, status: str) -> None:
     now = rfc3339(cluster.clock.now().wall)
     ready = {"type": "Ready", "status": status, "lastTransitionTime": now}
     await cluster.api.patch(
@@ -33,32 +33,32 @@ async def report(cluster: Cluster, status: str) -> None:
 
 
 async def rescue(
-    cluster: Cluster, *args: str, stdin: int = asyncio.subprocess.DEVNULL
+    cluster: LoopbackCluster, *args: str, stdin: int = asyncio.subprocess.DEVNULL
 ) -> tuple[int | None, str]:
-    given = ("rescue", "node/a", "--kubeconfig", str(cluster.kubeconfig), *args)
+    argv = ("rescue", "node/a", "--kubeconfig", str(cluster.kubeconfig), *args)
     process = await asyncio.create_subprocess_exec(
-        UNMOOR, *given, stdin=stdin, stdout=asyncio.subprocess.PIPE
+        UNMOOR, *argv, stdin=stdin, stdout=asyncio.subprocess.PIPE
     )
     out, _ = await process.communicate()
     return process.returncode, out.decode()
 
 
-def is_tainted(cluster: Cluster) -> bool:
+def is_tainted(cluster: LoopbackCluster) -> bool:
     return names.OUT_OF_SERVICE in str(cluster.server.get(NODES.ref("a"))["spec"])
 
 
-async def test_with_nobody_to_ask_it_refuses_and_says_what_to_give(cluster: Cluster) -> None:
+async def test_rescue_without_power_source_is_refused_with_remedy(cluster: LoopbackCluster) -> None:
     code, out = await rescue(cluster, "-o", "json")
 
-    said = json.loads(out)
-    assert (code, said["state"]) == (1, "refused")
-    assert [one["result"] for one in said["checks"]] == ["ok", "ok", "failed"]
-    assert "--fencing" in said["checks"][-1]["detail"]
+    summary = json.loads(out)
+    assert (code, summary["state"]) == (1, "refused")
+    assert [check["result"] for check in summary["checks"]] == ["ok", "ok", "failed"]
+    assert "--fencing" in summary["checks"][-1]["detail"]
     assert not is_tainted(cluster)
 
 
-async def test_a_refusal_gives_its_reason_once(
-    cluster: Cluster, capfd: pytest.CaptureFixture[str]
+async def test_refusal_reason_is_printed_once(
+    cluster: LoopbackCluster, capfd: pytest.CaptureFixture[str]
 ) -> None:
     _, out = await rescue(cluster)
 
@@ -66,8 +66,8 @@ async def test_a_refusal_gives_its_reason_once(
     assert capfd.readouterr().err.count("give --cloud or --fencing") == 1
 
 
-async def test_it_taints_on_a_plugins_word_and_offers_the_removal(
-    cluster: Cluster, tmp_path: Path
+async def test_fencing_plugin_confirmation_taints_and_recovery_offers_removal(
+    cluster: LoopbackCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "bmc").write_text("#!/bin/sh\necho off\n")
     (tmp_path / "bmc").chmod(0o755)
@@ -78,7 +78,7 @@ async def test_it_taints_on_a_plugins_word_and_offers_the_removal(
         assert (code, is_tainted(cluster), "Remove it now?" in out) == (0, True, False)
         assert "ok       powered-off       the fencing plug-in reports the power as off" in out
 
-        await report(cluster, "True")
+        await set_ready_status(cluster, "True")
         code, out = await rescue(cluster, stdin=terminal)
         assert (code, is_tainted(cluster), "Remove it now?" in out) == (0, False, True)
     finally:
@@ -86,8 +86,8 @@ async def test_it_taints_on_a_plugins_word_and_offers_the_removal(
         os.close(terminal)
 
 
-async def test_a_plugin_that_prints_something_else_is_told_what_to_print(
-    cluster: Cluster, tmp_path: Path
+async def test_unexpected_plugin_output_is_explained(
+    cluster: LoopbackCluster, tmp_path: Path
 ) -> None:
     (tmp_path / "bmc").write_text("#!/bin/sh\necho Chassis Power is off\n")
     (tmp_path / "bmc").chmod(0o755)
@@ -98,11 +98,11 @@ async def test_a_plugin_that_prints_something_else_is_told_what_to_print(
     assert "printed 'Chassis Power is off', but must print only off, on or unknown" in out
 
 
-@pytest.mark.parametrize("more", [(), ("--dry-run",)])
+@pytest.mark.parametrize("flags", [(), ("--dry-run",)])
 @pytest.mark.slow
-async def test_a_drain_of_a_lost_node_points_to_the_rescue(
-    cluster: Cluster, more: tuple[str, ...]
+async def test_drain_of_lost_node_suggests_rescue(
+    cluster: LoopbackCluster, flags: tuple[str, ...]
 ) -> None:
-    _, lines, _ = await drain(cluster, "a", *more)
+    _, lines, _ = await drain(cluster, "a", *flags)
 
-    assert any("stay Terminating" in one and "unmoor rescue node/a" in one for one in lines)
+    assert any("stay Terminating" in line and "unmoor rescue node/a" in line for line in lines)

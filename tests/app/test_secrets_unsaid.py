@@ -1,7 +1,7 @@
-"""No command says a secret: every kind of credential, on a good way and on a bad one.
+"""No command leaks a credential, for any kind of credential, on success or failure.
 
-What a client says of its credentials is looked through in tests/kube. Here whole processes run,
-with debug logs and on the way of tests/chaos, and all that they print and serve is looked through.
+tests/kube covers the client. Here whole processes run with debug logs behind a faulty gateway, and
+all of their output and metrics are searched.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ import aiohttp
 import pytest
 
 from tests.app import loopback
-from tests.app.loopback import UNMOOR, Cluster
+from tests.app.loopback import UNMOOR, LoopbackCluster
 from tests.chaos.gateway import Gateway
-from tests.chaos.troubles import Trouble
-from tests.kube.issuer import Issuer
-from tests.kube.plugins import Plugin, says
+from tests.chaos.troubles import Fault
+from tests.kube.issuer import FakeIssuer
+from tests.kube.plugins import FakePlugin, credential_output
 from unmoor.model.base import JSON, Ref
 
-WORD = "hunter2"
-PATIENCE_S = 60.0
-TROUBLES = (
+SECRET = "hunter2"
+TIMEOUT_S = 60.0
+FAULTS = (
     "400 that quotes",
     "401",
     "410",
@@ -38,40 +38,40 @@ TROUBLES = (
     "no answer: reset",
     "empty object",
 )
-"""To requests of every kind; none needs patience."""
+"""Faults that apply to any request and need no timeout."""
 
 
-class Rough:
-    """One trouble after the other, while it is rough; enough is when each has come twice."""
+class FaultCycle:
+    """Injects the faults in turn while active; complete once each has occurred twice."""
 
     def __init__(self) -> None:
-        self.is_rough = False
-        self._struck = 0
-        self.has_had_enough = asyncio.Event()
+        self.is_active = False
+        self._injected = 0
+        self.completed = asyncio.Event()
 
     def on_connection(self) -> None:
         return None
 
-    def on_read(self, _path: str) -> Trouble | None:
-        if not self.is_rough:
+    def on_read(self, _path: str) -> Fault | None:
+        if not self.is_active:
             return None
-        trouble = Trouble(TROUBLES[self._struck % len(TROUBLES)])
-        self._struck += 1
-        if self._struck == 2 * len(TROUBLES):
-            self.has_had_enough.set()
-        return trouble
+        fault = Fault(FAULTS[self._injected % len(FAULTS)])
+        self._injected += 1
+        if self._injected == 2 * len(FAULTS):
+            self.completed.set()
+        return fault
 
     on_write = on_watch = on_read
 
 
-def word(field: str) -> str:
-    return f"{WORD}-{field}-0123456789"
+def make_secret(field: str) -> str:
+    return f"{SECRET}-{field}-0123456789"
 
 
-class Given:
-    """What the server accepts, and a place for files."""
+class Credentials:
+    """The credentials that the server accepts, and a directory for files."""
 
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
+    def __init__(self, cluster: LoopbackCluster, directory: Path) -> None:
         config = json.loads(cluster.kubeconfig.read_text())
         users = [entry["user"] for entry in config["users"]]
         self.cluster: JSON = config["clusters"][0]["cluster"]
@@ -81,11 +81,11 @@ class Given:
         directory.mkdir()
 
     def secrets(self) -> list[str]:
-        """As they are, and as they are sent."""
+        """Return the secrets, both raw and as sent on the wire."""
         key = base64.b64decode(self.certificate["client-key-data"]).decode()
         return [
-            WORD,
-            base64.b64encode(f"ann:{WORD}".encode()).decode()[:12],
+            SECRET,
+            base64.b64encode(f"ann:{SECRET}".encode()).decode()[:12],
             self.token,
             self.certificate["client-key-data"][:40],
             key.splitlines()[1],
@@ -93,124 +93,131 @@ class Given:
         ]
 
 
-def token_file(given: Given) -> dict[str, Any]:
-    path = given.directory / "token"
-    path.write_text(given.token)
+def token_file(credentials: Credentials) -> dict[str, Any]:
+    path = credentials.directory / "token"
+    path.write_text(credentials.token)
     return {"tokenFile": str(path)}
 
 
-def plugin(given: Given, answer: tuple[int, str]) -> dict[str, Any]:
-    made = Plugin(given.directory / "plugin", answer)
+def plugin(credentials: Credentials, response: tuple[int, str]) -> dict[str, Any]:
+    exec_plugin = FakePlugin(credentials.directory / "plugin", response)
     return dict(
-        made.user(
-            args=["--secret", word("argument")],
-            env=[{"name": "KEY", "value": word("variable")}],
+        exec_plugin.user(
+            args=["--secret", make_secret("argument")],
+            env=[{"name": "KEY", "value": make_secret("variable")}],
         )
     )
 
 
-def oidc(given: Given) -> dict[str, Any]:
-    issuer = Issuer(given.directory)
-    issuer.port = 1  # nobody is there
+def oidc(credentials: Credentials) -> dict[str, Any]:
+    issuer = FakeIssuer(credentials.directory)
+    issuer.port = 1  # nothing listens there
     user: dict[str, Any] = issuer.user(
-        issuer.id_token(-1, note=word("claim")),
-        refresh_token=word("refresh"),
-        client_secret=word("client"),
+        issuer.id_token(-1, note=make_secret("claim")),
+        refresh_token=make_secret("refresh"),
+        client_secret=make_secret("client"),
     )
     return user
 
 
-USERS: dict[str, Callable[[Given], dict[str, Any]]] = {
-    "token": lambda given: {"token": given.token},
+USERS: dict[str, Callable[[Credentials], dict[str, Any]]] = {
+    "token": lambda credentials: {"token": credentials.token},
     "token file": token_file,
-    "certificate": lambda given: given.certificate,
-    "plugin": lambda given: plugin(given, says(token=given.token)),
-    "token that is refused": lambda _: {"token": word("token")},
-    "password": lambda _: {"username": "ann", "password": word("password")},
-    "plugin's nonsense": lambda given: plugin(given, (0, word("nonsense"))),
+    "certificate": lambda credentials: credentials.certificate,
+    "plugin": lambda credentials: plugin(credentials, credential_output(token=credentials.token)),
+    "token that is refused": lambda _: {"token": make_secret("token")},
+    "password": lambda _: {"username": "ann", "password": make_secret("password")},
+    "plugin's nonsense": lambda credentials: plugin(credentials, (0, make_secret("nonsense"))),
     "issuer": oidc,
 }
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with loopback.cluster(tmp_path) as built:
-        await built.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
-        await built.node("a")
-        yield built
+async def cluster(tmp_path: Path) -> AsyncIterator[LoopbackCluster]:
+    async with loopback.serve_cluster(tmp_path) as served:
+        await served.api.create(Ref("Namespace", "karpenter"), {"metadata": {"name": "karpenter"}})
+        await served.create_node("a")
+        yield served
 
 
-def kubeconfig(given: Given, user: dict[str, Any], **cluster: Any) -> Path:
+def kubeconfig(credentials: Credentials, user: dict[str, Any], **cluster: Any) -> Path:
     content = {
         "kind": "Config",
-        "clusters": [{"name": "c", "cluster": given.cluster | cluster}],
+        "clusters": [{"name": "c", "cluster": credentials.cluster | cluster}],
         "users": [{"name": "u", "user": user}],
         "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
         "current-context": "x",
     }
-    path = given.directory / "kubeconfig"
+    path = credentials.directory / "kubeconfig"
     path.write_text(json.dumps(content))
     return path
 
 
-async def started(*args: str) -> asyncio.subprocess.Process:
+async def start(*args: str) -> asyncio.subprocess.Process:
     return await asyncio.create_subprocess_exec(
         UNMOOR, *args, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.PIPE
     )
 
 
-async def drained(path: Path) -> str:
-    """What a rehearsed drain says, to which the first of the troubles happens."""
-    process = await started("drain", "node/a", "--dry-run", f"--kubeconfig={path}")
+async def run_drain(path: Path) -> str:
+    """Return the output of a dry-run drain, which hits the first fault."""
+    process = await start("drain", "node/a", "--dry-run", f"--kubeconfig={path}")
     out, err = await process.communicate()
     return (out + err).decode()
 
 
-async def ran(path: Path, rough: Rough) -> str:
-    """What a controller says and serves, until all has happened to it or it does not begin."""
+async def run_controller(path: Path, faults: FaultCycle) -> str:
+    """Return a controller's output and metrics after all faults, or after a failed start."""
     options = ("--cluster-name=shop", "--cloud=simulated", "--address=127.0.0.1")
     ports = ("--metrics-port=0", "--health-port=0")
     logs = ("--log-level=debug", "--output=json")
-    process = await started("run", f"--kubeconfig={path}", *options, *ports, *logs)
+    process = await start("run", f"--kubeconfig={path}", *options, *ports, *logs)
     assert process.stdout is not None
     first = (await process.stdout.readline()).decode()
     served = ""
-    ending = asyncio.create_task(process.communicate())
+    exit_task = asyncio.create_task(process.communicate())
     if first:
-        rough.is_rough = True
-        await rough.has_had_enough.wait()
-        rough.is_rough = False
-        served = await _scraped(json.loads(first)["metrics_port"])
+        faults.is_active = True
+        await faults.completed.wait()
+        faults.is_active = False
+        served = await _scrape(json.loads(first)["metrics_port"])
         process.send_signal(signal.SIGTERM)
-    out, err = await ending
+    out, err = await exit_task
     return first + served + (out + err).decode()
 
 
-async def _scraped(port: int) -> str:
+async def _scrape(port: int) -> str:
     async with (
         aiohttp.ClientSession() as session,
-        session.get(f"http://127.0.0.1:{port}/metrics") as answer,
+        session.get(f"http://127.0.0.1:{port}/metrics") as response,
     ):
-        return await answer.text()
+        return await response.text()
 
 
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.slow
-async def test_no_command_says_a_secret(cluster: Cluster, tmp_path: Path, user: str) -> None:
-    given = Given(cluster, tmp_path / "given")
-    identity = USERS[user](given)
-    port = int(given.cluster["server"].rpartition(":")[2])
-    authority = base64.b64decode(given.cluster["certificate-authority-data"]).decode()
-    rough = Rough()
-    async with asyncio.timeout(PATIENCE_S), Gateway(port, authority, rough) as gateway:
-        pem = base64.b64encode(gateway.authority.encode()).decode()
-        way = {"server": f"https://127.0.0.1:{gateway.port}", "certificate-authority-data": pem}
-        path = kubeconfig(given, identity, **way)
-        rough.is_rough = True
-        told = await drained(path)
-        rough.is_rough = False
-        logged = await ran(path, rough)
+async def test_no_command_leaks_a_secret(
+    cluster: LoopbackCluster, tmp_path: Path, user: str
+) -> None:
+    credentials = Credentials(cluster, tmp_path / "given")
+    identity = USERS[user](credentials)
+    port = int(credentials.cluster["server"].rpartition(":")[2])
+    authority = base64.b64decode(credentials.cluster["certificate-authority-data"]).decode()
+    faults = FaultCycle()
+    async with asyncio.timeout(TIMEOUT_S), Gateway(port, authority, faults) as gateway:
+        pem = base64.b64encode(gateway.ca_pem.encode()).decode()
+        endpoint = {
+            "server": f"https://127.0.0.1:{gateway.port}",
+            "certificate-authority-data": pem,
+        }
+        path = kubeconfig(credentials, identity, **endpoint)
+        faults.is_active = True
+        drain_output = await run_drain(path)
+        faults.is_active = False
+        controller_output = await run_controller(path, faults)
 
-    assert told
-    assert logged
-    assert [secret for secret in given.secrets() if secret in told + logged] == []
+    assert drain_output
+    assert controller_output
+    assert [
+        secret for secret in credentials.secrets() if secret in drain_output + controller_output
+    ] == []

@@ -1,17 +1,17 @@
 """``unmoor demo --only shutdown``."""
 
-from tests.app.test_demo import SHOP, ending_of, play
+from tests.app.test_demo import SHOP, parse_result, run_demo
 
 
-def test_the_shutdown_chapters_play_alone() -> None:
-    ending = ending_of(play("--only=shutdown", "-o", "json"))
+def test_shutdown_demo_runs_alone() -> None:
+    report = parse_result(run_demo("--only=shutdown", "-o", "json"))
 
-    assert set(ending) == {"shutdowns", "held"}
-    assert [check["held"] for check in ending["shutdowns"]["checks"]] == 5 * [True]
+    assert set(report) == {"shutdowns", "held"}
+    assert [check["held"] for check in report["shutdowns"]["checks"]] == 5 * [True]
 
 
-def test_they_take_no_folder() -> None:
-    result = play("--only=shutdown", str(SHOP))
+def test_shutdown_demo_rejects_folder() -> None:
+    result = run_demo("--only=shutdown", str(SHOP))
 
     assert result.exit_code == 2
     assert "leave out FOLDER" in result.output

@@ -1,4 +1,4 @@
-"""``unmoor sim cluster``: what it prints can be loaded, and is what was asked for."""
+"""``unmoor sim cluster``: the output matches the options and can be loaded."""
 
 import json
 from collections import Counter
@@ -11,11 +11,11 @@ from click.testing import CliRunner
 
 from unmoor.app import loading, manifests
 from unmoor.app.cli import main
-from unmoor.app.manifests import Notes, Objects
-from unmoor.app.simulated_instances import with_instances
+from unmoor.app.manifests import ManifestList, ManifestReport
+from unmoor.app.simulated_instances import add_simulated_instances
 from unmoor.model import kinds
-from unmoor.sim.apiserver import FAITHFUL, Server
-from unmoor.sim.clusters.mix import Kind
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
+from unmoor.sim.clusters.mix import ClusterFeature
 
 SMALL = ("--nodes", "6", "--pods", "30", "--seed", "7")
 
@@ -25,17 +25,17 @@ def run(*args: str) -> tuple[int, str, str]:
     return result.exit_code, result.stdout, result.stderr
 
 
-def read(tmp_path: Path, *args: str) -> Objects:
+def read(tmp_path: Path, *args: str) -> ManifestList:
     code, out, _ = run(*args)
     assert code == 0
     (file := tmp_path / "cluster").write_text(out)
-    notes = Notes()
-    objects = manifests.read(file, notes=notes)
-    assert notes.told == ""
+    report = ManifestReport()
+    objects = manifests.read_manifests(file, report=report)
+    assert report.warning == ""
     return objects
 
 
-def test_both_forms_say_the_same_and_the_same_each_time() -> None:
+def test_yaml_and_json_output_are_equal_and_deterministic() -> None:
     _, listed, _ = run(*SMALL, "-o", "json")
     _, text, _ = run(*SMALL)
 
@@ -44,35 +44,35 @@ def test_both_forms_say_the_same_and_the_same_each_time() -> None:
     assert run(*SMALL, "-o", "json")[1] == listed
 
 
-def test_machines_on_their_way_are_said_to_come_on_top() -> None:
-    _, listed, said = run("--nodes", "20", "-o", "json")
+def test_summary_mentions_in_flight_machines() -> None:
+    _, listed, stderr = run("--nodes", "20", "-o", "json")
 
-    kinds_of = Counter(one["kind"] for one in json.loads(listed)["items"])
-    assert kinds_of["Node"] == 20
-    assert said.startswith(
-        f"unmoor: 20 nodes and {kinds_of['Pod']} pods made up; 1 Machine besides"
+    kind_counts = Counter(item["kind"] for item in json.loads(listed)["items"])
+    assert kind_counts["Node"] == 20
+    assert stderr.startswith(
+        f"unmoor: 20 nodes and {kind_counts['Pod']} pods made up; 1 Machine besides"
     )
 
 
 @pytest.mark.parametrize("args", [SMALL, (*SMALL, "-o", "json"), ("--hard", "--seed", "4")])
-async def test_it_can_be_loaded(args: tuple[str, ...], tmp_path: Path) -> None:
-    """As `unmoor sim up --load` does it."""
+async def test_generated_cluster_can_be_loaded(args: tuple[str, ...], tmp_path: Path) -> None:
+    """Follows the steps of `unmoor sim up --load`."""
     objects = read(tmp_path, *args)
-    cluster = manifests.cluster_of(objects, "")
-    complete, replaced = with_instances(objects, cluster=cluster)
-    server = Server(lambda: datetime(2026, 1, 6, tzinfo=UTC), manners=FAITHFUL)
-    await loading.load(server, complete, cluster=cluster)
+    cluster = manifests.infer_cluster_name(objects, "")
+    all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
+    server = ApiServer(lambda: datetime(2026, 1, 6, tzinfo=UTC), features=CONFORMANT)
+    await loading.seed_cluster(server, all_objects, cluster=cluster)
 
     assert cluster == "sim"
     assert not replaced
-    wanted = Counter(ref.kind for ref, _ in objects)
+    expected = Counter(ref.kind for ref, _ in objects)
     for resource in (kinds.NODES, kinds.PODS, kinds.MACHINES, kinds.REPLICA_SETS, kinds.CLAIMS):
-        assert len(server.list(resource).items) == wanted[resource.kind]
+        assert len(server.list(resource).items) == expected[resource.kind]
     launched = sum("providerID" in body["status"] for ref, body in objects if ref.kind == "Machine")
     assert len(server.list(kinds.INSTANCES).items) == launched
 
 
-def test_it_is_of_the_size_and_of_the_kinds_that_were_asked_for(tmp_path: Path) -> None:
+def test_cluster_has_requested_size_and_constraints(tmp_path: Path) -> None:
     objects = read(tmp_path, *SMALL, "--only", "host-port, cordon")
     nodes = [body for ref, body in objects if ref.kind == "Node"]
     pods = [body for ref, body in objects if ref.kind == "Pod" and ref.namespace != "kube-system"]
@@ -87,10 +87,10 @@ def test_the_kinds_are_listed() -> None:
     code, out, _ = run("--only", "help")
 
     assert code == 0
-    assert set(out.replace(":", ",").replace("\n", ", ").split(", ")) >= set(Kind)
+    assert set(out.replace(":", ",").replace("\n", ", ").split(", ")) >= set(ClusterFeature)
 
 
-def test_a_misspelt_kind_is_refused_with_a_hint() -> None:
+def test_misspelled_kind_is_rejected_with_suggestion() -> None:
     code, out, err = run("--only", "hostport")
 
     assert (code, out) == (2, "")

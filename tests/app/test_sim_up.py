@@ -1,4 +1,4 @@
-"""``unmoor sim up``: a cluster that others use, how it begins, and how it ends."""
+"""``unmoor sim up``: startup, use by clients, and shutdown."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 
 from tests.app import simulated
 from tests.app.loopback import UNMOOR
-from tests.app.simulated import PATIENCE_S, Up, refused, until
+from tests.app.simulated import TIMEOUT_S, SimProcess, run_expecting_failure, wait_until
 from unmoor.app import manifests
 from unmoor.model import names
 from unmoor.model.base import JSON
@@ -33,166 +33,166 @@ from unmoor.model.kinds import (
 from unmoor.model.kinds import PROVISIONERS as OWNERS
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver.definitions import DEFINITIONS
+from unmoor.sim.apiserver.definitions import CRD_RESOURCE
 
-STOP_S = 2.0
+MAX_STOP_S = 2.0
 FAST = "--speed=20"
-SHOP = manifests.shipped("quickstart") / "3-shop.yaml"
+SHOP = manifests.find_example("quickstart") / "3-shop.yaml"
 CART = DEPLOYMENTS.ref("cart", "shop")
 
 
-async def deploy(cluster: Up) -> None:
-    """The shop, until all of it is ready."""
-    for ref, body in manifests.read(SHOP):
+async def deploy(cluster: SimProcess) -> None:
+    """Deploy the example shop and wait until it is ready."""
+    for ref, body in manifests.read_manifests(SHOP):
         await cluster.api.create(ref, body)
 
     async def is_ready() -> bool:
         status: JSON = (await cluster.api.get(CART)).get("status") or {}
         return status.get("readyReplicas") == 6
 
-    await until("six ready pods", is_ready)
+    await wait_until("six ready pods", is_ready)
 
 
-async def busy_node(cluster: Up) -> str:
-    pods = await cluster.all(PODS)
+async def busy_node(cluster: SimProcess) -> str:
+    pods = await cluster.list_all(PODS)
     return str(pods[0]["spec"]["nodeName"])
 
 
-async def until_gone(cluster: Up, node: str) -> None:
+async def wait_until_node_gone(cluster: SimProcess, node: str) -> None:
     async def is_gone() -> bool:
-        return node not in [one["metadata"]["name"] for one in await cluster.all(NODES)]
+        return node not in [obj["metadata"]["name"] for obj in await cluster.list_all(NODES)]
 
-    await until(f"no node {node}", is_gone)
+    await wait_until(f"no node {node}", is_gone)
 
 
-async def test_a_node_is_deleted_drained_and_told_about(tmp_path: Path) -> None:
+async def test_deleted_node_is_drained_and_reported(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
-    async with simulated.up(path, FAST) as cluster:
-        assert cluster.first["event"] == "up"
-        assert cluster.first["kubeconfig"] == str(path)
-        assert [one["is_ready"] for one in cluster.first["nodes"]] == [True] * 4
-        assert {one["zone"][-1] for one in cluster.first["nodes"]} == {"a", "b", "c"}
+    async with simulated.start_sim(path, FAST) as cluster:
+        assert cluster.up_event["event"] == "up"
+        assert cluster.up_event["kubeconfig"] == str(path)
+        assert [obj["is_ready"] for obj in cluster.up_event["nodes"]] == [True] * 4
+        assert {obj["zone"][-1] for obj in cluster.up_event["nodes"]} == {"a", "b", "c"}
         await deploy(cluster)
         node = await busy_node(cluster)
         await cluster.api.delete(NODES.ref(node))
-        await until_gone(cluster, node)
+        await wait_until_node_gone(cluster, node)
 
-        code, took_s = await cluster.stop()
+        code, duration_s = await cluster.stop()
 
     assert code == 0
-    assert took_s < STOP_S
+    assert duration_s < MAX_STOP_S
     assert not path.exists()
-    told = cluster.texts("unmoor")
-    assert f"cordoned {node}: no new pods go there" in told
-    assert any("its budget says not yet" in text for text in told)
-    assert any(text.startswith("told the cloud to end") and node in text for text in told)
-    assert f"node {node} is gone" in cluster.texts("cluster")
-    last = cluster.said[-1]
+    messages = cluster.messages_from("unmoor")
+    assert f"cordoned {node}: no new pods go there" in messages
+    assert any("its budget says not yet" in text for text in messages)
+    assert any(text.startswith("told the cloud to end") and node in text for text in messages)
+    assert f"node {node} is gone" in cluster.messages_from("cluster")
+    last = cluster.events[-1]
     assert last["event"] == "down"
     assert last["nodes_removed"] == [node]
     assert last["evictions"] > 0
     assert last["usd_per_h_after"] < last["usd_per_h_before"]
 
 
-async def test_an_empty_node_goes_when_a_provisioner_says_so(tmp_path: Path) -> None:
-    async with simulated.up(tmp_path / "kubeconfig", FAST) as cluster:
+async def test_empty_node_is_removed_after_ttl(tmp_path: Path) -> None:
+    async with simulated.start_sim(tmp_path / "kubeconfig", FAST) as cluster:
         ttl: JSON = {"spec": {"ttlSecondsAfterEmpty": 30}}
         await cluster.api.patch(OWNERS.ref("general"), ttl)
 
         async def are_gone() -> bool:
-            return not await cluster.all(NODES)
+            return not await cluster.list_all(NODES)
 
-        await until("no nodes", are_gone)
-        methods = {one["spec"]["method"] for one in await cluster.all(DISRUPTIONS)}
+        await wait_until("no nodes", are_gone)
+        methods = {obj["spec"]["method"] for obj in await cluster.list_all(DISRUPTIONS)}
         assert methods == {"emptiness"}
 
 
-async def test_ctrl_c_ends_it_with_watches_open_and_in_its_first_second(tmp_path: Path) -> None:
+async def test_sigint_stops_promptly_with_open_watches(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
-    async with simulated.up(path, "--empty", "--speed=100") as cluster:
-        assert cluster.first["nodes"] == []
+    async with simulated.start_sim(path, "--empty", "--speed=100") as cluster:
+        assert cluster.up_event["nodes"] == []
         since = (await cluster.api.list(PODS.raw())).resource_version
         watch = aiter(cluster.api.watch(PODS.raw(), since=since))
-        waiting = asyncio.ensure_future(anext(watch))
-        await until("a lease", lambda: cluster.all(LEASES))
+        next_event = asyncio.ensure_future(anext(watch))
+        await wait_until("a lease", lambda: cluster.list_all(LEASES))
 
-        code, took_s = await cluster.stop(signal.SIGINT)
+        code, duration_s = await cluster.stop(signal.SIGINT)
 
-        await asyncio.gather(waiting, return_exceptions=True)
+        await asyncio.gather(next_event, return_exceptions=True)
     assert code == 0
-    assert took_s < STOP_S
+    assert duration_s < MAX_STOP_S
     assert not path.exists()
 
 
-async def test_two_signals_at_once_are_one(tmp_path: Path) -> None:
-    """So it is where `timeout -s INT` ends it."""
+async def test_duplicate_signal_is_ignored(tmp_path: Path) -> None:
+    """`timeout -s INT` sends two signals."""
     path = tmp_path / "kubeconfig"
-    async with simulated.up(path, "--empty") as cluster:
+    async with simulated.start_sim(path, "--empty") as cluster:
         cluster.process.send_signal(signal.SIGINT)
         code, _ = await cluster.stop(signal.SIGTERM)
 
     assert code == 0
-    assert cluster.said[-1]["event"] == "down"
+    assert cluster.events[-1]["event"] == "down"
     assert not path.exists()
 
 
-async def test_even_one_that_hangs_takes_its_file_away(tmp_path: Path) -> None:
-    """Nobody reads what it says, so it cannot go on; a second signal later ends it."""
+async def test_forced_exit_removes_kubeconfig(tmp_path: Path) -> None:
+    """The process blocks on a full stdout pipe; a later second signal ends it."""
     path, nodes = tmp_path / "kubeconfig", tmp_path / "nodes.json"
     items = [
         {"apiVersion": "v1", "kind": "Node", "metadata": {"name": f"n{number}"}}
         for number in range(100)
     ]
     nodes.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
-    ours, its = os.pipe()
-    fcntl.fcntl(its, fcntl.F_SETPIPE_SZ, 4096)
+    read_fd, write_fd = os.pipe()
+    fcntl.fcntl(write_fd, fcntl.F_SETPIPE_SZ, 4096)
     process = await asyncio.create_subprocess_exec(
         UNMOOR, "sim", "up", "--port=0", f"--kubeconfig={path}", f"--load={nodes}", "-ojson",
-        stdout=its,
+        stdout=write_fd,
     )  # fmt: skip
-    os.close(its)
+    os.close(write_fd)
     try:
 
         async def is_written() -> bool:
             return path.exists() and bool(path.read_bytes())
 
-        await until("a kubeconfig", is_written)
+        await wait_until("a kubeconfig", is_written)
 
         async def has_ended() -> bool:
             process.send_signal(signal.SIGINT)
             return process.returncode is not None
 
         with suppress(ProcessLookupError):
-            await until("its end", has_ended)
-        code = await asyncio.wait_for(process.wait(), PATIENCE_S)
+            await wait_until("its end", has_ended)
+        code = await asyncio.wait_for(process.wait(), TIMEOUT_S)
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-        os.close(ours)
+        os.close(read_fd)
 
     assert code == 128 + signal.SIGINT
     assert not path.exists()
 
 
-async def test_two_live_side_by_side_and_the_same_seed_has_the_same_nodes(tmp_path: Path) -> None:
+async def test_clusters_run_side_by_side_and_same_seed_gives_same_nodes(tmp_path: Path) -> None:
     async with (
-        simulated.up(tmp_path / "a") as one,
-        simulated.up(tmp_path / "b") as other,
-        simulated.up(tmp_path / "c", "--seed=2") as third,
+        simulated.start_sim(tmp_path / "a") as first,
+        simulated.start_sim(tmp_path / "b") as second,
+        simulated.start_sim(tmp_path / "c", "--seed=2") as third,
     ):
-        servers = {cluster.first["server"] for cluster in (one, other, third)}
+        servers = {cluster.up_event["server"] for cluster in (first, second, third)}
 
         assert len(servers) == 3
-        assert one.first["nodes"] == other.first["nodes"] != third.first["nodes"]
+        assert first.up_event["nodes"] == second.up_event["nodes"] != third.up_event["nodes"]
 
 
 @pytest.mark.slow
-async def test_unmoor_can_be_outside(tmp_path: Path) -> None:
+async def test_controller_can_run_as_separate_process(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
-    async with simulated.up(path, FAST, "--no-controller") as cluster:
-        assert cluster.first["nodes"] == []
-        outside = await asyncio.create_subprocess_exec(
+    async with simulated.start_sim(path, FAST, "--no-controller") as cluster:
+        assert cluster.up_event["nodes"] == []
+        controller = await asyncio.create_subprocess_exec(
             UNMOOR,
             "run",
             f"--kubeconfig={path}",
@@ -205,81 +205,91 @@ async def test_unmoor_can_be_outside(tmp_path: Path) -> None:
         try:
 
             async def are_up() -> bool:
-                labels = [one["metadata"]["labels"] for one in await cluster.all(NODES)]
-                return sum(names.INITIALIZED in one for one in labels) == 4
+                labels = [obj["metadata"]["labels"] for obj in await cluster.list_all(NODES)]
+                return sum(names.INITIALIZED in node_labels for node_labels in labels) == 4
 
-            await until("four initialized nodes", are_up)
+            await wait_until("four initialized nodes", are_up)
             await deploy(cluster)
             node = await busy_node(cluster)
             await cluster.api.delete(NODES.ref(node))
-            await until_gone(cluster, node)
+            await wait_until_node_gone(cluster, node)
         finally:
-            outside.kill()
-            await outside.wait()
+            controller.kill()
+            await controller.wait()
         await cluster.stop()
 
-    told = cluster.texts("unmoor")
-    assert any(text.endswith("the server admits it") for text in told)
-    assert any(text.startswith("told the cloud to end") and node in text for text in told)
+    messages = cluster.messages_from("unmoor")
+    assert any(text.endswith("the server admits it") for text in messages)
+    assert any(text.startswith("told the cloud to end") and node in text for text in messages)
 
 
 @pytest.mark.slow
-async def test_whom_a_deadline_deletes_is_told(tmp_path: Path) -> None:
+async def test_deletion_at_drain_deadline_is_reported(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
-    async with simulated.up(path) as cluster:
+    async with simulated.start_sim(path) as cluster:
         await deploy(cluster)
         node = await busy_node(cluster)
         pods = [
             f"shop/{pod['metadata']['name']}"
-            for pod in await cluster.all(PODS)
+            for pod in await cluster.list_all(PODS)
             if pod["spec"]["nodeName"] == node
         ]
         drain = await asyncio.create_subprocess_exec(
             UNMOOR, "drain", node, f"--kubeconfig={path}", "--deadline=1s"
         )
-        assert await asyncio.wait_for(drain.wait(), PATIENCE_S) == 0
+        assert await asyncio.wait_for(drain.wait(), TIMEOUT_S) == 0
         await cluster.stop()
 
-    told = cluster.texts("unmoor")
+    messages = cluster.messages_from("unmoor")
     deleted = {f"deleted {pod}: its drain's deadline allows no more" for pod in pods}
     assert deleted
-    assert deleted <= set(told)
+    assert deleted <= set(messages)
 
 
-async def test_what_one_cluster_holds_another_can_begin_with(tmp_path: Path) -> None:
-    """Pods stay where they are, with their owners; nodes and machines live on."""
-    async with simulated.up(tmp_path / "a", FAST) as first:
+async def test_dump_of_one_cluster_seeds_another(tmp_path: Path) -> None:
+    """Pods keep their nodes and owners, and nodes and machines keep running."""
+    async with simulated.start_sim(tmp_path / "a", FAST) as first:
         await deploy(first)
         lists = [
-            {"apiVersion": kind.api_version, "kind": f"{name}List", "items": await first.all(kind)}
+            {
+                "apiVersion": kind.api_version,
+                "kind": f"{name}List",
+                "items": await first.list_all(kind),
+            }
             for name, kind in KINDS.items()
         ]
-        places = {one["metadata"]["uid"]: one["spec"]["nodeName"] for one in await first.all(PODS)}
+        placements = {
+            obj["metadata"]["uid"]: obj["spec"]["nodeName"] for obj in await first.list_all(PODS)
+        }
         await first.stop()
     stored: JSON = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}}
-    foreign: JSON = {"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "web"}}
-    dump = "\n---\n".join(json.dumps(one) for one in (*lists, stored, foreign))
+    unserved: JSON = {"apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "web"}}
+    dump = "\n---\n".join(json.dumps(obj) for obj in (*lists, stored, unserved))
 
-    async with simulated.up(tmp_path / "b", FAST, "--load=-", stdin=dump.encode()) as cluster:
-        found = {one["metadata"]["uid"]: one["spec"]["nodeName"] for one in await cluster.all(PODS)}
-        assert found == places
-        assert len(await cluster.all(MACHINES)) == 4
+    async with simulated.start_sim(
+        tmp_path / "b", FAST, "--load=-", stdin=dump.encode()
+    ) as cluster:
+        restored = {
+            obj["metadata"]["uid"]: obj["spec"]["nodeName"] for obj in await cluster.list_all(PODS)
+        }
+        assert restored == placements
+        assert len(await cluster.list_all(MACHINES)) == 4
         node = await busy_node(cluster)
         await cluster.api.delete(NODES.ref(node))
-        await until_gone(cluster, node)
+        await wait_until_node_gone(cluster, node)
         await cluster.stop()
 
-    assert "left out, as the cluster does not serve them: 1 Endpoints" in cluster.errors
+    assert "left out, as the cluster does not serve them: 1 Endpoints" in cluster.stderr
 
 
-async def test_what_a_dump_defines_is_served(tmp_path: Path) -> None:
-    """In whatever order and file, and our own definitions are there already."""
+async def test_crds_in_dump_are_served(tmp_path: Path) -> None:
+    """File order does not matter, and unmoor's own CRDs are already installed."""
     widgets: Resource[JSON] = Resource("Widget", "widgets", "example.com", "v1", True, dict)
     schema = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     version = {"name": "v1", "served": True, "storage": True}
     definition: JSON = {
-        "apiVersion": DEFINITIONS.api_version,
-        "kind": DEFINITIONS.kind,
+        "apiVersion": CRD_RESOURCE.api_version,
+        "kind": CRD_RESOURCE.kind,
         "metadata": {"name": "widgets.example.com", "uid": "u-1", "resourceVersion": "7"},
         "spec": {
             "group": "example.com",
@@ -290,106 +300,111 @@ async def test_what_a_dump_defines_is_served(tmp_path: Path) -> None:
     }
     meta = {"name": "a", "namespace": "shop", "uid": "u-2"}
     widget = {"apiVersion": "example.com/v1", "kind": "Widget", "metadata": meta, "size": 3}
-    one, other = tmp_path / "one.json", tmp_path / "other.json"
-    one.write_text(json.dumps(widget))
+    widget_file, crd_file = tmp_path / "one.json", tmp_path / "other.json"
+    widget_file.write_text(json.dumps(widget))
     items = [*all_crds(), definition]
-    other.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
+    crd_file.write_text(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}))
 
-    async with simulated.up(tmp_path / "a", f"--load={one}", f"--load={other}") as cluster:
-        (found,) = await cluster.all(widgets)
-        defined = await cluster.all(DEFINITIONS)
+    async with simulated.start_sim(
+        tmp_path / "a", f"--load={widget_file}", f"--load={crd_file}"
+    ) as cluster:
+        (stored,) = await cluster.list_all(widgets)
+        defined = await cluster.list_all(CRD_RESOURCE)
         await cluster.stop()
 
-    assert (found["metadata"]["uid"], found["size"]) == ("u-2", 3)
+    assert (stored["metadata"]["uid"], stored["size"]) == ("u-2", 3)
     assert len(defined) == len(items)
-    assert cluster.errors == ""
+    assert cluster.stderr == ""
 
 
 @pytest.mark.slow
-async def test_a_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) -> None:
-    """No other cluster has Instances, or Machines that are unmoor's already.
-
-    Handed over as told, its nodes can be drained, and go when they are empty.
-    """
-    async with simulated.up(tmp_path / "a", FAST) as first:
+async def test_dump_of_another_cloud_gets_simulated_instances(tmp_path: Path) -> None:
+    """Real clusters have no Instances; once adopted, their nodes can be drained and removed."""
+    async with simulated.start_sim(tmp_path / "a", FAST) as first:
         await deploy(first)
         lists = [
-            {"apiVersion": kind.api_version, "kind": f"{name}List", "items": await first.all(kind)}
+            {
+                "apiVersion": kind.api_version,
+                "kind": f"{name}List",
+                "items": await first.list_all(kind),
+            }
             for name, kind in KINDS.items()
             if name != "Instance"
         ]
         await first.stop()
     dump = "\n---\n".join(map(json.dumps, lists)).replace("sim:///", "aws:///")
     dump = dump.replace(names.MANAGED_BY, "karpenter.sh/managed-by")
-    dump = re.sub(r'"i-(\w+)"', r'"ip-\1.internal"', dump)  # a node is not called as its instance
+    dump = re.sub(r'"i-(\w+)"', r'"ip-\1.internal"', dump)  # node names differ from instance names
 
-    async with simulated.up(tmp_path / "b", FAST, "--load=-", stdin=dump.encode()) as cluster:
-        assert cluster.first["machines"] == 0
-        handed: JSON = {"metadata": {"annotations": {names.MANAGED_BY: "sim"}}}
-        for machine in await cluster.all(MACHINES):
-            await cluster.api.patch(MACHINES.ref(machine["metadata"]["name"]), handed)
+    async with simulated.start_sim(
+        tmp_path / "b", FAST, "--load=-", stdin=dump.encode()
+    ) as cluster:
+        assert cluster.up_event["machines"] == 0
+        adopt_patch: JSON = {"metadata": {"annotations": {names.MANAGED_BY: "sim"}}}
+        for machine in await cluster.list_all(MACHINES):
+            await cluster.api.patch(MACHINES.ref(machine["metadata"]["name"]), adopt_patch)
         node = await busy_node(cluster)
         assert node.endswith(".internal")
         await cluster.api.delete(NODES.ref(node))
-        await until_gone(cluster, node)
+        await wait_until_node_gone(cluster, node)
         await cluster.api.delete(CART)
         ttl: JSON = {"spec": {"ttlSecondsAfterEmpty": 30}}
         await cluster.api.patch(OWNERS.ref("general"), ttl)
 
         async def are_gone() -> bool:
-            return not await cluster.all(NODES) and not await cluster.all(MACHINES)
+            return not await cluster.list_all(NODES) and not await cluster.list_all(MACHINES)
 
-        await until("no nodes, no machines", are_gone)
+        await wait_until("no nodes, no machines", are_gone)
         await cluster.stop()
 
-    assert "4 machines get simulated instances in place of those of aws\n" in cluster.errors
-    hand_over = f"kubectl annotate machines --all {names.MANAGED_BY}=sim"
-    assert f"no Machine is handed to unmoor: `{hand_over}` does it\n" in cluster.errors
-    told = cluster.texts("unmoor")
-    assert sum(text.startswith("told the cloud to end sim:///") for text in told) == 4
+    assert "4 machines get simulated instances in place of those of aws\n" in cluster.stderr
+    adopt_command = f"kubectl annotate machines --all {names.MANAGED_BY}=sim"
+    assert f"no Machine is handed to unmoor: `{adopt_command}` does it\n" in cluster.stderr
+    messages = cluster.messages_from("unmoor")
+    assert sum(text.startswith("told the cloud to end sim:///") for text in messages) == 4
 
 
-async def test_faults_befall_it_and_are_counted(tmp_path: Path) -> None:
-    async with simulated.up(
+async def test_faults_are_injected_and_counted(tmp_path: Path) -> None:
+    async with simulated.start_sim(
         tmp_path / "kubeconfig", "--speed=100", "--faults=api-conflict,server"
     ) as cluster:
 
-        async def is_told() -> bool:
-            return bool(cluster.texts("fault"))
+        async def is_reported() -> bool:
+            return bool(cluster.messages_from("fault"))
 
-        await until("a fault", is_told)
+        await wait_until("a fault", is_reported)
         await cluster.stop()
 
-    assert cluster.said[-1]["faults"]["server-restart"] >= 1
+    assert cluster.events[-1]["faults"]["server-restart"] >= 1
 
 
-async def test_the_loop_is_in_step_with_the_clock_of_its_users(tmp_path: Path) -> None:
-    """At speed 1 what a client stamps and what the server stamps can be compared."""
-    async with simulated.up(tmp_path / "kubeconfig") as cluster:
-        ours = SystemClock()
+async def test_cluster_clock_matches_host_clock(tmp_path: Path) -> None:
+    """At speed 1, client and server timestamps are comparable."""
+    async with simulated.start_sim(tmp_path / "kubeconfig") as cluster:
+        host_clock = SystemClock()
         ref = KINDS["ConfigMap"].ref("a", "default")
-        before = ours.now().wall
-        made = await cluster.api.create(ref, {"metadata": {"name": "a", "namespace": "default"}})
-        after = ours.now().wall
+        before = host_clock.now().wall
+        created = await cluster.api.create(ref, {"metadata": {"name": "a", "namespace": "default"}})
+        after = host_clock.now().wall
 
-    stamp = made["metadata"]["creationTimestamp"]
+    stamp = created["metadata"]["creationTimestamp"]
     assert f"{before:%Y-%m-%dT%H:%M:%SZ}" <= stamp <= f"{after:%Y-%m-%dT%H:%M:%SZ}"
 
 
-async def test_only_its_own_file_is_written_and_only_while_it_runs(tmp_path: Path) -> None:
+async def test_kubeconfig_is_locked_only_while_running(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
-    async with simulated.up(path, "--empty") as cluster:
-        port = cluster.first["server"].rpartition(":")[2]
-        taken = await refused(f"--port={port}", f"--kubeconfig={tmp_path / 'other'}")
-        same = await refused("--port=0", f"--kubeconfig={path}")
+    async with simulated.start_sim(path, "--empty") as cluster:
+        port = cluster.up_event["server"].rpartition(":")[2]
+        taken = await run_expecting_failure(f"--port={port}", f"--kubeconfig={tmp_path / 'other'}")
+        same = await run_expecting_failure("--port=0", f"--kubeconfig={path}")
         assert path.stat().st_mode & 0o777 == 0o600
 
     assert f"--port: 127.0.0.1:{port} cannot be listened on: Address already in use" in taken
     assert not (tmp_path / "other").exists()
     assert "is that of an `unmoor sim up` which is running" in same
-    # It was killed, so the file is still there, and in nobody's way.
+    # The process was killed, so the file remains but is no longer locked.
     assert path.exists()
-    async with simulated.up(path, "--empty") as cluster:
-        assert await cluster.all(NODES) == ()
+    async with simulated.start_sim(path, "--empty") as cluster:
+        assert await cluster.list_all(NODES) == ()
         with pytest.raises(ApiError):
             await cluster.api.get(NODES.ref("nobody"))

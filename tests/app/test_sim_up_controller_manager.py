@@ -1,4 +1,4 @@
-"""``unmoor sim up`` takes the controller manager's options, and serves its counters."""
+"""``unmoor sim up`` accepts kube-controller-manager's options and serves its counters."""
 
 from pathlib import Path
 
@@ -15,9 +15,11 @@ from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.sim import manifests
 
 
-def test_the_options_have_the_names_and_defaults_of_kubernetes() -> None:
+def test_options_match_kubernetes_names_and_defaults() -> None:
     def parsed(*args: str) -> ControllerManagerOptions:
-        return controller_manager.take(up.make_context("up", list(args)).params)
+        return controller_manager.pop_controller_manager_options(
+            up.make_context("up", list(args)).params
+        )
 
     assert parsed() == ControllerManagerOptions()
     assert parsed(
@@ -28,7 +30,7 @@ def test_the_options_have_the_names_and_defaults_of_kubernetes() -> None:
 
 
 @pytest.mark.parametrize("gates", ["Other=true", "NodeOutOfServiceVolumeDetach"])
-def test_a_wrong_gate_is_refused(gates: str) -> None:
+def test_invalid_feature_gate_is_rejected(gates: str) -> None:
     result = CliRunner().invoke(up, ["--empty", f"--feature-gates={gates}"])
 
     assert result.exit_code != 0
@@ -38,20 +40,20 @@ def test_a_wrong_gate_is_refused(gates: str) -> None:
 async def test_pods_over_the_threshold_are_deleted_and_counted(tmp_path: Path) -> None:
     path = tmp_path / "kubeconfig"
     flags = ("--empty", "--no-controller", "--speed=100", "--terminated-pod-gc-threshold=1")
-    async with simulated.up(path, *flags) as cluster:
+    async with simulated.start_sim(path, *flags) as cluster:
         for name in "ab":
-            ref, body = manifests.pod(name, "default", manifests.pod_spec())
+            ref, body = manifests.bare_pod(name, "default", manifests.pod_spec())
             await cluster.api.create(ref, body)
             await cluster.api.patch(ref, {"status": {"phase": "Failed"}}, subresource="status")
 
         async def is_one_left() -> bool:
-            return len(await cluster.all(PODS)) == 1
+            return len(await cluster.list_all(PODS)) == 1
 
-        await simulated.until("one pod", is_one_left)
+        await simulated.wait_until("one pod", is_one_left)
         token = yaml.safe_load(path.read_text())["users"][0]["user"]["token"]
-        url, headers = f"{cluster.first['server']}/metrics", {"Authorization": f"Bearer {token}"}
-        async with aiohttp.request("GET", url, headers=headers, ssl=False) as answer:
-            text = await answer.text()
+        url, headers = f"{cluster.up_event['server']}/metrics", {"Authorization": f"Bearer {token}"}
+        async with aiohttp.request("GET", url, headers=headers, ssl=False) as response:
+            text = await response.text()
 
     labels = '{namespace="default",reason="terminated"}'
     assert text == f"pod_gc_collector_force_delete_pods_total{labels} 1\n"

@@ -1,4 +1,4 @@
-"""``unmoor sim up`` called wrongly: what is wrong, which value, and what to do instead."""
+"""Errors of ``unmoor sim up`` name the problem, the value and the remedy."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def call(*args: str, stdin: str = "") -> tuple[int, str]:
 
 
 @pytest.mark.parametrize(
-    ("args", "code", "said"),
+    ("args", "code", "expected"),
     [
         (["--faults=api,nodedies"], 2, "'nodedies' is no fault: write node-dies, or see"),
         (["--faults=x"], 2, "'x' is no fault: see `unmoor sim up --faults help`"),
@@ -40,19 +40,19 @@ def call(*args: str, stdin: str = "") -> tuple[int, str]:
         (["--host=nowhere.invalid"], 1, "--host: nowhere.invalid:0 cannot be listened on"),
     ],
 )
-def test_a_wrong_call(
-    args: list[str], code: int, said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_invalid_options_are_rejected(
+    args: list[str], code: int, expected: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
 
-    found = call(*args)
+    result = call(*args)
 
-    assert found[0] == code
-    assert said in found[1]
+    assert result[0] == code
+    assert expected in result[1]
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_port_that_is_taken(tmp_path: Path) -> None:
+def test_port_in_use_is_reported(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         result = CliRunner().invoke(
@@ -65,22 +65,22 @@ def test_a_port_that_is_taken(tmp_path: Path) -> None:
     )
 
 
-def test_somebody_elses_file_stays_as_it_is(tmp_path: Path) -> None:
+def test_unrelated_kubeconfig_is_not_overwritten(tmp_path: Path) -> None:
     path = tmp_path / "config"
     path.write_text("apiVersion: v1\nkind: Config\n")
 
-    code, said = call(f"--kubeconfig={path}")
+    code, output = call(f"--kubeconfig={path}")
 
     assert code == 1
-    assert f"{path} is there and was not written by `unmoor sim up`" in said
+    assert f"{path} is there and was not written by `unmoor sim up`" in output
     assert path.read_text() == "apiVersion: v1\nkind: Config\n"
 
 
 def test_the_faults_are_listed() -> None:
-    code, said = call("--faults=help")
+    code, output = call("--faults=help")
 
     assert code == 0
-    assert all(f"  {name} " in said for name in trouble.ABOUT)
+    assert all(f"  {name} " in output for name in trouble.FAULT_DESCRIPTIONS)
 
 
 def pod(**metadata: Any) -> dict[str, Any]:
@@ -89,20 +89,20 @@ def pod(**metadata: Any) -> dict[str, Any]:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
 
 
-def test_a_dump_without_owners_is_refused(tmp_path: Path) -> None:
-    """The garbage collector would take its pods away at once."""
+def test_dump_without_owners_is_rejected(tmp_path: Path) -> None:
+    """The garbage collector would delete its pods immediately."""
     owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u-0"}
     dump = {"kind": "List", "apiVersion": "v1", "items": [pod(ownerReferences=[owner])]}
 
-    code, said = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
+    code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
 
     assert code == 1
-    assert "pod/default/web-1 belongs to replicaset/web, which is not loaded: dump all" in said
-    assert "kubectl get replicasets,deployments -A -o json" in said
+    assert "pod/default/web-1 belongs to replicaset/web, which is not loaded: dump all" in output
+    assert "kubectl get replicasets,deployments -A -o json" in output
 
 
-def test_all_owners_that_are_missing_are_named_at_once(tmp_path: Path) -> None:
-    """With the owners of those owners: nobody can say who they are."""
+def test_all_missing_owners_are_reported_together(tmp_path: Path) -> None:
+    """The suggested kinds include the owners' usual owners."""
     web = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u-0"}
     machine = {"apiVersion": "karpenter.sh/v1alpha5", "kind": "Machine", "name": "m", "uid": "u-9"}
     meta = {"name": "a", "uid": "u-2", "ownerReferences": [machine]}
@@ -110,23 +110,23 @@ def test_all_owners_that_are_missing_are_named_at_once(tmp_path: Path) -> None:
     items = [pod(ownerReferences=[web]), node]
     dump = {"kind": "List", "apiVersion": "v1", "items": items}
 
-    code, said = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
+    code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin=json.dumps(dump))
 
     assert code == 1
-    assert "pod/default/web-1 belongs to replicaset/web" in said
-    assert "node/a belongs to machine/m, which are not loaded" in said
-    assert "kubectl get replicasets,deployments,machines,provisioners -A -o json" in said
+    assert "pod/default/web-1 belongs to replicaset/web" in output
+    assert "node/a belongs to machine/m, which are not loaded" in output
+    assert "kubectl get replicasets,deployments,machines,provisioners -A -o json" in output
 
 
-def test_what_is_no_object_is_told_as_such(tmp_path: Path) -> None:
-    code, said = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin="{}")
+def test_document_without_kind_is_reported(tmp_path: Path) -> None:
+    code, output = call("--load=-", f"--kubeconfig={tmp_path / 'k'}", stdin="{}")
 
     assert code == 1
-    assert "standard input, document 1 is no Kubernetes object: it has no kind" in said
+    assert "standard input, document 1 is no Kubernetes object: it has no kind" in output
 
 
 @pytest.mark.parametrize(
-    ("wrong", "said"),
+    ("overrides", "expected"),
     [
         (
             {"spec": {"containers": "none"}},
@@ -138,11 +138,13 @@ def test_what_is_no_object_is_told_as_such(tmp_path: Path) -> None:
     ],
     ids=["types", "metadata", "no name", "version"],
 )
-def test_a_bad_object_is_named(tmp_path: Path, wrong: dict[str, Any], said: str) -> None:
+def test_invalid_object_is_reported(
+    tmp_path: Path, overrides: dict[str, Any], expected: str
+) -> None:
     file = tmp_path / "pod.json"
-    file.write_text(json.dumps({**pod(), **wrong}))
+    file.write_text(json.dumps({**pod(), **overrides}))
 
-    code, found = call(f"--load={file}", f"--kubeconfig={tmp_path / 'k'}")
+    code, output = call(f"--load={file}", f"--kubeconfig={tmp_path / 'k'}")
 
     assert code == 1
-    assert said in found
+    assert expected in output

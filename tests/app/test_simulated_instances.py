@@ -1,4 +1,4 @@
-"""Which simulated instances does a dump need?"""
+"""Simulated Instances for the Machines of a dump."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from unmoor.app.manifests import Objects
-from unmoor.app.simulated_instances import with_instances
+from unmoor.app.manifests import ManifestList
+from unmoor.app.simulated_instances import add_simulated_instances
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON
 
@@ -30,28 +30,28 @@ def node(provider_id: str = "aws:///us-east-1b/i-1", **meta: Any) -> JSON:
     return {"metadata": {"name": "ip-1.internal", **meta}, "spec": {"providerID": provider_id}}
 
 
-def dump(*bodies: JSON) -> Objects:
-    """Those with a status are machines."""
+def dump(*bodies: JSON) -> ManifestList:
+    """Objects with a status are Machines; the others are Nodes."""
     return [
         (
-            (kinds.MACHINES if "status" in one else kinds.NODES).ref(one["metadata"]["name"]),
-            one,
+            (kinds.MACHINES if "status" in obj else kinds.NODES).ref(obj["metadata"]["name"]),
+            obj,
         )
-        for one in bodies
+        for obj in bodies
     ]
 
 
-def made(objects: Objects) -> list[JSON]:
+def instances_in(objects: ManifestList) -> list[JSON]:
     return [body for ref, body in objects if ref.kind == "Instance"]
 
 
-def test_a_foreign_machine_and_its_node_are_moved_to_an_instance_of_their_shape() -> None:
+def test_foreign_machine_and_node_get_matching_simulated_instance() -> None:
     linked = {names.LINKED: "aws:///us-east-1b/i-1", names.MANAGED_BY: "prod"}
-    given = dump(machine(annotations=linked, creationTimestamp="2024"), node(labels=LABELS))
+    original = dump(machine(annotations=linked, creationTimestamp="2024"), node(labels=LABELS))
 
-    objects, replaced = with_instances(given, cluster="sim")
+    objects, replaced = add_simulated_instances(original, cluster="sim")
 
-    (instance,) = made(objects)
+    (instance,) = instances_in(objects)
     new = "sim:///us-east-1b/ip-1.internal"
     assert replaced == Counter({"aws": 1})
     assert instance["metadata"]["name"] == "ip-1.internal"
@@ -65,18 +65,18 @@ def test_a_foreign_machine_and_its_node_are_moved_to_an_instance_of_their_shape(
     assert objects[0][1]["status"]["providerID"] == new
     assert objects[0][1]["metadata"]["annotations"][names.LINKED] == new
     assert objects[1][1]["spec"]["providerID"] == new
-    assert given[1][1]["spec"]["providerID"] == "aws:///us-east-1b/i-1", "what was read is kept"
+    assert original[1][1]["spec"]["providerID"] == "aws:///us-east-1b/i-1", "what was read is kept"
 
 
 def test_a_simulated_machine_keeps_its_id() -> None:
-    given = dump(machine(provider_id="sim:///a/i-1"), node(provider_id="sim:///a/i-1"))
+    original = dump(machine(provider_id="sim:///a/i-1"), node(provider_id="sim:///a/i-1"))
 
-    objects, replaced = with_instances(given, cluster="sim")
+    objects, replaced = add_simulated_instances(original, cluster="sim")
 
-    assert objects[:2] == given
+    assert objects[:2] == original
     assert not replaced
-    assert [one["metadata"]["name"] for one in made(objects)] == ["i-1"]
-    again, _ = with_instances(objects, cluster="sim")
+    assert [obj["metadata"]["name"] for obj in instances_in(objects)] == ["i-1"]
+    again, _ = add_simulated_instances(objects, cluster="sim")
     assert again == objects, "one that is there is not made again"
 
 
@@ -85,14 +85,16 @@ def test_a_simulated_machine_keeps_its_id() -> None:
     [machine(provider_id=""), {**machine(), "metadata": {"name": "m"}}],
     ids=["not launched", "a manifest, whose status no server keeps"],
 )
-def test_a_machine_that_waits_for_its_launch_is_left_alone(body: JSON) -> None:
-    assert with_instances(dump(body), cluster="sim") == (dump(body), Counter())
+def test_unlaunched_machine_is_unchanged(body: JSON) -> None:
+    assert add_simulated_instances(dump(body), cluster="sim") == (dump(body), Counter())
 
 
 @pytest.mark.parametrize("provider_id", ["i-1", "sim:///a", "azure:///subscriptions/x/vm/0"])
-def test_without_a_node_or_labels_there_is_an_id_all_the_same(provider_id: str) -> None:
-    objects, replaced = with_instances(dump(machine(provider_id=provider_id)), cluster="sim")
+def test_machine_without_node_or_labels_still_gets_id(provider_id: str) -> None:
+    objects, replaced = add_simulated_instances(
+        dump(machine(provider_id=provider_id)), cluster="sim"
+    )
 
     assert replaced.total() == 1
     assert objects[0][1]["status"]["providerID"] == "sim:///nowhere/m"
-    assert [one["metadata"]["name"] for one in made(objects)] == ["m"]
+    assert [obj["metadata"]["name"] for obj in instances_in(objects)] == ["m"]

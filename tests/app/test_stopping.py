@@ -1,4 +1,4 @@
-"""Told to stop, a command cleans up; told again later, or after too long, it ends as it is."""
+"""A signal triggers cleanup; a later signal or a cleanup timeout forces an exit."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest
 from unmoor.app import stopping
 from unmoor.runtime import leader
 
-PATIENCE_S = 30.0
-WORK = """
+TIMEOUT_S = 30.0
+PROGRAM = """
 import asyncio, signal
-from unmoor.app import stopping
+from unmoor.app import signals
 
-stopping.SAME_S = {same_s}
+signals.DUPLICATE_SIGNAL_WINDOW_S = {same_s}
 
 async def work():
     try:
@@ -30,91 +30,91 @@ async def work():
 def put_away():
     print("puts away", flush=True)
 
-result = asyncio.run(stopping.until_stopped(work(), at_last=put_away))
+result = asyncio.run(signals.run_until_signal(work(), on_force_exit=put_away))
 {tail}
 print(result, flush=True)
 """
 HANGS = "await asyncio.Event().wait()"
-AGAIN = "signal.raise_signal(signal.{name})"
-NOTHING_S = 0.0
-"""``SAME_S``, when whatever follows is to come later; else it is ``PATIENCE_S``."""
+RAISE_SIGNAL = "signal.raise_signal(signal.{name})"
+NO_WINDOW_S = 0.0
+"""A duplicate-signal window with which every further signal forces an exit."""
 
 
-async def told(
+async def run_and_signal(
     clean_up: str,
-    number: signal.Signals,
+    signum: signal.Signals,
     *,
     begin: str = "pass",
     tail: str = "",
-    same_s: float = PATIENCE_S,
-    under: tuple[str, ...] = (),
+    same_s: float = TIMEOUT_S,
+    wrapper: tuple[str, ...] = (),
 ) -> tuple[int, list[str], float]:
-    """Exit code, what was printed, and seconds from the signal to the end."""
+    """Return the exit code, the output lines and the seconds from signal to exit."""
     process = await asyncio.create_subprocess_exec(
-        *under,
+        *wrapper,
         sys.executable,
         "-c",
-        WORK.format(begin=begin, clean_up=clean_up, tail=tail, same_s=same_s),
+        PROGRAM.format(begin=begin, clean_up=clean_up, tail=tail, same_s=same_s),
         stdout=asyncio.subprocess.PIPE,
     )
     assert process.stdout is not None
     clock = asyncio.get_running_loop()
     try:
-        line = await asyncio.wait_for(process.stdout.readline(), PATIENCE_S)
-        begun_s = clock.time()
-        process.send_signal(number)
-        rest = await asyncio.wait_for(process.stdout.read(), PATIENCE_S)
-        code = await asyncio.wait_for(process.wait(), PATIENCE_S)
+        line = await asyncio.wait_for(process.stdout.readline(), TIMEOUT_S)
+        started_s = clock.time()
+        process.send_signal(signum)
+        remaining = await asyncio.wait_for(process.stdout.read(), TIMEOUT_S)
+        code = await asyncio.wait_for(process.wait(), TIMEOUT_S)
     finally:
         if process.returncode is None:
             process.kill()
-    return code, (line + rest).decode().split("\n"), clock.time() - begun_s
+    return code, (line + remaining).decode().split("\n"), clock.time() - started_s
 
 
-@pytest.mark.parametrize("number", stopping.SIGNALS)
-async def test_a_clean_up_is_waited_for(number: signal.Signals) -> None:
-    code, said, _ = await told("await asyncio.sleep(0)", number)
+@pytest.mark.parametrize("signum", stopping.STOP_SIGNALS)
+async def test_cleanup_runs_to_completion(signum: signal.Signals) -> None:
+    code, output, _ = await run_and_signal("await asyncio.sleep(0)", signum)
 
-    assert (code, said) == (0, ["works", "cleans up", "None", ""])
-
-
-async def test_under_nohup_a_closed_terminal_is_survived() -> None:
-    begin = f"{AGAIN.format(name='SIGHUP')}; [await asyncio.sleep(0) for _ in range(20)]"
-
-    code, said, _ = await told("pass", signal.SIGTERM, begin=begin, under=("nohup",))
-
-    assert (code, said) == (0, ["works", "cleans up", "None", ""])
+    assert (code, output) == (0, ["works", "cleans up", "None", ""])
 
 
-async def test_one_that_hangs_is_cut_off() -> None:
-    code, said, took_s = await told(HANGS, signal.SIGTERM)
+async def test_sighup_is_ignored_under_nohup() -> None:
+    begin = f"{RAISE_SIGNAL.format(name='SIGHUP')}; [await asyncio.sleep(0) for _ in range(20)]"
 
-    assert (code, said) == (1, ["works", "cleans up", "puts away", ""])
-    assert took_s >= stopping.STOP_S
+    code, output, _ = await run_and_signal("pass", signal.SIGTERM, begin=begin, wrapper=("nohup",))
 
-
-@pytest.mark.parametrize("second", stopping.SIGNALS)
-async def test_a_signal_right_after_the_first_is_the_same_one(second: signal.Signals) -> None:
-    """`timeout` tells the process and then its group; the second may come at the very end."""
-    again = AGAIN.format(name=second.name)
-
-    code, said, _ = await told(again, signal.SIGINT, tail=again)
-
-    assert (code, said) == (0, ["works", "cleans up", "None", ""])
+    assert (code, output) == (0, ["works", "cleans up", "None", ""])
 
 
-@pytest.mark.parametrize("second", stopping.SIGNALS)
-async def test_a_later_one_ends_it_as_it_is_whatever_hangs(second: signal.Signals) -> None:
-    again = AGAIN.format(name=second.name)
+async def test_hanging_cleanup_forces_exit() -> None:
+    code, output, duration_s = await run_and_signal(HANGS, signal.SIGTERM)
 
-    code, said, _ = await told(again, signal.SIGINT, same_s=NOTHING_S)
+    assert (code, output) == (1, ["works", "cleans up", "puts away", ""])
+    assert duration_s >= stopping.STOP_TIMEOUT_S
 
-    assert (code, said) == (128 + second, ["works", "cleans up", "puts away", ""])
+
+@pytest.mark.parametrize("second", stopping.STOP_SIGNALS)
+async def test_immediate_second_signal_is_a_duplicate(second: signal.Signals) -> None:
+    """`timeout` signals the process and then its group; the second may arrive just before exit."""
+    raise_signal = RAISE_SIGNAL.format(name=second.name)
+
+    code, output, _ = await run_and_signal(raise_signal, signal.SIGINT, tail=raise_signal)
+
+    assert (code, output) == (0, ["works", "cleans up", "None", ""])
+
+
+@pytest.mark.parametrize("second", stopping.STOP_SIGNALS)
+async def test_later_signal_forces_exit(second: signal.Signals) -> None:
+    raise_signal = RAISE_SIGNAL.format(name=second.name)
+
+    code, output, _ = await run_and_signal(raise_signal, signal.SIGINT, same_s=NO_WINDOW_S)
+
+    assert (code, output) == (128 + second, ["works", "cleans up", "puts away", ""])
 
 
 @pytest.mark.parametrize("second", ["SIGTERM", "SIGINT"])
-async def test_nor_does_one_end_it_when_python_has_given_its_handlers_up(second: str) -> None:
-    """What is alive until the interpreter is gone sends it: nothing of Python's hears it then."""
+async def test_duplicate_signal_during_interpreter_shutdown_is_ignored(second: str) -> None:
+    """A destructor sends it after Python has reset its signal handlers."""
     last = f"""
 class Last:
     def __del__(self, kill=__import__("os").kill, me=__import__("os").getpid()):
@@ -122,18 +122,20 @@ class Last:
 last = Last()
 """
 
-    code, said, _ = await told("pass", signal.SIGTERM, tail=last)
+    code, output, _ = await run_and_signal("pass", signal.SIGTERM, tail=last)
 
-    assert (code, said) == (0, ["works", "cleans up", "None", ""])
-
-
-async def test_a_later_one_ends_it_at_the_very_end_too() -> None:
-    again = AGAIN.format(name="SIGTERM")
-
-    code, said, _ = await told("pass", signal.SIGINT, tail=again, same_s=NOTHING_S)
-
-    assert (code, said) == (128 + signal.SIGTERM, ["works", "cleans up", "puts away", ""])
+    assert (code, output) == (0, ["works", "cleans up", "None", ""])
 
 
-def test_giving_the_lease_up_is_given_up_before_the_process_is_cut_off() -> None:
-    assert leader.RELEASE_LIMIT_S < stopping.STOP_S
+async def test_later_signal_forces_exit_after_work_has_finished() -> None:
+    raise_signal = RAISE_SIGNAL.format(name="SIGTERM")
+
+    code, output, _ = await run_and_signal(
+        "pass", signal.SIGINT, tail=raise_signal, same_s=NO_WINDOW_S
+    )
+
+    assert (code, output) == (128 + signal.SIGTERM, ["works", "cleans up", "puts away", ""])
+
+
+def test_lease_release_timeout_is_below_stop_timeout() -> None:
+    assert leader.RELEASE_TIMEOUT_S < stopping.STOP_TIMEOUT_S

@@ -1,6 +1,6 @@
-"""``unmoor swarm``: lines in the order of the seeds, the same on any run; how to replay a failure.
+"""``unmoor swarm``: deterministic output in seed order, and replay commands.
 
-What a world is, and that bugs are found, is tried in ``tests/sim``.
+``tests/sim`` covers the simulations themselves.
 """
 
 import json
@@ -17,7 +17,7 @@ SHORT = ("--hours", "0.05")
 
 
 def swarm(*args: str, hash_seed: str = "1") -> list[str]:
-    done = subprocess.run(
+    result = subprocess.run(
         [UNMOOR, "swarm", *args],
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
         capture_output=True,
@@ -25,26 +25,26 @@ def swarm(*args: str, hash_seed: str = "1") -> list[str]:
         check=False,
         timeout=100,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert done.stderr == ""
-    return done.stdout.splitlines()
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert result.stderr == ""
+    return result.stdout.splitlines()
 
 
 @pytest.mark.slow
-def test_two_runs_are_equal_whatever_the_hash_seed_and_the_number_of_processes() -> None:
-    one = swarm("--seeds", "1-3", *SHORT, "-j", "1")
-    other = swarm("--seeds", "1-3", *SHORT, "-j", "2", hash_seed="2")
+def test_output_is_independent_of_hash_seed_and_process_count() -> None:
+    serial = swarm("--seeds", "1-3", *SHORT, "-j", "1")
+    parallel = swarm("--seeds", "1-3", *SHORT, "-j", "2", hash_seed="2")
 
-    assert one == other
-    assert [line.split()[0] for line in one[:-1]] == ["seed=1", "seed=2", "seed=3"]
-    assert one[-1].startswith("3 seeds, 0 failed, trace ")
+    assert serial == parallel
+    assert [line.split()[0] for line in serial[:-1]] == ["seed=1", "seed=2", "seed=3"]
+    assert serial[-1].startswith("3 seeds, 0 failed, trace ")
 
 
-def test_a_broken_rule_tells_its_story_and_how_to_replay_it(
+def test_violation_prints_trace_and_replay_command(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    command.tell(
-        SeedResult(48, ok=False, summary="seed=48 broke", trace_hash="x", story="a\nb"), 2.5
+    command.print_seed_result(
+        SeedResult(48, ok=False, summary="seed=48 broke", trace_hash="x", trace="a\nb"), 2.5
     )
 
     assert capsys.readouterr().out.splitlines() == [
@@ -55,23 +55,25 @@ def test_a_broken_rule_tells_its_story_and_how_to_replay_it(
     ]
 
 
-def test_a_shutdown_world_is_replayed_as_one(capsys: pytest.CaptureFixture[str]) -> None:
-    command.tell(SeedResult(7, ok=False, summary="", trace_hash=""), 0.5, shutdowns=True)
+def test_shutdown_seed_replays_with_shutdowns_flag(capsys: pytest.CaptureFixture[str]) -> None:
+    command.print_seed_result(
+        SeedResult(7, ok=False, summary="", trace_hash=""), 0.5, shutdowns=True
+    )
 
     assert "replay: unmoor swarm --shutdowns --seeds 7 --hours 0.5" in capsys.readouterr().out
 
 
 def test_json_ends_with_the_combined_hash() -> None:
-    told = [json.loads(line) for line in swarm("--seeds", "4", *SHORT, "-o", "json")]
+    records = [json.loads(line) for line in swarm("--seeds", "4", *SHORT, "-o", "json")]
 
-    assert [one.get("seed") for one in told] == [4, None]
-    assert told[0]["ok"] is True
-    assert told[1]["failed"] == []
-    assert len(told[1]["trace_hash"]) == 64
+    assert [record.get("seed") for record in records] == [4, None]
+    assert records[0]["ok"] is True
+    assert records[1]["failed"] == []
+    assert len(records[1]["trace_hash"]) == 64
 
 
-def test_with_coverage_it_fails_for_what_no_world_has_met() -> None:
-    done = subprocess.run(
+def test_coverage_fails_if_a_case_never_occurred() -> None:
+    result = subprocess.run(
         [UNMOOR, "swarm", "--seeds", "4", *SHORT, "--coverage"],
         capture_output=True,
         text=True,
@@ -79,7 +81,7 @@ def test_with_coverage_it_fails_for_what_no_world_has_met() -> None:
         timeout=100,
     )
 
-    assert done.returncode == 1
-    assert "faults: api lost_request" in done.stdout
-    assert "no world has met " in done.stderr
-    assert "play more seeds" in done.stderr
+    assert result.returncode == 1
+    assert "faults: api lost_request" in result.stdout
+    assert "no world has met " in result.stderr
+    assert "play more seeds" in result.stderr

@@ -1,52 +1,52 @@
-"""What was said is known for a while, of so many things and no more."""
+"""Message deduplication and its memory bounds."""
 
 from __future__ import annotations
 
 import pytest
 
 from unmoor.app import told
-from unmoor.app.told import Told
+from unmoor.app.told import Deduplicator
 
 
-def test_what_is_said_with_something_else_is_not_pushed_out() -> None:
-    memory = Told()
+def test_messages_reported_together_are_all_remembered() -> None:
+    deduplicator = Deduplicator()
 
-    assert memory.news("a", ("x", "y"), now_s=0, again_s=60) == ["x", "y"]
-    assert memory.news("a", ("y", "x"), now_s=1, again_s=60) == []
-    assert memory.news("b", ("x",), now_s=1, again_s=60) == ["x"]
-
-
-@pytest.mark.parametrize(("kept", "news"), [(0, ["x"]), (1, [])])
-def test_coming_back_is_news_unless_the_others_are_kept(kept: int, news: list[str]) -> None:
-    memory = Told(kept)
-    for at_s, words in enumerate("xyxy"):
-        memory.news("a", (words,), now_s=at_s, again_s=60)
-
-    assert memory.news("a", ("x",), now_s=5, again_s=60) == news
+    assert deduplicator.filter_new("a", ("x", "y"), now_s=0, repeat_s=60) == ["x", "y"]
+    assert deduplicator.filter_new("a", ("y", "x"), now_s=1, repeat_s=60) == []
+    assert deduplicator.filter_new("b", ("x",), now_s=1, repeat_s=60) == ["x"]
 
 
-def test_no_more_than_a_few_are_kept() -> None:
-    memory = Told(2)
-    for at_s, words in enumerate("wxyz"):
-        memory.news("a", (words,), now_s=at_s, again_s=60)
+@pytest.mark.parametrize(("history", "expected"), [(0, ["x"]), (1, [])])
+def test_returning_message_is_new_unless_in_history(history: int, expected: list[str]) -> None:
+    deduplicator = Deduplicator(history)
+    for at_s, message in enumerate("xyxy"):
+        deduplicator.filter_new("a", (message,), now_s=at_s, repeat_s=60)
 
-    assert memory.news("a", ("x",), now_s=5, again_s=60) == []
-    assert memory.news("a", ("w",), now_s=5, again_s=60) == ["w"]
-
-
-def test_what_is_over_is_news_when_it_comes_again() -> None:
-    memory = Told(4)
-    memory.news("a", ("x",), now_s=0, again_s=60)
-    memory.forget("a")
-    memory.forget("never said")
-
-    assert memory.news("a", ("x",), now_s=1, again_s=60) == ["x"]
+    assert deduplicator.filter_new("a", ("x",), now_s=5, repeat_s=60) == expected
 
 
-def test_of_the_thing_unmentioned_for_longest_nothing_is_known() -> None:
-    memory = Told()
-    for number in range(told.ABOUT_MAX + 1):
-        memory.news(number, ("x",), now_s=0, again_s=60)
+def test_history_is_bounded() -> None:
+    deduplicator = Deduplicator(2)
+    for at_s, message in enumerate("wxyz"):
+        deduplicator.filter_new("a", (message,), now_s=at_s, repeat_s=60)
 
-    assert memory.news(0, ("x",), now_s=1, again_s=60) == ["x"]
-    assert memory.news(told.ABOUT_MAX, ("x",), now_s=1, again_s=60) == []
+    assert deduplicator.filter_new("a", ("x",), now_s=5, repeat_s=60) == []
+    assert deduplicator.filter_new("a", ("w",), now_s=5, repeat_s=60) == ["w"]
+
+
+def test_forgotten_key_is_reported_again() -> None:
+    deduplicator = Deduplicator(4)
+    deduplicator.filter_new("a", ("x",), now_s=0, repeat_s=60)
+    deduplicator.forget("a")
+    deduplicator.forget("never said")
+
+    assert deduplicator.filter_new("a", ("x",), now_s=1, repeat_s=60) == ["x"]
+
+
+def test_least_recently_used_key_is_evicted() -> None:
+    deduplicator = Deduplicator()
+    for number in range(told.MAX_DEDUPE_KEYS + 1):
+        deduplicator.filter_new(number, ("x",), now_s=0, repeat_s=60)
+
+    assert deduplicator.filter_new(0, ("x",), now_s=1, repeat_s=60) == ["x"]
+    assert deduplicator.filter_new(told.MAX_DEDUPE_KEYS, ("x",), now_s=1, repeat_s=60) == []

@@ -10,7 +10,7 @@ from unmoor.model import names
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.instance import LaunchRequest
 from unmoor.model.node_class import NodeClass
-from unmoor.model.selection import Wish
+from unmoor.model.selection import SelectorTerms
 from unmoor.model.settings import Settings
 
 CLUSTER = "shop"
@@ -77,14 +77,14 @@ class Account:
         self.settings = replace(self.settings, aws=replace(self.settings.aws, **aws_settings))
 
     def live_instances(self):
-        """Ask moto itself, so that lag does not hide an instance."""
+        """Query moto directly, so that simulated lag does not hide an instance."""
         state = {"Name": "instance-state-name", "Values": ["pending", "running", "stopped"]}
         reservations = self.aws.boto("ec2").describe_instances(Filters=[state])["Reservations"]
         return {item["InstanceId"]: item for group in reservations for item in group["Instances"]}
 
 
 def node_class(family="AL2023", **fields):
-    selectors = Wish(family=family, subnets=SELECTOR, security_groups=SELECTOR)
+    selectors = SelectorTerms(family=family, subnets=SELECTOR, security_groups=SELECTOR)
     return NodeClass(**{"name": "default", "ami_family": family, "selectors": selectors, **fields})
 
 

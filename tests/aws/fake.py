@@ -1,7 +1,7 @@
 """A proxy in front of moto that adds what moto lacks: faults, paging, prices and SSM aliases.
 
-moto checks the shape of requests and holds the account. ``fake_fleets`` adds stock-outs, client
-tokens and eventual consistency.
+moto validates requests and holds the account. ``fake_fleets`` adds capacity errors, client tokens
+and eventual consistency.
 """
 
 import asyncio
@@ -32,7 +32,7 @@ INSTANCE_TYPES = (
     *("c6a.large", "c6a.xlarge", "c6a.2xlarge", "c6g.large", "g4dn.xlarge"),
     *("m5.large", "m5.xlarge", "m5.2xlarge", "m5.4xlarge", "m5.metal", "m6g.large", "r6i.large"),
 )
-SPOT_SHARE = 0.4
+SPOT_PRICE_RATIO = 0.4
 PAGED = {
     "ec2:DescribeInstanceTypes": "InstanceTypes",
     "ec2:DescribeInstanceTypeOfferings": "InstanceTypeOfferings",
@@ -73,7 +73,7 @@ class Call(NamedTuple):
 
 
 class DropConnection(Exception):
-    """Raised by a handler to close the connection without an answer."""
+    """Raised by a handler to close the connection without a response."""
 
 
 class FakeAws:
@@ -99,7 +99,7 @@ class FakeAws:
             if kind.name in INSTANCE_TYPES
         }
         self.spot_prices = {
-            (name, zone): round(price * (SPOT_SHARE + index / 100), 5)
+            (name, zone): round(price * (SPOT_PRICE_RATIO + index / 100), 5)
             for name, price in self.on_demand_prices.items()
             for index, zone in enumerate(ZONES)
         }
@@ -182,7 +182,7 @@ class FakeAws:
         return [call.params for call in self.calls if call.action == action]
 
     def fail(self, action, code, times=1, status=400, message=""):
-        """Answer the next calls of an action ("*": of any) with an error; ``times=0`` ends that."""
+        """Fail the next calls of an action ("*": any action); ``times=0`` clears the fault."""
         self._faults[action] = [times, ServiceError(code, message, status)]
 
     def answer(self, method, path, headers, body):
@@ -221,8 +221,8 @@ class FakeAws:
     def _to_moto(self, method, path, headers, body):
         connection = http.client.HTTPConnection("127.0.0.1", self.moto_port)
         try:
-            kept = {key: value for key, value in headers.items() if key.lower() != "host"}
-            connection.request(method, path, body, kept)
+            forwarded = {key: value for key, value in headers.items() if key.lower() != "host"}
+            connection.request(method, path, body, forwarded)
             response = connection.getresponse()
             return response.status, response.read()
         finally:
@@ -270,12 +270,14 @@ class FakeAws:
         return {"Parameter": {"Name": name, "Value": self.ssm_parameters[name]}}
 
     def _get_parameters(self, params):
-        known = self.ssm_parameters
+        parameters = self.ssm_parameters
         return {
             "Parameters": [
-                {"Name": name, "Value": known[name]} for name in params["Names"] if name in known
+                {"Name": name, "Value": parameters[name]}
+                for name in params["Names"]
+                if name in parameters
             ],
-            "InvalidParameters": [name for name in params["Names"] if name not in known],
+            "InvalidParameters": [name for name in params["Names"] if name not in parameters],
         }
 
 
@@ -286,14 +288,14 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         try:
-            status, answer = self.server.aws.answer(self.command, self.path, self.headers, body)
+            status, response = self.server.aws.answer(self.command, self.path, self.headers, body)
         except DropConnection:
             self.close_connection = True
             return
         self.send_response(status)
-        self.send_header("Content-Length", str(len(answer)))
+        self.send_header("Content-Length", str(len(response)))
         self.end_headers()
-        self.wfile.write(answer)
+        self.wfile.write(response)
 
     do_GET = do_POST  # noqa: N815 - the name that http.server looks for
 

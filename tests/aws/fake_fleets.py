@@ -1,4 +1,4 @@
-"""What moto's CreateFleet lacks: choice by price, stock-outs, client tokens and lagging reads."""
+"""Adds price-based choice, capacity errors, client tokens and lag to moto's CreateFleet."""
 
 import base64
 import threading
@@ -26,14 +26,14 @@ class Launch(NamedTuple):
 
 
 class Fleets:
-    """``stock_outs`` maps (type, zone, capacity type) patterns to an error code.
+    """``capacity_errors`` maps (type, zone, capacity type) patterns to an error code.
 
     ``lag_s``: how long a new instance is unknown to every call but CreateFleet.
     """
 
     def __init__(self, aws):
         self.aws = aws
-        self.stock_outs = {}
+        self.capacity_errors = {}
         self.lag_s = 0.0
         self.launches = {}
         self._by_token = {}
@@ -47,7 +47,7 @@ class Fleets:
 
     def sell_out(self, instance_type="*", zone="*", capacity_type="*", code=""):
         pattern = (instance_type, zone, capacity_type)
-        self.stock_outs[pattern] = code or "InsufficientInstanceCapacity"
+        self.capacity_errors[pattern] = code or "InsufficientInstanceCapacity"
 
     def create_fleet(self, params):
         with self._lock:
@@ -72,7 +72,7 @@ class Fleets:
         errors = []
         for option in options:
             result = {"LaunchTemplateAndOverrides": option, "Lifecycle": capacity_type}
-            if code := self._stock_out(option["Overrides"], capacity_type):
+            if code := self._capacity_error(option["Overrides"], capacity_type):
                 errors.append(result | {"ErrorCode": code, "ErrorMessage": f"{code} (fake)"})
                 continue
             instance = {
@@ -88,11 +88,11 @@ class Fleets:
             return self.aws.spot_prices.get((name, override["AvailabilityZone"]), 1e9)
         return self.aws.on_demand_prices.get(name, 1e9)
 
-    def _stock_out(self, override, capacity_type):
+    def _capacity_error(self, override, capacity_type):
         offering = (override["InstanceType"], override["AvailabilityZone"], capacity_type)
         codes = (
             code
-            for pattern, code in self.stock_outs.items()
+            for pattern, code in self.capacity_errors.items()
             if all(map(fnmatchcase, offering, pattern))
         )
         return next(codes, "")

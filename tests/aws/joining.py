@@ -145,8 +145,8 @@ def _read_scripts(scripts):
     if not any(calls):
         raise ValueError("no script calls /etc/eks/bootstrap.sh")
     # shlex reads a line continuation as a word that holds a newline.
-    name, *words = (word for word in shlex.split(next(filter(None, calls))[1]) if word != "\n")
-    options = dict(zip(words[::2], words[1::2], strict=True))
+    name, *args = (word for word in shlex.split(next(filter(None, calls))[1]) if word != "\n")
+    options = dict(zip(args[::2], args[1::2], strict=True))
     node = Bootstrap(
         name, options.get("--apiserver-endpoint", ""), options.get("--b64-cluster-ca", "")
     )

@@ -27,9 +27,9 @@ CREATED_BY = {
     "ec2:CreateLaunchTemplate": ("launch-template",),
 }
 OPERATORS = {
-    "StringEquals": lambda value, wanted: value in wanted,
-    "StringLike": lambda value, wanted: (
-        value is not None and any(fnmatchcase(value, pattern) for pattern in wanted)
+    "StringEquals": lambda value, allowed: value in allowed,
+    "StringLike": lambda value, allowed: (
+        value is not None and any(fnmatchcase(value, pattern) for pattern in allowed)
     ),
 }
 
@@ -78,9 +78,9 @@ class Stack:
             and action in statement["Action"]
             and any(fnmatchcase(resource, pattern) for pattern in _as_list(statement["Resource"]))
             and all(
-                OPERATORS[operator]((context or {}).get(key), _as_list(wanted))
+                OPERATORS[operator]((context or {}).get(key), _as_list(allowed))
                 for operator, tests in statement.get("Condition", {}).items()
-                for key, wanted in tests.items()
+                for key, allowed in tests.items()
             )
             for statement in self.statements
         )

@@ -84,7 +84,7 @@ def test_missing_region_names_the_variable(aws, monkeypatch):
         AwsClient(AWSSettings, aws.clock)
 
 
-def test_malformed_region_is_refused_at_start(aws, monkeypatch):
+def test_malformed_region_is_rejected_at_start(aws, monkeypatch):
     monkeypatch.setenv("AWS_REGION", "us east")
 
     with pytest.raises(CloudError, match="'us east' is not a region; set AWS_REGION"):

@@ -18,17 +18,17 @@ class AwsEnvironment:
         self.cloud, self.clock, self.cluster = cloud, account.aws.clock, account.cluster
         self._fleets, self._ec2 = account.aws.fleets, account.aws.boto("ec2")
 
-    async def sell_out(self, instance_type, zone, capacity_type):
-        self._fleets.sell_out(instance_type, zone, capacity_type)
+    async def make_unavailable(self, instance_type, zone, capacity_type):
+        self._fleets.exhaust_capacity(instance_type, zone, capacity_type)
 
-    async def restock(self):
-        self._fleets.stock_outs.clear()
+    async def restore_capacity(self):
+        self._fleets.capacity_errors.clear()
 
     async def set_power(self, provider_id, *, is_on):
         change = self._ec2.start_instances if is_on else self._ec2.stop_instances
         change(InstanceIds=[provider_id.rpartition("/")[2]])
 
-    async def pull_the_plug(self, provider_id):
+    async def kill_instance(self, provider_id):
         self._ec2.terminate_instances(InstanceIds=[provider_id.rpartition("/")[2]])
 
 

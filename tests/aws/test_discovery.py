@@ -11,11 +11,11 @@ from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.discovery import Discovery
 from unmoor.model import names
 from unmoor.model.requirement import Requirements
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 from unmoor.model.settings import Settings
 from unmoor.runtime.ports import CloudError
 
-OURS = {"cluster": "shop"}
+CLUSTER_TAGS = {"cluster": "shop"}
 EKS = "/aws/service/eks/optimized-ami/1.33"
 BOTTLEROCKET = "/aws/service/bottlerocket/aws-k8s-1.33"
 GPU = {f"{names.INSTANCE_LABEL_PREFIX}gpu-count": "1"}
@@ -75,7 +75,7 @@ def tagged(resource_type, tags):
 
 @pytest.fixture
 def add_subnet(aws, vpc):
-    def add(cidr, zone="us-east-1a", tags=OURS):
+    def add(cidr, zone="us-east-1a", tags=CLUSTER_TAGS):
         created = aws.boto("ec2").create_subnet(
             VpcId=vpc, CidrBlock=cidr, AvailabilityZone=zone, **tagged("subnet", tags)
         )
@@ -86,7 +86,7 @@ def add_subnet(aws, vpc):
 
 @pytest.fixture
 def add_group(aws, vpc):
-    def add(name, tags=OURS):
+    def add(name, tags=CLUSTER_TAGS):
         created = aws.boto("ec2").create_security_group(
             VpcId=vpc, GroupName=name, Description=name, **tagged("security-group", tags)
         )
@@ -95,8 +95,8 @@ def add_group(aws, vpc):
     return add
 
 
-def network(subnets=OURS, **fields):
-    return Wish(subnets=subnets, is_launch_template=True, **fields)
+def network(subnets=CLUSTER_TAGS, **fields):
+    return SelectorTerms(subnets=subnets, is_launch_template=True, **fields)
 
 
 def publish(aws, variants):
@@ -170,7 +170,7 @@ async def test_an_empty_selector_matches_nothing(aws, discovery):
 async def test_each_variant_of_a_family_gets_its_image(aws, discovery, family):
     publish(aws, FAMILIES[family])
 
-    selection = await discovery.resolve(Wish(family=family))
+    selection = await discovery.resolve(SelectorTerms(family=family))
 
     for labels, parameter in FAMILIES[family]:
         assert image_for(selection, labels) == aws.ssm_parameters[parameter]
@@ -180,7 +180,7 @@ async def test_a_missing_variant_is_skipped_and_no_other_takes_its_place(aws, di
     publish(aws, AL2023[:1])
     aws.ssm_parameters[AL2023[3][1]] = "ami-deregistered"
 
-    selection = await discovery.resolve(Wish(family="AL2023"))
+    selection = await discovery.resolve(SelectorTerms(family="AL2023"))
 
     assert [image.name for image in selection.images] == [AL2023[0][1]]
     assert image_for(selection, AMD64 | GPU) is None
@@ -197,7 +197,7 @@ async def test_a_denied_variant_fails_the_whole_result(aws, discovery):
 
     aws.handlers["ssm:GetParameter"] = deny_arm
     with pytest.raises(CloudError, match="allow ssm:GetParameter"):
-        await discovery.resolve(Wish(family="AL2023"))
+        await discovery.resolve(SelectorTerms(family="AL2023"))
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ async def test_a_denied_variant_fails_the_whole_result(aws, discovery):
 )
 async def test_a_family_without_images_names_the_remedy(discovery, family, message):
     with pytest.raises(CloudError, match=f"^invalid: .*{message}"):
-        await discovery.resolve(Wish(family=family))
+        await discovery.resolve(SelectorTerms(family=family))
 
 
 async def test_only_default_images_need_the_kubernetes_version(aws, aws_client, clock):
@@ -217,35 +217,37 @@ async def test_only_default_images_need_the_kubernetes_version(aws, aws_client, 
     image = aws.add_image("ubuntu")
 
     with pytest.raises(CloudError, match="eks:DescribeCluster"):
-        await discovery.resolve(Wish(family="AL2023"))
-    selection = await discovery.resolve(Wish(family="Ubuntu", images={"aws-ids": image}))
+        await discovery.resolve(SelectorTerms(family="AL2023"))
+    selection = await discovery.resolve(SelectorTerms(family="Ubuntu", images={"aws-ids": image}))
     assert ids(selection.images) == [image]
 
 
 async def test_a_name_matches_own_and_amazon_images_unless_owners_are_given(aws, discovery):
-    ours = aws.add_image("node-1", owner="self", created=datetime(2025, 1, 1, tzinfo=UTC))
+    own = aws.add_image("node-1", owner="self", created=datetime(2025, 1, 1, tzinfo=UTC))
     foreign = aws.add_image(
         "node-2", owner="999999999999", created=datetime(2025, 2, 1, tzinfo=UTC)
     )
     by_name = {"aws::name": "node-*"}
 
-    assert ids((await discovery.resolve(Wish(images=by_name))).images) == [ours]
+    assert ids((await discovery.resolve(SelectorTerms(images=by_name))).images) == [own]
     assert aws.calls_to("ec2:DescribeImages")[0]["Owners"] == ["self", "amazon"]
     by_owner = by_name | {"aws::owners": "self, 999999999999"}
-    assert ids((await discovery.resolve(Wish(images=by_owner))).images) == [foreign]
+    assert ids((await discovery.resolve(SelectorTerms(images=by_owner))).images) == [foreign]
 
 
 async def test_the_newest_image_wins_for_each_architecture_and_well_known_tag(aws, discovery):
     def add(month, architecture="x86_64", tags=None):
         created = datetime(2025, month, 1, tzinfo=UTC)
-        return aws.add_image("node", architecture, created=created, tags=OURS | (tags or {}))
+        return aws.add_image(
+            "node", architecture, created=created, tags=CLUSTER_TAGS | (tags or {})
+        )
 
     add(1)
     arm, general = add(2, "arm64"), add(3, tags={"team": "web"})
     compute = add(4, tags={names.INSTANCE_CATEGORY: "c"})
     add(5, "x86_64_mac")
 
-    selection = await discovery.resolve(Wish(images=OURS))
+    selection = await discovery.resolve(SelectorTerms(images=CLUSTER_TAGS))
 
     assert ids(selection.images) == [compute, general, arm]
     assert image_for(selection, AMD64 | {names.INSTANCE_CATEGORY: "c"}) == compute
@@ -266,7 +268,9 @@ async def test_a_deprecated_image_is_the_last_choice(aws, discovery, year, expec
     }
     aws.handlers["ec2:DescribeImages"] = lambda _: {"Images": [old, new]}
 
-    assert ids((await discovery.resolve(Wish(images={"aws::name": "*"}))).images) == [expected]
+    assert ids((await discovery.resolve(SelectorTerms(images={"aws::name": "*"}))).images) == [
+        expected
+    ]
     assert aws.calls_to("ec2:DescribeImages")[0]["IncludeDeprecated"] is True
 
 
@@ -280,7 +284,7 @@ async def test_callers_share_one_call_and_its_result_for_a_minute(
     [first] = set(await asyncio.gather(*callers))
     add_subnet("10.0.1.0/24")
 
-    assert (await discovery.resolve(network(security_groups=OURS))).subnets == first.subnets
+    assert (await discovery.resolve(network(security_groups=CLUSTER_TAGS))).subnets == first.subnets
     assert len(aws.calls_to("ec2:DescribeSubnets")) == 1
     clock.advance(60)
     assert len((await discovery.resolve(network())).subnets) == 2

@@ -28,7 +28,7 @@ ALL_OPTIONS = {
     "ExtraNodeRoleArns": f"{ROLE},{ROLE}-2",
     "AssumeRoleArn": ROLE,
 }
-OURS = tags.ownership("shop")
+OWNERSHIP_TAGS = tags.ownership("shop")
 CLUSTER_TAG = {"kubernetes.io/cluster/shop": "owned"}
 PROVISIONER_TAG = {"karpenter.sh/provisioner-name": "default"}
 MAX_POLICY_CHARACTERS = 6144
@@ -109,7 +109,7 @@ def test_every_resource_that_takes_tags_has_the_ownership_tags():
     untagged = {
         name
         for name, properties in Stack("shop", WindowsNodes="true").resources.items()
-        if tags.from_api(properties.get("Tags", ())) != OURS
+        if tags.from_api(properties.get("Tags", ())) != OWNERSHIP_TAGS
     }
     assert {build_template()["Resources"][name]["Type"] for name in untagged} == {
         "AWS::IAM::InstanceProfile",
@@ -175,7 +175,7 @@ def test_windows_nodes_get_a_role_and_an_access_entry_of_their_own():
 @pytest.mark.parametrize(
     ("instance_tags", "is_allowed"),
     [
-        (OURS, True),
+        (OWNERSHIP_TAGS, True),
         (CLUSTER_TAG | PROVISIONER_TAG, True),
         (CLUSTER_TAG | {"eks:nodegroup-name": "system", "eks:cluster-name": "shop"}, False),
         (tags.ownership("other") | PROVISIONER_TAG, False),
@@ -191,7 +191,7 @@ def test_only_owned_and_adopted_instances_can_be_terminated(instance_tags, is_al
 
 
 def test_a_foreign_instance_cannot_be_tagged_as_owned():
-    context = tag_context("ResourceTag", CLUSTER_TAG) | tag_context("RequestTag", OURS)
+    context = tag_context("ResourceTag", CLUSTER_TAG) | tag_context("RequestTag", OWNERSHIP_TAGS)
     assert not Stack("shop").allows("ec2:CreateTags", ec2_arn("instance"), context)
 
 
@@ -201,7 +201,7 @@ def test_the_users_launch_template_can_be_used_but_not_deleted():
         assert stack.allows("ec2:RunInstances", ec2_arn(kind))
     assert not stack.allows("ec2:RunInstances", ec2_arn("instance"))
     assert not stack.allows("ec2:DeleteLaunchTemplate", ec2_arn("launch-template"))
-    owned = tag_context("ResourceTag", OURS)
+    owned = tag_context("ResourceTag", OWNERSHIP_TAGS)
     assert stack.allows("ec2:DeleteLaunchTemplate", ec2_arn("launch-template"), owned)
 
 
@@ -218,7 +218,7 @@ def test_other_roles_need_their_parameters():
     assert not full.allows("sts:AssumeRole", f"{ROLE}-2")
 
 
-def tagged(*kinds, values=OURS):
+def tagged(*kinds, values=OWNERSHIP_TAGS):
     return {"TagSpecifications": tags.specifications(kinds, values)}
 
 
@@ -238,8 +238,8 @@ def tagged(*kinds, values=OURS):
     ],
 )
 def test_recorded_calls_are_checked(action, params, denial):
-    found = policy.find_denial(Call(action, params, policy.REGION, "testing"))
-    assert denial in found if denial else not found
+    result = policy.find_denial(Call(action, params, policy.REGION, "testing"))
+    assert denial in result if denial else not result
 
 
 def test_unused_actions_leave_out_those_that_were_called_or_are_implied():

@@ -45,7 +45,7 @@ async def refreshed(provider, clock, after_s=12 * HOUR):
     return await provider.list()
 
 
-def find(types, name="m5.large"):
+def find_type(types, name="m5.large"):
     (kind,) = (kind for kind in types if kind.name == name)
     return kind
 
@@ -53,7 +53,7 @@ def find(types, name="m5.large"):
 def prices(types, capacity_type, name="m5.large"):
     return {
         offering.zone[-1]: offering.price_usd_per_h
-        for offering in find(types, name).offerings
+        for offering in find_type(types, name).offerings
         if offering.capacity_type == capacity_type and offering.is_available
     }
 
@@ -65,7 +65,7 @@ async def test_all_pages_are_read_and_types_equal_the_bundled_ones(aws, provider
 
     assert [kind.name for kind in types] == sorted(INSTANCE_TYPES)
     for kind in types:
-        bundled = find(catalogue.all_ec2_types(), kind.name)
+        bundled = find_type(catalogue.all_ec2_types(), kind.name)
         assert (kind.labels, kind.data_sheet) == (bundled.labels, bundled.data_sheet)
         assert kind.allocatable == bundled.allocatable
         assert len(kind.offerings) == 6
@@ -111,8 +111,8 @@ async def test_t432_prices_come_from_the_apis_and_fall_back_to_the_catalogue(aws
 
     assert prices(fallback, names.ON_DEMAND) == dict.fromkeys("abc", 0.096)
     assert prices(fallback, names.SPOT) == dict.fromkeys("abc", 0.03936)
-    assert find(fallback).price_book == BUNDLED
-    assert find(fallback).spot_book == f"{BUNDLED}, spot assumed"
+    assert find_type(fallback).price_book == BUNDLED
+    assert find_type(fallback).spot_book == f"{BUNDLED}, spot assumed"
     on_demand_line, spot_line = (entry["event"] for entry in logs)
     assert "allow pricing:GetProducts" in on_demand_line
     assert BUNDLED in on_demand_line
@@ -121,8 +121,8 @@ async def test_t432_prices_come_from_the_apis_and_fall_back_to_the_catalogue(aws
     assert prices(live, names.ON_DEMAND) == dict.fromkeys("abc", 0.2)
     assert prices(live, names.ON_DEMAND, "m5.metal") == dict.fromkeys("abc", 9.0)
     assert prices(live, names.SPOT) == {"a": 0.05, "b": 0.06}
-    assert find(live).price_book == "AWS us-east-1"
-    assert find(live).spot_book == "AWS us-east-1, spot market"
+    assert find_type(live).price_book == "AWS us-east-1"
+    assert find_type(live).spot_book == "AWS us-east-1, spot market"
     descriptions = aws.calls_to(SPOT_PRICE_HISTORY)[-1]["ProductDescriptions"]
     assert descriptions == ["Linux/UNIX", "Linux/UNIX (Amazon VPC)"]
 
@@ -157,16 +157,17 @@ async def test_zero_missing_and_unreadable_prices_are_unknown(aws, provider):
     ("region", "endpoint"),
     [("eu-west-1", "eu-central-1"), ("ap-northeast-1", "ap-south-1"), ("sa-east-1", "us-east-1")],
 )
-async def test_the_nearest_price_list_endpoint_is_asked_for_the_region(
-    aws, clock, region, endpoint
-):
+async def test_nearest_price_list_endpoint_is_queried_for_the_region(aws, clock, region, endpoint):
     types = await list_once(clock, region)
 
     calls = [call for call in aws.calls if call.action == GET_PRODUCTS]
     assert [call.region for call in calls] == [endpoint] * 2
-    wanted = {"Type": "TERM_MATCH", "Field": "regionCode", "Value": region}
-    assert all(wanted in call.params["Filters"] for call in calls)
-    assert (find(types).labels[names.REGION], find(types).price_book) == (region, f"AWS {region}")
+    expected = {"Type": "TERM_MATCH", "Field": "regionCode", "Value": region}
+    assert all(expected in call.params["Filters"] for call in calls)
+    assert (find_type(types).labels[names.REGION], find_type(types).price_book) == (
+        region,
+        f"AWS {region}",
+    )
 
 
 @pytest.mark.parametrize(
@@ -182,7 +183,7 @@ async def test_bundled_prices_are_used_where_the_price_list_has_none_in_usd(
 ):
     settings = replace(DEFAULTS, aws=AWSSettings(isolated_vpc=is_isolated))
 
-    kind = find(await list_once(clock, region, settings))
+    kind = find_type(await list_once(clock, region, settings))
 
     assert (kind.price_book, kind.spot_book) == (BUNDLED, f"{BUNDLED}, {spot_source}")
     assert not aws.calls_to(GET_PRODUCTS)
@@ -199,7 +200,7 @@ async def test_concurrent_callers_share_one_fetch_and_one_tuple(aws, provider, c
     assert len(aws.calls_to(DESCRIBE_TYPES)) == 2
 
 
-async def test_prices_follow_their_own_cadence(aws, aws_client, clock):
+async def test_prices_refresh_at_their_own_interval(aws, aws_client, clock):
     settings = replace(DEFAULTS, cadence=replace(DEFAULTS.cadence, pricing_refresh_s=HOUR))
     provider = InstanceTypeProvider(aws_client, lambda: settings, clock)
     await provider.list()
@@ -209,14 +210,14 @@ async def test_prices_follow_their_own_cadence(aws, aws_client, clock):
     assert len(aws.calls_to(DESCRIBE_TYPES)) == 1
 
 
-def hold(aws, action):
-    """Block the answers to an action; return the events (reached, release)."""
-    reached, release, answer = threading.Event(), threading.Event(), aws.handlers[action]
+def block_action(aws, action):
+    """Block the responses to an action; return the events (reached, release)."""
+    reached, release, respond = threading.Event(), threading.Event(), aws.handlers[action]
 
     def handler(params):
         reached.set()
         release.wait(20)
-        return answer(params)
+        return respond(params)
 
     aws.handlers[action] = handler
     return reached, release
@@ -224,7 +225,7 @@ def hold(aws, action):
 
 async def test_a_slow_refresh_does_not_delay_callers(aws, provider, clock):
     first = await provider.list()
-    reached, release = hold(aws, DESCRIBE_TYPES)
+    reached, release = block_action(aws, DESCRIBE_TYPES)
     aws.instance_types = ["m5.large"]
     clock.advance(12 * HOUR)
 
@@ -237,7 +238,7 @@ async def test_a_slow_refresh_does_not_delay_callers(aws, provider, clock):
 
 
 async def test_a_cancelled_caller_does_not_cancel_the_shared_fetch(aws, provider):
-    reached, release = hold(aws, DESCRIBE_TYPES)
+    reached, release = block_action(aws, DESCRIBE_TYPES)
     cancelled, waiting = asyncio.create_task(provider.list()), asyncio.create_task(provider.list())
     assert await asyncio.to_thread(reached.wait, 20)
 

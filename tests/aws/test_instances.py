@@ -37,9 +37,9 @@ async def gather(call, ids):
 async def test_t433_concurrent_reads_share_a_call_and_an_unknown_id_fails_alone(aws, instances):
     ids = run_instances(aws, 3)
 
-    *known, unknown = await gather(instances.get, [*ids, ids[0], provider_id(ZONE, "i-0")])
+    *existing, unknown = await gather(instances.get, [*ids, ids[0], provider_id(ZONE, "i-0")])
 
-    assert [instance.provider_id for instance in known] == [*ids, ids[0]]
+    assert [instance.provider_id for instance in existing] == [*ids, ids[0]]
     assert unknown.kind == "not-found"
     assert len(aws.calls) == 1
 

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.aws import events
-from tests.contract.interruptions_port import QUEUE, RULES, Sender
+from tests.contract.interruptions_port import CASES, QUEUE, Sender
 from unmoor.cloud.aws.interruptions import AwsInterruptions, parse_message
 from unmoor.model.interruption import InterruptionKind as Kind
 from unmoor.runtime.ports import CloudError
@@ -61,7 +61,7 @@ def test_message_bodies_are_classified(body, kind, instance_ids):
         ("2026-03-04T09:15:00", None),
     ],
 )
-def test_a_warning_counts_whatever_its_time_says(time, expected):
+def test_spot_warning_is_accepted_with_an_invalid_time(time, expected):
     body = json.dumps(json.loads(events.spot_warning("i-1")) | {"time": time})
 
     notice = parse_message("id", body)
@@ -113,7 +113,7 @@ async def test_t391_a_missing_queue_names_the_setting_at_start_and_later(aws, aw
         ("sqs:ReceiveMessage", "ExpiredToken", "check the controller's AWS credentials"),
     ],
 )
-async def test_t392_a_refused_call_names_the_remedy(aws, aws_client, action, code, remedy):
+async def test_t392_denied_call_names_the_remedy(aws, aws_client, action, code, remedy):
     aws.boto("sqs").create_queue(QueueName="q")
     aws.fail(action, code, status=403)
 
@@ -136,9 +136,9 @@ async def test_only_pending_scheduled_events_are_found_on_every_page(aws, aws_cl
     aws.handlers["ec2:DescribeInstanceStatus"] = lambda _: {"InstanceStatuses": statuses}
     aws.page_size = 2
 
-    found = await AwsInterruptions(aws_client).scheduled()
+    notices = await AwsInterruptions(aws_client).scheduled()
 
-    assert [(notice.instance_ids, notice.detail) for notice in found] == [
+    assert [(notice.instance_ids, notice.detail) for notice in notices] == [
         (("i-again",), "instance-retirement"),
         (("i-bare",), "system-maintenance"),
     ]
@@ -152,8 +152,8 @@ async def test_a_missing_status_permission_names_the_action(aws, aws_client):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rule", RULES)
-async def test_aws_keeps_the_contract(aws, aws_client, rule):
+@pytest.mark.parametrize("rule", CASES)
+async def test_aws_satisfies_the_contract(aws, aws_client, rule):
     sqs, statuses = aws.boto("sqs"), []
     url = sqs.create_queue(QueueName=QUEUE)["QueueUrl"]
     aws.handlers["ec2:DescribeInstanceStatus"] = lambda _: {"InstanceStatuses": statuses}

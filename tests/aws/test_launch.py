@@ -11,7 +11,7 @@ from unmoor.model.instance import OfferingName
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.node_template import BlockDevice, BlockDeviceMapping, MetadataOptions
 from unmoor.model.prices import PriceBook
-from unmoor.model.selection import Wish
+from unmoor.model.selection import SelectorTerms
 from unmoor.model.taint import Taint
 from unmoor.runtime.ports import CloudError
 
@@ -136,7 +136,9 @@ async def test_cluster_settings_replace_eks_discovery(aws, account, cloud):
     aws.fail("eks:DescribeCluster", "AccessDeniedException", times=99, status=403)
     account.configure(cluster_endpoint="https://api.example", cluster_ca_bundle="Y2E=")
     images = {"aws-ids": aws.add_image("mine", owner="self")}
-    selectors = Wish(family="AL2", images=images, subnets=SELECTOR, security_groups=SELECTOR)
+    selectors = SelectorTerms(
+        family="AL2", images=images, subnets=SELECTOR, security_groups=SELECTOR
+    )
 
     await cloud.create(launch_request(node_class=node_class("AL2", selectors=selectors)))
 
@@ -148,7 +150,9 @@ async def test_throttled_eks_discovery_launches_no_node_with_a_guessed_dns(aws, 
     aws.fail("eks:DescribeCluster", "TooManyRequestsException", times=99, status=429)
     account.configure(cluster_endpoint="https://api.example", cluster_ca_bundle="Y2E=")
     images = {"aws-ids": aws.add_image("mine", owner="self")}
-    selectors = Wish(family="AL2", images=images, subnets=SELECTOR, security_groups=SELECTOR)
+    selectors = SelectorTerms(
+        family="AL2", images=images, subnets=SELECTOR, security_groups=SELECTOR
+    )
 
     with pytest.raises(CloudError, match="eks:DescribeCluster"):
         await cloud.create(launch_request(node_class=node_class("AL2", selectors=selectors)))
@@ -169,7 +173,7 @@ async def test_ipv6_cluster_gets_a_primary_ipv6_address(aws, account, cloud):
 async def test_user_managed_launch_template_is_used_as_it_is(aws, cloud):
     data = {"ImageId": aws.add_image("mine", owner="self")}
     aws.boto("ec2").create_launch_template(LaunchTemplateName="mine", LaunchTemplateData=data)
-    selectors = Wish(subnets=SELECTOR, is_launch_template=True)
+    selectors = SelectorTerms(subnets=SELECTOR, is_launch_template=True)
 
     await cloud.create(
         launch_request(node_class=node_class(launch_template="mine", selectors=selectors))
@@ -225,7 +229,7 @@ async def test_unavailable_spot_offerings_are_not_tried_again(aws, account, clou
     assert len(aws.calls_to("ec2:CreateFleet")) == 1
 
 
-async def test_t428_success_reports_the_stock_outs_that_came_with_it(aws, cloud):
+async def test_t428_successful_launch_reports_unavailable_offerings(aws, cloud):
     aws.fleets.sell_out("m5.large")
 
     instance = await cloud.create(launch_request(types=["m5.large", "m5.xlarge"]))
@@ -255,8 +259,10 @@ async def test_capacity_errors_that_need_action_name_it(aws, cloud, code, remedy
     assert len(raised.value.sold_out) == 3
 
 
-async def test_own_prices_set_the_priorities(aws, account):
-    book = PriceBook(name="ours", listed={("m5.xlarge", "*", names.ON_DEMAND): 0.01}, rest=1.0)
+async def test_custom_prices_set_the_priorities(aws, account):
+    book = PriceBook(
+        name="ours", listed={("m5.xlarge", "*", names.ON_DEMAND): 0.01}, fallback_factor=1.0
+    )
 
     async with account.connect(price_book=book) as cloud:
         await cloud.create(launch_request(types=["m5.large", "m5.xlarge"]))
@@ -275,7 +281,11 @@ async def test_own_prices_set_the_priorities(aws, account):
         ({"tags": {f"t{n}": "x" for n in range(45)}}, "spec.tags.*remove 1"),
         ({"selectors": None}, "spec.providerRef"),
         (
-            {"selectors": Wish(family="AL2", subnets={"a": "b"}, security_groups=SELECTOR)},
+            {
+                "selectors": SelectorTerms(
+                    family="AL2", subnets={"a": "b"}, security_groups=SELECTOR
+                )
+            },
             "spec.subnetSelector matches nothing",
         ),
     ],

@@ -44,19 +44,19 @@ async def test_retry_resends_the_same_fleet_although_the_image_changed(aws, acco
         assert_only_instance(account, await cloud.create(REQUEST))
 
 
-@pytest.mark.parametrize("spot_sold_out", [False, True])
-async def test_restart_gets_the_instance_before_ec2_shows_it(aws, account, spot_sold_out):
-    if spot_sold_out:
+@pytest.mark.parametrize("spot_unavailable", [False, True])
+async def test_restart_gets_the_instance_before_ec2_shows_it(aws, account, spot_unavailable):
+    if spot_unavailable:
         aws.fleets.sell_out(capacity_type=names.SPOT)
     async with account.connect() as cloud:
         await launch_and_lose_response(aws, cloud)
-    aws.fleets.stock_outs.clear()
+    aws.fleets.capacity_errors.clear()
 
     async with account.connect() as restarted:
         instance = await restarted.create(REQUEST)
 
     assert_only_instance(account, instance)
-    assert instance.capacity_type == (names.ON_DEMAND if spot_sold_out else names.SPOT)
+    assert instance.capacity_type == (names.ON_DEMAND if spot_unavailable else names.SPOT)
 
 
 async def test_restart_with_other_parameters_waits_for_the_tagged_instance(aws, account):
@@ -73,12 +73,12 @@ async def test_restart_with_other_parameters_waits_for_the_tagged_instance(aws, 
         assert_only_instance(account, await restarted.create(REQUEST))
 
 
-async def test_token_is_given_up_only_after_the_consistency_window(aws, account):
+async def test_token_is_abandoned_only_after_the_consistency_window(aws, account):
     aws.fleets.sell_out()
     async with account.connect() as cloud:
         with pytest.raises(CloudError):
             await cloud.create(REQUEST)
-    aws.fleets.stock_outs.clear()
+    aws.fleets.capacity_errors.clear()
     account.publish_images()
 
     async with account.connect() as restarted:
@@ -116,13 +116,13 @@ async def test_error_after_a_restart_keeps_the_token(aws, account, action, code)
         assert_only_instance(account, await restarted.create(REQUEST))
 
 
-async def test_throttling_among_fleet_errors_is_not_a_stock_out(aws, account):
+async def test_throttling_among_fleet_errors_is_not_insufficient_capacity(aws, account):
     aws.fleets.sell_out(code="RequestLimitExceeded")
 
     async with account.connect() as cloud:
         with pytest.raises(CloudError) as raised:
             await cloud.create(REQUEST)
-        aws.fleets.stock_outs.clear()
+        aws.fleets.capacity_errors.clear()
 
         assert (raised.value.kind, raised.value.sold_out) == ("rate-limited", ())
         assert_only_instance(account, await cloud.create(REQUEST))

@@ -5,12 +5,12 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from tests.app.survey.dumps import claimed, listed, pod, pool
+from tests.app.survey.dumps import encode_list, node_with_claim, pod, pool
 from unmoor.app.cli import main
-from unmoor.app.survey.offerings import Prices
+from unmoor.app.survey.offerings import PriceSource
 from unmoor.model import names
 
-IRELAND = listed(pool(), *claimed("a"))
+IRELAND = encode_list(pool(), *node_with_claim("a"))
 READ_ONLY = {
     "ec2:DescribeInstanceTypes",
     "ec2:DescribeInstanceTypeOfferings",
@@ -53,11 +53,11 @@ def test_a_plan_uses_the_prices_of_the_nodes_region_and_only_reads(aws):
 
 
 @pytest.mark.parametrize("arguments", [("check",), ("explain", "node/a")])
-def test_check_and_explain_use_them_too(arguments):
+def test_check_and_explain_use_account_prices(arguments):
     assert json.loads(run(*arguments).stdout)["input"]["prices"] == "AWS eu-west-1, spot market"
 
 
-def test_without_region_labels_aws_region_counts(aws, monkeypatch):
+def test_aws_region_applies_without_region_labels(aws, monkeypatch):
     monkeypatch.setenv("AWS_REGION", "eu-west-1")
 
     plan = report("plan", dump=IRELAND.replace(names.REGION.encode(), b"example.com/area"))
@@ -75,7 +75,7 @@ def test_a_type_is_not_launched_in_a_zone_that_does_not_offer_it(aws):
     selector = {names.ZONE: "eu-west-1a", names.CAPACITY_TYPE: names.ON_DEMAND}
     pinned = pod("p", "a", nodeSelector=selector)
 
-    plan = report("plan", dump=listed(pool(), *claimed("a"), pinned))
+    plan = report("plan", dump=encode_list(pool(), *node_with_claim("a"), pinned))
 
     assert plan["after"]["pricePerHour"] == aws.on_demand_prices["m5.xlarge"]
 
@@ -110,7 +110,7 @@ def test_a_list_of_types_that_would_hide_the_cloud_is_a_usage_error(aws, tmp_pat
     assert "add --keep-rest" in result.stderr
 
 
-def test_without_the_pricing_permission_the_plan_says_what_it_used_instead(aws):
+def test_plan_reports_fallback_prices_without_pricing_permission(aws):
     aws.fail("pricing:GetProducts", "AccessDeniedException")
 
     plan = report("plan")
@@ -151,9 +151,9 @@ def test_an_unknown_provider_is_a_usage_error():
 
 
 async def test_a_region_is_listed_once_also_from_within_an_event_loop(aws):
-    prices = Prices(cloud="aws")
+    prices = PriceSource(cloud="aws")
 
-    first, second = (prices.offer([], is_ours=False)[0] for _ in range(2))
+    first, second = (prices.build_catalog([], is_managed=False)[0] for _ in range(2))
 
     assert first.types
     assert first == second

@@ -184,7 +184,7 @@ def test_raid0_is_set_up_on_linux(family):
     assert joining.parse(user_data(family, instance_store_policy="RAID0")).raid0
 
 
-def test_raid0_is_refused_on_windows():
+def test_raid0_is_rejected_on_windows():
     assert "instanceStorePolicy" in error_message("Windows2022", instance_store_policy="RAID0")
 
 
@@ -193,7 +193,7 @@ def test_custom_user_data_is_unchanged_and_needs_no_cluster():
     assert user_data("Custom", text, cluster=ClusterInfo(name="")) == text
 
 
-def test_ubuntu_is_refused_with_a_remedy():
+def test_ubuntu_is_rejected_with_a_remedy():
     message = error_message("Ubuntu")
     assert "spec.amiFamily Ubuntu is not supported" in message
     assert "Custom with an amiSelector" in message
@@ -210,7 +210,7 @@ def test_ubuntu_is_refused_with_a_remedy():
         ("Bottlerocket", "ca_bundle", "aws.clusterCABundle"),
     ],
 )
-def test_a_missing_cluster_fact_names_its_source(family, field, remedy):
+def test_missing_cluster_info_names_its_source(family, field, remedy):
     assert remedy in error_message(family, cluster=replace(CLUSTER, **{field: ""}))
 
 
@@ -270,7 +270,7 @@ def test_the_users_parts_come_first(family, text, parts):
     ],
     ids=["unclosed", "other boundary", "no boundary", "no blank line", "no content type"],
 )
-def test_broken_mime_is_refused(family, text):
+def test_invalid_mime_is_rejected(family, text):
     assert "spec.userData is not valid MIME" in error_message(family, text)
 
 
@@ -281,7 +281,7 @@ def test_the_users_node_config_is_merged_and_loses_conflicts():
     assert node.kubelet["shutdownGracePeriod"] == "30s"
 
 
-def test_a_node_config_is_refused_if_broken_or_on_al2():
+def test_node_config_is_rejected_if_invalid_or_on_al2():
     assert "not valid YAML (at line 8)" in error_message("AL2023", f"{NODE_CONFIG}{SECRET}: a: b")
     assert "set spec.amiFamily to AL2023" in error_message("AL2", NODE_CONFIG)
 
@@ -318,7 +318,7 @@ def test_bottlerocket_keeps_the_users_settings_and_overrides_conflicts():
     ],
     ids=["duplicate", "script", "deep", "settings", "labels"],
 )
-def test_invalid_toml_is_refused(text, problem):
+def test_invalid_toml_is_rejected(text, problem):
     assert problem in error_message("Bottlerocket", text)
 
 
@@ -329,20 +329,20 @@ def test_windows_runs_the_users_script_first_in_one_block(text):
     assert rendered.count("powershell>") == 2
 
 
-def test_windows_refuses_text_outside_the_block():
+def test_windows_rejects_text_outside_the_block():
     text = f"<powershell>{SECRET}</powershell><persist>true</persist>"
     assert "without tags" in error_message("Windows2022", text)
 
 
 @pytest.mark.parametrize("family", FAMILIES)
 @pytest.mark.parametrize("text", SPECIAL_TEXTS)
-def test_cluster_facts_stay_text(family, text):
+def test_cluster_info_is_escaped(family, text):
     node = joining.parse(user_data(family, cluster=replace(CLUSTER, name=text, endpoint=text)))
     assert (node.cluster_name, node.endpoint, node.labels) == (text, text, LABELS)
 
 
 @pytest.mark.parametrize("text", SPECIAL_TEXTS)
-def test_labels_and_taints_stay_text_in_structured_formats(text):
+def test_labels_and_taints_are_escaped_in_structured_formats(text):
     taints = (Taint(key=text, value=text, effect="NoSchedule"),)
     node = joining.parse(user_data("Bottlerocket", labels={text: text}, taints=taints))
     assert (node.labels, node.taints) == ({text: text}, taints)
@@ -351,7 +351,7 @@ def test_labels_and_taints_stay_text_in_structured_formats(text):
 
 @pytest.mark.parametrize("family", ["AL2", "Windows2022"])
 @pytest.mark.parametrize("text", SPECIAL_TEXTS)
-def test_values_that_would_be_split_again_are_refused(family, text):
+def test_values_that_would_be_split_again_are_rejected(family, text):
     assert "spec.labels" in error_message(family, labels={"a": text})
     assert "spec.labels" in error_message("AL2023", labels={text: "a"})
     assert "spec.taints" in error_message(family, taints=[replace(TAINTS[0], value=text)])
@@ -368,8 +368,8 @@ def run_bootstrap(directory, rendered):
     script = joining.read_parts(rendered)[-1][1].replace("/etc/eks/", "./")
     result = subprocess.run(["bash", "-c", script], cwd=directory, capture_output=True, check=True)
     assert list(directory.iterdir()) == [stub]
-    name, *words = result.stdout.decode().split("\0")[:-1]
-    return name, dict(zip(words[::2], words[1::2], strict=True))
+    name, *args = result.stdout.decode().split("\0")[:-1]
+    return name, dict(zip(args[::2], args[1::2], strict=True))
 
 
 @pytest.mark.parametrize("text", SPECIAL_TEXTS)

@@ -86,7 +86,7 @@ def encode_error(service, code, message):
 
 
 class ServiceError(Exception):
-    """Raised by a handler to answer with an AWS error."""
+    """Raised by a handler to respond with an AWS error."""
 
     def __init__(self, code, message="", status=400):
         super().__init__(code)

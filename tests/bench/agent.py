@@ -1,4 +1,4 @@
-"""How soon does the node agent act, and what does it cost while nothing happens?"""
+"""Measures the node agent's shutdown latency and idle resource use."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from statistics import median
 from typing import Any
 
 from tests.bench.gauges import Stopwatch, cpu_s, memory_mb
-from tests.bench.measuring import Benchmark, Figure, Size
-from tests.host.agents import Machine, embedded_machine
+from tests.bench.measuring import Benchmark, BenchSize, Figure
+from tests.host.agents import AgentHost, embedded_agent_host
 from tests.host.rig import until
 from unmoor.app.agent.process import AgentTelemetry
-from unmoor.app.cluster import connected
+from unmoor.app.cluster import connect
 from unmoor.host.state_file import StateFile
 from unmoor.model.kinds import PODS
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.config import Config
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.ports import Change
+from unmoor.runtime.ports import ObjectChange
 from unmoor.runtime.shutdown_api import ApiNode
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.shutdown_ports import ShutdownPorts
@@ -28,7 +28,7 @@ COUNT, ROUNDS = 250, 3
 
 
 class TimedKiller:
-    """Notes when each pod is handed to the real port."""
+    """Records when each pod is passed to the real kill port."""
 
     def __init__(self, node: ApiNode) -> None:
         self.node = node
@@ -39,23 +39,23 @@ class TimedKiller:
         await self.node.kill(pod, grace_s)
 
 
-async def reboot(machine: Machine) -> list[float]:
+async def reboot(machine: AgentHost) -> list[float]:
     """Seconds from the request until each pod's deletion is accepted."""
     since = (await machine.api.list(PODS, limit=1)).resource_version
     watch, times = Stopwatch(), []
     await machine.rig.request_reboot()
     async with asyncio.timeout(60):
         async for event in machine.api.watch(PODS, since=since):
-            if isinstance(event, Change) and event.object.is_deleting:
+            if isinstance(event, ObjectChange) and event.object.is_deleting:
                 times.append(watch.wall_s)
             if len(times) == COUNT:
                 break
     return times
 
 
-async def at_the_port(machine: Machine, _size: Size) -> dict[str, float]:
+async def measure_in_process(machine: AgentHost, _size: BenchSize) -> dict[str, float]:
     clock, telemetry, rig = SystemClock(), AgentTelemetry(), machine.rig
-    async with connected(f"{rig.root}/kubeconfig", "", clock) as api, asyncio.TaskGroup() as tasks:
+    async with connect(f"{rig.root}/kubeconfig", "", clock) as api, asyncio.TaskGroup() as tasks:
         node = ApiNode(api, clock, "a", log=telemetry.log)
         killer = TimedKiller(node)
         ports = ShutdownPorts(
@@ -68,37 +68,37 @@ async def at_the_port(machine: Machine, _size: Size) -> dict[str, float]:
         )
         task = tasks.create_task(node.run(ShutdownDriver(Config(period_s=60), ports), lambda: 0.5))
         await until(machine.settings)
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         await reboot(machine)
         task.cancel()
-    return {"kill_s": killer.times[0] - began, "spread_s": killer.times[-1] - killer.times[0]}
+    return {"kill_s": killer.times[0] - started_at, "spread_s": killer.times[-1] - killer.times[0]}
 
 
-async def as_a_process(machine: Machine, size: Size) -> dict[str, float]:
+async def measure_subprocess(machine: AgentHost, size: BenchSize) -> dict[str, float]:
     watch = Stopwatch()
     pid = (await machine.start()).pid
-    found = {"start_s": watch.wall_s, "start_cpu_s": cpu_s(pid)}
+    figures = {"start_s": watch.wall_s, "start_cpu_s": cpu_s(pid)}
     await until(machine.settings)
     before_s, idle_s = cpu_s(pid), size.seconds / ROUNDS
     await asyncio.sleep(idle_s)
-    found |= {"idle": (cpu_s(pid) - before_s) / idle_s, "mb": memory_mb("VmRSS", str(pid))}
+    figures |= {"idle": (cpu_s(pid) - before_s) / idle_s, "mb": memory_mb("VmRSS", str(pid))}
     times = await reboot(machine)
-    return found | {"first_s": times[0], "last_s": times[-1]}
+    return figures | {"first_s": times[0], "last_s": times[-1]}
 
 
-async def one_round(size: Size) -> dict[str, float]:
-    found: dict[str, float] = {}
-    for measure in (at_the_port, as_a_process):
-        async with embedded_machine() as machine:
+async def run_round(size: BenchSize) -> dict[str, float]:
+    figures: dict[str, float] = {}
+    for measure in (measure_in_process, measure_subprocess):
+        async with embedded_agent_host() as machine:
             for number in range(COUNT):
                 await machine.add_pod(f"web-{number}")
-            found |= await measure(machine, size)
-    return found
+            figures |= await measure(machine, size)
+    return figures
 
 
-def run(size: Size) -> dict[str, Any]:
-    rounds = [asyncio.run(one_round(size)) for _ in range(ROUNDS)]
-    return {name: median(one[name] for one in rounds) for name in rounds[0]}
+def run(size: BenchSize) -> dict[str, Any]:
+    rounds = [asyncio.run(run_round(size)) for _ in range(ROUNDS)]
+    return {name: median(measured[name] for measured in rounds) for name in rounds[0]}
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:

@@ -15,12 +15,12 @@ from unmoor.cloud import plugins
 from unmoor.cloud.aws import tags
 from unmoor.model import kinds, names
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.executor import ThreadExecutor
 from unmoor.runtime.reconcilers import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.sim import manifests
-from unmoor.sim.apiserver import ROOMY, Server
+from unmoor.sim.apiserver import LENIENT_ALL_KINDS, ApiServer
 from unmoor.sim.direct import DirectApi
 
 CLUSTER = "bench"
@@ -30,8 +30,8 @@ POLL_S = 0.2
 
 
 async def terminate_all(instance_ids):
-    clock, server = SystemClock(), Server(wall, seed=1, manners=ROOMY)
-    await loading.load(server, [manifests.provisioner("default")], cluster=CLUSTER)
+    clock, server = SystemClock(), ApiServer(wall, seed=1, features=LENIENT_ALL_KINDS)
+    await loading.seed_cluster(server, [manifests.provisioner("default")], cluster=CLUSTER)
     api = DirectApi(server)
     for instance_id in instance_ids:
         ref, body = manifests.machine(instance_id, "default", cluster=CLUSTER, types=("m5.large",))
@@ -43,7 +43,7 @@ async def terminate_all(instance_ids):
     async with plugins.load("aws")(
         plugins.CloudContext(clock=clock, cluster=lambda: CLUSTER)
     ) as cloud:
-        ports = Ports(
+        ports = OperatorPorts(
             api=api,
             clock=clock,
             executor=ThreadExecutor(),
@@ -51,7 +51,7 @@ async def terminate_all(instance_ids):
             cloud=cloud,
             jitter=Random(1).random,
         )
-        controller = Controller(ports, Options(lease=None, cluster=CLUSTER))
+        controller = Operator(ports, OperatorOptions(lease=None, cluster=CLUSTER))
         running = asyncio.create_task(controller.run(RECONCILERS))
         while (await api.list(kinds.MACHINES, limit=1)).items:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)

@@ -1,11 +1,11 @@
-"""A server that only sends: what it says lies ready in memory, so its clients are what is measured.
+"""An API server that replays pre-encoded responses, so that only its clients are measured.
 
-Raw sockets and a thread for each connection, HTTP as far as our client needs it. Lists come in
-chunks of one object, as a real API server writes them. A watch of pods waits for ``/go``, which
-says how many events a second are to come for how long; 0 means as many as the other side takes.
-Writes are counted and refused: an eviction with "not now", everything else as if it were not there.
+It uses raw sockets, one thread per connection, and just enough HTTP for unmoor's client. Lists are
+sent one object per chunk, as by a real API server. A pod watch waits for ``/go``, which sets the
+event rate and duration; rate 0 is unthrottled. Writes are counted and rejected: evictions with 429,
+everything else with 404.
 
-    python -m tests.bench.canned --nodes 100 --pods 3000
+    python -m tests.bench.canned_server --nodes 100 --pods 3000
 """
 
 from __future__ import annotations
@@ -22,52 +22,54 @@ from queue import SimpleQueue
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-from tests.bench.changes import Changes, chunk, event
-from tests.bench.cluster import Cluster, Named
+from tests.bench.changes import PodEventStream, chunk, event
+from tests.bench.cluster import BenchCluster, BenchPod
 from unmoor.model.kinds import INSTANCES, PODS
-from unmoor.runtime.controller import WATCHED
+from unmoor.runtime.controller import WATCHED_KINDS
 
 TICK_S = 0.05
-"""How often an event tells when it was sent."""
+"""The interval between events that carry their send time."""
 BATCH_S = 0.005
-BATCH_EVENTS_MAX = 100
+MAX_BATCH_EVENTS = 100
 TICK = "bench-tick"
-"""The pod of those events; it is deleted when the stream ends."""
-SENT = "bench.unmoor.dev/sent-ns"
+"""The pod used for those events. It is deleted when the stream ends."""
+SENT_ANNOTATION = "bench.unmoor.dev/sent-ns"
 REQUEST_LIMIT_BYTES = 1 << 20
 _CHUNKED = (
     b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n"
 )
 
 
-class Canned:
-    """Pages and changes of one cluster."""
+class CannedServer:
+    """The list pages and watch events of one cluster."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        """Make everything that will be sent."""
+    def __init__(self, cluster: BenchCluster) -> None:
+        """Encode all responses in advance."""
         self.pages: dict[str, list[bytes]] = {}
-        for resource in (*WATCHED, INSTANCES):
+        for resource in (*WATCHED_KINDS, INSTANCES):
             pages = cluster.pages(resource)
-            self.pages[resource.plural] = [_framed(page) for page in pages]
-        self.changes = Changes(cluster)
+            self.pages[resource.plural] = [_chunked_response(page) for page in pages]
+        self.changes = PodEventStream(cluster)
         self._cluster = cluster
-        self._orders: SimpleQueue[tuple[int, float]] = SimpleQueue()
+        self._stream_requests: SimpleQueue[tuple[int, float]] = SimpleQueue()
         self.sent = 0
         self.writes: Counter[str] = Counter()
         self.blocked_s = 0.0
 
     def serve(self, listener: socket.socket, tls: ssl.SSLContext | None) -> None:
-        """Accept for ever."""
+        """Accept connections forever."""
         while True:
-            plug, _ = listener.accept()
-            plug.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            threading.Thread(target=self._connection, args=(plug, tls), daemon=True).start()
+            connection, _ = listener.accept()
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            threading.Thread(
+                target=self._handle_connection, args=(connection, tls), daemon=True
+            ).start()
 
-    def _connection(self, plug: socket.socket, tls: ssl.SSLContext | None) -> None:
+    def _handle_connection(self, connection: socket.socket, tls: ssl.SSLContext | None) -> None:
         try:
             if tls is not None:
-                plug = tls.wrap_socket(plug, server_side=True)
-            with plug, plug.makefile("rb") as requests:
+                connection = tls.wrap_socket(connection, server_side=True)
+            with connection, connection.makefile("rb") as requests:
                 while (line := requests.readline(REQUEST_LIMIT_BYTES)).strip():
                     size = 0
                     while (header := requests.readline(REQUEST_LIMIT_BYTES)).strip():
@@ -75,32 +77,32 @@ class Canned:
                         size = int(value) if name.lower() == b"content-length" else size
                     requests.read(size)
                     method, target, _ = line.decode().split(" ", 2)
-                    self._answer(plug, method, target)
+                    self._respond(connection, method, target)
         except OSError:
-            pass  # The client has gone.
+            pass  # The client disconnected.
 
-    def _answer(self, plug: socket.socket, method: str, target: str) -> None:
-        where = urlsplit(target)
-        query = parse_qs(where.query)
-        parts = where.path.strip("/").split("/")
+    def _respond(self, connection: socket.socket, method: str, target: str) -> None:
+        url = urlsplit(target)
+        query = parse_qs(url.query)
+        parts = url.path.strip("/").split("/")
         if parts == ["go"]:
-            self._orders.put((int(query["rate"][0]), float(query["seconds"][0])))
-            plug.sendall(_whole(200, {}))
+            self._stream_requests.put((int(query["rate"][0]), float(query["seconds"][0])))
+            connection.sendall(_json_response(200, {}))
         elif parts == ["stats"]:
-            plug.sendall(_whole(200, self.stats()))
+            connection.sendall(_json_response(200, self.stats()))
         elif method != "GET":
             self.writes[f"{method} {parts[-1] if parts[-1] == 'eviction' else parts[-2]}"] += 1
-            plug.sendall(_TOO_MANY if parts[-1] == "eviction" else _NOT_FOUND)
+            connection.sendall(_TOO_MANY if parts[-1] == "eviction" else _NOT_FOUND)
         elif parts[-1] not in self.pages:
-            plug.sendall(_NOT_FOUND)
+            connection.sendall(_NOT_FOUND)
         elif "watch" in query:
-            self._watch(plug, parts[-1])
+            self._watch(connection, parts[-1])
         else:
             page = int(query.get("continue", ["0"])[0])
-            plug.sendall(self.pages[parts[-1]][page])
+            connection.sendall(self.pages[parts[-1]][page])
 
     def stats(self) -> dict[str, Any]:
-        """What was sent and asked so far."""
+        """Return the counters so far."""
         return {
             "sent": self.sent,
             "writes": self.writes,
@@ -108,73 +110,73 @@ class Canned:
             "cpu_s": time.process_time(),
         }
 
-    def _watch(self, plug: socket.socket, plural: str) -> None:
-        plug.sendall(_CHUNKED)
+    def _watch(self, connection: socket.socket, plural: str) -> None:
+        connection.sendall(_CHUNKED)
         while plural == PODS.plural:
-            self._stream(plug, *self._orders.get())
-        plug.recv(1)  # Until the client hangs up.
+            self._stream(connection, *self._stream_requests.get())
+        connection.recv(1)  # Until the client hangs up.
 
-    def _stream(self, plug: socket.socket, rate: int, seconds: float) -> None:
-        begun = next_tick = time.monotonic()
+    def _stream(self, connection: socket.socket, rate: int, seconds: float) -> None:
+        started_at = next_tick = time.monotonic()
         sent = 0
-        while (now := time.monotonic()) < begun + seconds:
+        while (now := time.monotonic()) < started_at + seconds:
             if now >= next_tick:
-                plug.sendall(self._tick("MODIFIED"))
+                connection.sendall(self._tick("MODIFIED"))
                 next_tick += TICK_S
-            due = int((now - begun) * rate) - sent if rate else BATCH_EVENTS_MAX
+            due = int((now - started_at) * rate) - sent if rate else MAX_BATCH_EVENTS
             if due <= 0:
                 time.sleep(BATCH_S)
                 continue
             before = self.changes.version
-            events = self.changes.take(min(due, BATCH_EVENTS_MAX))
+            events = self.changes.take(min(due, MAX_BATCH_EVENTS))
             sent += self.changes.version - before
             sending = time.monotonic()
-            plug.sendall(events)
+            connection.sendall(events)
             self.blocked_s += time.monotonic() - sending
         self.sent += sent
-        plug.sendall(self._tick("DELETED"))
+        connection.sendall(self._tick("DELETED"))
 
     def _tick(self, kind: str) -> bytes:
         self.changes.version += 1
         pod = self._cluster.pods[0]
         text = self._cluster.pod(
-            Named("", TICK, 0, pod.owner), uid=TICK, version=str(self.changes.version)
+            BenchPod("", TICK, 0, pod.owner), uid=TICK, version=str(self.changes.version)
         )
-        sent = b'"annotations":{"%s":"%d",' % (SENT.encode(), time.monotonic_ns())
+        sent = b'"annotations":{"%s":"%d",' % (SENT_ANNOTATION.encode(), time.monotonic_ns())
         return chunk(event(kind, text.replace(b'"annotations":{', sent, 1)))
 
 
-def _framed(page: list[bytes]) -> bytes:
+def _chunked_response(page: list[bytes]) -> bytes:
     return b"".join((_CHUNKED, *map(chunk, page), b"0\r\n\r\n"))
 
 
-def _whole(code: int, body: Any) -> bytes:
+def _json_response(code: int, body: Any) -> bytes:
     text = json.dumps(body).encode()
     head = f"HTTP/1.1 {code} Said\r\nContent-Type: application/json\r\nAudit-Id: 1\r\n"
     return head.encode() + b"Content-Length: %d\r\n\r\n" % len(text) + text
 
 
-def _status(code: int, reason: str) -> bytes:
+def _status_response(code: int, reason: str) -> bytes:
     body = {"kind": "Status", "status": "Failure", "reason": reason, "code": code, "message": "no"}
-    return _whole(code, body)
+    return _json_response(code, body)
 
 
-_TOO_MANY = _status(429, "TooManyRequests")
-_NOT_FOUND = _status(404, "NotFound")
+_TOO_MANY = _status_response(429, "TooManyRequests")
+_NOT_FOUND = _status_response(404, "NotFound")
 
 
 def main() -> None:
-    """Serve until standard input ends; the first line says the port."""
+    """Print the port, then serve until standard input closes."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--nodes", type=int, required=True)
     parser.add_argument("--pods", type=int, required=True)
     parser.add_argument("--certificate", default="", help="PEM file; serve TLS")
-    given = parser.parse_args()
+    args = parser.parse_args()
     tls = None
-    if given.certificate:
+    if args.certificate:
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        tls.load_cert_chain(given.certificate)
-    canned = Canned(Cluster(given.nodes, given.pods))
+        tls.load_cert_chain(args.certificate)
+    canned = CannedServer(BenchCluster(args.nodes, args.pods))
     with socket.create_server(("127.0.0.1", 0), backlog=64) as listener:
         threading.Thread(target=canned.serve, args=(listener, tls), daemon=True).start()
         print(listener.getsockname()[1], flush=True)

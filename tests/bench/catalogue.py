@@ -16,9 +16,9 @@ SAMPLE = ROOT / "examples/sample-cluster.json.gz"
 ROUNDS = 3
 
 
-def plan_cpu_s(catalogue, dump):
+def plan_cpu_s(catalog, dump):
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
-    command = [sys.executable, "-m", __name__, catalogue, str(dump)]
+    command = [sys.executable, "-m", __name__, catalog, str(dump)]
     subprocess.run(command, cwd=ROOT, check=True, capture_output=True)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime

@@ -1,9 +1,8 @@
-"""What happens in the measured cluster? An endless stream of pod events, cheap to send.
+"""An endless stream of pod watch events that is cheap to send.
 
-Half of the events tell the lives of new pods: created, bound, started, ready, terminating, gone.
-The others flip the readiness of pods that were there. The texts are made once and sent round after
-round. Only what has to be new is written into them before: the version, and the round in names and
-uids of new pods. So the sender costs next to nothing, and a measurement sees its receiver.
+Half of the events are lifecycles of new pods: created, bound, started, ready, terminating, deleted.
+The others toggle the readiness of existing pods. Events are encoded once and replayed in rounds,
+patching only the resource version and the round number in names and UIDs.
 """
 
 from __future__ import annotations
@@ -12,18 +11,18 @@ from collections.abc import Iterator
 from random import Random
 from typing import NamedTuple
 
-from tests.bench.cluster import CHANGES_FROM, Cluster, Named, text_of
+from tests.bench.cluster import CHANGES_FROM, BenchCluster, BenchPod, format_time
 from unmoor.sim.virtual import EPOCH
 
-LIVES = 1_000
-"""New pods in one round; each has six events, and as many tell of other pods."""
+LIFECYCLES = 1_000
+"""New pods per round. Each has six events, and as many events are for other pods."""
 VERSION = b"VVVVVVVVVV"
 ROUND = b"RRRR"
 TERMINATING = b'"generation":1,"deletionTimestamp":"2026-02-01T00:00:00Z",'
 
 
-class Spot(NamedTuple):
-    """One event in the buffer, and what to write into it."""
+class EventSpan(NamedTuple):
+    """The position of one event in the buffer, and the offsets to patch."""
 
     start: int
     end: int
@@ -31,43 +30,46 @@ class Spot(NamedTuple):
     rounds: tuple[int, ...]
 
 
-class Changes:
-    """The stream. ``take`` stamps some events and says where they lie in ``buffer``."""
+class PodEventStream:
+    """The event stream. ``take`` patches events and returns their slice of ``buffer``."""
 
-    def __init__(self, cluster: Cluster, lives: int = LIVES) -> None:
-        """Make the texts of one round."""
+    def __init__(self, cluster: BenchCluster, lifecycles: int = LIFECYCLES) -> None:
+        """Encode the events of one round."""
         self._cluster = cluster
-        events = _shuffled([self._life(number) for number in range(lives)], self._flips(lives))
+        events = _interleave(
+            [self._lifecycle_events(number) for number in range(lifecycles)],
+            self._readiness_events(lifecycles),
+        )
         chunks = [chunk(event) for event in events]
         self.buffer = bytearray().join(chunks)
-        self._spots = list(_spots(chunks))
+        self._spans = list(_find_spans(chunks))
         self._next = 0
         self._round = 0
         self.version = CHANGES_FROM
 
     def __len__(self) -> int:
         """Events in a round."""
-        return len(self._spots)
+        return len(self._spans)
 
     def take(self, count: int) -> memoryview:
-        """The next events, at most so many; what is returned is stamped over a round later."""
-        spots = self._spots[self._next : self._next + count]
+        """Return up to ``count`` events. The slice is overwritten in the next round."""
+        spans = self._spans[self._next : self._next + count]
         buffer, round_text = self.buffer, b"%04x" % (self._round % 65536)
-        for spot in spots:
+        for span in spans:
             self.version += 1
-            buffer[spot.version : spot.version + 10] = b"%d" % self.version
-            for at in spot.rounds:
-                buffer[at : at + 4] = round_text
-        self._next += len(spots)
-        if self._next == len(self._spots):
+            buffer[span.version : span.version + 10] = b"%d" % self.version
+            for offset in span.rounds:
+                buffer[offset : offset + 4] = round_text
+        self._next += len(spans)
+        if self._next == len(self._spans):
             self._next, self._round = 0, self._round + 1
-        return memoryview(buffer)[spots[0].start : spots[-1].end]
+        return memoryview(buffer)[spans[0].start : spans[-1].end]
 
-    def _life(self, number: int) -> list[bytes]:
-        """Six events; names and uids have a place for the round."""
+    def _lifecycle_events(self, number: int) -> list[bytes]:
+        """Return six events with a placeholder for the round in the name and UID."""
         cluster = self._cluster
-        owner = cluster.restless[number * 31 % len(cluster.restless)]
-        named = Named(
+        owner = cluster.churning_owners[number * 31 % len(cluster.churning_owners)]
+        pod = BenchPod(
             "", f"{cluster.owners[owner].name}-{number:03x}{ROUND.decode()}", number, owner
         )
         uid = f"{number:08x}-{ROUND.decode()}-4c56-9d3a-ffffffffffff"
@@ -75,24 +77,24 @@ class Changes:
         pending = {"uid": uid, "version": version, "phase": "Pending", "ready": "False"}
         running = pending | {"phase": "Running"}
         texts = [
-            cluster.pod(named, node="", **pending),
-            cluster.pod(named, **pending),
-            cluster.pod(named, **running),
-            cluster.pod(named, **running | {"ready": "True"}),
+            cluster.pod(pod, node="", **pending),
+            cluster.pod(pod, **pending),
+            cluster.pod(pod, **running),
+            cluster.pod(pod, **running | {"ready": "True"}),
         ]
-        last = cluster.pod(named, **running).replace(b'"generation":1,', TERMINATING)
+        last = cluster.pod(pod, **running).replace(b'"generation":1,', TERMINATING)
         kinds = ("ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED", "DELETED")
         return [event(kind, text) for kind, text in zip(kinds, [*texts, last, last], strict=True)]
 
-    def _flips(self, lives: int) -> list[list[bytes]]:
-        """Pods that are not ready for a moment: two events each."""
-        cluster, found = self._cluster, []
-        for number in range(3 * lives):
+    def _readiness_events(self, lifecycles: int) -> list[list[bytes]]:
+        """Return two events per pod: not ready, then ready again."""
+        cluster, events = self._cluster, []
+        for number in range(3 * lifecycles):
             pod = cluster.pods[number * 7919 % len(cluster.pods)]
-            stamp = {"version": VERSION.decode(), "up": text_of(EPOCH)}
+            stamp = {"version": VERSION.decode(), "up": format_time(EPOCH)}
             texts = [cluster.pod(pod, **stamp, ready=ready) for ready in ("False", "True")]
-            found.append([event("MODIFIED", text) for text in texts])
-        return found
+            events.append([event("MODIFIED", text) for text in texts])
+        return events
 
 
 def event(kind: str, obj: bytes) -> bytes:
@@ -106,25 +108,25 @@ def chunk(text: bytes) -> bytes:
     return b"%x\r\n%s\r\n" % (len(text), text)
 
 
-def _shuffled(lives: list[list[bytes]], flips: list[list[bytes]]) -> list[bytes]:
-    """All events, mixed; those of one pod in their order."""
-    stories = [*lives, *flips]
-    turns = [at for at, story in enumerate(stories) for _ in story]
-    Random(1).shuffle(turns)
-    left = [iter(story) for story in stories]
-    return [next(left[at]) for at in turns]
+def _interleave(lifecycles: list[list[bytes]], flips: list[list[bytes]]) -> list[bytes]:
+    """Shuffle all events, keeping the order of each pod's."""
+    sequences = [*lifecycles, *flips]
+    order = [index for index, sequence in enumerate(sequences) for _ in sequence]
+    Random(1).shuffle(order)
+    iterators = [iter(sequence) for sequence in sequences]
+    return [next(iterators[index]) for index in order]
 
 
-def _spots(chunks: list[bytes]) -> Iterator[Spot]:
+def _find_spans(chunks: list[bytes]) -> Iterator[EventSpan]:
     start = 0
-    for one in chunks:
-        rounds = tuple(start + at for at in _finds(one, ROUND))
-        yield Spot(start, start + len(one), start + one.index(VERSION), rounds)
-        start += len(one)
+    for data in chunks:
+        rounds = tuple(start + at for at in _find_offsets(data, ROUND))
+        yield EventSpan(start, start + len(data), start + data.index(VERSION), rounds)
+        start += len(data)
 
 
-def _finds(text: bytes, what: bytes) -> Iterator[int]:
-    at = text.find(what)
-    while at >= 0:
-        yield at
-        at = text.find(what, at + 1)
+def _find_offsets(text: bytes, needle: bytes) -> Iterator[int]:
+    offset = text.find(needle)
+    while offset >= 0:
+        yield offset
+        offset = text.find(needle, offset + 1)

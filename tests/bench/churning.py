@@ -1,12 +1,10 @@
-"""What does `unmoor run` cost while pods come and go? (a process of its own)
+"""Measures the cost of `unmoor run` under pod churn. Runs as its own process.
 
-python -m tests.bench.churning --nodes 1000 --minutes 60
+python -m tests.bench.churn --nodes 1000 --minutes 60
 
-A realistic cluster in virtual time: so many pods a second are deleted, their workloads make others,
-the scheduler finds them places. All is one process: a sampling timer says whose the processor time
-is. The server's history is compacted every minute, so it does not count as growth of memory.
-
-Must not: count how long it takes to make the cluster up.
+Pods of a realistic cluster are deleted, recreated and rescheduled in virtual time. Everything is
+one process, and a sampling timer attributes CPU time. The server's history is compacted every
+minute so that it does not count as memory growth. Generating the cluster is not timed.
 """
 
 from __future__ import annotations
@@ -26,31 +24,31 @@ from random import Random
 from typing import Any, TypeVar
 
 from tests.bench.gauges import Stopwatch, memory_mb
-from tests.bench.living import PRELUDE_S, WATCHED, peopled
+from tests.bench.living import WARMUP_S, WATCHED, build_environment
 from unmoor.model import kinds
 from unmoor.model.base import Key
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.pod import Pod
 from unmoor.model.settings import NAMESPACE
-from unmoor.runtime.around import ApiAround, Call
-from unmoor.runtime.controller import Options
+from unmoor.runtime.around import ApiCall, ApiMiddleware
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Record
+from unmoor.runtime.story import StepRecord
 from unmoor.sim import virtual
-from unmoor.sim.clusters.mix import Mix
+from unmoor.sim.clusters.mix import ClusterProfile
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.world import Delays, Process, World
+from unmoor.sim.world import ControllerProcess, Environment, SimDelays
 
 T = TypeVar("T")
-PODS_A_SECOND = 10
+PODS_PER_S = 10
 SAMPLE_S = 0.004
 _IS_UNMOOR = ContextVar("is_unmoor", default=False)
 
 
 @contextmanager
-def charged(*, to_unmoor: bool) -> Iterator[None]:
-    """Say whose work this is; tasks that are created meanwhile inherit it."""
+def charge_cpu(*, to_unmoor: bool) -> Iterator[None]:
+    """Attribute the enclosed work. Tasks created meanwhile inherit the attribution."""
     token = _IS_UNMOOR.set(to_unmoor)
     try:
         yield
@@ -58,8 +56,8 @@ def charged(*, to_unmoor: bool) -> Iterator[None]:
         _IS_UNMOOR.reset(token)
 
 
-class Sampler:
-    """Processor seconds of unmoor: each interval is charged to whoever runs at its end."""
+class CpuSampler:
+    """Samples unmoor's CPU time. Each interval is charged to the code running at its end."""
 
     def __init__(self) -> None:
         self.unmoor_s = 0.0
@@ -79,75 +77,77 @@ class Sampler:
             self.unmoor_s += self._last_s - before_s
 
 
-class Counted(ApiAround):
-    """The API port, with a count of what went through."""
+class CountingApi(ApiMiddleware):
+    """An API port that counts its calls."""
 
-    def __init__(self, world: World) -> None:
-        """With a decoder of its own, so that unmoor pays for decoding what it watches."""
-        super().__init__(DirectApi(world.server))
+    def __init__(self, env: Environment) -> None:
+        """Use a separate decoder, so that unmoor is charged for decoding its watches."""
+        super().__init__(DirectApi(env.server))
         self.calls: Counter[str] = Counter()
 
-    async def _through(self, call: Call, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         self.calls[call.verb] += 1
-        with charged(to_unmoor=False):
-            return await ask()
+        with charge_cpu(to_unmoor=False):
+            return await send()
 
 
-class Hour:
-    """A cluster with pods that come and go, with unmoor in it."""
+class ChurnRun:
+    """A cluster with pod churn and a running unmoor."""
 
-    def __init__(self, mix: Mix) -> None:
+    def __init__(self, mix: ClusterProfile) -> None:
         self._mix = mix
-        self.sampler = Sampler()
-        self._dice = Random("churn")
+        self.sampler = CpuSampler()
+        self._rng = Random("churn")
         self.store = Store()
         self._replaceable: dict[Key, Pod] = {}
-        self.store.subscribe(self._changed)
+        self.store.subscribe(self._on_change)
         self.rows: list[dict[str, float]] = []
         self.calls: Counter[str] = Counter()
         self.steps: Counter[str] = Counter()
         self.crashes: list[str] = []
         self.deleted = 0
 
-    async def live(self, minutes: int) -> None:
-        """A row for each minute."""
-        world = await peopled(self._mix, {}, Delays())
-        async with world:
-            informer = Informer(world.api, self.store, world.clock, jitter=Random(0).random)
-            following = asyncio.create_task(informer.run(WATCHED))
-            await world.clock.sleep(PRELUDE_S)
-            api = Counted(world)
-            options = Options(namespace=NAMESPACE, lease=None)
-            unmoor = Process(world, options, api=api, observers=[self._heard])
-            with charged(to_unmoor=True):
+    async def run(self, minutes: int) -> None:
+        """Run the cluster and record one row per minute."""
+        env = await build_environment(self._mix, {}, SimDelays())
+        async with env:
+            informer = Informer(env.api, self.store, env.clock, jitter=Random(0).random)
+            informer_task = asyncio.create_task(informer.run(WATCHED))
+            await env.clock.sleep(WARMUP_S)
+            api = CountingApi(env)
+            options = OperatorOptions(namespace=NAMESPACE, lease=None)
+            unmoor = ControllerProcess(env, options, api=api, observers=[self._on_step])
+            with charge_cpu(to_unmoor=True):
                 await unmoor.start()
             gc.collect()
             gc.freeze()
             for minute in range(1, minutes + 1):
-                version = world.server.store.version
-                await self._minute(world, unmoor, api)
-                for table in world.server.store.tables.values():
-                    table.forget(table.position_after(version) - table.trimmed)
+                version = env.server.store.version
+                await self._run_minute(env, unmoor, api)
+                for table in env.server.store.tables.values():
+                    table.trim_history(table.position_after(version) - table.trimmed)
                 print(f"minute {minute} of {minutes}: {self.rows[-1]}", file=sys.stderr)
             self.calls = api.calls
             await unmoor.stop()
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
+            informer_task.cancel()
+            await asyncio.gather(informer_task, return_exceptions=True)
 
-    async def _minute(self, world: World, unmoor: Process, api: Counted) -> None:
+    async def _run_minute(
+        self, env: Environment, unmoor: ControllerProcess, api: CountingApi
+    ) -> None:
         watch, before, steps = Stopwatch(), api.calls.total(), self.steps.total()
         unmoor_s = self.sampler.unmoor_s
         for _ in range(60):
-            await world.clock.sleep(1.0)
-            unmoor.check()
-            for pod in self._going():
-                await world.api.delete(ref_of(pod))
+            await env.clock.sleep(1.0)
+            unmoor.raise_if_crashed()
+            for pod in self._pick_pods():
+                await env.api.delete(object_ref(pod))
                 self.deleted += 1
         self.rows.append(
             {
                 "cpu_s": watch.cpu_s,
                 "unmoor_cpu_s": self.sampler.unmoor_s - unmoor_s,
-                "events": len(world.server.list(kinds.EVENTS).items),
+                "events": len(env.server.list(kinds.EVENTS).items),
                 "calls": api.calls.total() - before,
                 "steps": self.steps.total() - steps,
                 "memory_mb": memory_mb("VmRSS"),
@@ -156,42 +156,42 @@ class Hour:
             }
         )
 
-    def _going(self) -> list[Pod]:
-        """Who is deleted this second: anybody whose workload will make another."""
+    def _pick_pods(self) -> list[Pod]:
+        """Choose the pods to delete this second, among those that will be recreated."""
         keys = sorted(self._replaceable)
-        drawn = self._dice.sample(keys, min(PODS_A_SECOND, len(keys)))
+        drawn = self._rng.sample(keys, min(PODS_PER_S, len(keys)))
         return [self._replaceable[key] for key in drawn]
 
-    def _changed(self, _kind: str, old: Any, new: Any) -> None:
-        if isinstance(new, Pod) and _has_a_successor(new):
+    def _on_change(self, _kind: str, old: Any, new: Any) -> None:
+        if isinstance(new, Pod) and _is_recreated(new):
             self._replaceable[new.key] = new
         elif isinstance(old, Pod):
             self._replaceable.pop(old.key, None)
 
-    def _heard(self, record: Record) -> None:
+    def _on_step(self, record: StepRecord) -> None:
         self.steps[record.reconciler] += 1
         if record.crash:
             self.crashes.append(record.crash)
 
 
-def _has_a_successor(pod: Pod) -> bool:
-    is_out = pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_naked
-    return bool(pod.node_name) and not is_out
+def _is_recreated(pod: Pod) -> bool:
+    is_excluded = pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_unmanaged
+    return bool(pod.node_name) and not is_excluded
 
 
-def measured(nodes: int, minutes: int) -> dict[str, Any]:
-    """What each minute has cost."""
-    hour = Hour(Mix(seed=1, nodes=nodes))
-    with hour.sampler:
-        virtual.run(hour.live(minutes))
+def measure(nodes: int, minutes: int) -> dict[str, Any]:
+    """Return the cost of each minute."""
+    churn = ChurnRun(ClusterProfile(seed=1, nodes=nodes))
+    with churn.sampler:
+        virtual.run(churn.run(minutes))
     return {
         "minutes": minutes,
-        "deleted": hour.deleted,
-        "cpu_s": sum(one["cpu_s"] for one in hour.rows),
-        "calls": hour.calls,
-        "steps": hour.steps,
-        "crashes": hour.crashes[:3],
-        "rows": hour.rows,
+        "deleted": churn.deleted,
+        "cpu_s": sum(row["cpu_s"] for row in churn.rows),
+        "calls": churn.calls,
+        "steps": churn.steps,
+        "crashes": churn.crashes[:3],
+        "rows": churn.rows,
     }
 
 
@@ -200,8 +200,8 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--nodes", type=int, required=True)
     parser.add_argument("--minutes", type=int, required=True)
-    given = parser.parse_args()
-    print(json.dumps(measured(given.nodes, given.minutes)))
+    args = parser.parse_args()
+    print(json.dumps(measure(args.nodes, args.minutes)))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""Which cluster is measured? Some thousand nodes and their pods, as the bytes of an API server.
+"""The benchmark cluster: thousands of nodes and their pods, as API server responses.
 
-Everything follows from two numbers, so the same call gives the same bytes. A fifth of the pods are
-DaemonSet pods; most of the others belong to ReplicaSets of 1 to 60, some to StatefulSets, and one
-in twenty is the only pod of a Job. Start times are spread over a month, as they are in a cluster
-that grew: equal times would make objects look more alike than they are.
+The output is deterministic for a node and pod count. A fifth of the pods belong to DaemonSets, most
+others to ReplicaSets of 1 to 60 replicas, some to StatefulSets, and one in twenty to a Job. Start
+times are spread over a month, since equal times would make objects unrealistically alike.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from tests import builders
-from tests.bench.pods import Template, any_of, hash_of, pod_template
+from tests.bench.pods import JsonTemplate, encode_values, pod_template, stable_hash
 from unmoor.model import names
 from unmoor.model.base import JSON, ObjectMeta, OwnerReference
 from unmoor.model.cluster import Instance, InstanceSpec, InstanceStatus, Lease, LeaseSpec
@@ -38,29 +37,29 @@ PAGE_SIZE = 500
 FIRST_VERSION = 1_000_000_000
 LIST_VERSION = 1_900_000_000
 CHANGES_FROM = 2_000_000_000
-"""Versions of the objects, of every list, and of what changes afterwards: all of ten digits."""
+"""Resource versions of objects, lists and later changes. All have ten digits."""
 NAMESPACES = 97
 DAEMON_SETS = 6
 DRAINING = 3
-"""Nodes that are on their way out; the server lets none of their pods go."""
+"""Nodes that are being drained. The server rejects every eviction."""
 ZONE = "z1"
 MONTH_S = 30 * 86_400
 NEW_YEAR = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-class Owner(NamedTuple):
-    """A workload: who its pods name, and how they look."""
+class BenchWorkload(NamedTuple):
+    """A workload and its pod template."""
 
     kind: str
     name: str
     namespace: str
     uid: str
     pods: int
-    template: Template
+    template: JsonTemplate
 
 
-class Named(NamedTuple):
-    """One pod: enough to write its JSON. Ordered as a list is."""
+class BenchPod(NamedTuple):
+    """The identity of one pod. Sorts in list order."""
 
     namespace: str
     name: str
@@ -68,44 +67,46 @@ class Named(NamedTuple):
     owner: int
 
 
-class Cluster:
-    """A cluster of so many nodes and pods."""
+class BenchCluster:
+    """A generated cluster with the given node and pod counts."""
 
     def __init__(self, nodes: int, pods: int) -> None:
-        """Lay out owners and pods; texts are made when they are asked for."""
+        """Lay out workloads and pods. JSON is rendered on demand."""
         self.nodes = nodes
-        self.owners = list(_owners(nodes, pods))
-        self.pods = sorted(self._named())
+        self.owners = list(_generate_workloads(nodes, pods))
+        self.pods = sorted(self._generate_pods())
 
     def node_name(self, number: int) -> str:
         """The name of the node on which pod ``number`` is."""
         number %= self.nodes
         return f"ip-10-{number // 65536}-{number // 256 % 256}-{number % 256}.ec2.internal"
 
-    def _named(self) -> Iterator[Named]:
+    def _generate_pods(self) -> Iterator[BenchPod]:
         number = 0
         for index, owner in enumerate(self.owners):
-            for at in range(owner.pods):
-                end = str(at) if owner.kind == "StatefulSet" else hash_of(f"{number}")[-5:]
-                yield Named(owner.namespace, f"{owner.name}-{end}", number, index)
+            for ordinal in range(owner.pods):
+                suffix = (
+                    str(ordinal) if owner.kind == "StatefulSet" else stable_hash(f"{number}")[-5:]
+                )
+                yield BenchPod(owner.namespace, f"{owner.name}-{suffix}", number, index)
                 number += 1
 
-    def pod(self, pod: Named, **other: str) -> bytes:
-        """The JSON of one pod; ``other`` replaces what its gaps hold otherwise."""
-        return self.owners[pod.owner].template.fill(any_of(self._values(pod) | other))
+    def pod(self, pod: BenchPod, **overrides: str) -> bytes:
+        """Return one pod's JSON. ``overrides`` replace placeholder values."""
+        return self.owners[pod.owner].template.fill(encode_values(self._values(pod) | overrides))
 
-    def _values(self, pod: Named) -> dict[str, Any]:
+    def _values(self, pod: BenchPod) -> dict[str, Any]:
         number = pod.number
-        born = NEW_YEAR + timedelta(seconds=number * 7919 % MONTH_S)
+        created_at = NEW_YEAR + timedelta(seconds=number * 7919 % MONTH_S)
         return {
             "name": pod.name,
             "uid": f"{number:08x}-7b1e-4c56-9d3a-{number * 2654435761 % 2**48:012x}",
             "version": FIRST_VERSION + number,
             "node": self.node_name(number),
             "ip": f"10.{number // 65536}.{number // 256 % 256}.{number % 256}",
-            "token": hash_of(f"t{number}")[-5:],
-            "born": text_of(born),
-            "up": text_of(born + timedelta(seconds=3 + number % 40)),
+            "token": stable_hash(f"t{number}")[-5:],
+            "born": format_time(created_at),
+            "up": format_time(created_at + timedelta(seconds=3 + number % 40)),
             "digest": f"{number:064x}",
             "owner": self.owners[pod.owner].uid,
             "ready": "True",
@@ -118,36 +119,36 @@ class Cluster:
         """The objects of a kind, in the order of a list."""
         if resource is PODS:
             return (self.pod(pod) for pod in self.pods)
-        made = {
+        generators = {
             NODES: self._nodes,
             MACHINES: self._machines,
             INSTANCES: self._instances,
             LEASES: self._leases,
             PROVISIONERS: self._provisioners,
         }
-        if resource in made:
-            return map(msgspec.json.encode, made[resource]())
+        if resource in generators:
+            return map(msgspec.json.encode, generators[resource]())
         return map(msgspec.json.encode, self._workloads(resource))
 
     def pages(self, resource: Resource[Any]) -> Iterator[list[bytes]]:
-        """The pages of a list, each in the pieces in which a server writes it.
+        """Yield the pages of a list, each as the chunks that a server writes.
 
-        The token of a page is its number.
+        The continue token is the page number.
         """
         items = self.items(resource)
         page, number = list(islice(items, PAGE_SIZE)), 0
         while True:
-            following = list(islice(items, PAGE_SIZE))
+            next_page = list(islice(items, PAGE_SIZE))
             number += 1
-            token = str(number) if following else ""
+            token = str(number) if next_page else ""
             meta = f'{{"resourceVersion":"{LIST_VERSION}","continue":"{token}"}}'
             kind, version = resource.kind, resource.api_version
             head = f'{{"kind":"{kind}List","apiVersion":"{version}","metadata":{meta},"items":['
-            rest = [b"," + item for item in page[1:]]
-            yield [head.encode(), *page[:1], *rest, b"]}\n"]
-            if not following:
+            tail = [b"," + item for item in page[1:]]
+            yield [head.encode(), *page[:1], *tail, b"]}\n"]
+            if not next_page:
                 return
-            page = following
+            page = next_page
 
     def _nodes(self) -> Iterator[Any]:
         for number in range(self.nodes):
@@ -162,7 +163,7 @@ class Cluster:
                 is_cordoned=is_draining,
                 labels={names.EXCLUDE_FROM_LOAD_BALANCERS: "karpenter"} if is_draining else {},
             )
-            yield _with_the_rest_of_a_node(msgspec.to_builtins(node), number)
+            yield _add_unused_node_fields(msgspec.to_builtins(node), number)
 
     def _machines(self) -> Iterator[Any]:
         for number in range(self.nodes):
@@ -202,9 +203,9 @@ class Cluster:
         yield builders.provisioner(ttl_after_empty_s=30)
 
     def _workloads(self, resource: Resource[Any]) -> Iterator[JSON]:
-        wanted = resource.kind if resource in (REPLICA_SETS, STATEFUL_SETS, JOBS) else ""
+        kind = resource.kind if resource in (REPLICA_SETS, STATEFUL_SETS, JOBS) else ""
         for owner in self.owners:
-            if owner.kind == wanted:
+            if owner.kind == kind:
                 meta = {
                     "name": owner.name,
                     "namespace": owner.namespace,
@@ -214,9 +215,9 @@ class Cluster:
                 yield {"metadata": meta, "spec": {"replicas": owner.pods}}
 
     @cached_property
-    def restless(self) -> list[int]:
-        """The owners whose pods come and go in ``changes``."""
-        return [at for at, owner in enumerate(self.owners) if owner.kind == "ReplicaSet"]
+    def churning_owners(self) -> list[int]:
+        """Indexes of the workloads whose pods churn in the event stream."""
+        return [index for index, owner in enumerate(self.owners) if owner.kind == "ReplicaSet"]
 
 
 _PROVISIONER = OwnerReference(
@@ -232,26 +233,26 @@ def _provider_id(node: str) -> str:
     return f"{builders.SCHEME}:///{ZONE}/{node}"
 
 
-def text_of(moment: datetime) -> str:
+def format_time(moment: datetime) -> str:
     """RFC 3339 in whole seconds."""
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
-def _owners(nodes: int, pods: int) -> Iterator[Owner]:
-    left = pods
+def _generate_workloads(nodes: int, pods: int) -> Iterator[BenchWorkload]:
+    remaining = pods
     for number in range(DAEMON_SETS):
         size = min(nodes, pods // (5 * DAEMON_SETS))
-        yield _owner("DaemonSet", f"agent{number}", "kube-system", size)
-        left -= size
+        yield _build_workload("DaemonSet", f"agent{number}", "kube-system", size)
+        remaining -= size
     number = 0
-    while left > 0:
+    while remaining > 0:
         kind, size = _kind_and_size(number)
-        size = min(size, left)
+        size = min(size, remaining)
         app = f"service{number // 3:05d}"
         namespace = f"team-{number // 3 % NAMESPACES:02d}"
-        name = app if kind == "StatefulSet" else f"{app}-{hash_of(f'{number}')}"
-        yield _owner(kind, name, namespace, size)
-        left -= size
+        name = app if kind == "StatefulSet" else f"{app}-{stable_hash(f'{number}')}"
+        yield _build_workload(kind, name, namespace, size)
+        remaining -= size
         number += 1
 
 
@@ -266,8 +267,8 @@ def _kind_and_size(number: int) -> tuple[str, int]:
             return "ReplicaSet", (1, 2, 2, 3, 3, 5, 8, 12, 20, 30, 60)[number % 11]
 
 
-def _owner(kind: str, name: str, namespace: str, pods: int) -> Owner:
-    uid = f"{hash_of(kind + name)[:8]}-5f0c-4f5e-8e0b-{hash_of(namespace + name):0>12}"
+def _build_workload(kind: str, name: str, namespace: str, pods: int) -> BenchWorkload:
+    uid = f"{stable_hash(kind + name)[:8]}-5f0c-4f5e-8e0b-{stable_hash(namespace + name):0>12}"
     group = "batch/v1" if kind == "Job" else "apps/v1"
     reference = {
         "apiVersion": group,
@@ -279,22 +280,22 @@ def _owner(kind: str, name: str, namespace: str, pods: int) -> Owner:
     }
     app = name.partition("-")[0]
     template = pod_template(reference, app, namespace, is_daemon=kind == "DaemonSet")
-    return Owner(kind, name, namespace, uid, pods, template)
+    return BenchWorkload(kind, name, namespace, uid, pods, template)
 
 
-def _with_the_rest_of_a_node(node: JSON, number: int) -> JSON:
-    """What nobody reads: images, addresses, the fields' managers; ten times the rest."""
+def _add_unused_node_fields(node: JSON, number: int) -> JSON:
+    """Add fields that unmoor ignores, which make a Node ten times larger."""
     images = [
         {
             "names": [
-                f"registry.example.com/image{at}@sha256:{number * 31 + at:064x}",
-                f"registry.example.com/image{at}:1.{at}.{number % 7}",
+                f"registry.example.com/image{index}@sha256:{number * 31 + index:064x}",
+                f"registry.example.com/image{index}:1.{index}.{number % 7}",
             ],
-            "sizeBytes": 10_000_000 + at,
+            "sizeBytes": 10_000_000 + index,
         }
-        for at in range(30)
+        for index in range(30)
     ]
-    fields: JSON = {f"f:example.com/label-{at}": {} for at in range(40)}
+    fields: JSON = {f"f:example.com/label-{index}": {} for index in range(40)}
     entry = {"manager": "kubelet", "operation": "Update", "fieldsV1": {"f:metadata": fields}}
     node["metadata"]["managedFields"] = [entry]
     node["status"] |= {

@@ -1,7 +1,4 @@
-"""What does consolidation cost, and where does it end? Benchmarks and their goals.
-
-Must not: judge, as in ``measuring``.
-"""
+"""Benchmarks and goals for the cost and the results of consolidation."""
 
 from __future__ import annotations
 
@@ -10,43 +7,43 @@ from statistics import mean
 from typing import Any
 
 from tests.bench import agent, aws_terminations, catalogue, engine, interruption, zone
-from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
+from tests.bench.measuring import GIB, Benchmark, BenchSize, Figure, run_client
 
 CLUSTERS = (100, 300, 1_000)
-WAYS = {"ours": "our way", "plain": "the page's plain way"}
+STRATEGIES = {"ours": "our way", "plain": "the page's plain way"}
 MINUTES = ("10", "20")
 LONG_LIMIT_S = 10_800
-CHURNED = 1_000
+CHURN_NODES = 1_000
 CHURN_MINUTES = 60
-GOAL_OF_BOUND = 1.10
+GOAL_BOUND_RATIO = 1.10
 GOAL_MOVES = 1.2
-PEER_MOVED_PER_USD = {100: 24.0, 300: 9.32, 1_000: 8.81}
-"""Pods that Karpenter moved for each USD/h that it saved in twenty minutes, in clusters of such a
-size: 606 for 25.24, 562 for 60.27 and 1,315 for 149.21.
+KARPENTER_MOVES_PER_USD = {100: 24.0, 300: 9.32, 1_000: 8.81}
+"""Pods that Karpenter moved per USD/h saved in twenty minutes, by cluster size: 606 for 25.24, 562
+for 60.27 and 1,315 for 149.21.
 """
 RECORDED = "Karpenter's cluster"
-RECORDED_WAYS = {**WAYS, "eager": "our way, movedWorkloadRespect 0s"}
-PEER_USD_PER_H, PEER_EVICTIONS, PEER_BOUND_USD_PER_H = 22.32, 606, 19.05
+RECORDED_STRATEGIES = {**STRATEGIES, "eager": "our way, movedWorkloadRespect 0s"}
+KARPENTER_USD_PER_H, KARPENTER_EVICTIONS, KARPENTER_BOUND_USD_PER_H = 22.32, 606, 19.05
 """Karpenter on that cluster after twenty minutes (tests/data/README.md)."""
 
 
-def looking(size: Size) -> dict[str, Any]:
-    """A realistic cluster, of two thirds of the pods."""
+def run_disruption_pass(size: BenchSize) -> dict[str, Any]:
+    """Measure a realistic cluster with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return client("tests.bench.looking", *sizes, limit_s=LONG_LIMIT_S)
+    return run_client("tests.bench.looking", *sizes, limit_s=LONG_LIMIT_S)
 
 
-def read_looking(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Looks of which nothing comes, and the search by itself."""
+def read_disruption_pass(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield figures for passes without a command, and for the multi-node search."""
     yield Figure("a look of all methods, nothing to do", raw["cold_s"], "s", goal=5.0)
     after = "the same after 1 % of the pods have changed"
     yield Figure(after, raw["changed_s"] * 1e3, "ms", goal=200.0)
     yield Figure("the same when the search for several nodes is due", raw["rested_s"] * 1e3, "ms")
     yield Figure("pods that changed", raw["changed_pods"], "")
     yield Figure("the same again, nothing has changed", raw["same_s"] * 1e3, "ms")
-    for what, words in (("cold", "candidates looked at"), ("changed", "after the change")):
-        share = raw[f"{what}_coverage"] * 100
-        yield Figure(f"{words}, share", share, "%", goal=100.0, is_most=False)
+    for metric, label in (("cold", "candidates looked at"), ("changed", "after the change")):
+        share = raw[f"{metric}_coverage"] * 100
+        yield Figure(f"{label}, share", share, "%", goal=100.0, is_most=False)
     yield Figure("candidates", raw["cold_eligible"], "")
     yield Figure("simulations of the first look", raw["cold_asked"], "")
     yield Figure("simulations after the change", raw["changed_asked"], "")
@@ -64,136 +61,159 @@ def read_looking(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("longest search for garbage then", raw["later_longest_collection_ms"], "ms")
 
 
-def convergence(size: Size) -> dict[str, Any]:
-    """Clusters of three sizes, those that are no larger than what is measured."""
-    wanted = [nodes for nodes in CLUSTERS if nodes <= size.nodes]
+def run_convergence(size: BenchSize) -> dict[str, Any]:
+    """Measure up to three cluster sizes, limited by ``size``."""
+    node_counts = [nodes for nodes in CLUSTERS if nodes <= size.nodes]
     return {
-        str(nodes): client(
+        str(nodes): run_client(
             "tests.bench.converging", "--nodes", str(nodes), "--pods", "0", limit_s=LONG_LIMIT_S
         )
-        for nodes in wanted
+        for nodes in node_counts
     }
 
 
 def read_convergence(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Both ways, beside the bound."""
-    for nodes, ways in raw.items():
-        yield from _before(nodes, ways["ours"], ways["ours"]["first_usd_per_h"])
-        for way, words in WAYS.items():
-            yield from _planned(f"{int(nodes):,} nodes, {words}", ways[way])
+    """Yield figures for both strategies and the lower bound."""
+    for nodes, by_strategy in raw.items():
+        yield from _initial_figures(
+            nodes, by_strategy["ours"], by_strategy["ours"]["first_usd_per_h"]
+        )
+        for strategy, label in STRATEGIES.items():
+            yield from _convergence_figures(f"{int(nodes):,} nodes, {label}", by_strategy[strategy])
 
 
-def _before(nodes: str, one: dict[str, Any], first: float) -> Iterator[Figure]:
+def _initial_figures(nodes: str, measured: dict[str, Any], first: float) -> Iterator[Figure]:
     yield Figure(f"{int(nodes):,} nodes: price before", first, "USD/h")
-    kept, bought = one["bound_kept_usd_per_h"], one["bound_usd_per_h"]
-    yield Figure(f"{int(nodes):,} nodes: bound", bought, "USD/h")
-    yield Figure(f"{int(nodes):,} nodes: bound of deleting alone", kept, "USD/h")
+    delete_only, bound = measured["bound_kept_usd_per_h"], measured["bound_usd_per_h"]
+    yield Figure(f"{int(nodes):,} nodes: bound", bound, "USD/h")
+    yield Figure(f"{int(nodes):,} nodes: bound of deleting alone", delete_only, "USD/h")
 
 
-def _planned(name: str, one: dict[str, Any]) -> Iterator[Figure]:
-    saved = one["first_usd_per_h"] - one["last_usd_per_h"]
-    yield Figure(f"{name}: price after", one["last_usd_per_h"], "USD/h")
-    yield Figure(f"{name}: times the bound", one["last_usd_per_h"] / one["bound_usd_per_h"], "")
-    yield Figure(f"{name}: commands", one["commands"], "")
-    yield Figure(f"{name}: machines bought", one["bought"], "")
-    yield Figure(f"{name}: pods moved per USD/h saved", one["moves"] / max(saved, 1e-9), "")
-    yield Figure(f"{name}: longest look", one["worst_s"], "s")
+def _convergence_figures(name: str, measured: dict[str, Any]) -> Iterator[Figure]:
+    saved = measured["first_usd_per_h"] - measured["last_usd_per_h"]
+    yield Figure(f"{name}: price after", measured["last_usd_per_h"], "USD/h")
+    yield Figure(
+        f"{name}: times the bound", measured["last_usd_per_h"] / measured["bound_usd_per_h"], ""
+    )
+    yield Figure(f"{name}: commands", measured["commands"], "")
+    yield Figure(f"{name}: machines bought", measured["bought"], "")
+    yield Figure(f"{name}: pods moved per USD/h saved", measured["moves"] / max(saved, 1e-9), "")
+    yield Figure(f"{name}: longest look", measured["worst_s"], "s")
 
 
-def living(size: Size) -> dict[str, Any]:
-    """The same clusters in virtual time; the largest one our way alone."""
-    found: dict[str, Any] = {}
-    for nodes in (one for one in CLUSTERS if one <= size.nodes):
-        ways = [*WAYS] if nodes < max(CLUSTERS) else ["ours"]
-        asked = ("tests.bench.living", "--nodes", str(nodes), "--minutes", MINUTES[-1], "--way")
-        found[str(nodes)] = {way: client(*asked, way, limit_s=LONG_LIMIT_S) for way in ways}
-    if found:
-        same = ("tests.bench.living", "--recorded", "--at-once", "--minutes", MINUTES[-1], "--way")
-        found[RECORDED] = {way: client(*same, way, limit_s=LONG_LIMIT_S) for way in RECORDED_WAYS}
-    return found
+def run_end_to_end(size: BenchSize) -> dict[str, Any]:
+    """Run the same clusters in virtual time; the largest only with unmoor's strategy."""
+    results: dict[str, Any] = {}
+    for nodes in (count for count in CLUSTERS if count <= size.nodes):
+        strategies = [*STRATEGIES] if nodes < max(CLUSTERS) else ["ours"]
+        args = ("tests.bench.living", "--nodes", str(nodes), "--minutes", MINUTES[-1], "--way")
+        results[str(nodes)] = {
+            strategy: run_client(*args, strategy, limit_s=LONG_LIMIT_S) for strategy in strategies
+        }
+    if results:
+        recorded_args = (
+            "tests.bench.living",
+            "--recorded",
+            "--at-once",
+            "--minutes",
+            MINUTES[-1],
+            "--way",
+        )
+        results[RECORDED] = {
+            strategy: run_client(*recorded_args, strategy, limit_s=LONG_LIMIT_S)
+            for strategy in RECORDED_STRATEGIES
+        }
+    return results
 
 
-def read_living(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Both ways, beside the bound and the peer."""
-    for nodes, ways in raw.items():
+def read_end_to_end(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield figures for both strategies, the lower bound and Karpenter."""
+    for nodes, by_strategy in raw.items():
         if nodes == RECORDED:
-            yield from _recorded(ways)
+            yield from _recorded_figures(by_strategy)
             continue
-        yield from _before(nodes, ways["ours"], ways["ours"]["prices"]["0"])
-        for way, one in ways.items():
-            yield from _lived(int(nodes), way, one)
+        yield from _initial_figures(nodes, by_strategy["ours"], by_strategy["ours"]["prices"]["0"])
+        for strategy, measured in by_strategy.items():
+            yield from _end_to_end_figures(int(nodes), strategy, measured)
 
 
-def _recorded(ways: dict[str, Any]) -> Iterator[Figure]:
-    """The one cluster on which both were measured."""
-    first, after = ways["ours"]["prices"]["0"], f"price after {MINUTES[-1]} minutes"
+def _recorded_figures(by_strategy: dict[str, Any]) -> Iterator[Figure]:
+    """Yield figures for the cluster on which Karpenter was also measured."""
+    first, after = by_strategy["ours"]["prices"]["0"], f"price after {MINUTES[-1]} minutes"
     yield Figure(f"{RECORDED}: price before", first, "USD/h")
-    yield Figure(f"{RECORDED}: bound", ways["ours"]["bound_usd_per_h"], "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: bound of its run", PEER_BOUND_USD_PER_H, "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: {after}", PEER_USD_PER_H, "USD/h")
-    yield Figure(f"{RECORDED}, Karpenter: evictions", PEER_EVICTIONS, "")
-    for way, one in ways.items():
-        name, last = f"{RECORDED}, {RECORDED_WAYS[way]}", one["prices"][MINUTES[-1]]
+    yield Figure(f"{RECORDED}: bound", by_strategy["ours"]["bound_usd_per_h"], "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: bound of its run", KARPENTER_BOUND_USD_PER_H, "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: {after}", KARPENTER_USD_PER_H, "USD/h")
+    yield Figure(f"{RECORDED}, Karpenter: evictions", KARPENTER_EVICTIONS, "")
+    for strategy, measured in by_strategy.items():
+        name, last = f"{RECORDED}, {RECORDED_STRATEGIES[strategy]}", measured["prices"][MINUTES[-1]]
         figures = (
-            (after, last, "USD/h", PEER_USD_PER_H),
-            ("evictions", one["moves"], "", PEER_EVICTIONS),
+            (after, last, "USD/h", KARPENTER_USD_PER_H),
+            ("evictions", measured["moves"], "", KARPENTER_EVICTIONS),
             (
                 "moves per USD/h saved",
-                one["moves"] / max(first - last, 1e-9),
+                measured["moves"] / max(first - last, 1e-9),
                 "",
-                PEER_MOVED_PER_USD[100],
+                KARPENTER_MOVES_PER_USD[100],
             ),
-            ("moves per moved pod", one["moves"] / max(one["moved_pods"], 1), "", GOAL_MOVES),
-            ("commands", one["commands"], "", None),
-            ("unplanned machines", one["unplanned_machines"], "", 0.0),
+            (
+                "moves per moved pod",
+                measured["moves"] / max(measured["moved_pods"], 1),
+                "",
+                GOAL_MOVES,
+            ),
+            ("commands", measured["commands"], "", None),
+            ("unplanned machines", measured["unplanned_machines"], "", 0.0),
         )
-        for what, value, unit, goal in figures:
-            yield Figure(f"{name}: {what}", value, unit, goal=goal if way == "ours" else None)
+        for metric, value, unit, goal in figures:
+            yield Figure(
+                f"{name}: {metric}", value, unit, goal=goal if strategy == "ours" else None
+            )
 
 
-def _lived(nodes: int, way: str, one: dict[str, Any]) -> Iterator[Figure]:
-    """The goals are ours; a hundred nodes are too few for one of the price."""
-    name, is_ours = f"{nodes:,} nodes, {WAYS[way]}", way == "ours"
-    prices, bound = one["prices"], one["bound_usd_per_h"]
-    goal = GOAL_OF_BOUND if is_ours and nodes > min(CLUSTERS) else None
+def _end_to_end_figures(nodes: int, strategy: str, measured: dict[str, Any]) -> Iterator[Figure]:
+    """Goals apply only to unmoor's strategy, and the price goal only above 100 nodes."""
+    name, is_unmoor = f"{nodes:,} nodes, {STRATEGIES[strategy]}", strategy == "ours"
+    prices, bound = measured["prices"], measured["bound_usd_per_h"]
+    goal = GOAL_BOUND_RATIO if is_unmoor and nodes > min(CLUSTERS) else None
     for minute in MINUTES:
         yield Figure(f"{name}: price after {minute} minutes", prices[minute], "USD/h")
     share = prices[MINUTES[0]] / bound
     yield Figure(f"{name}: times the bound after {MINUTES[0]}", share, "", goal=goal)
-    share = prices[MINUTES[0]] / one["bound_kept_usd_per_h"]
+    share = prices[MINUTES[0]] / measured["bound_kept_usd_per_h"]
     yield Figure(f"{name}: times that of deleting alone", share, "")
-    yield Figure(f"{name}: commands", one["commands"], "")
-    yield Figure(f"{name}: moved pods", one["moved_pods"], "")
-    moves = one["moves"] / max(one["moved_pods"], 1)
-    yield Figure(f"{name}: moves per moved pod", moves, "", goal=GOAL_MOVES if is_ours else None)
-    per_usd = one["moves"] / max(prices["0"] - prices[MINUTES[-1]], 1e-9)
-    goal = PEER_MOVED_PER_USD[nodes] if is_ours else None
+    yield Figure(f"{name}: commands", measured["commands"], "")
+    yield Figure(f"{name}: moved pods", measured["moved_pods"], "")
+    moves = measured["moves"] / max(measured["moved_pods"], 1)
+    yield Figure(f"{name}: moves per moved pod", moves, "", goal=GOAL_MOVES if is_unmoor else None)
+    per_usd = measured["moves"] / max(prices["0"] - prices[MINUTES[-1]], 1e-9)
+    goal = KARPENTER_MOVES_PER_USD[nodes] if is_unmoor else None
     yield Figure(f"{name}: moves per USD/h saved", per_usd, "", goal=goal)
-    yield Figure(f"{name}: planned machines", one["planned_machines"], "")
-    goal = 0.0 if is_ours else None
-    yield Figure(f"{name}: unplanned machines", one["unplanned_machines"], "", goal=goal)
-    yield Figure(f"{name}: waited for a place, pod seconds", one["pending_pod_s"], "")
-    yield Figure(f"{name}: processor time", one["cpu_s"], "s")
+    yield Figure(f"{name}: planned machines", measured["planned_machines"], "")
+    goal = 0.0 if is_unmoor else None
+    yield Figure(f"{name}: unplanned machines", measured["unplanned_machines"], "", goal=goal)
+    yield Figure(f"{name}: waited for a place, pod seconds", measured["pending_pod_s"], "")
+    yield Figure(f"{name}: processor time", measured["cpu_s"], "s")
 
 
-def churning(size: Size) -> dict[str, Any]:
+def run_churn(size: BenchSize) -> dict[str, Any]:
     """One run, with a row for each minute."""
-    asked = ("--nodes", str(min(size.nodes, CHURNED)), "--minutes", str(CHURN_MINUTES))
-    return client("tests.bench.churning", *asked, limit_s=LONG_LIMIT_S)
+    args = ("--nodes", str(min(size.nodes, CHURN_NODES)), "--minutes", str(CHURN_MINUTES))
+    return run_client("tests.bench.churning", *args, limit_s=LONG_LIMIT_S)
 
 
-def read_churning(raw: dict[str, Any]) -> Iterator[Figure]:
-    """The first minute is consolidation's; what comes after it is the churn's."""
+def read_churn(raw: dict[str, Any]) -> Iterator[Figure]:
+    """The first minute is dominated by consolidation, and later ones by churn."""
     first, *run = raw["rows"]
     yield Figure("simulated time", raw["minutes"], "min")
     yield Figure("pods that come and go", raw["deleted"] / raw["minutes"] / 60, "/s")
-    whole, ours = (mean(one[what] for one in run) for what in ("cpu_s", "unmoor_cpu_s"))
+    total_s, unmoor_s = (mean(row[metric] for row in run) for metric in ("cpu_s", "unmoor_cpu_s"))
     yield Figure("unmoor's processor time, the first minute", first["unmoor_cpu_s"], "s")
-    yield Figure("unmoor's processor time for a minute, then", ours, "s")
-    yield Figure("the simulated cluster's", whole - ours, "s")
-    yield Figure("steps a minute", mean(one["steps"] for one in run), "")
+    yield Figure("unmoor's processor time for a minute, then", unmoor_s, "s")
+    yield Figure("the simulated cluster's", total_s - unmoor_s, "s")
+    yield Figure("steps a minute", mean(row["steps"] for row in run), "")
     yield Figure("API calls, the first minute", first["calls"], "")
-    yield Figure("API calls a minute, then", mean(one["calls"] for one in run), "")
+    yield Figure("API calls a minute, then", mean(row["calls"] for row in run), "")
     for quarter in range(1, 5):
         minute = max(raw["minutes"] * quarter // 4, 1)
         yield Figure(f"memory after {minute} minutes", raw["rows"][minute - 1]["memory_mb"], "MB")
@@ -203,10 +223,10 @@ def read_churning(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("steps that crashed", len(raw["crashes"]), "", goal=0.0)
 
 
-def planning(size: Size) -> dict[str, Any]:
+def run_planning(size: BenchSize) -> dict[str, Any]:
     """A dump with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return client("tests.bench.planning", *sizes, limit_s=LONG_LIMIT_S)
+    return run_client("tests.bench.planning", *sizes, limit_s=LONG_LIMIT_S)
 
 
 def read_planning(raw: dict[str, Any]) -> Iterator[Figure]:
@@ -236,8 +256,8 @@ BENCHMARKS = (
         "and after one pod in a hundred has changed, of which every second one is another one on "
         "another node. By processor time. Pauses are those of an event loop that does nothing "
         "else, while a first look goes on beside it on a thread.",
-        looking,
-        read_looking,
+        run_disruption_pass,
+        read_disruption_pass,
     ),
     Benchmark(
         "convergence",
@@ -250,7 +270,7 @@ BENCHMARKS = (
         "be bought at its cheapest offering, less what DaemonSets take, and for no spot node; pods "
         "only where their selectors, taints and volumes let them; but pods are a liquid and nodes "
         "divisible, and what pods say of each other is left aside. The other bound buys nothing.",
-        convergence,
+        run_convergence,
         read_convergence,
     ),
     Benchmark(
@@ -265,8 +285,8 @@ BENCHMARKS = (
         "processor time is that of the whole simulated cluster. The largest cluster goes our way "
         "alone, to save minutes. Karpenter's cluster is a dump of the 103 nodes on which it was "
         "measured; as in that run, machines and pods start and stop at once there.",
-        living,
-        read_living,
+        run_end_to_end,
+        read_end_to_end,
     ),
     Benchmark(
         "churning",
@@ -276,15 +296,15 @@ BENCHMARKS = (
         "consolidations. Cluster and unmoor are one process. Processor time is attributed by "
         "sampling; unmoor's includes decoding what it watches, but no HTTP. Memory is that of "
         "both; the server keeps two minutes of history at most, and every Event.",
-        churning,
-        read_churning,
+        run_churn,
+        read_churn,
     ),
     Benchmark(
         "planning",
         "A plan from a dump",
         "5,000 nodes and 100,000 pods with managed fields, as one indented JSON List. By "
         "processor time, from the opening of the file.",
-        planning,
+        run_planning,
         read_planning,
     ),
     zone.BENCHMARK,
@@ -292,4 +312,4 @@ BENCHMARKS = (
     aws_terminations.BENCHMARK,
     catalogue.BENCHMARK,
 )
-"""All of them, in the order of the page."""
+"""All benchmarks, in the order of docs/performance.md."""

@@ -1,11 +1,10 @@
-"""Where does consolidation end, by which commands, with how many pods moved? (a process of its own)
+"""Measures where consolidation converges, and how many pods it moves. Runs as its own process.
 
-python -m tests.bench.converging --nodes 1000 --pods 0
+python -m tests.bench.convergence --nodes 1000 --pods 0
 
-Twice from the same cluster: our way, and the page's plain way: the bisection and single nodes,
-whatever a command saves. What is planned is what happens, and no time passes.
-
-Must not: count how long it takes to make the cluster up.
+The same cluster is consolidated by unmoor and by a baseline that uses only binary search and single
+nodes, regardless of the saving. Commands are applied as planned, and no time passes. Generating the
+cluster is not timed.
 """
 
 from __future__ import annotations
@@ -15,136 +14,140 @@ from collections.abc import Callable
 from typing import Any, TypeAlias
 
 from tests.bench.gauges import Stopwatch, print_measured
-from tests.bench.planned import Played
+from tests.bench.planned import ProjectedCluster
 from unmoor.model import kinds
 from unmoor.model.settings import Settings
 from unmoor.policy import candidates, consolidation, disruption_cost, multi_node
-from unmoor.policy.bound import How, bound_of
-from unmoor.policy.command import Candidate, Command, proposal
-from unmoor.policy.look import Look
-from unmoor.policy.removal import Removal, removal_of
-from unmoor.policy.room import Room
-from unmoor.policy.set_search import Purse
+from unmoor.policy.bound import BoundMethod, compute_lower_bound
+from unmoor.policy.command import Candidate, Command, build_proposal
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.removal import Removal, evaluate_removal
+from unmoor.policy.room import CapacityPrecheck
+from unmoor.policy.set_search import WorkBudget
 from unmoor.policy.verdict import Method
-from unmoor.sim.clusters.mix import REALISTIC, Kind, Mix
+from unmoor.sim.clusters.mix import REALISTIC, ClusterFeature, ClusterProfile
 
-Decides: TypeAlias = Callable[[Look], Command | None]
+Strategy: TypeAlias = Callable[[DisruptionContext], Command | None]
 
-UTILISATION = 0.6
-NOT_FREE = frozenset(
+UTILIZATION = 0.6
+BLOCKING_KINDS = frozenset(
     (
-        Kind.BUDGET,
-        Kind.DO_NOT_EVICT,
-        Kind.NAKED,
-        Kind.TAINT,
-        Kind.TOLERATION,
-        Kind.STARTUP_TAINT,
-        Kind.EPHEMERAL_TAINT,
-        Kind.CORDON,
-        Kind.NOT_OURS,
-        Kind.NO_MACHINE,
-        Kind.IN_FLIGHT,
+        ClusterFeature.PDB,
+        ClusterFeature.DO_NOT_EVICT,
+        ClusterFeature.BARE_POD,
+        ClusterFeature.TAINT,
+        ClusterFeature.TOLERATION,
+        ClusterFeature.STARTUP_TAINT,
+        ClusterFeature.EPHEMERAL_TAINT,
+        ClusterFeature.CORDON,
+        ClusterFeature.UNMANAGED,
+        ClusterFeature.NO_MACHINE,
+        ClusterFeature.IN_FLIGHT,
     )
 )
-"""What keeps nodes from being consolidated at all says nothing about the search."""
-COMMANDS_MAX = 60
-ANYTHING_PAYS = Settings(least_saving=0.0, moved_workload_respect_s=0.0)
+"""Features that block consolidation entirely are irrelevant to the search."""
+MAX_COMMANDS = 60
+NO_SAVINGS_THRESHOLD = Settings(least_saving=0.0, moved_workload_respect_s=0.0)
 
 
-def mix_of(nodes: int, pods: int) -> Mix:
-    """Pods have constraints, every node may go. ``pods`` 0: as many as it takes."""
-    shares = {kind: share for kind, share in REALISTIC.items() if kind not in NOT_FREE}
-    return Mix(seed=1, nodes=nodes, pods=pods, shares=shares, utilisation=UTILISATION)
+def build_mix(nodes: int, pods: int) -> ClusterProfile:
+    """Return a mix with pod constraints and no blocked nodes. ``pods`` 0 fills the nodes."""
+    shares = {kind: share for kind, share in REALISTIC.items() if kind not in BLOCKING_KINDS}
+    return ClusterProfile(seed=1, nodes=nodes, pods=pods, shares=shares, utilisation=UTILIZATION)
 
 
-def ours(look: Look) -> Command | None:
-    """What we would do next."""
-    return consolidation.propose(look).command
+def unmoor_strategy(ctx: DisruptionContext) -> Command | None:
+    """Return unmoor's next consolidation command."""
+    return consolidation.propose(ctx).command
 
 
-def plain(look: Look) -> Command | None:
-    """What the page says: the empty ones, else a beginning of the order, else a single one."""
-    found = candidates.find(look.view, Method.CONSOLIDATION, consolidation.wants, look.moment)
-    order = look.view.settings.consolidation_order
-    ordered = disruption_cost.ordered(found.candidates, order, look.moment)
-    empty = [one for one in ordered if not one.pods]
-    removal = removal_of(look, empty) if empty else _bisected(look, ordered)
+def baseline_strategy(ctx: DisruptionContext) -> Command | None:
+    """Try the empty nodes, then a prefix of the candidates, then a single node."""
+    scan = candidates.scan_nodes(
+        ctx.view, Method.CONSOLIDATION, consolidation.should_disrupt, ctx.moment
+    )
+    order = ctx.view.settings.consolidation_order
+    ordered = disruption_cost.sort_candidates(scan.candidates, order, ctx.moment)
+    empty = [candidate for candidate in ordered if not candidate.pods]
+    removal = evaluate_removal(ctx, empty) if empty else _binary_search(ctx, ordered)
     if not isinstance(removal, Removal):
-        each = (removal_of(look, [one]) for one in ordered)
-        removal = next((one for one in each if isinstance(one, Removal)), None)
+        attempts = (evaluate_removal(ctx, [candidate]) for candidate in ordered)
+        removal = next((attempt for attempt in attempts if isinstance(attempt, Removal)), None)
     if removal is None:
         return None
-    made = proposal(found, removal.nodes, "", removal.plan, removal.saving_usd_per_h)
-    return made.command
+    proposed = build_proposal(scan, removal.nodes, "", removal.plan, removal.saving_usd_per_h)
+    return proposed.command
 
 
-def _bisected(look: Look, ordered: list[Candidate]) -> Removal | None:
-    simulation = look.simulation
+def _binary_search(ctx: DisruptionContext, ordered: list[Candidate]) -> Removal | None:
+    simulation = ctx.simulation
     assert simulation is not None
-    room = Room(simulation, ordered)
-    return multi_node.bisected(look, ordered, room, Purse(multi_node.PLACED_MAX))
+    precheck = CapacityPrecheck(simulation, ordered)
+    return multi_node.binary_search(ctx, ordered, precheck, WorkBudget(multi_node.MAX_PLACEMENTS))
 
 
-def bounds_of(look: Look) -> dict[str, float]:
-    """What the cluster costs at the least, in USD per hour: by deleting alone, and in all."""
-    kept = bound_of(look, How.LINEAR_PROGRAM, is_buying=False)
-    bought = bound_of(look, How.LINEAR_PROGRAM)
-    assert kept is not None
-    assert bought is not None
-    return {"bound_kept_usd_per_h": kept.usd_per_h, "bound_usd_per_h": bought.usd_per_h}
+def compute_bounds(ctx: DisruptionContext) -> dict[str, float]:
+    """Return the lower bounds in USD per hour, without and with replacements."""
+    delete_only = compute_lower_bound(ctx, BoundMethod.LINEAR_PROGRAM, allow_launch=False)
+    bound = compute_lower_bound(ctx, BoundMethod.LINEAR_PROGRAM)
+    assert delete_only is not None
+    assert bound is not None
+    return {"bound_kept_usd_per_h": delete_only.usd_per_h, "bound_usd_per_h": bound.usd_per_h}
 
 
-def converged(mix: Mix, settings: Settings, decides: Decides) -> dict[str, Any]:
-    """Carry out commands until there are none, or enough."""
-    played = Played(mix, settings)
+def run_to_convergence(
+    mix: ClusterProfile, settings: Settings, strategy: Strategy
+) -> dict[str, Any]:
+    """Apply commands until there are none or the limit is reached."""
+    cluster = ProjectedCluster(mix, settings)
     gc.collect()
     gc.freeze()
-    took: list[float] = []
+    durations: list[float] = []
     steps: list[dict[str, Any]] = []
-    found: dict[str, Any] = {
-        "nodes": len(played.store.all(kinds.NODES)),
-        "first_usd_per_h": played.price_usd_per_h(),
-    } | bounds_of(played.look())
-    while len(steps) < COMMANDS_MAX:
+    initial: dict[str, Any] = {
+        "nodes": len(cluster.store.all(kinds.NODES)),
+        "first_usd_per_h": cluster.price_usd_per_h(),
+    } | compute_bounds(cluster.new_context())
+    while len(steps) < MAX_COMMANDS:
         watch = Stopwatch()
-        command = decides(played.look())
-        took.append(watch.cpu_s)
+        command = strategy(cluster.new_context())
+        durations.append(watch.cpu_s)
         if command is None:
             break
-        moved = played.carry_out(command)
+        moved = cluster.execute(command)
         steps.append(
             {
                 "gone": len(command.nodes),
                 "come": len(command.replacements),
                 "moved": moved,
-                "usd_per_h": played.price_usd_per_h(),
-                "cpu_s": took[-1],
+                "usd_per_h": cluster.price_usd_per_h(),
+                "cpu_s": durations[-1],
             }
         )
-    return found | {
+    return initial | {
         "commands": len(steps),
-        "bought": sum(one["come"] for one in steps),
-        "last_usd_per_h": played.price_usd_per_h(),
-        "moves": sum(played.moves.values()),
-        "moved_pods": len(played.moves),
-        "worst_s": max(took),
-        "total_s": sum(took),
+        "bought": sum(step["come"] for step in steps),
+        "last_usd_per_h": cluster.price_usd_per_h(),
+        "moves": sum(cluster.moves.values()),
+        "moved_pods": len(cluster.moves),
+        "worst_s": max(durations),
+        "total_s": sum(durations),
         "steps": steps,
     }
 
 
-def measured(nodes: int, pods: int) -> dict[str, Any]:
-    """Both ways."""
-    mix = mix_of(nodes, pods)
+def measure(nodes: int, pods: int) -> dict[str, Any]:
+    """Measure both strategies."""
+    mix = build_mix(nodes, pods)
     return {
-        "ours": converged(mix, Settings(), ours),
-        "plain": converged(mix, ANYTHING_PAYS, plain),
+        "ours": run_to_convergence(mix, Settings(), unmoor_strategy),
+        "plain": run_to_convergence(mix, NO_SAVINGS_THRESHOLD, baseline_strategy),
     }
 
 
 def main() -> None:
     """Print the figures as JSON."""
-    print_measured(measured)
+    print_measured(measure)
 
 
 if __name__ == "__main__":

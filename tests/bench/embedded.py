@@ -1,6 +1,6 @@
-"""The embedded API server in a process of its own, as particular as it can be.
+"""Runs the embedded API server with full validation in its own process.
 
-python -m tests.bench.embedded
+python -m tests.bench.embedded_server
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ import json
 import sys
 from datetime import UTC, datetime
 
-from unmoor.sim.apiserver import FAITHFUL, Server
-from unmoor.sim.http import HttpFace
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
+from unmoor.sim.http import HttpApiServer
 
 
 def wall() -> datetime:
@@ -20,10 +20,10 @@ def wall() -> datetime:
 
 
 async def serve() -> None:
-    """Say where it is, and serve until standard input ends."""
-    async with HttpFace(Server(wall, seed=1, manners=FAITHFUL)) as face:
+    """Print the connection details, then serve until standard input closes."""
+    async with HttpApiServer(ApiServer(wall, seed=1, features=CONFORMANT)) as http:
         print(
-            json.dumps({"url": face.url, "token": face.token, "authority": face.ca_pem}),
+            json.dumps({"url": http.url, "token": http.token, "authority": http.ca_pem}),
             flush=True,
         )
         await asyncio.get_running_loop().run_in_executor(None, sys.stdin.read)

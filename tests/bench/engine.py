@@ -1,7 +1,4 @@
-"""What does the engine cost that is asked of every node? Benchmarks and their goals.
-
-Must not: judge, as in ``measuring``.
-"""
+"""Benchmarks and goals for simulating the removal of every node."""
 
 from __future__ import annotations
 
@@ -11,48 +8,47 @@ from statistics import linear_regression
 from typing import Any, NamedTuple
 
 from tests.bench import measuring
-from tests.bench.measuring import GIB, Benchmark, Figure, Size, client
+from tests.bench.measuring import GIB, Benchmark, BenchSize, Figure, run_client
 
-GROWTH = (100, 30, 10, 3, 1)
-"""Of twice the nodes that unmoor is designed for, so many parts make a cluster."""
+GROWTH_DIVISORS = (100, 30, 10, 3, 1)
+"""Each cluster has twice the design node count, divided by one of these."""
 
 
-class Step(NamedTuple):
-    """What is measured in clusters of several sizes. ``goal``: the most its exponent may be.
+class GrowthStep(NamedTuple):
+    """A step measured at several cluster sizes. ``goal`` is the maximum growth exponent.
 
-    What is asked of a whole cluster, or of a hundredth of it, grows with it; a fifth more is for
-    what no longer fits into caches.
+    Steps that cover the whole cluster are linear; the extra 0.2 allows for CPU cache misses.
     """
 
     raw: str
-    at_a_size: str
-    words: str
+    size_label: str
+    label: str
     goal: float
 
 
 STEPS = (
-    Step("median_s", "one simulation, median", "a simulation", 1.0),
-    Step(
+    GrowthStep("median_s", "one simulation, median", "a simulation", 1.0),
+    GrowthStep(
         "compile_s",
         "before the first question",
         "what comes before the first question",
         1.2,
     ),
-    Step("filter_s", "which are hopeless, of all nodes", "what finds the hopeless", 1.2),
-    Step("scene_s", "1 % changed: view to places", "a changed view becoming places", 1.2),
-    Step("rows_s", "1 % changed: places to rows", "changed places becoming rows", 1.2),
-    Step("both_s", "1 % changed: view to rows", "a changed view becoming rows", 1.2),
+    GrowthStep("filter_s", "which are hopeless, of all nodes", "what finds the hopeless", 1.2),
+    GrowthStep("scene_s", "1 % changed: view to places", "a changed view becoming places", 1.2),
+    GrowthStep("rows_s", "1 % changed: places to rows", "changed places becoming rows", 1.2),
+    GrowthStep("both_s", "1 % changed: view to rows", "a changed view becoming rows", 1.2),
 )
 
 
-def engine_pass(size: Size) -> dict[str, Any]:
-    """Each node of a realistic cluster, for two thirds of the pods."""
+def run_engine_pass(size: BenchSize) -> dict[str, Any]:
+    """Simulate each node of a realistic cluster with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return client("tests.bench.passes", *sizes)
+    return run_client("tests.bench.passes", *sizes)
 
 
 def read_engine_pass(raw: dict[str, Any]) -> Iterator[Figure]:
-    """One question and all of them."""
+    """Yield figures for one simulation and for a full pass."""
     yield Figure("before the first question", raw["compile_s"], "s")
     yield Figure("which are hopeless, asked of all at once", raw["filter_s"], "s")
     yield Figure("one simulation, median", raw["median_s"] * 1e3, "ms")
@@ -71,37 +67,37 @@ def read_engine_pass(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("of these, found without a simulation", raw["changed_hopeless"], "")
 
 
-def engine_changed(size: Size) -> dict[str, Any]:
-    """A realistic cluster, of two thirds of the pods, in which some change."""
+def run_engine_changed(size: BenchSize) -> dict[str, Any]:
+    """Measure incremental updates of a realistic cluster with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return client("tests.bench.changed", *sizes)
+    return run_client("tests.bench.changed", *sizes)
 
 
 def read_engine_changed(raw: dict[str, Any]) -> Iterator[Figure]:
-    """From the view to the rows."""
+    """Yield figures for each stage from the view to the arrays."""
     yield Figure("pods that changed", raw["changed_pods"], "")
     yield Figure("places and templates", raw["scene_s"] * 1e3, "ms")
     yield Figure("rows", raw["rows_s"] * 1e3, "ms")
     yield Figure("both", raw["both_s"] * 1e3, "ms", goal=100.0)
 
 
-def engine_growth(size: Size) -> dict[str, Any]:
+def run_engine_growth(size: BenchSize) -> dict[str, Any]:
     """Clusters of a few sizes, with 20 pods on a node."""
-    found = {}
-    for nodes in (max(2 * size.nodes // parts, 2) for parts in GROWTH):
+    results = {}
+    for nodes in (max(2 * size.nodes // divisor, 2) for divisor in GROWTH_DIVISORS):
         sizes = ("--nodes", str(nodes), "--pods", str(20 * nodes))
-        found[str(nodes)] = client("tests.bench.growth", *sizes)
-    return found
+        results[str(nodes)] = run_client("tests.bench.growth", *sizes)
+    return results
 
 
 def read_engine_growth(raw: dict[str, Any]) -> Iterator[Figure]:
     """Each step at each size, and its exponent by least squares on logarithms."""
     sizes = [log(int(nodes)) for nodes in raw]
     for step in STEPS:
-        for nodes, one in raw.items():
-            yield Figure(f"{step.at_a_size}, {int(nodes):,} nodes", one[step.raw] * 1e3, "ms")
-        slope, _ = linear_regression(sizes, [log(one[step.raw]) for one in raw.values()])
-        yield Figure(f"exponent of {step.words}", slope, "", goal=step.goal)
+        for nodes, measured in raw.items():
+            yield Figure(f"{step.size_label}, {int(nodes):,} nodes", measured[step.raw] * 1e3, "ms")
+        slope, _ = linear_regression(sizes, [log(measured[step.raw]) for measured in raw.values()])
+        yield Figure(f"exponent of {step.label}", slope, "", goal=step.goal)
 
 
 BENCHMARKS = (
@@ -114,7 +110,7 @@ BENCHMARKS = (
         "out with its pods, these are placed on the others and on new machines, and everything is "
         "put back. A question that was answered is remembered as long as the cluster is the same; "
         "after a change all are asked anew, but rows and classes are kept.",
-        engine_pass,
+        run_engine_pass,
         read_engine_pass,
     ),
     Benchmark(
@@ -124,7 +120,7 @@ BENCHMARKS = (
         "them is annotated, the others go and a successor comes on another node. A view of the "
         "store becomes places, and these become the rows that questions are asked of. Medians of "
         "the processor time of seven rounds.",
-        engine_changed,
+        run_engine_changed,
         read_engine_changed,
     ),
     Benchmark(
@@ -133,8 +129,8 @@ BENCHMARKS = (
         "The same in clusters of several sizes, with 20 pods on a node: all rows, all hopeless "
         "nodes, a hundred simulations, and the medians of seven rounds in which one pod in a "
         "hundred changes. An exponent of 1 means: twice the cluster, twice the time.",
-        engine_growth,
+        run_engine_growth,
         read_engine_growth,
     ),
 )
-"""All of them, in the order of the page."""
+"""All benchmarks, in the order of docs/performance.md."""

@@ -1,6 +1,6 @@
-"""What does the embedded API server take? Pods are created, bound and deleted. (a client process)
+"""A client that creates, binds and deletes pods to load the embedded API server.
 
-python -m tests.bench.face --pods 100 < what tests.bench.embedded printed
+python -m tests.bench.apiserver_load --pods 100 < the output of tests.bench.embedded_server
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from tests.bench.gauges import Stopwatch, cpu_s, memory_mb
-from unmoor.kube.access import Config
-from unmoor.kube.auth import Secret, Token
+from unmoor.kube.access import RestConfig
+from unmoor.kube.auth import Secret, TokenAuth
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.base import JSON
 from unmoor.model.kinds import PODS
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Bookmark, DeleteOptions
 
-AT_ONCE = 16
-UNHURRIED = ClientSettings(rate_per_s=1e9, burst=10**9)
+CONCURRENCY = 16
+UNTHROTTLED = ClientSettings(rate_per_s=1e9, burst=10**9)
 NAMESPACE = "default"
 
 
-def body(number: int) -> JSON:
-    """A pod with two containers, as a ReplicaSet's controller would ask for it."""
+def build_pod(number: int) -> JSON:
+    """Return a two-container pod, as the ReplicaSet controller would create it."""
     containers = [
         {
             "name": name,
@@ -46,17 +46,17 @@ def body(number: int) -> JSON:
     }
 
 
-async def measured(access: Config, pods: int, server: int) -> dict[str, Any]:
-    """Three rounds of requests with a watch open; what each took, on both sides."""
+async def measure(access: RestConfig, pods: int, server: int) -> dict[str, Any]:
+    """Run three rounds of requests with a watch open, timing client and server."""
     async with KubeApi(
-        access, clock=SystemClock(), random=random.Random(1), settings=UNHURRIED
+        access, clock=SystemClock(), random=random.Random(1), settings=UNTHROTTLED
     ) as api:
-        seen = asyncio.create_task(_seen(api, pods))
+        event_count = asyncio.create_task(_count_events(api, pods))
         figures: dict[str, Any] = {"pods": pods}
         before_mb = memory_mb("VmRSS", str(server))
 
         async def create(number: int) -> None:
-            await api.create(PODS.ref(f"web-{number}", NAMESPACE), body(number))
+            await api.create(PODS.ref(f"web-{number}", NAMESPACE), build_pod(number))
 
         async def bind(number: int) -> None:
             ref = PODS.ref(f"web-{number}", NAMESPACE)
@@ -68,36 +68,36 @@ async def measured(access: Config, pods: int, server: int) -> dict[str, Any]:
         async def delete(number: int) -> None:
             await api.delete(PODS.ref(f"web-{number}", NAMESPACE), DeleteOptions(grace_s=0))
 
-        for name, act in (("create", create), ("bind", bind)):
-            figures |= await _round(name, act, pods, server)
+        for name, request in (("create", create), ("bind", bind)):
+            figures |= await _run_round(name, request, pods, server)
         figures["held_mb"] = memory_mb("VmRSS", str(server)) - before_mb
-        figures |= await _round("delete", delete, pods, server)
-        figures["events"] = await seen
+        figures |= await _run_round("delete", delete, pods, server)
+        figures["events"] = await event_count
     return figures
 
 
-async def _seen(api: KubeApi, pods: int) -> int:
-    """Events until the last pod is gone."""
-    count = gone = 0
+async def _count_events(api: KubeApi, pods: int) -> int:
+    """Count watch events until the last pod is deleted."""
+    count = deleted = 0
     async for event in api.watch(PODS, since="0"):
         count += 1
-        gone += not isinstance(event, Bookmark) and getattr(event, "type", "") == "DELETED"
-        if gone == pods:
+        deleted += not isinstance(event, Bookmark) and getattr(event, "type", "") == "DELETED"
+        if deleted == pods:
             break
     return count
 
 
-async def _round(
-    name: str, act: Callable[[int], Awaitable[None]], count: int, server: int
+async def _run_round(
+    name: str, request: Callable[[int], Awaitable[None]], count: int, server: int
 ) -> dict[str, float]:
     numbers = iter(range(count))
 
     async def work() -> None:
         for number in numbers:
-            await act(number)
+            await request(number)
 
     watch, before_s = Stopwatch(), cpu_s(server)
-    await asyncio.gather(*(work() for _ in range(AT_ONCE)))
+    await asyncio.gather(*(work() for _ in range(CONCURRENCY)))
     return {
         f"{name}_wall_s": watch.wall_s,
         f"{name}_client_cpu_s": watch.cpu_s,
@@ -110,12 +110,14 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--pods", type=int, required=True)
     parser.add_argument("--server", type=int, required=True, help="the server's process id")
-    given = parser.parse_args()
-    where = json.loads(sys.stdin.readline())
-    access = Config(
-        server=where["url"], auth=Token(Secret(where["token"])), authority=where["authority"]
+    args = parser.parse_args()
+    endpoint = json.loads(sys.stdin.readline())
+    access = RestConfig(
+        server=endpoint["url"],
+        auth=TokenAuth(Secret(endpoint["token"])),
+        ca_data=endpoint["authority"],
     )
-    print(json.dumps(asyncio.run(measured(access, given.pods, given.server))))
+    print(json.dumps(asyncio.run(measure(access, args.pods, args.server))))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""How long, how much processor and memory, and how long did others wait for the event loop?"""
+"""Measures elapsed time, CPU time, memory and event loop latency."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from pathlib import Path
 from typing import Any, Self
 
 TICK_S = 0.002
-"""How often the loop is asked to do something on time."""
+"""The interval of the event loop probe."""
 PERCENTS = (50, 90, 99, 99.9, 100)
 
 
-def memory_mb(what: str = "VmHWM", process: str = "self") -> float:
+def memory_mb(field: str = "VmHWM", process: str = "self") -> float:
     """Resident memory of a process in MB (10^6): VmHWM is the peak, VmRSS the present."""
     for line in Path(f"/proc/{process}/status").read_text().splitlines():
-        if line.startswith(what + ":"):
+        if line.startswith(field + ":"):
             return int(line.split()[1]) * 1024 / 1e6
-    raise AssertionError(f"no {what} in /proc/{process}/status")
+    raise AssertionError(f"no {field} in /proc/{process}/status")
 
 
 def cpu_s(process: int) -> float:
@@ -30,17 +30,17 @@ def cpu_s(process: int) -> float:
     return (int(fields[11]) + int(fields[12])) / 100
 
 
-def print_measured(measured: Callable[[int, int], Mapping[str, Any]]) -> None:
+def print_measured(measure: Callable[[int, int], Mapping[str, Any]]) -> None:
     """Measure a cluster of as many nodes and pods as the command line says; print JSON."""
     parser = argparse.ArgumentParser()
     parser.add_argument("--nodes", type=int, required=True)
     parser.add_argument("--pods", type=int, required=True)
-    given = parser.parse_args()
-    print(json.dumps(measured(given.nodes, given.pods)))
+    args = parser.parse_args()
+    print(json.dumps(measure(args.nodes, args.pods)))
 
 
 def percentile(sorted_values: Sequence[float], percent: float) -> float:
-    """The value that so many per cent do not exceed; 0 when there is none."""
+    """Return the given percentile, or 0 for no values."""
     if not sorted_values:
         return 0.0
     return sorted_values[min(int(len(sorted_values) * percent / 100), len(sorted_values) - 1)]
@@ -64,11 +64,11 @@ class Stopwatch:
         return time.process_time() - self._cpu
 
 
-class Pauses:
-    """How long had others to wait for a turn of the event loop?
+class LoopLatency:
+    """Measures event loop latency.
 
-    Something is due every two milliseconds. What it is late by is a pause; on a machine that has
-    other work, part of it is theirs, so the processor time of the loop itself is noted besides.
+    A timer fires every two milliseconds, and its lateness is a pause. Other load on the machine
+    inflates that, so the loop's own CPU time is recorded too.
     """
 
     def __init__(self) -> None:
@@ -97,11 +97,11 @@ class Pauses:
             self._late_s.append(loop.time() - due)
             self._busy_s.append(time.thread_time() - busy)
 
-    def ms(self) -> dict[str, float]:
+    def percentiles_ms(self) -> dict[str, float]:
         """Percentiles in milliseconds; 100 is the longest."""
-        found = {}
-        for what, values in (("pause", self._late_s), ("busy", self._busy_s)):
+        figures = {}
+        for metric, values in (("pause", self._late_s), ("busy", self._busy_s)):
             ordered = sorted(values)
             for percent in PERCENTS:
-                found[f"{what}_p{percent}_ms"] = percentile(ordered, percent) * 1000
-        return found
+                figures[f"{metric}_p{percent}_ms"] = percentile(ordered, percent) * 1000
+        return figures

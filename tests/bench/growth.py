@@ -1,11 +1,9 @@
-"""What does each step of the engine cost in a cluster of this size? (a process of its own)
+"""Measures each scheduler step at one cluster size. Runs as its own process.
 
 python -m tests.bench.growth --nodes 1000 --pods 20000
 
-Rows and what is hopeless are of all nodes; a hundred of them are simulated, evenly. Then pods
-change as in ``changed``.
-
-Must not: count how long it takes to make the cluster up, or to change it.
+The arrays and the unremovable filter cover all nodes, and a hundred evenly spaced nodes are
+simulated. Then pods change as in ``incremental_update``. Generating the cluster is not timed.
 """
 
 from __future__ import annotations
@@ -13,38 +11,38 @@ from __future__ import annotations
 import gc
 from typing import Any
 
-from tests.bench.changed import followed
+from tests.bench.changed import measure_updates
 from tests.bench.gauges import Stopwatch, print_measured
-from tests.bench.passes import asked_of, store_of
+from tests.bench.passes import build_store, measure_pass
 from unmoor.cloud.catalogue import ec2_types
-from unmoor.engine.bulk.whatif import WhatIf
-from unmoor.engine.scenery import Scenery
+from unmoor.engine.bulk.whatif import RemovalSimulator
+from unmoor.engine.scenery import ClusterStateBuilder
 
 SAMPLE = 100
 
 
-def measured(nodes: int, pods: int) -> dict[str, Any]:
-    """Seconds of processor time; of simulations and of changes the median."""
-    store, scenery = store_of(nodes, pods), Scenery()
-    scene = scenery.scene_of(store.freeze(), ec2_types())
-    # As the controller does once a cluster is listed: it is no garbage.
+def measure(nodes: int, pods: int) -> dict[str, Any]:
+    """Return CPU seconds; for simulations and updates, the median."""
+    store, builder = build_store(nodes, pods), ClusterStateBuilder()
+    state = builder.build(store.freeze(), ec2_types())
+    # As the controller does after the initial list.
     gc.collect()
     gc.freeze()
-    names = [place.name for place in scene.places if place.is_node]
-    asked = WhatIf(scene)
+    names = [state_node.name for state_node in state.nodes if state_node.is_node]
+    what_if = RemovalSimulator(state)
     watch = Stopwatch()
-    asked.without(())
+    what_if.simulate_removal(())
     compile_s = watch.cpu_s
-    asked.hopeless(names)
+    what_if.find_unremovable(names)
     filter_s = watch.cpu_s - compile_s
-    median_s = asked_of(asked, SAMPLE)["median_s"]
+    median_s = measure_pass(what_if, SAMPLE)["median_s"]
     steps = {"compile_s": compile_s, "filter_s": filter_s, "median_s": median_s}
-    return steps | followed(store, scenery, asked, names)
+    return steps | measure_updates(store, builder, what_if, names)
 
 
 def main() -> None:
     """Print the figures as JSON."""
-    print_measured(measured)
+    print_measured(measure)
 
 
 if __name__ == "__main__":

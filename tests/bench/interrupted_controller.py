@@ -13,15 +13,15 @@ import msgspec
 from tests.aws import events
 from tests.bench.gauges import Stopwatch, memory_mb
 from tests.bench.interrupted_cluster import SPARE, WARNED
-from tests.bench.looking import Reluctant
+from tests.bench.looking import RejectingSimulation
 from unmoor.app import logs
-from unmoor.app.collecting import settle
+from unmoor.app.collecting import pause_gc_until_synced
 from unmoor.app.metrics import Metrics
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.interruptions import AwsInterruptions
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.kube.access import Config
-from unmoor.kube.auth import Secret, Token
+from unmoor.kube.access import RestConfig
+from unmoor.kube.auth import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
 from unmoor.lifecycle import on_sale
 from unmoor.lifecycle.effects import Acknowledge, Delete
@@ -29,12 +29,12 @@ from unmoor.lifecycle.step import Step
 from unmoor.model import kinds, settings
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.policy import methods
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import Simulator
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import SimulationCache
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.garbage_rests import GarbageRests
+from unmoor.runtime.garbage_rests import GcTuner
 from unmoor.runtime.reconcilers import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 
@@ -54,7 +54,7 @@ class TimedCloud(SimulatedCloud):
         return await super().create(request)
 
 
-class Observed:
+class StepObserver:
     def __init__(self):
         self.steps = Counter()
         self.acknowledged = set()
@@ -73,18 +73,20 @@ class Observed:
 
     def consolidate(self, view, _key, simulator, moment):
         """A pass that evaluates every node and proposes nothing, followed at once by the next."""
-        simulator, watch = simulator or Simulator(), Stopwatch()
-        look = Look(view, moment, simulator)
-        if look.simulation is not None:
-            look.__dict__["simulation"] = Reluctant(look.simulation)
-            methods.propose(look)
+        simulator, watch = simulator or SimulationCache(), Stopwatch()
+        ctx = DisruptionContext(view, moment, simulator)
+        if ctx.simulation is not None:
+            ctx.__dict__["simulation"] = RejectingSimulation(ctx.simulation)
+            methods.propose(ctx)
         self.pass_s = max(self.pass_s, watch.wall_s)
-        return Step(effects=on_sale.asked(view, moment), memory=simulator, wake_at=moment.mono)
+        return Step(
+            effects=on_sale.cloud_queries_due(view, moment), memory=simulator, wake_at=moment.mono
+        )
 
 
-async def _until(holds):
+async def _until(condition):
     async with asyncio.timeout(LIMIT_S):
-        while not holds():  # noqa: ASYNC110
+        while not condition():  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
 
 
@@ -108,40 +110,44 @@ async def _warnings(instances, cloud, send):
 
 
 def _assemble(api, aws, cluster, observed):
-    clock, rests = SystemClock(), GarbageRests()
-    ports = Ports(
+    clock, gc_pauses = SystemClock(), GcTuner()
+    ports = OperatorPorts(
         api=api,
         clock=clock,
-        executor=ThreadExecutor(rests=rests),
-        urgent_executor=ThreadExecutor("unmoor-provisioning", rests),
+        executor=ThreadExecutor(gc_tuner=gc_pauses),
+        urgent_executor=ThreadExecutor("unmoor-provisioning", gc_pauses),
         recorder=EventRecorder(api, clock),
         cloud=TimedCloud(api),
         interruptions=AwsInterruptions(aws),
         jitter=random.Random(1).random,
     )
     observers = (logs.LogObserver(clock), Metrics(clock), observed)
-    return Controller(ports, Options(lease=None, cluster=cluster), observers=observers)
+    return Operator(ports, OperatorOptions(lease=None, cluster=cluster), observers=observers)
 
 
-async def measure(scenario, queue, url, given):
-    clock, observed, instances = SystemClock(), Observed(), given["instances"]
-    access = Config(
-        server=given["url"], auth=Token(Secret(given["token"])), authority=given["authority"]
+async def measure(scenario, queue, url, endpoint):
+    clock, observed, instances = SystemClock(), StepObserver(), endpoint["instances"]
+    access = RestConfig(
+        server=endpoint["url"],
+        auth=TokenAuth(Secret(endpoint["token"])),
+        ca_data=endpoint["authority"],
     )
-    rows = [
-        msgspec.structs.replace(row, step=observed.consolidate)
-        if row.name == "deprovisioning" and scenario == "warnings"
-        else row
-        for row in RECONCILERS
+    reconcilers = [
+        msgspec.structs.replace(reconciler, step=observed.consolidate)
+        if reconciler.name == "deprovisioning" and scenario == "warnings"
+        else reconciler
+        for reconciler in RECONCILERS
     ]
     async with (
         KubeApi(access, clock=clock, random=random.Random(1)) as api,
         AwsClient(AWSSettings, clock) as aws,
         asyncio.TaskGroup() as tasks,
     ):
-        controller = _assemble(api, aws, given["cluster"], observed)
-        work = [*map(tasks.create_task, (controller.run(rows), controller.ports.recorder.run()))]
-        await settle(controller.informer)
+        controller = _assemble(api, aws, endpoint["cluster"], observed)
+        work = [
+            *map(tasks.create_task, (controller.run(reconcilers), controller.ports.recorder.run()))
+        ]
+        await pause_gc_until_synced(controller.informer)
         await _until(lambda: _has_started(observed, len(instances)))
         print(f"  {scenario}: the controller has started", file=sys.stderr)
         ref = kinds.CONFIG_MAPS.ref(settings.CONFIG_MAP_NAME, settings.NAMESPACE)
@@ -149,7 +155,7 @@ async def measure(scenario, queue, url, given):
         if scenario == "flood":
             figures = await _flood(instances, observed)
         else:
-            # A change of the settings steps every key again.
+            # A settings change reconciles every key again.
             observed.steps.clear()
             await _until(lambda: _has_started(observed, len(instances)))
             figures = await _warnings(
@@ -167,11 +173,11 @@ async def measure(scenario, queue, url, given):
 
 
 def _has_started(observed, machines):
-    rows = ("machine", "disruption-conditions", "consistency")
-    return all(observed.steps[row] >= machines for row in rows)
+    reconcilers = ("machine", "disruption-conditions", "consistency")
+    return all(observed.steps[reconciler] >= machines for reconciler in reconcilers)
 
 
 if __name__ == "__main__":
     with Path(os.devnull).open("w") as nowhere:
-        logs.configure(level="info", form="json", stream=nowhere)
+        logs.configure_logging(level="info", log_format="json", stream=nowhere)
         print(json.dumps(asyncio.run(measure(*sys.argv[1:], json.loads(sys.stdin.read())))))

@@ -13,7 +13,7 @@ from itertools import count, islice
 
 from tests.aws import events, fake
 from tests.bench.gauges import percentile
-from tests.bench.measuring import GIB, ROOT, Benchmark, Figure, server
+from tests.bench.measuring import GIB, ROOT, Benchmark, Figure, start_server
 
 QUEUE = "interruptions"
 FLOODED_NODES = 1_000
@@ -68,12 +68,15 @@ class Queue:
 
 def _measure(aws, scenario, nodes, pods):
     queue, url = Queue(aws), f"{aws.endpoint}/{QUEUE}"
-    with server("tests.bench.interrupted_cluster", scenario, str(nodes), str(pods)) as (line, _):
+    with start_server("tests.bench.interrupted_cluster", scenario, str(nodes), str(pods)) as (
+        line,
+        _,
+    ):
         if scenario == "flood":
             for instance_id in json.loads(line)["instances"]:
                 queue.send(events.spot_warning(instance_id))
         inherited = {key: value for key, value in os.environ.items() if not key.startswith("AWS_")}
-        done = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-m", "tests.bench.interrupted_controller", scenario, QUEUE, url],
             cwd=ROOT,
             env=inherited | aws.env,
@@ -83,7 +86,7 @@ def _measure(aws, scenario, nodes, pods):
             check=True,
             timeout=LIMIT_S,
         )
-    return json.loads(done.stdout) | {"left": len(queue.messages)}
+    return json.loads(process.stdout) | {"left": len(queue.messages)}
 
 
 def run(size):

@@ -1,13 +1,11 @@
-"""Where is consolidation after some minutes of a cluster's life? (a process of its own)
+"""Measures consolidation over several minutes of a simulated cluster. Runs as its own process.
 
-python -m tests.bench.living --nodes 300 --way ours
-python -m tests.bench.living --recorded --way ours
+python -m tests.bench.end_to_end --nodes 300 --way ours
+python -m tests.bench.end_to_end --recorded --way ours
 
-The whole loop in a simulated cluster: machines boot, pods stop and start, and the scheduler spreads
-as kube-scheduler does. ``--way``: ours, the same without steering, or the page's plain way:
-the bisection and single nodes, whatever a command saves.
-
-Must not: count how long it takes to make the cluster up.
+The whole controller runs: machines boot, pods restart, and the scheduler spreads pods like
+kube-scheduler. ``--way`` selects unmoor's defaults, no soft taint, or the baseline (binary search
+and single nodes, regardless of the saving). Generating the cluster is not timed.
 """
 
 from __future__ import annotations
@@ -23,13 +21,13 @@ from typing import Any
 import msgspec
 
 from tests import recorded
-from tests.bench.converging import bounds_of, mix_of, plain
+from tests.bench.converging import baseline_strategy, build_mix, compute_bounds
 from tests.bench.gauges import Stopwatch
-from tests.bench.planned import Played, price_of
+from tests.bench.planned import ProjectedCluster, get_node_price
 from unmoor.app import loading
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.lifecycle.effects import Create, Evict, Fact
+from unmoor.lifecycle.effects import Create, Evict, MetricSample
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import InstanceSpec
@@ -38,31 +36,31 @@ from unmoor.model.node import Node
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import methods
 from unmoor.policy.command import Proposal
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Record
+from unmoor.runtime.story import StepRecord
 from unmoor.sim import virtual
 from unmoor.sim.actors.kubelet import KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays
-from unmoor.sim.apiserver import ROOMY
+from unmoor.sim.actors.machines import InstanceDelays
+from unmoor.sim.apiserver import LENIENT_ALL_KINDS
 from unmoor.sim.clusters import generator
-from unmoor.sim.clusters.mix import Mix
-from unmoor.sim.manifests import settings
-from unmoor.sim.world import Delays, Process, World
+from unmoor.sim.clusters.mix import ClusterProfile
+from unmoor.sim.manifests import settings_config_map
+from unmoor.sim.world import ControllerProcess, Environment, SimDelays
 
 WATCHED = (kinds.NODES, kinds.PODS)
-PRELUDE_S = 60.0
-AT_ONCE = Delays(
+WARMUP_S = 60.0
+NO_DELAYS = SimDelays(
     kubelet=KubeletDelays(
         boot_s=(0.0, 0.0), ready_s=(0.0, 0.0), start_s=(0.0, 1.0), stop_s=(0.0, 1.0)
     ),
-    machine=MachineDelays(launch_s=(0.0, 0.0), shut_down_s=(0.0, 0.0)),
+    machine=InstanceDelays(launch_s=(0.0, 0.0), shut_down_s=(0.0, 0.0)),
 )
-"""Machines and pods cost no time: what others were measured with."""
-WAYS: dict[str, dict[str, str]] = {
+"""Machines and pods start instantly, as in the Karpenter measurement."""
+STRATEGY_SETTINGS: dict[str, dict[str, str]] = {
     "ours": {},
     "eager": {"unmoor.movedWorkloadRespect": "0s"},
     "unsteered": {"unmoor.steering": "false"},
@@ -74,8 +72,8 @@ WAYS: dict[str, dict[str, str]] = {
 }
 
 
-class Seen:
-    """What unmoor has done: an observer of every step."""
+class StepObserver:
+    """Records what unmoor does in each reconcile."""
 
     def __init__(self) -> None:
         self.evicted: dict[str, None] = {}
@@ -83,26 +81,26 @@ class Seen:
         self.planned_machines = 0
         self.unplanned_machines = 0
         self.taints = 0
-        self.landed: dict[str, float] = {}
+        self.placements: dict[str, float] = {}
         self.crashes: list[str] = []
         self.steps: list[str] = []
 
-    def __call__(self, record: Record) -> None:
+    def __call__(self, record: StepRecord) -> None:
         if record.crash:
             self.crashes.append(record.crash)
         for outcome in record.outcomes:
             if outcome.problem is None:
-                self._done(record, outcome.effect)
-        for fact in record.step.facts:
-            self._fact(fact)
+                self._record_effect(record, outcome.effect)
+        for sample in record.step.metrics:
+            self._record_metric(sample)
 
-    def _done(self, record: Record, effect: Any) -> None:
+    def _record_effect(self, record: StepRecord, effect: Any) -> None:
         match effect:
             case Evict():
                 self.evicted[effect.ref.uid] = None
             case Create() if effect.ref.kind == kinds.DISRUPTIONS.kind:
                 self.commands += 1
-                self.steps.append(f"{record.moment.mono:.0f} s: {effect.why}")
+                self.steps.append(f"{record.moment.mono:.0f} s: {effect.cause}")
             case Create() if effect.ref.kind == kinds.MACHINES.kind:
                 if record.reconciler == "deprovisioning":
                     self.planned_machines += 1
@@ -111,102 +109,108 @@ class Seen:
             case _ if record.reconciler == "steering":
                 self.taints += 1
 
-    def _fact(self, fact: Fact) -> None:
-        if fact.name == "moved_pods_landed_total":
-            where = fact.labels["where"]
-            self.landed[where] = self.landed.get(where, 0.0) + (fact.value or 0.0)
+    def _record_metric(self, sample: MetricSample) -> None:
+        if sample.name == "moved_pods_landed_total":
+            placement = sample.labels["where"]
+            self.placements[placement] = self.placements.get(placement, 0.0) + (sample.value or 0.0)
 
 
-async def peopled(mix: Mix, given: dict[str, str], delays: Delays) -> World:
-    """A world with a made-up cluster in it, and these settings."""
-    types = {one.name: one for one in ec2_types()}
+async def build_environment(
+    mix: ClusterProfile, overrides: dict[str, str], delays: SimDelays
+) -> Environment:
+    """Return an environment with a generated cluster and these settings."""
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
     offers = tuple(types.values())
-    world = World(
+    env = Environment(
         1,
         cloud=lambda api: SimulatedCloud(api, offers),
         types=types,
-        manners=ROOMY,
+        manners=LENIENT_ALL_KINDS,
         delays=delays,
     )
     objects = [*generator.generate(mix, offers)]
-    objects += [instance_of(body, mix.cluster) for ref, body in objects if _machine_of(ref, body)]
-    named = given | {"aws.clusterName": mix.cluster}
-    objects.append(settings(CONFIG_MAP_NAME, NAMESPACE, named))
-    await loading.load(world.server, objects, cluster=mix.cluster)
-    return world
+    objects += [
+        build_instance(body, mix.cluster) for ref, body in objects if _get_machine_name(ref, body)
+    ]
+    data = overrides | {"aws.clusterName": mix.cluster}
+    objects.append(settings_config_map(CONFIG_MAP_NAME, NAMESPACE, data))
+    await loading.seed_cluster(env.server, objects, cluster=mix.cluster)
+    return env
 
 
-class Life:
-    """A cluster in virtual time with unmoor in it, looked at once a second."""
+class ClusterRun:
+    """A cluster with unmoor in virtual time, sampled once a second."""
 
     def __init__(
-        self, make: Callable[[], Awaitable[World]], types: tuple[InstanceType, ...]
+        self, make_env: Callable[[], Awaitable[Environment]], types: tuple[InstanceType, ...]
     ) -> None:
-        self._make = make
-        self._types = {one.name: one for one in types}
-        self.seen = Seen()
+        self._make_env = make_env
+        self._types = {instance_type.name: instance_type for instance_type in types}
+        self.observer = StepObserver()
         self.store = Store()
         self.prices: dict[str, float] = {}
         self.nodes: dict[str, int] = {}
         self.moves: dict[str, int] = {}
-        self.pending_most = 0
+        self.max_pending = 0
         self.pending_pod_s = 0
-        self.first: frozenset[str] = frozenset()
+        self.initial_pods: frozenset[str] = frozenset()
 
-    async def live(self, minutes: int) -> None:
-        """From the first look on."""
-        world = await self._make()
-        async with world:
-            informer = Informer(world.api, self.store, world.clock, jitter=Random(0).random)
-            following = asyncio.create_task(informer.run(WATCHED))
-            # What waits has its place, and the kubelets have said who they are.
-            await world.clock.sleep(PRELUDE_S)
-            self.first = frozenset(pod.uid for pod in self.store.sorted(kinds.PODS))
-            unmoor = Process(world, Options(namespace=NAMESPACE, lease=None), observers=[self.seen])
+    async def run(self, minutes: int) -> None:
+        """Run from the controller's first pass."""
+        env = await self._make_env()
+        async with env:
+            informer = Informer(env.api, self.store, env.clock, jitter=Random(0).random)
+            informer_task = asyncio.create_task(informer.run(WATCHED))
+            # Let pending pods be scheduled and the kubelets register.
+            await env.clock.sleep(WARMUP_S)
+            self.initial_pods = frozenset(pod.uid for pod in self.store.sorted(kinds.PODS))
+            unmoor = ControllerProcess(
+                env, OperatorOptions(namespace=NAMESPACE, lease=None), observers=[self.observer]
+            )
             await unmoor.start()
-            self._note(0)
+            self._record_minute(0)
             for second in range(1, minutes * 60 + 1):
-                await world.clock.sleep(1.0)
-                unmoor.check()
+                await env.clock.sleep(1.0)
+                unmoor.raise_if_crashed()
                 self._sample()
                 if second % 60 == 0:
-                    self._note(second // 60)
+                    self._record_minute(second // 60)
             await unmoor.stop()
-            following.cancel()
-            await asyncio.gather(following, return_exceptions=True)
+            informer_task.cancel()
+            await asyncio.gather(informer_task, return_exceptions=True)
 
     def price_usd_per_h(self) -> float:
-        """What all nodes cost together."""
-        return sum(self._price_of(node) for node in self.store.sorted(kinds.NODES))
+        """Return the total price of all nodes."""
+        return sum(self._get_price(node) for node in self.store.sorted(kinds.NODES))
 
-    def _price_of(self, node: Node) -> float:
-        return price_of(self._types, node) or 0.0
+    def _get_price(self, node: Node) -> float:
+        return get_node_price(self._types, node) or 0.0
 
-    def _note(self, minute: int) -> None:
-        at = str(minute)
-        self.prices[at] = self.price_usd_per_h()
-        self.nodes[at] = len(self.store.all(kinds.NODES))
-        self.moves[at] = len(self.seen.evicted)
+    def _record_minute(self, minute: int) -> None:
+        key = str(minute)
+        self.prices[key] = self.price_usd_per_h()
+        self.nodes[key] = len(self.store.all(kinds.NODES))
+        self.moves[key] = len(self.observer.evicted)
 
     def _sample(self) -> None:
         pods = self.store.all(kinds.PODS).values()
         waiting = sum(pod.is_unschedulable and not pod.node_name for pod in pods)
-        self.pending_most = max(self.pending_most, waiting)
+        self.max_pending = max(self.max_pending, waiting)
         self.pending_pod_s += waiting
 
 
-def _machine_of(ref: Ref, body: JSON) -> str:
-    """The machine of a node, "" for what is none or has none."""
+def _get_machine_name(ref: Ref, body: JSON) -> str:
+    """Return the name of a Node's Machine, or "" for other objects or if it has none."""
     owners = body["metadata"].get("ownerReferences", ())
-    machines = (one["name"] for one in owners if one["kind"] == kinds.MACHINES.kind)
+    machines = (owner["name"] for owner in owners if owner["kind"] == kinds.MACHINES.kind)
     return next(machines, "") if ref.kind == kinds.NODES.kind else ""
 
 
-def instance_of(node: JSON, cluster: str) -> tuple[Ref, JSON]:
-    """What the cloud has for a node."""
+def build_instance(node: JSON, cluster: str) -> tuple[Ref, JSON]:
+    """Return the cloud Instance for a node."""
     meta = node["metadata"]
     labels = meta["labels"]
-    machine = _machine_of(kinds.NODES.ref(meta["name"]), node)
+    machine = _get_machine_name(kinds.NODES.ref(meta["name"]), node)
     spec = InstanceSpec(
         cluster=cluster,
         token=machine,
@@ -228,56 +232,66 @@ def instance_of(node: JSON, cluster: str) -> tuple[Ref, JSON]:
     return kinds.INSTANCES.ref(meta["name"]), body
 
 
-def lived(mix: Mix, way: str, minutes: int, delays: Delays) -> dict[str, Any]:
-    """What became of the cluster. The bound is that of its pods before anything moves."""
-    life = Life(partial(peopled, mix, WAYS[way], delays), ec2_types())
-    return bounds_of(Played(mix).look()) | _figures(life, way, minutes)
+def run_generated(
+    mix: ClusterProfile, strategy: str, minutes: int, delays: SimDelays
+) -> dict[str, Any]:
+    """Run a generated cluster. The lower bound is computed before any pod moves."""
+    cluster_run = ClusterRun(
+        partial(build_environment, mix, STRATEGY_SETTINGS[strategy], delays), ec2_types()
+    )
+    return compute_bounds(ProjectedCluster(mix).new_context()) | _run_and_collect(
+        cluster_run, strategy, minutes
+    )
 
 
-def lived_recorded(way: str, minutes: int, delays: Delays) -> dict[str, Any]:
-    """The same for the cluster that Karpenter was measured on."""
-    survey = recorded.consolidating()
-    life = Life(partial(recorded.world_of, survey, WAYS[way], delays), survey.types)
-    return bounds_of(Look(survey.store.freeze(), survey.moment)) | _figures(life, way, minutes)
+def run_recorded(strategy: str, minutes: int, delays: SimDelays) -> dict[str, Any]:
+    """Run the cluster that Karpenter was measured on."""
+    snapshot = recorded.load_with_consolidation()
+    cluster_run = ClusterRun(
+        partial(recorded.restore_env, snapshot, STRATEGY_SETTINGS[strategy], delays), snapshot.types
+    )
+    return compute_bounds(
+        DisruptionContext(snapshot.store.freeze(), snapshot.moment)
+    ) | _run_and_collect(cluster_run, strategy, minutes)
 
 
-def _figures(life: Life, way: str, minutes: int) -> dict[str, Any]:
+def _run_and_collect(cluster_run: ClusterRun, strategy: str, minutes: int) -> dict[str, Any]:
     watch = Stopwatch()
-    rows = methods.METHODS
-    if way == "plain":
-        methods.METHODS = tuple(map(_plainly, rows))
+    original = methods.METHODS
+    if strategy == "plain":
+        methods.METHODS = tuple(map(_with_baseline_strategy, original))
     try:
-        virtual.run(life.live(minutes))
+        virtual.run(cluster_run.run(minutes))
     finally:
-        methods.METHODS = rows
-    seen = life.seen
+        methods.METHODS = original
+    observer = cluster_run.observer
     return {
-        "prices": life.prices,
-        "nodes": life.nodes,
-        "evictions": life.moves,
-        "moves": len(seen.evicted),
-        "moved_pods": sum(uid in life.first for uid in seen.evicted),
-        "commands": seen.commands,
-        "steps": seen.steps,
-        "planned_machines": seen.planned_machines,
-        "unplanned_machines": seen.unplanned_machines,
-        "taints": seen.taints,
-        "landed": seen.landed,
-        "pending_most": life.pending_most,
-        "pending_pod_s": life.pending_pod_s,
-        "crashes": seen.crashes[:3],
+        "prices": cluster_run.prices,
+        "nodes": cluster_run.nodes,
+        "evictions": cluster_run.moves,
+        "moves": len(observer.evicted),
+        "moved_pods": sum(uid in cluster_run.initial_pods for uid in observer.evicted),
+        "commands": observer.commands,
+        "steps": observer.steps,
+        "planned_machines": observer.planned_machines,
+        "unplanned_machines": observer.unplanned_machines,
+        "taints": observer.taints,
+        "landed": observer.placements,
+        "pending_most": cluster_run.max_pending,
+        "pending_pod_s": cluster_run.pending_pod_s,
+        "crashes": observer.crashes[:3],
         "cpu_s": watch.cpu_s,
     }
 
 
-def _plainly(row: methods.Row) -> methods.Row:
-    if row.method is not Method.CONSOLIDATION:
-        return row
-    return msgspec.structs.replace(row, propose=_proposed)
+def _with_baseline_strategy(spec: methods.MethodSpec) -> methods.MethodSpec:
+    if spec.method is not Method.CONSOLIDATION:
+        return spec
+    return msgspec.structs.replace(spec, propose=_propose_baseline)
 
 
-def _proposed(look: Look) -> Proposal:
-    return Proposal(command=plain(look))
+def _propose_baseline(ctx: DisruptionContext) -> Proposal:
+    return Proposal(command=baseline_strategy(ctx))
 
 
 def main() -> None:
@@ -287,14 +301,14 @@ def main() -> None:
     cluster.add_argument("--nodes", type=int)
     cluster.add_argument("--recorded", action="store_true")
     parser.add_argument("--minutes", type=int, default=20)
-    parser.add_argument("--way", choices=[*WAYS], required=True)
+    parser.add_argument("--way", choices=[*STRATEGY_SETTINGS], required=True)
     parser.add_argument("--at-once", action="store_true")
-    given = parser.parse_args()
-    delays = AT_ONCE if given.at_once else Delays()
-    if given.recorded:
-        print(json.dumps(lived_recorded(given.way, given.minutes, delays)))
+    args = parser.parse_args()
+    delays = NO_DELAYS if args.at_once else SimDelays()
+    if args.recorded:
+        print(json.dumps(run_recorded(args.way, args.minutes, delays)))
         return
-    print(json.dumps(lived(mix_of(given.nodes, 0), given.way, given.minutes, delays)))
+    print(json.dumps(run_generated(build_mix(args.nodes, 0), args.way, args.minutes, delays)))
 
 
 if __name__ == "__main__":

@@ -1,13 +1,10 @@
-"""What does a look of all methods cost in a big cluster? (a process of its own)
+"""Measures a disruption pass in a large cluster. Runs as its own process.
 
-python -m tests.bench.looking --nodes 5000 --pods 100000
+python -m tests.bench.disruption_pass --nodes 5000 --pods 100000
 
-The search for several nodes first, as it is. Then whole looks of which nothing comes: every
-question is answered for real, but each answer is taken for a no, so that all nodes are looked at.
-At last such a look beside an event loop that has nothing else to do, with Python's searches for
-garbage and without.
-
-Must not: count how long it takes to make the cluster up, or to change it.
+First the multi-node search runs alone. Then full passes run in which every simulation is computed
+but treated as infeasible, so that all nodes are visited. Finally such a pass runs next to an idle
+event loop to measure its latency. Generating and changing the cluster is not timed.
 """
 
 from __future__ import annotations
@@ -18,101 +15,105 @@ import time
 from collections.abc import Collection
 from typing import Any
 
-from tests.bench.changed import change
-from tests.bench.gauges import Pauses, Stopwatch, memory_mb, print_measured
-from tests.bench.planned import Played
-from unmoor.engine.plan import Plan
+from tests.bench.changed import change_pods
+from tests.bench.gauges import LoopLatency, Stopwatch, memory_mb, print_measured
+from tests.bench.planned import ProjectedCluster
+from unmoor.engine.plan import SchedulingResult
 from unmoor.model import kinds
 from unmoor.model.moment import Moment
 from unmoor.policy import candidates, consolidation, disruption_cost, methods, multi_node
-from unmoor.policy.look import Look
-from unmoor.policy.search_rest import REST_MAX_S
-from unmoor.policy.simulation import Outcome, Simulation
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.search_rest import MAX_THROTTLE_S
+from unmoor.policy.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.verdict import Method, Reason
 from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.garbage_rests import GarbageRests
-from unmoor.sim.clusters.mix import Mix
+from unmoor.runtime.garbage_rests import GcTuner
+from unmoor.sim.clusters.mix import ClusterProfile
 
-NO: Plan = Plan(refused={("", "nobody"): ()})
-
-
-class Reluctant(Simulation):
-    """A simulation of which every answer is no, once it has been found."""
-
-    def __init__(self, of: Simulation) -> None:
-        """Ask ``of``."""
-        self.__dict__ = of.__dict__
-
-    def without(self, nodes: Collection[str]) -> Outcome:
-        """Find the answer, and say no."""
-        super().without(nodes)
-        return Outcome(NO)
+INFEASIBLE_PLAN: SchedulingResult = SchedulingResult(unschedulable={("", "nobody"): ()})
 
 
-def measured(nodes: int, pods: int) -> dict[str, Any]:
+class RejectingSimulation(SchedulingSimulation):
+    """A simulation that computes every result and then reports it as infeasible."""
+
+    def __init__(self, inner: SchedulingSimulation) -> None:
+        """Share the state of ``inner``."""
+        self.__dict__ = inner.__dict__
+
+    def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+        """Run the simulation and discard its result."""
+        super().simulate_removal(nodes)
+        return SchedulingOutcome(INFEASIBLE_PLAN)
+
+
+def measure(nodes: int, pods: int) -> dict[str, Any]:
     """Seconds of processor time."""
-    played = Played(Mix(seed=1, nodes=nodes, pods=pods))
+    cluster = ProjectedCluster(ClusterProfile(seed=1, nodes=nodes, pods=pods))
     gc.collect()
     gc.freeze()
-    found = {"nodes": nodes, "pods": pods} | _searched(played.look())
-    played.forget_what_was_found()
-    found |= {f"cold_{what}": one for what, one in _looked(played).items()}
-    found |= {f"same_{what}": one for what, one in _looked(played).items()}
-    names = [node.name for node in played.store.sorted(kinds.NODES)]
-    found["changed_pods"] = change(played.store, names, 0)
-    found |= {f"changed_{what}": one for what, one in _looked(played).items()}
-    change(played.store, names, 2)
-    played.moment = Moment(played.moment.wall, played.moment.after(REST_MAX_S))
-    found |= {f"rested_{what}": one for what, one in _looked(played).items()}
-    found |= {"peak_mb": memory_mb()}
-    return found | asyncio.run(_beside(played, names))
+    figures = {"nodes": nodes, "pods": pods} | _measure_search(cluster.new_context())
+    cluster.clear_caches()
+    figures |= {f"cold_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {f"same_{key}": value for key, value in _measure_pass(cluster).items()}
+    names = [node.name for node in cluster.store.sorted(kinds.NODES)]
+    figures["changed_pods"] = change_pods(cluster.store, names, 0)
+    figures |= {f"changed_{key}": value for key, value in _measure_pass(cluster).items()}
+    change_pods(cluster.store, names, 2)
+    cluster.moment = Moment(cluster.moment.wall, cluster.moment.after(MAX_THROTTLE_S))
+    figures |= {f"rested_{key}": value for key, value in _measure_pass(cluster).items()}
+    figures |= {"peak_mb": memory_mb()}
+    return figures | asyncio.run(_measure_loop_latency(cluster, names))
 
 
-async def _beside(played: Played, names: list[str]) -> dict[str, Any]:
-    """How long the loop waits while a first look and a later one go on, as in ``unmoor run``."""
-    executor = ThreadExecutor(rests=GarbageRests())
-    played.forget_what_was_found()
-    first = await _paused(executor, played)
-    change(played.store, names, 1)
-    later = await _paused(executor, played)
-    return first | {f"later_{what}": one for what, one in later.items()}
+async def _measure_loop_latency(cluster: ProjectedCluster, names: list[str]) -> dict[str, Any]:
+    """Measure loop latency during a first and a later pass, as in ``unmoor run``."""
+    executor = ThreadExecutor(gc_tuner=GcTuner())
+    cluster.clear_caches()
+    first = await _run_pass_in_thread(executor, cluster)
+    change_pods(cluster.store, names, 1)
+    later = await _run_pass_in_thread(executor, cluster)
+    return first | {f"later_{key}": value for key, value in later.items()}
 
 
-async def _paused(executor: ThreadExecutor, played: Played) -> dict[str, Any]:
+async def _run_pass_in_thread(
+    executor: ThreadExecutor, cluster: ProjectedCluster
+) -> dict[str, Any]:
     collections: list[float] = []
-    timed = _Timed(collections)
+    timed = _GcTimer(collections)
     gc.callbacks.append(timed)
-    async with Pauses() as pauses:
-        found = await executor.run(lambda: _looked(played))
+    async with LoopLatency() as pauses:
+        figures = await executor.run(lambda: _measure_pass(cluster))
     gc.callbacks.remove(timed)
     longest_ms = max(collections, default=0.0) * 1000
-    return {"beside_s": found["s"], "longest_collection_ms": longest_ms} | pauses.ms()
+    return {"beside_s": figures["s"], "longest_collection_ms": longest_ms} | pauses.percentiles_ms()
 
 
-class _Timed:
-    """The processor time of each search for garbage: nobody else runs meanwhile."""
+class _GcTimer:
+    """Records the CPU time of each garbage collection, which blocks all threads."""
 
-    def __init__(self, took: list[float]) -> None:
-        """Write it there."""
-        self._took = took
+    def __init__(self, durations: list[float]) -> None:
+        self._durations = durations
         self._since = 0.0
 
-    def __call__(self, phase: str, _about: dict[str, int]) -> None:
+    def __call__(self, phase: str, _info: dict[str, int]) -> None:
         if phase == "start":
             self._since = time.thread_time()
         else:
-            self._took.append(time.thread_time() - self._since)
+            self._durations.append(time.thread_time() - self._since)
 
 
-def _searched(look: Look) -> dict[str, Any]:
-    """The search for several nodes."""
-    found = candidates.find(look.view, Method.CONSOLIDATION, consolidation.wants, look.moment)
-    order = look.view.settings.consolidation_order
-    ordered = disruption_cost.ordered(found.candidates, order, look.moment)
-    assert look.simulation is not None
-    look.simulation.without(())  # rows are made
+def _measure_search(ctx: DisruptionContext) -> dict[str, Any]:
+    scan = candidates.scan_nodes(
+        ctx.view, Method.CONSOLIDATION, consolidation.should_disrupt, ctx.moment
+    )
+    order = ctx.view.settings.consolidation_order
+    ordered = disruption_cost.sort_candidates(scan.candidates, order, ctx.moment)
+    assert ctx.simulation is not None
+    ctx.simulation.simulate_removal(())  # build the arrays
     watch = Stopwatch()
-    removal = multi_node.find(look, [one for one in ordered if one.pods])
+    removal = multi_node.find_best_removal(
+        ctx, [candidate for candidate in ordered if candidate.pods]
+    )
     return {
         "search_s": watch.cpu_s,
         "search_gone": len(removal.nodes) if removal is not None else 0,
@@ -121,40 +122,41 @@ def _searched(look: Look) -> dict[str, Any]:
     }
 
 
-def _looked(played: Played) -> dict[str, Any]:
-    """A look of which nothing comes: what it cost, and of how many nodes it says why they stay."""
-    eligible = _eligible(played.look())
+def _measure_pass(cluster: ProjectedCluster) -> dict[str, Any]:
+    """Measure a pass without a command, and the fraction of candidates with a verdict."""
+    eligible = _get_eligible_nodes(cluster.new_context())
     watch = Stopwatch()
-    look = played.look()
-    assert look.simulation is not None
-    simulation = Reluctant(look.simulation)
-    look.__dict__["simulation"] = simulation
-    before = simulation.simulated
-    proposal = methods.propose(look)
+    ctx = cluster.new_context()
+    assert ctx.simulation is not None
+    simulation = RejectingSimulation(ctx.simulation)
+    ctx.__dict__["simulation"] = simulation
+    before = simulation.simulation_count
+    proposal = methods.propose(ctx)
     cpu_s = watch.cpu_s
     assert proposal.command is None, proposal.command
-    said = {
-        one.subject.name
-        for one in proposal.verdicts
-        if one.method is Method.CONSOLIDATION and one.reason is Reason.NO_PLACE
+    rejected = {
+        verdict.subject.name
+        for verdict in proposal.verdicts
+        if verdict.method is Method.CONSOLIDATION and verdict.reason is Reason.PODS_UNSCHEDULABLE
     }
     return {
         "s": cpu_s,
         "eligible": len(eligible),
-        "coverage": len(said & eligible) / max(len(eligible), 1),
-        "asked": simulation.simulated - before,
+        "coverage": len(rejected & eligible) / max(len(eligible), 1),
+        "asked": simulation.simulation_count - before,
     }
 
 
-def _eligible(look: Look) -> set[str]:
-    """Which nodes nothing keeps but that it may not pay."""
-    found = candidates.find(look.view, Method.CONSOLIDATION, consolidation.wants, look.moment)
-    return {one.node.name for one in found.candidates}
+def _get_eligible_nodes(ctx: DisruptionContext) -> set[str]:
+    scan = candidates.scan_nodes(
+        ctx.view, Method.CONSOLIDATION, consolidation.should_disrupt, ctx.moment
+    )
+    return {candidate.node.name for candidate in scan.candidates}
 
 
 def main() -> None:
     """Print the figures as JSON."""
-    print_measured(measured)
+    print_measured(measure)
 
 
 if __name__ == "__main__":

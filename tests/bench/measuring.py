@@ -1,9 +1,7 @@
-"""Which benchmarks are there, what do they find, and what is the goal?
+"""Benchmark types, process helpers, and the core benchmarks with their goals.
 
-Each runs its servers and its clients in processes of their own, and turns what these print into
-figures. A client's processor time is the honest figure on a machine that is not quiet.
-
-Must not: judge. ``__main__`` compares figures with goals, and so does whoever reads.
+Servers and clients run in separate processes, and their output is converted to figures. On a busy
+machine, the client's CPU time is the most reliable figure.
 """
 
 from __future__ import annotations
@@ -24,26 +22,26 @@ from unmoor.sim.http import certificates
 ROOT = Path(__file__).resolve().parents[2]
 LIMIT_S = 300
 GIB = 2**30 / 1e6
-"""In the MB that the gauges show."""
+"""One GiB in MB, the unit of the memory figures."""
 
 
-class Size(NamedTuple):
-    """How much is measured; the default is what unmoor is designed for."""
+class BenchSize(NamedTuple):
+    """The benchmark size. The default is unmoor's design scale."""
 
     nodes: int = 5_000
     pods: int = 150_000
     rate: int = 20_400
-    """Events a second: a little more than the goal, as no more can be measured than is sent."""
+    """Events per second. Slightly above the goal, since the send rate caps the result."""
     seconds: float = 60.0
     face_pods: int = 5_000
     placed_pods: int = 20_000
-    """At most so many pods are placed at once."""
+    """The largest batch of pods to schedule."""
     placed_in_all: int = 5_000
-    """Of a smaller crowd so many, one round after the other."""
+    """Smaller batches are repeated until this many pods have been scheduled."""
 
 
 class Figure(NamedTuple):
-    """One number. ``goal`` None: there is none; ``is_most``: the goal is the most it may be."""
+    """One result. ``goal`` is a maximum if ``is_most``, else a minimum, or None."""
 
     name: str
     value: float
@@ -60,12 +58,12 @@ class Figure(NamedTuple):
 
 
 class Benchmark(NamedTuple):
-    """What is measured, in words, and how. ``run`` returns raw figures, ``read`` reads them."""
+    """A benchmark. ``run`` returns raw measurements, and ``read`` converts them to figures."""
 
     name: str
     title: str
-    words: str
-    run: Callable[[Size], dict[str, Any]]
+    description: str
+    run: Callable[[BenchSize], dict[str, Any]]
     read: Callable[[dict[str, Any]], Iterator[Figure]]
 
 
@@ -73,8 +71,8 @@ class Benchmark(NamedTuple):
 
 
 @contextmanager
-def server(*arguments: str) -> Iterator[tuple[str, int]]:
-    """A server's first line and its process id; it ends when its standard input does."""
+def start_server(*arguments: str) -> Iterator[tuple[str, int]]:
+    """Start a server and yield its first output line and PID. It exits when stdin closes."""
     process = subprocess.Popen(
         [sys.executable, "-m", *arguments],
         cwd=ROOT,
@@ -96,49 +94,49 @@ def server(*arguments: str) -> Iterator[tuple[str, int]]:
             process.wait()
 
 
-def client(*arguments: str, given: str = "", limit_s: float = LIMIT_S) -> dict[str, Any]:
-    """What a client process measured."""
-    done = subprocess.run(
+def run_client(*arguments: str, stdin: str = "", limit_s: float = LIMIT_S) -> dict[str, Any]:
+    """Run a client process and return its measurements."""
+    process = subprocess.run(
         [sys.executable, "-m", *arguments],
         cwd=ROOT,
-        input=given,
+        input=stdin,
         stdout=subprocess.PIPE,
         text=True,
         check=True,
         timeout=limit_s,
     )
-    found: dict[str, Any] = json.loads(done.stdout)
-    return found
+    results: dict[str, Any] = json.loads(process.stdout)
+    return results
 
 
-def canned(size: Size, *more: str) -> Any:
-    """The server that only sends."""
+def start_canned_server(size: BenchSize, *extra_args: str) -> Any:
+    """Start the canned API server."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods))
-    return server("tests.bench.canned", *sizes, *more)
+    return start_server("tests.bench.canned", *sizes, *extra_args)
 
 
 # ------------------------------------------------------------------------------------------- sync
 
 
-def sync(size: Size) -> dict[str, Any]:
+def run_sync(size: BenchSize) -> dict[str, Any]:
     """List everything, in plain text."""
-    with canned(size) as (port, _):
-        return client("tests.bench.sync", "--url", f"http://127.0.0.1:{port}", "--weigh")
+    with start_canned_server(size) as (port, _):
+        return run_client("tests.bench.sync", "--url", f"http://127.0.0.1:{port}", "--weigh")
 
 
-def sync_tls(size: Size) -> dict[str, Any]:
+def run_sync_tls(size: BenchSize) -> dict[str, Any]:
     """The same under TLS."""
-    made = certificates.make(("127.0.0.1",), datetime.now(UTC))
+    bundle = certificates.generate(("127.0.0.1",), datetime.now(UTC))
     with tempfile.NamedTemporaryFile("w", suffix=".pem") as file:
-        file.write(made.server.key + made.server.certificate)
+        file.write(bundle.server.key + bundle.server.certificate)
         file.flush()
-        with canned(size, "--certificate", file.name) as (port, _):
+        with start_canned_server(size, "--certificate", file.name) as (port, _):
             url = f"https://127.0.0.1:{port}"
-            return client("tests.bench.sync", "--url", url, "--authority", made.ca_pem)
+            return run_client("tests.bench.sync", "--url", url, "--authority", bundle.ca_pem)
 
 
 def read_sync(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Of either."""
+    """Yield the figures of either sync benchmark."""
     yield Figure("until all is known", raw["wall_s"], "s", goal=6.0)
     yield Figure("processor time of the client for it", raw["cpu_s"], "s")
     yield Figure("peak memory of the client", raw["peak_mb"] / GIB, "GiB", goal=0.6)
@@ -146,7 +144,7 @@ def read_sync(raw: dict[str, Any]) -> Iterator[Figure]:
 
 
 def read_pauses(raw: dict[str, Any]) -> Iterator[Figure]:
-    """How long others waited for the event loop."""
+    """Yield the event loop latency figures."""
     yield Figure("longest pause of the event loop", raw["pause_p100_ms"], "ms", goal=50.0)
     for percent in ("99.9", "99", "90", "50"):
         yield Figure(f"pause, {percent} %", raw[f"pause_p{percent}_ms"], "ms")
@@ -156,10 +154,10 @@ def read_pauses(raw: dict[str, Any]) -> Iterator[Figure]:
 # ------------------------------------------------------------------------------------------ watch
 
 
-def watch(size: Size) -> dict[str, Any]:
+def run_watch(size: BenchSize) -> dict[str, Any]:
     """A whole controller, and a stream of events."""
-    with canned(size) as (port, _):
-        return client(
+    with start_canned_server(size) as (port, _):
+        return run_client(
             "tests.bench.watch",
             *("--url", f"http://127.0.0.1:{port}"),
             *("--rate", str(size.rate), "--seconds", str(size.seconds)),
@@ -167,7 +165,7 @@ def watch(size: Size) -> dict[str, Any]:
 
 
 def read_watch(raw: dict[str, Any]) -> Iterator[Figure]:
-    """The stream at its rate, the start before it, and what is possible at most."""
+    """Yield figures for the paced stream, the startup and the maximum throughput."""
     paced, unpaced = raw["paced"], raw["unpaced"]
     rate = paced["events"] / paced["wall_s"]
     yield Figure("events a second", rate, "/s", goal=20_000.0, is_most=False)
@@ -190,48 +188,48 @@ def read_watch(raw: dict[str, Any]) -> Iterator[Figure]:
     yield Figure("steps that crashed", paced["crashes"] + unpaced["crashes"], "", goal=0.0)
 
 
-# ------------------------------------------------------------------------------------------- face
+# API server load
 
 
-def face(size: Size) -> dict[str, Any]:
-    """The embedded API server and our client."""
-    with server("tests.bench.embedded") as (line, process):
-        more = ("--pods", str(size.face_pods), "--server", str(process))
-        return client("tests.bench.face", *more, given=line)
+def run_apiserver_load(size: BenchSize) -> dict[str, Any]:
+    """Load the embedded API server with unmoor's client."""
+    with start_server("tests.bench.embedded") as (line, process):
+        extra_args = ("--pods", str(size.face_pods), "--server", str(process))
+        return run_client("tests.bench.face", *extra_args, stdin=line)
 
 
-def read_face(raw: dict[str, Any]) -> Iterator[Figure]:
+def read_apiserver_load(raw: dict[str, Any]) -> Iterator[Figure]:
     """Three kinds of requests."""
     pods = raw["pods"]
-    for what in ("create", "bind", "delete"):
-        server_s = raw[f"{what}_server_cpu_s"]
-        yield Figure(f"{what}: requests a second", pods / raw[f"{what}_wall_s"], "/s")
-        yield Figure(f"{what}: processor time of the server", server_s / pods * 1e6, "us")
+    for verb in ("create", "bind", "delete"):
+        server_s = raw[f"{verb}_server_cpu_s"]
+        yield Figure(f"{verb}: requests a second", pods / raw[f"{verb}_wall_s"], "/s")
+        yield Figure(f"{verb}: processor time of the server", server_s / pods * 1e6, "us")
     yield Figure("memory of 10,000 pods", raw["held_mb"] / pods * 10_000, "MB")
 
 
-# ---------------------------------------------------------------------------------------- scenery
+# cluster state
 
 
-def scenery(size: Size) -> dict[str, Any]:
-    """What the engine looks at, for two thirds of the pods."""
+def run_cluster_state(size: BenchSize) -> dict[str, Any]:
+    """Build the scheduler's cluster state with two thirds of the pods."""
     sizes = ("--nodes", str(size.nodes), "--pods", str(size.pods * 2 // 3))
-    return client("tests.bench.scenery", *sizes)
+    return run_client("tests.bench.scenery", *sizes)
 
 
-def read_scenery(raw: dict[str, Any]) -> Iterator[Figure]:
-    """From scratch, and from what was kept."""
+def read_cluster_state(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield figures for full and incremental builds."""
     yield Figure("from scratch", raw["fresh_s"] * 1e3, "ms", goal=1000.0)
     yield Figure("again, nothing has changed", raw["same_s"] * 1e3, "ms")
     after = f"again, {raw['changed_pods']:,} pods have changed"
     yield Figure(after, raw["changed_s"] * 1e3, "ms")
 
 
-# ---------------------------------------------------------------------------------------- placing
+# bin packing
 
 
-class Peer(NamedTuple):
-    """What Karpenter's scheduler did with the public mix, once, on two cores of such a machine."""
+class KarpenterResult(NamedTuple):
+    """One measurement of Karpenter's scheduler on its public mix, on two cores."""
 
     pods: int
     per_s: float
@@ -239,96 +237,106 @@ class Peer(NamedTuple):
     usd_per_h: float | None
 
 
-PEER = (
-    Peer(50, 746, 10, 16.1),
-    Peer(100, 664, 20, 31.8),
-    Peer(500, 434, 100, 172),
-    Peer(1_000, 471, 200, 344),
-    Peer(2_000, 427, 400, 683),
-    Peer(5_000, 387, 1_000, 1_762),
-    Peer(10_000, 361, 2_000, 3_535),
-    Peer(20_000, 262, 4_000, None),
+KARPENTER_RESULTS = (
+    KarpenterResult(50, 746, 10, 16.1),
+    KarpenterResult(100, 664, 20, 31.8),
+    KarpenterResult(500, 434, 100, 172),
+    KarpenterResult(1_000, 471, 200, 344),
+    KarpenterResult(2_000, 427, 400, 683),
+    KarpenterResult(5_000, 387, 1_000, 1_762),
+    KarpenterResult(10_000, 361, 2_000, 3_535),
+    KarpenterResult(20_000, 262, 4_000, None),
 )
-TIMES_FASTER, FASTER_FROM_PODS, DEAREST_SHARE = 20, 500, 0.95
+SPEEDUP_GOAL, FASTER_FROM_PODS, MAX_PRICE_RATIO = 20, 500, 0.95
 RATES_PER_S = {20_000: 10_000.0}
-"""Where the goal is another than so many times the peer's rate."""
+"""Goals that are not a multiple of Karpenter's rate."""
 PREFERRING_PODS, PREFERRING_PER_S, PREFERRING_NODES = 4_000, 77, 4_000
-BACKLOG_PODS, BACKLOG_PEER_S, BACKLOG_GOAL_S = 11_000, 580, 2.0
+BACKLOG_PODS, BACKLOG_KARPENTER_S, BACKLOG_GOAL_S = 11_000, 580, 2.0
 
 
-def placing(size: Size) -> dict[str, Any]:
-    """The public mix at each size, the crowd that prefers, and a backlog."""
-    most, in_all = size.placed_pods, str(size.placed_in_all)
+def run_binpacking(size: BenchSize) -> dict[str, Any]:
+    """Run the public mix at each size, pods with preferences, and a backlog."""
+    max_pods, total = size.placed_pods, str(size.placed_in_all)
 
-    def placed(mix: str, pods: int) -> dict[str, Any]:
-        given = ("--mix", mix, "--pods", str(pods), "--in-all", in_all)
-        return client("tests.bench.placing", *given)
+    def run_mix(mix: str, pods: int) -> dict[str, Any]:
+        args = ("--mix", mix, "--pods", str(pods), "--in-all", total)
+        return run_client("tests.bench.placing", *args)
 
-    found = {str(one.pods): placed("diverse", one.pods) for one in PEER if one.pods <= most}
+    results = {
+        str(karpenter.pods): run_mix("diverse", karpenter.pods)
+        for karpenter in KARPENTER_RESULTS
+        if karpenter.pods <= max_pods
+    }
     for mix, pods in (("preferring", PREFERRING_PODS), ("backlog", BACKLOG_PODS)):
-        found[mix] = placed(mix, min(pods, most))
-    return found
+        results[mix] = run_mix(mix, min(pods, max_pods))
+    return results
 
 
-def read_placing(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Beside what the peer did."""
-    for peer in PEER:
-        if str(peer.pods) not in raw:
+def read_binpacking(raw: dict[str, Any]) -> Iterator[Figure]:
+    """Yield figures compared with Karpenter's."""
+    for karpenter in KARPENTER_RESULTS:
+        if str(karpenter.pods) not in raw:
             continue
-        one = raw[str(peer.pods)]
-        name = f"{peer.pods:,} pods"
-        goal = TIMES_FASTER * peer.per_s if peer.pods >= FASTER_FROM_PODS else None
-        goal = RATES_PER_S.get(peer.pods, goal)
-        yield Figure(f"{name}: a second", one["pods"] / one["cpu_s"], "/s", goal, is_most=False)
-        yield Figure(f"{name}: times the peer's rate", one["pods"] / one["cpu_s"] / peer.per_s, "")
-        yield Figure(f"{name}: machines", one["machines"], "", goal=peer.nodes)
-        if peer.usd_per_h is not None:
-            goal = DEAREST_SHARE if peer.pods >= FASTER_FROM_PODS else None
-            share = one["usd_per_h"] / peer.usd_per_h
+        measured = raw[str(karpenter.pods)]
+        name = f"{karpenter.pods:,} pods"
+        goal = SPEEDUP_GOAL * karpenter.per_s if karpenter.pods >= FASTER_FROM_PODS else None
+        goal = RATES_PER_S.get(karpenter.pods, goal)
+        yield Figure(
+            f"{name}: a second", measured["pods"] / measured["cpu_s"], "/s", goal, is_most=False
+        )
+        yield Figure(
+            f"{name}: times the peer's rate",
+            measured["pods"] / measured["cpu_s"] / karpenter.per_s,
+            "",
+        )
+        yield Figure(f"{name}: machines", measured["machines"], "", goal=karpenter.nodes)
+        if karpenter.usd_per_h is not None:
+            goal = MAX_PRICE_RATIO if karpenter.pods >= FASTER_FROM_PODS else None
+            share = measured["usd_per_h"] / karpenter.usd_per_h
             yield Figure(f"{name}: price, share of the peer's", share, "", goal)
-        yield Figure(f"{name}: without a place", one["refused"], "", goal=0.0)
-    one = raw["preferring"]
-    yield Figure("4,000 that prefer: a second", one["pods"] / one["cpu_s"], "/s")
-    times = one["pods"] / one["cpu_s"] / PREFERRING_PER_S
+        yield Figure(f"{name}: without a place", measured["refused"], "", goal=0.0)
+    measured = raw["preferring"]
+    yield Figure("4,000 that prefer: a second", measured["pods"] / measured["cpu_s"], "/s")
+    times = measured["pods"] / measured["cpu_s"] / PREFERRING_PER_S
     yield Figure("4,000 that prefer: times the peer's rate", times, "")
-    yield Figure("4,000 that prefer: machines (peer: 4,000)", one["machines"], "")
-    one = raw["backlog"]
-    yield Figure("a backlog of 11,000 (peer: 580 s)", one["cpu_s"], "s", goal=BACKLOG_GOAL_S)
-    yield Figure("a backlog of 11,000: without a place", one["refused"], "", goal=0.0)
-    peak_mb = max(one["peak_mb"] for one in raw.values())
+    yield Figure("4,000 that prefer: machines (peer: 4,000)", measured["machines"], "")
+    measured = raw["backlog"]
+    yield Figure("a backlog of 11,000 (peer: 580 s)", measured["cpu_s"], "s", goal=BACKLOG_GOAL_S)
+    yield Figure("a backlog of 11,000: without a place", measured["refused"], "", goal=0.0)
+    peak_mb = max(measured["peak_mb"] for measured in raw.values())
     yield Figure("peak memory", peak_mb / GIB, "GiB")
 
 
-# ------------------------------------------------------------------------------------------ parts
+# microbenchmarks
 
 
-def parts(size: Size) -> dict[str, Any]:
+def run_microbenchmarks(size: BenchSize) -> dict[str, Any]:
     """The small benchmarks; their sizes are fixed."""
     del size
     with tempfile.TemporaryDirectory() as folder:
-        found = Path(folder) / "found.json"
+        output = Path(folder) / "found.json"
         subprocess.run(
             [
                 *(sys.executable, "-m", "pytest", "tests/bench", "-m", "bench", "-q"),
-                *("--benchmark-enable", "-p", "no:xdist", f"--benchmark-json={found}"),
+                *("--benchmark-enable", "-p", "no:xdist", f"--benchmark-json={output}"),
             ],
             cwd=ROOT,
             stdout=subprocess.DEVNULL,
             check=True,
             timeout=LIMIT_S,
         )
-        measured = json.loads(found.read_text())["benchmarks"]
-    return {one["name"]: one["stats"]["median"] for one in measured}
+        measured = json.loads(output.read_text())["benchmarks"]
+    return {entry["name"]: entry["stats"]["median"] for entry in measured}
 
 
-def read_parts(raw: dict[str, Any]) -> Iterator[Figure]:
+def read_microbenchmarks(raw: dict[str, Any]) -> Iterator[Figure]:
     """Medians, in the unit that suits."""
     for name, seconds in raw.items():
-        words = name.removeprefix("test_").replace("_", " ")
+        label = name.removeprefix("test_").replace("_", " ")
         if seconds < 1e-3:
-            yield Figure(words, seconds * 1e6, "us")
+            yield Figure(label, seconds * 1e6, "us")
         else:
-            yield Figure(words, seconds * 1e3, "ms")
+            yield Figure(label, seconds * 1e3, "ms")
 
 
 BENCHMARKS = (
@@ -336,14 +344,14 @@ BENCHMARKS = (
         "sync",
         "The first list of a big cluster",
         "Nodes and pods are listed in pages of 500 into the store and its indexes, over HTTP.",
-        sync,
+        run_sync,
         read_sync,
     ),
     Benchmark(
         "sync-tls",
         "The same under TLS",
         "As above, over HTTPS, as in a real cluster.",
-        sync_tls,
+        run_sync_tls,
         read_sync,
     ),
     Benchmark(
@@ -353,7 +361,7 @@ BENCHMARKS = (
         "controller follows: all kinds, store, indexes, all rows, log and metrics. Each event "
         f"makes a machine look again, and {DRAINING} nodes are being drained against a server that "
         "lets no pod go.",
-        watch,
+        run_watch,
         read_watch,
     ),
     Benchmark(
@@ -361,8 +369,8 @@ BENCHMARKS = (
         "The embedded API server",
         "Pods are created, bound and deleted over HTTPS by 16 workers, with a watch open. The "
         "server is as particular as it can be.",
-        face,
-        read_face,
+        run_apiserver_load,
+        read_apiserver_load,
     ),
     Benchmark(
         "scenery",
@@ -370,8 +378,8 @@ BENCHMARKS = (
         "Nodes, machines and provisioners become places and templates, with what DaemonSets and "
         "limits leave; 5,000 nodes, 100,000 pods and the 355 simulated types. Medians of the "
         "processor time of five looks.",
-        scenery,
-        read_scenery,
+        run_cluster_state,
+        read_cluster_state,
     ),
     Benchmark(
         "placing",
@@ -383,14 +391,14 @@ BENCHMARKS = (
         "crowds are the dear ones: 500 pods are of 389 classes, 1,000 of 669, and each class is "
         "met for the first time; looking for garbage takes a tenth. A backlog: whole deployments "
         "of 11,000 pods at once.",
-        placing,
-        read_placing,
+        run_binpacking,
+        read_binpacking,
     ),
     Benchmark(
         "parts",
         "The parts",
         "Medians of single operations, in a store of 150,000 pods.",
-        parts,
-        read_parts,
+        run_microbenchmarks,
+        read_microbenchmarks,
     ),
 )

@@ -1,4 +1,4 @@
-"""Write docs/performance.md from what ``make bench`` has kept.
+"""Writes docs/performance.md from the results that ``make bench`` saved.
 
 python -m tests.bench.page
 """
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from tests.bench.__main__ import KEPT, shown
+from tests.bench.__main__ import RESULTS_FILE, format_figure
 from tests.bench.consolidation import BENCHMARKS
 from tests.bench.measuring import ROOT, Figure
 
@@ -34,7 +34,7 @@ the client that is measured; both share the machine. Processor time is that of t
 a machine with other work it is the figure to look at. A pause is what something that is due every
 two milliseconds is late by.
 """
-PEER = """
+KARPENTER_NOTE = """
 The peer is the scheduler of Karpenter (kubernetes-sigs/karpenter, its core as of v1.14), in Go. It
 was measured once, on two cores of such a machine, and `make bench` does not measure it again: its
 figures are constants in `tests/bench/measuring.py`. Its rates are those of its solver on its public
@@ -43,7 +43,7 @@ a whole controller beside a real control plane on these two cores, with 15 types
 ends after a minute; there were nine, in which some pods were solved more than once. So that is a
 worst case: it says what a user waits for, not how two solvers compare.
 """
-MAIN = (
+SUMMARY_FIGURES = (
     ("sync", "until all is known", "all of a big cluster is known"),
     ("watch", "events a second", "pod events followed"),
     ("watch", "longest pause of the event loop", "longest pause meanwhile"),
@@ -103,7 +103,7 @@ MAIN = (
         "growth of one question with the cluster, exponent",
     ),
 )
-"""What the summary shows: of which benchmark, which figure, and how it is called there."""
+"""The summary rows: benchmark, figure name and label."""
 _PASS = (
     "nearly every workload of this cluster is a class of its own, to be met for a first time, and "
     "pods are placed one by one"
@@ -125,7 +125,7 @@ _SHARED = (
     "it is by the clock, and what else ran on the two cores took part of it; the longest search "
     "for garbage, in the row below, is what Python itself takes at once"
 )
-_PEER_MOVES = (
+_KARPENTER_MOVES = (
     "what is saved last takes the most moves for a dollar: Karpenter had reached 67 % of what it "
     "could save in its 300 nodes by then and 57 % in its 1,000, and the plain way, which moves "
     "fewer for a dollar too, has saved far less. A node here costs less than there, too (0.39 and "
@@ -135,7 +135,7 @@ _SHARED_INTERPRETER = (
     "planning the replacement takes a pass over the cluster, which shares the interpreter with the "
     "consolidation pass, and a warning waits for a provisioning pass that is already running"
 )
-WHY = {
+MISS_REASONS = {
     ("interruption", "warning to launch, the first since the start"): _SHARED_INTERPRETER,
     ("interruption", "warning to launch, slowest"): _SHARED_INTERPRETER,
     ("watch", "events a second"): _SLOWER,
@@ -168,8 +168,8 @@ WHY = {
     ("consolidation", "longest pause beside a later look"): _SHARED,
     ("living", "300 nodes, our way: times the bound after 10"): _BOUND,
     ("living", "1,000 nodes, our way: times the bound after 10"): _BOUND,
-    ("living", "300 nodes, our way: moves per USD/h saved"): _PEER_MOVES,
-    ("living", "1,000 nodes, our way: moves per USD/h saved"): _PEER_MOVES,
+    ("living", "300 nodes, our way: moves per USD/h saved"): _KARPENTER_MOVES,
+    ("living", "1,000 nodes, our way: moves per USD/h saved"): _KARPENTER_MOVES,
     ("living", "Karpenter's cluster, our way: price after 20 minutes"): (
         "the rest of the saving takes replacements that move the same workloads again, which "
         "`unmoor.movedWorkloadRespect` delays by half an hour; its rows show that switched off"
@@ -190,68 +190,71 @@ WHY = {
         "all its pods, twice: for the place and for its row"
     ),
 }
-"""Why a goal is missed, by benchmark and figure. Said only while it is."""
+"""Why a goal is missed, by benchmark and figure. Shown only while it is missed."""
 UNKNOWN = "nobody has found out why"
 
 
-def figures(record: dict[str, Any]) -> dict[str, Figure]:
-    """What was kept of a benchmark, by name."""
-    return {one["name"]: Figure(**one) for one in record["figures"]}
+def load_figures(record: dict[str, Any]) -> dict[str, Figure]:
+    """Return a benchmark's saved figures by name."""
+    return {entry["name"]: Figure(**entry) for entry in record["figures"]}
 
 
-def missed(kept: dict[str, Any]) -> Iterator[tuple[str, Figure]]:
+def find_missed_goals(saved: dict[str, Any]) -> Iterator[tuple[str, Figure]]:
     """The goals that are not met, with the benchmark."""
     for benchmark in BENCHMARKS:
-        found = figures(kept[benchmark.name]) if benchmark.name in kept else {}
-        yield from ((benchmark.name, one) for one in found.values() if not one.is_met)
+        by_name = load_figures(saved[benchmark.name]) if benchmark.name in saved else {}
+        yield from ((benchmark.name, figure) for figure in by_name.values() if not figure.is_met)
 
 
-def summary(kept: dict[str, Any]) -> Iterator[str]:
-    """What matters most, how many goals are met, and why the others are not."""
-    found = (one for record in kept.values() for one in figures(record).values())
-    goals = [one for one in found if one.goal is not None]
+def render_summary(saved: dict[str, Any]) -> Iterator[str]:
+    """Yield the key figures, the number of goals met, and why the others are missed."""
+    all_figures = (figure for record in saved.values() for figure in load_figures(record).values())
+    goals = [figure for figure in all_figures if figure.goal is not None]
     yield "\n## In short\n"
     yield "| what | goal | measured | |"
     yield "| --- | --- | ---: | --- |"
-    for name, figure, words in MAIN:
-        one = figures(kept[name]).get(figure) if name in kept else None
-        if one is not None:
-            value, goal, verdict = shown(one)
-            yield f"| {words} | {goal} | {value} | {verdict} |"
-    met = sum(one.is_met for one in goals)
+    for name, figure_name, label in SUMMARY_FIGURES:
+        figure = load_figures(saved[name]).get(figure_name) if name in saved else None
+        if figure is not None:
+            value, goal, verdict = format_figure(figure)
+            yield f"| {label} | {goal} | {value} | {verdict} |"
+    met = sum(figure.is_met for figure in goals)
     yield f"\nOf all {len(goals)} goals below, {met} are met. Missed, and why:\n"
     titles = {benchmark.name: benchmark.title for benchmark in BENCHMARKS}
     if met == len(goals):
         yield "- None."
-    for name, one in missed(kept):
-        value, goal, _ = shown(one)
-        yield f"- *{titles[name]}*, {one.name}: {value}, goal {goal}. {_why(name, one)}"
-    yield PEER.rstrip()
+    for name, figure in find_missed_goals(saved):
+        value, goal, _ = format_figure(figure)
+        yield (
+            f"- *{titles[name]}*, {figure.name}: {value}, goal {goal}. "
+            f"{_get_miss_reason(name, figure)}"
+        )
+    yield KARPENTER_NOTE.rstrip()
 
 
-def _why(name: str, figure: Figure) -> str:
-    words = WHY.get((name, figure.name), UNKNOWN)
-    return f"{words[0].upper()}{words[1:]}."
+def _get_miss_reason(name: str, figure: Figure) -> str:
+    message = MISS_REASONS.get((name, figure.name), UNKNOWN)
+    return f"{message[0].upper()}{message[1:]}."
 
 
-def lines(kept: dict[str, Any]) -> Iterator[str]:
-    """The page after its head."""
+def render_sections(saved: dict[str, Any]) -> Iterator[str]:
+    """Yield one section per benchmark."""
     for benchmark in BENCHMARKS:
-        record = kept.get(benchmark.name)
+        record = saved.get(benchmark.name)
         if record is None:
             continue
         yield f"\n## {benchmark.title}\n"
-        yield f"{benchmark.words}\n"
+        yield f"{benchmark.description}\n"
         yield "| what | measured | goal | |"
         yield "| --- | ---: | --- | --- |"
-        for figure in figures(record).values():
-            yield f"| {' | '.join((figure.name, *shown(figure)))} |"
-        yield from memory(record["raw"])
-        yield f"\n{where(record)}"
+        for figure in load_figures(record).values():
+            yield f"| {' | '.join((figure.name, *format_figure(figure)))} |"
+        yield from render_memory(record["raw"])
+        yield f"\n{render_environment(record)}"
 
 
-def memory(raw: dict[str, Any]) -> Iterator[str]:
-    """Which parts of the pods take the memory."""
+def render_memory(raw: dict[str, Any]) -> Iterator[str]:
+    """Yield the memory use by pod field."""
     weights = {name[7:]: mb for name, mb in raw.items() if name.startswith("weight ")}
     if weights:
         largest = list(weights.items())[:PARTS_SHOWN]
@@ -260,8 +263,8 @@ def memory(raw: dict[str, Any]) -> Iterator[str]:
         yield f"\nWhat takes the memory of the pods, {total:.0f} MB in all: {listed}."
 
 
-def where(record: dict[str, Any]) -> str:
-    """On what machine, when, with what."""
+def render_environment(record: dict[str, Any]) -> str:
+    """Describe the machine, time and versions of a run."""
     machine = record["machine"]
     hardware = f"{machine['processor']}, {machine['memory']}, {machine['system']}"
     software = f"{machine['python']}, aiohttp {machine['aiohttp']}, msgspec {machine['msgspec']}"
@@ -269,32 +272,38 @@ def where(record: dict[str, Any]) -> str:
     return f"{record['when']}; {hardware}; {software}, unmoor {machine['unmoor']}; {load}."
 
 
-def _published(measured: dict[str, Any], file: Path) -> dict[str, Any]:
-    """Add to the figures beside the page, so that what was not measured again stays on it."""
-    kept: dict[str, Any] = json.loads(file.read_text()) if file.exists() else {}
+def _merge_published(measured: dict[str, Any], file: Path) -> dict[str, Any]:
+    """Merge into the published results, keeping benchmarks that were not run again."""
+    saved: dict[str, Any] = json.loads(file.read_text()) if file.exists() else {}
     for name, record in measured.items():
-        weights = {key: one for key, one in record["raw"].items() if key.startswith("weight ")}
-        kept[name] = record | {"raw": weights}
-    rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in sorted(kept.items()))
+        weights = {
+            key: size_mb for key, size_mb in record["raw"].items() if key.startswith("weight ")
+        }
+        saved[name] = record | {"raw": weights}
+    rows = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in sorted(saved.items()))
     file.write_text("{\n" + ",\n".join(rows) + "\n}\n")
-    return kept
+    return saved
 
 
-def write(measured: Path, to: Path) -> int:
-    """Write it, or say what is missing."""
+def write_page(measured: Path, to: Path) -> int:
+    """Write the page, or report what is missing."""
     if not measured.exists():
         print("performance: nothing was measured yet, run `make bench`", file=sys.stderr)
         return 1
-    kept = _published(json.loads(measured.read_text()), to.with_suffix(".json"))
-    to.write_text(HEAD + "\n".join((*summary(kept), *lines(kept))) + "\n")
+    saved = _merge_published(json.loads(measured.read_text()), to.with_suffix(".json"))
+    to.write_text(HEAD + "\n".join((*render_summary(saved), *render_sections(saved))) + "\n")
     print(f"performance: wrote {to}")
-    unknown = [f"{name}: {one.name}" for name, one in missed(kept) if (name, one.name) not in WHY]
-    for one in unknown:
+    unknown = [
+        f"{name}: {figure.name}"
+        for name, figure in find_missed_goals(saved)
+        if (name, figure.name) not in MISS_REASONS
+    ]
+    for label in unknown:
         print(
-            f"performance: missed, and WHY in {__file__} does not say why: {one}", file=sys.stderr
+            f"performance: missed, and WHY in {__file__} does not say why: {label}", file=sys.stderr
         )
     return 1 if unknown else 0
 
 
 if __name__ == "__main__":
-    sys.exit(write(KEPT, PAGE))
+    sys.exit(write_page(RESULTS_FILE, PAGE))

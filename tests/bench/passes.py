@@ -1,8 +1,8 @@
-"""What does it cost to ask of every node whether its pods fit elsewhere? (a process of its own)
+"""Measures simulating the removal of every node. Runs as its own process.
 
-python -m tests.bench.passes --nodes 5000 --pods 100000
+python -m tests.bench.removal_pass --nodes 5000 --pods 100000
 
-Must not: count how long it takes to make the cluster up.
+Generating the cluster is not timed.
 """
 
 from __future__ import annotations
@@ -14,98 +14,101 @@ from typing import Any
 import msgspec
 
 from tests.bench.gauges import Stopwatch, memory_mb, print_measured
-from tests.bench.scenery import change
+from tests.bench.scenery import annotate_pods
 from unmoor.cloud.catalogue import ec2_types
-from unmoor.engine.bulk.whatif import WhatIf
-from unmoor.engine.scenery import Scenery
-from unmoor.kube.sharing import Sharing
+from unmoor.engine.bulk.whatif import RemovalSimulator
+from unmoor.engine.scenery import ClusterStateBuilder
+from unmoor.kube.sharing import ObjectInterner
 from unmoor.model import kinds
 from unmoor.runtime.store import Store
 from unmoor.sim.clusters import generator
-from unmoor.sim.clusters.mix import Mix
+from unmoor.sim.clusters.mix import ClusterProfile
 
-KNOWN = {one.kind: one for one in vars(kinds).values() if isinstance(one, kinds.Resource)}
+RESOURCES_BY_KIND = {
+    resource.kind: resource
+    for resource in vars(kinds).values()
+    if isinstance(resource, kinds.Resource)
+}
 
 
-def store_of(nodes: int, pods: int) -> Store:
-    """A store with a realistic cluster in it; what objects have in common they share, as listed."""
+def build_store(nodes: int, pods: int) -> Store:
+    """Return a store with a realistic cluster, with equal fields shared as after a list."""
     store = Store()
-    sharing = {kind.type: Sharing(kind.type) for kind in KNOWN.values()}
-    for ref, body in generator.generate(Mix(seed=1, nodes=nodes, pods=pods), ec2_types()):
-        kind = KNOWN.get(ref.kind)
+    sharing = {kind.type: ObjectInterner(kind.type) for kind in RESOURCES_BY_KIND.values()}
+    for ref, body in generator.generate(
+        ClusterProfile(seed=1, nodes=nodes, pods=pods), ec2_types()
+    ):
+        kind = RESOURCES_BY_KIND.get(ref.kind)
         if kind is not None:
             body["metadata"]["resourceVersion"] = "1"
-            found = msgspec.convert(body, kind.type, strict=False)
-            sharing[kind.type].share(found)
-            store.put(kind, found)
+            obj = msgspec.convert(body, kind.type, strict=False)
+            sharing[kind.type].intern(obj)
+            store.put(kind, obj)
     return store
 
 
-def measured(nodes: int, pods: int) -> dict[str, Any]:
-    """Ask of each node; processor time.
-
-    Then ask the same again, and once more after a hundredth of the pods has changed.
-    """
-    store, types, scenery = store_of(nodes, pods), ec2_types(), Scenery()
-    scene = scenery.scene_of(store.freeze(), types)
-    # As the controller does once a cluster is listed: it is no garbage.
+def measure(nodes: int, pods: int) -> dict[str, Any]:
+    """Return the CPU time of a pass, a repeated pass, and a pass after 1% of pods changed."""
+    store, types, builder = build_store(nodes, pods), ec2_types(), ClusterStateBuilder()
+    state = builder.build(store.freeze(), types)
+    # As the controller does after the initial list.
     gc.collect()
     gc.freeze()
-    asked = WhatIf(scene)
-    found = asked_of(asked)
-    found |= {
-        "nodes": sum(place.is_node for place in scene.places),
-        "pods": sum(len(place.pods) for place in scene.places),
+    what_if = RemovalSimulator(state)
+    figures = measure_pass(what_if)
+    figures |= {
+        "nodes": sum(state_node.is_node for state_node in state.nodes),
+        "pods": sum(len(state_node.pods) for state_node in state.nodes),
         "peak_mb": memory_mb(),
     }
-    change(store, 0)
-    changed = scenery.scene_of(store.freeze(), types)
+    annotate_pods(store, 0)
+    changed = builder.build(store.freeze(), types)
     watch = Stopwatch()
-    asked.follow(changed)
-    after = asked_of(asked)
-    found["changed_s"] = watch.cpu_s
-    return found | {f"changed_{what}": after[what] for what in ("filter_s", "refused", "hopeless")}
+    what_if.update(changed)
+    after = measure_pass(what_if)
+    figures["changed_s"] = watch.cpu_s
+    return figures | {f"changed_{key}": after[key] for key in ("filter_s", "refused", "hopeless")}
 
 
-def asked_of(asked: WhatIf, sample: int = 0) -> dict[str, Any]:
-    """A pass, and the same once more. ``sample``: of so many nodes, evenly; 0: of all."""
-    names = [place.name for place in asked.scene.places if place.is_node]
+def measure_pass(what_if: RemovalSimulator, sample: int = 0) -> dict[str, Any]:
+    """Time a pass and its repetition, over ``sample`` evenly spaced nodes, or all for 0."""
+    names = [state_node.name for state_node in what_if.state.nodes if state_node.is_node]
     step = max(len(names) // sample, 1) if sample else 1
-    whole = Stopwatch()
-    asked.without(())
-    compiled_s = whole.cpu_s
-    hopeless = asked.hopeless(names[::step])
-    filtered_s = whole.cpu_s - compiled_s
-    took, placed = [], {"deleted": 0, "replaced": 0, "refused": len(hopeless)}
+    total = Stopwatch()
+    what_if.simulate_removal(())
+    compiled_s = total.cpu_s
+    unremovable = what_if.find_unremovable(names[::step])
+    filtered_s = total.cpu_s - compiled_s
+    durations, counts = [], {"deleted": 0, "replaced": 0, "refused": len(unremovable)}
     for name in names[::step]:
-        if name in hopeless:
+        if name in unremovable:
             continue
         watch = Stopwatch()
-        plan = asked.without((name,))
-        took.append(watch.cpu_s)
-        answer = "refused" if plan.refused else "replaced" if plan.machines else "deleted"
-        placed[answer] += 1
-    found = {
+        plan = what_if.simulate_removal((name,))
+        durations.append(watch.cpu_s)
+        outcome = "refused" if plan.unschedulable else "replaced" if plan.machines else "deleted"
+        counts[outcome] += 1
+    figures = {
         "compile_s": compiled_s,
         "filter_s": filtered_s,
-        "hopeless": len(hopeless),
-        "median_s": median(took or [0.0]),
-        "worst_s": max(took, default=0.0),
-        "total_s": whole.cpu_s,
-        "wall_s": whole.wall_s,
-        **placed,
+        "hopeless": len(unremovable),
+        "median_s": median(durations or [0.0]),
+        "worst_s": max(durations, default=0.0),
+        "total_s": total.cpu_s,
+        "wall_s": total.wall_s,
+        **counts,
     }
-    once_more = Stopwatch()
-    stuck = asked.hopeless(names[::step])
+    repeat = Stopwatch()
+    still_unremovable = what_if.find_unremovable(names[::step])
     for name in names[::step]:
-        if name not in stuck:
-            asked.without((name,))
-    return found | {"again_s": once_more.cpu_s}
+        if name not in still_unremovable:
+            what_if.simulate_removal((name,))
+    return figures | {"again_s": repeat.cpu_s}
 
 
 def main() -> None:
     """Print the figures as JSON."""
-    print_measured(measured)
+    print_measured(measure)
 
 
 if __name__ == "__main__":

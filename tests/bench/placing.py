@@ -1,10 +1,10 @@
-"""How fast does the engine place pods that wait, and on how dear machines? (a process of its own)
+"""Measures the speed and cost of provisioning for pending pods. Runs as its own process.
 
-python -m tests.bench.placing --mix diverse --pods 10000 --in-all 10000
+python -m tests.bench.binpacking --mix diverse --pods 10000 --in-all 10000
 
-``diverse`` and ``preferring`` are the public benchmark's crowds, ``backlog`` is a cluster's worth
-of workloads at once: deployments of 2 to 19 pods, an eighth to eight cpu each, 15 % spread over
-zones, 10 % with pods that keep apart, half of them on demand only.
+``diverse`` and ``preferring`` are the mixes of Karpenter's public benchmark. ``backlog`` is a whole
+cluster's workloads at once: deployments of 2 to 19 pods with 0.125 to 8 CPUs each, 15% with zonal
+spread, 10% with anti-affinity, and half on-demand only.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ import msgspec
 
 from tests.bench.gauges import Stopwatch, memory_mb
 from unmoor.engine import solving
-from unmoor.engine.scenery import scene_of
-from unmoor.kube.sharing import Sharing
+from unmoor.engine.scenery import build_cluster_state
+from unmoor.kube.sharing import ObjectInterner
 from unmoor.model import names
 from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.kinds import PODS, PROVISIONERS
@@ -32,47 +32,47 @@ from unmoor.sim.clusters import public_mix
 GIB = 2**30
 WARM_PODS = 100
 ZONES = ("a", "b", "c", "d")
-SPREAD_SHARE, APART_SHARE, ON_DEMAND_SHARE = 0.15, 0.10, 0.5
+SPREAD_SHARE, ANTI_AFFINITY_SHARE, ON_DEMAND_SHARE = 0.15, 0.10, 0.5
 
 
 def backlog(count: int, seed: int = 13) -> Iterator[dict[str, Any]]:
     """``count`` pods or a few more, of whole deployments."""
-    dice, made, number = Random(seed), 0, 0
-    while made < count:
+    rng, created, number = Random(seed), 0, 0
+    while created < count:
         number += 1
-        spec, labels = _deployment(dice, number)
-        for at in range(dice.randint(2, 19)):
-            made += 1
-            name = f"app-{number}-{at}"
+        spec, labels = _deployment(rng, number)
+        for index in range(rng.randint(2, 19)):
+            created += 1
+            name = f"app-{number}-{index}"
             yield {
                 "metadata": {"name": name, "namespace": "x", "uid": name, "labels": labels},
                 "spec": spec,
             }
 
 
-def _deployment(dice: Random, number: int) -> tuple[dict[str, Any], dict[str, str]]:
-    cpu_milli = min(max(int(dice.lognormvariate(6.7, 0.9)), 100), 8000)
-    memory_mib = min(max(cpu_milli * dice.choice((1, 2, 4, 8)) * 1024 // 1000, 128), 32768)
+def _deployment(rng: Random, number: int) -> tuple[dict[str, Any], dict[str, str]]:
+    cpu_milli = min(max(int(rng.lognormvariate(6.7, 0.9)), 100), 8000)
+    memory_mib = min(max(cpu_milli * rng.choice((1, 2, 4, 8)) * 1024 // 1000, 128), 32768)
     requests = {"cpu": f"{cpu_milli}m", "memory": f"{memory_mib}Mi"}
     labels = {"app": f"app-{number}"}
     term = {"labelSelector": {"matchLabels": labels}}
     spec: dict[str, Any] = {"containers": [{"name": "m", "resources": {"requests": requests}}]}
-    share = dice.random()
+    share = rng.random()
     if share < SPREAD_SHARE:
-        more = {"topologyKey": names.ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
-        spec["topologySpreadConstraints"] = [{**term, **more}]
-    elif share < SPREAD_SHARE + APART_SHARE:
+        spread = {"topologyKey": names.ZONE, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+        spec["topologySpreadConstraints"] = [{**term, **spread}]
+    elif share < SPREAD_SHARE + ANTI_AFFINITY_SHARE:
         terms = [{**term, "topologyKey": names.HOSTNAME}]
         required = {"requiredDuringSchedulingIgnoredDuringExecution": terms}
         spec["affinity"] = {"podAntiAffinity": required}
-    if dice.random() < ON_DEMAND_SHARE:
+    if rng.random() < ON_DEMAND_SHARE:
         spec["nodeSelector"] = {names.CAPACITY_TYPE: names.ON_DEMAND}
     return spec, labels
 
 
 def backlog_types() -> tuple[InstanceType, ...]:
     """Fifteen types of 1 to 16 cpu in four zones, spot at 70 %."""
-    found = []
+    types = []
     for cpus in (1, 2, 4, 8, 16):
         for family, ratio in (("c", 2), ("m", 4), ("s", 8)):
             capacity = {"cpu": cpus * 1000, "memory": cpus * ratio * GIB, "pods": 110}
@@ -82,7 +82,7 @@ def backlog_types() -> tuple[InstanceType, ...]:
                 for zone in ZONES
                 for kind, share in ((names.SPOT, 0.7), (names.ON_DEMAND, 1.0))
             )
-            found.append(
+            types.append(
                 InstanceType(
                     name=f"{family}-{cpus}x",
                     arch="amd64",
@@ -92,47 +92,44 @@ def backlog_types() -> tuple[InstanceType, ...]:
                     labels={names.OS: "linux"},
                 )
             )
-    return tuple(found)
+    return tuple(types)
 
 
-def pods_of(mix: str, count: int) -> list[Pod]:
-    """The pods as a watch would have decoded them: equal parts are the same."""
+def build_pods(mix: str, count: int) -> list[Pod]:
+    """Return the pods as a watch would decode them, with equal fields shared."""
     if mix == "backlog":
         bodies = list(backlog(count))
     elif mix == "preferring":
-        bodies = [body for _, body in public_mix.preferring_pods(count)]
+        bodies = [body for _, body in public_mix.preference_pods(count)]
     else:
         bodies = [body for _, body in public_mix.diverse_pods(count)]
-    sharing = Sharing(PODS.type)
+    sharing = ObjectInterner(PODS.type)
     pods = []
     for body in bodies:
         pod = msgspec.convert(body, Pod, strict=False)
-        sharing.share(pod)
+        sharing.intern(pod)
         pods.append(pod)
     return pods
 
 
-def measured(mix: str, count: int, in_all: int) -> dict[str, Any]:
-    """Plan for a few pods for warmth, then for all; small crowds several times, the mean.
-
-    ``in_all``: so many pods are placed, in as many rounds as it takes.
-    """
+def measure(mix: str, count: int, total: int) -> dict[str, Any]:
+    """Warm up, then time scheduling. Small batches repeat up to ``total`` pods."""
     _, body = public_mix.provisioner()
     provisioner = msgspec.convert(body, PROVISIONERS.type, strict=False)
     assert isinstance(provisioner, Provisioner)
     types = backlog_types() if mix == "backlog" else public_mix.instance_types()
-    pods = pods_of(mix, count)
-    scene = scene_of(View.of(provisioner, *pods), types)
-    solving.solve(scene, pods[:WARM_PODS])
-    rounds = max(in_all // len(pods), 1)
+    pods = build_pods(mix, count)
+    state = build_cluster_state(View.from_objects(provisioner, *pods), types)
+    solving.solve(state, pods[:WARM_PODS])
+    rounds = max(total // len(pods), 1)
     watch = Stopwatch()
-    plan, *_ = (solving.solve(scene, pods) for _ in range(rounds))
+    plan, *_ = (solving.solve(state, pods) for _ in range(rounds))
     return {
         "wall_s": watch.wall_s / rounds,
         "cpu_s": watch.cpu_s / rounds,
         "pods": len(pods),
         "machines": len(plan.machines),
-        "refused": len(plan.refused),
+        "refused": len(plan.unschedulable),
         "usd_per_h": plan.price_usd_per_h,
         "peak_mb": memory_mb(),
     }
@@ -144,8 +141,8 @@ def main() -> None:
     parser.add_argument("--mix", choices=("diverse", "preferring", "backlog"), required=True)
     parser.add_argument("--pods", type=int, required=True)
     parser.add_argument("--in-all", type=int, required=True)
-    given = parser.parse_args()
-    print(json.dumps(measured(given.mix, given.pods, given.in_all)))
+    args = parser.parse_args()
+    print(json.dumps(measure(args.mix, args.pods, args.in_all)))
 
 
 if __name__ == "__main__":

@@ -1,9 +1,6 @@
-"""A made-up cluster in which what is planned is what happens: commands are carried out in thought.
+"""A generated cluster on which commands are applied in memory, exactly as planned.
 
-The nodes of a command go, its replacements come as the cheapest offering that the plan allows, and
-pods are where the plan has put them.
-
-Must not: decide anything.
+Replacements launch as the cheapest offering that the plan allows.
 """
 
 from __future__ import annotations
@@ -16,91 +13,95 @@ from typing import Any
 import msgspec
 
 from tests import builders
-from tests.bench.passes import KNOWN
+from tests.bench.passes import RESOURCES_BY_KIND
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.engine.plan import NewMachine
-from unmoor.engine.sites import offerings_of
-from unmoor.kube.sharing import Sharing
+from unmoor.engine.sites import available_offerings
+from unmoor.kube.sharing import ObjectInterner
 from unmoor.model import kinds, names
 from unmoor.model.instance import InstanceType
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
-from unmoor.model.snapshot import Identity
+from unmoor.model.snapshot import OperatorIdentity
 from unmoor.policy.command import Command
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import Simulator
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import SimulationCache
 from unmoor.runtime.store import Store
 from unmoor.sim.clusters import generator
-from unmoor.sim.clusters.mix import Mix
+from unmoor.sim.clusters.mix import ClusterProfile
 
 MOMENT = Moment(datetime(2026, 2, 1, tzinfo=UTC), 1e6)
 
 
-def price_of(types: Mapping[str, InstanceType], node: Node) -> float | None:
-    """Of the offering that it is; None when nobody knows."""
+def get_node_price(types: Mapping[str, InstanceType], node: Node) -> float | None:
+    """Return the price of the node's offering, or None if it is unknown."""
     labels = node.metadata.labels
-    sold = types.get(labels.get(names.INSTANCE_TYPE, ""))
-    where = (labels.get(names.ZONE), labels.get(names.CAPACITY_TYPE))
-    offerings = sold.offerings if sold is not None else ()
-    prices = (one.price_usd_per_h for one in offerings if (one.zone, one.capacity_type) == where)
+    instance_type = types.get(labels.get(names.INSTANCE_TYPE, ""))
+    key = (labels.get(names.ZONE), labels.get(names.CAPACITY_TYPE))
+    offerings = instance_type.offerings if instance_type is not None else ()
+    prices = (
+        offering.price_usd_per_h
+        for offering in offerings
+        if (offering.zone, offering.capacity_type) == key
+    )
     return next(prices, None)
 
 
-class Played:
-    """A cluster, and what became of it."""
+class ProjectedCluster:
+    """A generated cluster and the commands applied to it."""
 
-    def __init__(self, mix: Mix, settings: Settings = Settings()) -> None:
-        """Make it up; what objects have in common they share, as listed."""
-        identity = Identity(cluster=mix.cluster, scheme=builders.SCHEME)
-        self.types = {one.name: one for one in ec2_types()}
+    def __init__(self, mix: ClusterProfile, settings: Settings = Settings()) -> None:
+        """Generate the cluster, with equal fields shared as after a list."""
+        identity = OperatorIdentity(cluster=mix.cluster, scheme=builders.SCHEME)
+        self.types = {instance_type.name: instance_type for instance_type in ec2_types()}
         self.store = Store(settings, identity)
-        sold: Answer[Any] = Answer(MOMENT, tuple(self.types.values()))
-        self.store.record(Asked.INSTANCE_TYPES, builders.SCHEME, sold)
+        observation: Observation[Any] = Observation(MOMENT, tuple(self.types.values()))
+        self.store.record(QueryKind.INSTANCE_TYPES, builders.SCHEME, observation)
         self.moves: Counter[tuple[str, str]] = Counter()
-        self._simulator = Simulator()
-        self._come = 0
+        self._simulator = SimulationCache()
+        self._launched = 0
         self.moment = MOMENT
-        sharing = {kind.type: Sharing(kind.type) for kind in KNOWN.values()}
+        sharing = {kind.type: ObjectInterner(kind.type) for kind in RESOURCES_BY_KIND.values()}
         for ref, body in generator.generate(mix, self.types.values()):
-            kind = KNOWN.get(ref.kind)
+            kind = RESOURCES_BY_KIND.get(ref.kind)
             if kind is not None:
                 body["metadata"]["resourceVersion"] = "1"
-                found = msgspec.convert(body, kind.type, strict=False)
-                sharing[kind.type].share(found)
-                self.store.put(kind, found)
+                obj = msgspec.convert(body, kind.type, strict=False)
+                sharing[kind.type].intern(obj)
+                self.store.put(kind, obj)
 
-    def look(self) -> Look:
-        """At what is there now."""
-        return Look(self.store.freeze(), self.moment, self._simulator)
+    def new_context(self) -> DisruptionContext:
+        """Return a disruption context for the current state."""
+        return DisruptionContext(self.store.freeze(), self.moment, self._simulator)
 
-    def forget_what_was_found(self) -> None:
-        """The next look is the first."""
-        self._simulator = Simulator()
+    def clear_caches(self) -> None:
+        """Make the next pass start without caches."""
+        self._simulator = SimulationCache()
 
     def price_usd_per_h(self) -> float:
-        """What all nodes cost together, those of an unknown price aside."""
-        return sum(self.price_of(node) or 0.0 for node in self.store.sorted(kinds.NODES))
+        """Return the total price of the nodes with a known price."""
+        return sum(self.get_price(node) or 0.0 for node in self.store.sorted(kinds.NODES))
 
-    def price_of(self, node: Node) -> float | None:
-        """Of the offering that it is."""
-        return price_of(self.types, node)
+    def get_price(self, node: Node) -> float | None:
+        """Return the price of the node's offering."""
+        return get_node_price(self.types, node)
 
-    def carry_out(self, command: Command) -> int:
-        """Do what a command says; return how many pods have moved."""
+    def execute(self, command: Command) -> int:
+        """Apply a command, and return the number of pods moved."""
         hosts = {machine.name: self._launch(machine) for machine in command.replacements}
         before = sum(self.moves.values())
-        for one in command.nodes:
-            for pod in self.store.pods_on(one.name):
-                where = command.plan.placements.get(pod.key)
-                if where is None:
+        for ref in command.nodes:
+            for pod in self.store.pods_on(ref.name):
+                target = command.plan.placements.get(pod.key)
+                if target is None:
                     self.store.forget("Pod", pod.key, pod.uid)
                 else:
-                    self._move(pod, hosts.get(where, where))
-            self.store.forget("Node", ("", one.name), one.uid)
-            self.store.forget("Machine", ("", one.machine), one.machine_uid)
+                    self._move(pod, hosts.get(target, target))
+            self.store.forget("Node", ("", ref.name), ref.uid)
+            self.store.forget("Machine", ("", ref.machine), ref.machine_uid)
         return sum(self.moves.values()) - before
 
     def _move(self, pod: Pod, node: str) -> None:
@@ -116,15 +117,15 @@ class Played:
         )
 
     def _launch(self, machine: NewMachine) -> str:
-        self._come += 1
-        name = f"come-{self._come}"
+        self._launched += 1
+        name = f"come-{self._launched}"
         provisioner = self.store.provisioner(machine.provisioner)
         assert provisioner is not None
-        labels = {**_labels(self.types, machine), names.HOSTNAME: name}
+        labels = {**_build_labels(self.types, machine), names.HOSTNAME: name}
         allocatable = self.types[labels[names.INSTANCE_TYPE]].allocatable
-        room: dict[str, str | int | float] = {
-            what: f"{amount}m" if what == "cpu" else str(amount)
-            for what, amount in allocatable.items()
+        quantities: dict[str, str | int | float] = {
+            resource: f"{amount}m" if resource == "cpu" else str(amount)
+            for resource, amount in allocatable.items()
         }
         provider_id = f"{builders.SCHEME}:///{name}"
         self.store.put(
@@ -133,35 +134,35 @@ class Played:
                 name,
                 provider_id=provider_id,
                 labels=labels,
-                allocatable=room,
-                capacity=room,
+                allocatable=quantities,
+                capacity=quantities,
                 taints=tuple(provisioner.spec.taints),
             ),
         )
-        of_it = builders.machine(
+        node_machine = builders.machine(
             f"m-{name}",
             node_name=name,
             provider_id=provider_id,
             labels=labels,
             annotations={names.MANAGED_BY: self.store.identity.cluster},
         )
-        self.store.put(kinds.MACHINES, of_it)
+        self.store.put(kinds.MACHINES, node_machine)
         return name
 
 
-def _labels(types: dict[str, InstanceType], machine: NewMachine) -> dict[str, str]:
-    """What the node of the cheapest offering carries."""
+def _build_labels(types: dict[str, InstanceType], machine: NewMachine) -> dict[str, str]:
+    """Return the node labels of the cheapest offering."""
     offered = [
-        (one.price_usd_per_h, name, one)
+        (option.price_usd_per_h, name, option)
         for name in machine.instance_types
-        for one in offerings_of(types[name], machine.requirements)
-        if one.price_usd_per_h
+        for option in available_offerings(types[name], machine.requirements)
+        if option.price_usd_per_h
     ]
-    _, name, offering = min(offered, key=lambda one: (one[0], one[1], one[2].zone))
+    _, name, offering = min(offered, key=lambda entry: (entry[0], entry[1], entry[2].zone))
     required = {
-        one.key: min(one.values)
-        for one in machine.requirements
-        if one.values and not one.is_complement
+        req.key: min(req.values)
+        for req in machine.requirements
+        if req.values and not req.is_complement
     }
     return {
         **types[name].labels,

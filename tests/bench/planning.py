@@ -1,8 +1,8 @@
-"""How long does it take to read, explain and plan a dump? (a process of its own)
+"""Measures reading, explaining and planning a dump. Runs as its own process.
 
 python -m tests.bench.planning --nodes 5000 --pods 100000
 
-Must not: count the time or memory that writing the dump takes.
+Writing the dump is not measured.
 """
 
 from __future__ import annotations
@@ -17,28 +17,30 @@ from tempfile import TemporaryDirectory
 
 import msgspec
 
-from tests.bench.cluster import Cluster
+from tests.bench.cluster import BenchCluster
 from tests.bench.gauges import Stopwatch, memory_mb, print_measured
-from unmoor.app.survey import Survey, from_files
+from unmoor.app.survey import ClusterSnapshot, from_files
 from unmoor.app.survey.assembly import with_rare_gc, without_gc
 from unmoor.cloud.catalogue import ec2_types
-from unmoor.lifecycle.explaining.node import explain
-from unmoor.lifecycle.planning.document import Plan
-from unmoor.lifecycle.planning.report import plan_of
+from unmoor.lifecycle.explaining.node import explain_node
+from unmoor.lifecycle.planning.document import PlanDocument
+from unmoor.lifecycle.planning.report import build_plan
 from unmoor.model import kinds
 from unmoor.sim.clusters import generator
-from unmoor.sim.clusters.mix import Mix
+from unmoor.sim.clusters.mix import ClusterProfile
 
 SMALL = 300
 
 
-def write(file: Path, nodes: int, pods: int) -> None:
+def write_dump(file: Path, nodes: int, pods: int) -> None:
     """One indented List of a realistic cluster; pods have managed fields, as a server's do."""
-    sample = msgspec.json.decode(next(iter(Cluster(1, 1).items(kinds.PODS))))
+    sample = msgspec.json.decode(next(iter(BenchCluster(1, 1).items(kinds.PODS))))
     separator = b""
     with file.open("wb") as out:
         out.write(b'{"apiVersion": "v1", "items": [\n')
-        for ref, body in generator.generate(Mix(seed=1, nodes=nodes, pods=pods), ec2_types()):
+        for ref, body in generator.generate(
+            ClusterProfile(seed=1, nodes=nodes, pods=pods), ec2_types()
+        ):
             if ref.kind == kinds.PODS.kind:
                 body["metadata"]["managedFields"] = sample["metadata"]["managedFields"]
             out.write(separator + msgspec.json.format(msgspec.json.encode(body), indent=2))
@@ -46,56 +48,64 @@ def write(file: Path, nodes: int, pods: int) -> None:
         out.write(b'], "kind": "List"}\n')
 
 
-def measured(nodes: int, pods: int) -> dict[str, float]:
+def measure(nodes: int, pods: int) -> dict[str, float]:
     """Seconds of processor time."""
     with TemporaryDirectory() as directory:
         large, small = Path(directory, "large.json"), Path(directory, "small.json")
         with ProcessPoolExecutor(1) as writer:
-            writer.submit(write, large, nodes, pods).result()
-            writer.submit(write, small, min(nodes, SMALL), 0).result()
-        return _large(large) | {"small_s": _whole_command_s(small)}
+            writer.submit(write_dump, large, nodes, pods).result()
+            writer.submit(write_dump, small, min(nodes, SMALL), 0).result()
+        return _measure_large(large) | {"small_s": _measure_cli_s(small)}
 
 
-def _large(file: Path) -> dict[str, float]:
+def _measure_large(file: Path) -> dict[str, float]:
     watch = Stopwatch()
     with without_gc():
-        survey = from_files([file])
+        snapshot = from_files([file])
         gc.freeze()
     read_s, found_at = watch.cpu_s, []
 
-    def heard(line: str) -> None:
+    def on_progress(line: str) -> None:
         if line.startswith("command "):
             found_at.append(watch.cpu_s)
 
     with with_rare_gc():
-        plan = plan_of(survey.store, survey.moment, progress=heard)
+        plan = build_plan(snapshot.store, snapshot.moment, progress=on_progress)
     return {
         "file_mb": file.stat().st_size / 1e6,
-        "left_out": len(survey.left_out),
+        "left_out": len(snapshot.left_out),
         "read_s": read_s,
         "first_s": found_at[0],
-        "moving_s": next(at for at, one in zip(found_at, plan.commands, strict=True) if one.moves),
+        "moving_s": next(
+            at for at, command in zip(found_at, plan.commands, strict=True) if command.moves
+        ),
         "whole_s": watch.cpu_s,
         "commands": len(plan.commands),
         "peak_mb": memory_mb(),
-    } | _explained(survey, plan)
+    } | _measure_explain(snapshot, plan)
 
 
-def _explained(survey: Survey, plan: Plan) -> dict[str, float]:
-    """A node that something protects, and one whose pods have to be placed."""
-    found = {}
-    for what, name in (
-        ("blocked_s", next(one for one in plan.blockers if one.reason == "budget").nodes[0]),
-        ("simulated_s", next(one for one in plan.commands if one.moves).moves[0].source),
+def _measure_explain(snapshot: ClusterSnapshot, plan: PlanDocument) -> dict[str, float]:
+    """Time explain for a protected node and for one that needs a simulation."""
+    figures = {}
+    for key, name in (
+        (
+            "blocked_s",
+            next(blocker for blocker in plan.blockers if blocker.reason == "budget").nodes[0],
+        ),
+        (
+            "simulated_s",
+            next(command for command in plan.commands if command.moves).moves[0].source,
+        ),
     ):
         with without_gc():
             watch = Stopwatch()
-            explain(survey.store, survey.moment, survey.store.all(kinds.NODES)["", name])
-            found[what] = watch.cpu_s
-    return found
+            explain_node(snapshot.store, snapshot.moment, snapshot.store.all(kinds.NODES)["", name])
+            figures[key] = watch.cpu_s
+    return figures
 
 
-def _whole_command_s(file: Path) -> float:
+def _measure_cli_s(file: Path) -> float:
     before = os.times()
     program = Path(sys.executable).with_name("unmoor")
     subprocess.run([program, "plan", "--from", file], check=True, capture_output=True)
@@ -106,4 +116,4 @@ def _whole_command_s(file: Path) -> float:
 
 
 if __name__ == "__main__":
-    print_measured(measured)
+    print_measured(measure)

@@ -1,9 +1,8 @@
-"""What does a pod of a real cluster look like on the wire? Templates, one for each owner.
+"""JSON templates of realistic pods, one per owner.
 
-A template is the JSON of a pod, cut at the places where the pods of one owner differ. Filling one
-in costs some microseconds, so that 150,000 pods are made in seconds. Sizes and shapes are those of
-ordinary pods: two containers with probes and environment, conditions, the managedFields of
-controller and kubelet. Managed fields are about two fifths of the whole, as in real clusters.
+A template is a pod's JSON with placeholders where the pods of one owner differ. Filling one takes
+microseconds, so 150,000 pods are generated in seconds. The pods have two containers with probes and
+environment, conditions, and managedFields, which are about 40% of the size as in real clusters.
 """
 
 from __future__ import annotations
@@ -14,50 +13,51 @@ from typing import Any
 
 from unmoor.model.base import JSON
 
-CUT = "\x1a"
-"""Stands before and after the name of a gap."""
-_WIRE_CUT = b"\\u001a"
+DELIMITER = "\x1a"
+"""Encloses the name of a placeholder."""
+_ENCODED_DELIMITER = b"\\u001a"
 
 
-def gap(name: str) -> str:
-    """A place that ``Template.fill`` fills in."""
-    return f"{CUT}{name}{CUT}"
+def placeholder(name: str) -> str:
+    """Return a placeholder for ``JsonTemplate.fill``."""
+    return f"{DELIMITER}{name}{DELIMITER}"
 
 
-class Template:
-    """One JSON text with gaps."""
+class JsonTemplate:
+    """A JSON text with placeholders."""
 
     def __init__(self, body: JSON) -> None:
-        """Cut the text at the gaps."""
+        """Split the text at its placeholders."""
         text = json.dumps(body, separators=(",", ":")).encode()
-        self._parts: list[bytes] = text.split(_WIRE_CUT)
+        self._parts: list[bytes] = text.split(_ENCODED_DELIMITER)
         self._names = [part.decode() for part in self._parts[1::2]]
 
     def fill(self, values: Mapping[str, bytes]) -> bytes:
-        """The text with these values in its gaps."""
+        """Return the text with these values filled in."""
         parts = self._parts.copy()
         parts[1::2] = [values[name] for name in self._names]
         return b"".join(parts)
 
 
-def pod_template(owner: JSON, app: str, namespace: str, *, is_daemon: bool = False) -> Template:
-    """Pods of one owner.
+def pod_template(owner: JSON, app: str, namespace: str, *, is_daemon: bool = False) -> JsonTemplate:
+    """Return the template for one owner's pods.
 
-    Gaps are name, uid, version, node, ip, token, born, up, digest, owner, ready and phase.
+    The placeholders are name, uid, version, node, ip, token, born, up, digest, owner, ready and
+    phase.
     """
     labels = _labels(owner, app)
     body = {
         "metadata": {
-            "name": gap("name"),
+            "name": placeholder("name"),
             "generateName": f"{owner['name']}-",
             "namespace": namespace,
-            "uid": gap("uid"),
-            "resourceVersion": gap("version"),
+            "uid": placeholder("uid"),
+            "resourceVersion": placeholder("version"),
             "generation": 1,
-            "creationTimestamp": gap("born"),
+            "creationTimestamp": placeholder("born"),
             "labels": labels,
             "annotations": {
-                "checksum/config": f"{hash_of(app)}",
+                "checksum/config": f"{stable_hash(app)}",
                 "prometheus.io/port": "9090",
                 "prometheus.io/scrape": "true",
             },
@@ -67,11 +67,11 @@ def pod_template(owner: JSON, app: str, namespace: str, *, is_daemon: bool = Fal
         "spec": _spec(app, is_daemon=is_daemon),
         "status": _status(app),
     }
-    return Template(body)
+    return JsonTemplate(body)
 
 
-def hash_of(text: str) -> str:
-    """A hash as deployments put one in names and labels, the same in every process."""
+def stable_hash(text: str) -> str:
+    """Return a pod-template-style hash that is the same in every process."""
     number = 5381
     for letter in text:
         number = (number * 33 + ord(letter)) % 2**40
@@ -88,18 +88,18 @@ def _labels(owner: JSON, app: str) -> dict[str, str]:
     }
     match owner["kind"]:
         case "ReplicaSet":
-            own = {"pod-template-hash": hash_of(owner["name"])}
+            own = {"pod-template-hash": stable_hash(owner["name"])}
         case "StatefulSet":
-            own = {"statefulset.kubernetes.io/pod-name": gap("name")}
+            own = {"statefulset.kubernetes.io/pod-name": placeholder("name")}
         case "Job":
             own = {"batch.kubernetes.io/job-name": owner["name"]}
         case _:
-            own = {"controller-revision-hash": hash_of(owner["name"])}
+            own = {"controller-revision-hash": stable_hash(owner["name"])}
     return labels | own
 
 
 def _managed_fields(app: str, labels: Mapping[str, str]) -> list[JSON]:
-    """Who owns which field: the controller the spec, the kubelet the status."""
+    """The controller manages the spec, and the kubelet the status."""
     plain: JSON = {
         ".": {},
         "f:image": {},
@@ -108,7 +108,8 @@ def _managed_fields(app: str, labels: Mapping[str, str]) -> list[JSON]:
         "f:resources": {".": {}, "f:limits": {"f:memory": {}}, "f:requests": {"f:cpu": {}}},
     }
     variables: JSON = {
-        f'k:{{"name":"{one["name"]}"}}': {".": {}, "f:name": {}, "f:value": {}} for one in _ENV
+        f'k:{{"name":"{variable["name"]}"}}': {".": {}, "f:name": {}, "f:value": {}}
+        for variable in _ENV
     }
     main = plain | {"f:env": variables, "f:readinessProbe": _PROBE_FIELDS}
     containers = {f'k:{{"name":"{app}"}}': main, 'k:{"name":"proxy"}': plain}
@@ -124,7 +125,7 @@ def _managed_fields(app: str, labels: Mapping[str, str]) -> list[JSON]:
         "f:annotations": {".": {}, "f:checksum/config": {}, "f:prometheus.io/port": {}},
         "f:generateName": {},
         "f:labels": {".": {}} | {f"f:{name}": {} for name in labels},
-        "f:ownerReferences": {".": {}, f'k:{{"uid":"{gap("owner")}"}}': {}},
+        "f:ownerReferences": {".": {}, f'k:{{"uid":"{placeholder("owner")}"}}': {}},
     }
     condition: JSON = {".": {}, "f:lastTransitionTime": {}, "f:status": {}, "f:type": {}}
     status = {
@@ -133,7 +134,7 @@ def _managed_fields(app: str, labels: Mapping[str, str]) -> list[JSON]:
         "f:hostIP": {},
         "f:phase": {},
         "f:podIP": {},
-        "f:podIPs": {".": {}, f'k:{{"ip":"{gap("ip")}"}}': {".": {}, "f:ip": {}}},
+        "f:podIPs": {".": {}, f'k:{{"ip":"{placeholder("ip")}"}}': {".": {}, "f:ip": {}}},
         "f:startTime": {},
     }
     return [
@@ -147,7 +148,7 @@ def _entry(manager: str, when: str, fields: JSON) -> JSON:
         "manager": manager,
         "operation": "Update",
         "apiVersion": "v1",
-        "time": gap(when),
+        "time": placeholder(when),
         "fieldsType": "FieldsV1",
         "fieldsV1": fields,
     }
@@ -180,21 +181,21 @@ _CONDITIONS = (
 
 
 def _spec(app: str, *, is_daemon: bool) -> JSON:
-    volume = f"kube-api-access-{gap('token')}"
+    volume = f"kube-api-access-{placeholder('token')}"
     missing = ("not-ready", "unreachable")
     tolerations: list[JSON] = [
         {
-            "key": f"node.kubernetes.io/{what}",
+            "key": f"node.kubernetes.io/{condition}",
             "operator": "Exists",
             "effect": "NoExecute",
             **({} if is_daemon else {"tolerationSeconds": 300}),
         }
-        for what in missing
+        for condition in missing
     ]
     if is_daemon:
         tolerations += [
-            {"key": f"node.kubernetes.io/{what}-pressure", "operator": "Exists"}
-            for what in ("disk", "memory", "pid")
+            {"key": f"node.kubernetes.io/{condition}-pressure", "operator": "Exists"}
+            for condition in ("disk", "memory", "pid")
         ]
     return {
         "volumes": [
@@ -215,7 +216,7 @@ def _spec(app: str, *, is_daemon: bool) -> JSON:
         "terminationGracePeriodSeconds": 30,
         "dnsPolicy": "ClusterFirst",
         "serviceAccountName": app,
-        "nodeName": gap("node"),
+        "nodeName": placeholder("node"),
         "securityContext": {},
         "schedulerName": "default-scheduler",
         "tolerations": tolerations,
@@ -233,7 +234,7 @@ def _container(app: str, name: str, volume: str) -> JSON:
         "ports": [{"name": "http", "containerPort": 8080, "protocol": "TCP"}],
         "resources": {
             "limits": {"memory": "512Mi" if is_main else "128Mi"},
-            "requests": {"cpu": f"{50 + int(hash_of(app), 16) % 200 * 10}m", "memory": "128Mi"},
+            "requests": {"cpu": f"{50 + int(stable_hash(app), 16) % 200 * 10}m", "memory": "128Mi"},
         },
         "volumeMounts": [
             {"name": "config", "mountPath": "/etc/app"},
@@ -261,22 +262,22 @@ def _status(app: str) -> JSON:
         "ContainersReady": "up",
         "PodScheduled": "born",
     }
-    running: JSON = {"running": {"startedAt": gap("up")}}
+    running: JSON = {"running": {"startedAt": placeholder("up")}}
     return {
-        "phase": gap("phase"),
+        "phase": placeholder("phase"),
         "conditions": [
             {
                 "type": kind,
-                "status": gap("ready") if kind == "Ready" else "True",
+                "status": placeholder("ready") if kind == "Ready" else "True",
                 "lastProbeTime": None,
-                "lastTransitionTime": gap(when[kind]),
+                "lastTransitionTime": placeholder(when[kind]),
             }
             for kind in _CONDITIONS
         ],
         "hostIP": "10.0.17.4",
-        "podIP": gap("ip"),
-        "podIPs": [{"ip": gap("ip")}],
-        "startTime": gap("born"),
+        "podIP": placeholder("ip"),
+        "podIPs": [{"ip": placeholder("ip")}],
+        "startTime": placeholder("born"),
         "containerStatuses": [
             {
                 "name": name,
@@ -285,8 +286,8 @@ def _status(app: str) -> JSON:
                 "ready": True,
                 "restartCount": 0,
                 "image": _image(app, name),
-                "imageID": f"sha256:{gap('digest')}",
-                "containerID": f"containerd://{gap('digest')}",
+                "imageID": f"sha256:{placeholder('digest')}",
+                "containerID": f"containerd://{placeholder('digest')}",
                 "started": True,
             }
             for name in (app, "proxy")
@@ -295,6 +296,6 @@ def _status(app: str) -> JSON:
     }
 
 
-def any_of(values: Mapping[str, Any]) -> Mapping[str, bytes]:
-    """Values of gaps as they are filled in."""
+def encode_values(values: Mapping[str, Any]) -> Mapping[str, bytes]:
+    """Encode placeholder values as bytes."""
     return {name: str(value).encode() for name, value in values.items()}

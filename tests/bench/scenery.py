@@ -1,6 +1,6 @@
-"""How long does the engine take to look at a big cluster? (a process of its own)
+"""Measures building the scheduler's cluster state. Runs as its own process.
 
-python -m tests.bench.scenery --nodes 5000 --pods 100000
+python -m tests.bench.cluster_state --nodes 5000 --pods 100000
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from typing import Any
 
 import msgspec
 
-from tests.bench.cluster import Cluster
+from tests.bench.cluster import BenchCluster
 from tests.bench.gauges import Stopwatch, print_measured
 from unmoor.cloud.catalogue import ec2_types
-from unmoor.engine.scenery import Scenery
+from unmoor.engine.scenery import ClusterStateBuilder
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.kinds import DAEMON_SETS, MACHINES, NODES, PODS, PROVISIONERS, Resource
 from unmoor.model.pod import PodSpec
@@ -23,23 +23,23 @@ from unmoor.model.workload import DaemonSet, DaemonSetSpec, PodTemplate
 from unmoor.runtime.store import Store
 
 ROUNDS = 5
-SHARE = 100
-"""One pod in so many changes between two looks."""
+CHANGE_ONE_IN = 100
+"""One pod in this many changes between two passes."""
 
 
-def store_of(cluster: Cluster) -> Store:
-    """A store with everything that a scene is made of."""
+def build_store(cluster: BenchCluster) -> Store:
+    """Return a store with everything that the cluster state is built from."""
     store = Store()
     kinds: tuple[Resource[Any], ...] = (NODES, MACHINES, PODS, PROVISIONERS)
     for kind in kinds:
         for body in cluster.items(kind):
             store.put(kind, msgspec.json.decode(body, type=kind.type, strict=False))
-    for one in daemon_sets(cluster):
-        store.put(DAEMON_SETS, one)
+    for daemon_set in daemon_sets(cluster):
+        store.put(DAEMON_SETS, daemon_set)
     return store
 
 
-def daemon_sets(cluster: Cluster) -> Iterator[DaemonSet]:
+def daemon_sets(cluster: BenchCluster) -> Iterator[DaemonSet]:
     """The owners of a fifth of the pods."""
     requests = ResourceRequirements(requests={"cpu": "100m", "memory": "128Mi"})
     template = PodTemplate(spec=PodSpec(containers=(Container(resources=requests),)))
@@ -51,43 +51,45 @@ def daemon_sets(cluster: Cluster) -> Iterator[DaemonSet]:
             yield DaemonSet(metadata=meta, spec=DaemonSetSpec(template=template))
 
 
-def change(store: Store, round_: int) -> None:
-    """One pod in ``SHARE`` gets an annotation."""
-    for pod in store.sorted(PODS)[round_::SHARE]:
+def annotate_pods(store: Store, round_: int) -> None:
+    """Annotate one pod in ``CHANGE_ONE_IN``."""
+    for pod in store.sorted(PODS)[round_::CHANGE_ONE_IN]:
         annotations = {**pod.metadata.annotations, "round": str(round_)}
         version = str(int(pod.metadata.resource_version) + 1)
         meta: dict[str, Any] = {"annotations": annotations, "resource_version": version}
-        store.put(PODS, changed(pod, meta))
+        store.put(PODS, with_metadata(pod, meta))
 
 
-def changed(obj: Object, meta: dict[str, Any]) -> Object:
+def with_metadata(obj: Object, meta: dict[str, Any]) -> Object:
     """The same object with some of its metadata changed."""
     return msgspec.structs.replace(obj, metadata=msgspec.structs.replace(obj.metadata, **meta))
 
 
-def measured(nodes: int, pods: int) -> dict[str, float]:
-    """Look from scratch, again at the same, and again after changes; medians of processor time."""
-    store, types = store_of(Cluster(nodes, pods)), ec2_types()
-    kept = Scenery()
-    kept.scene_of(store.freeze(), types)
-    took: dict[str, list[float]] = {"fresh_s": [], "same_s": [], "changed_s": []}
+def measure(nodes: int, pods: int) -> dict[str, float]:
+    """Return median CPU times for a full build, an unchanged one and an incremental one."""
+    store, types = build_store(BenchCluster(nodes, pods)), ec2_types()
+    reused = ClusterStateBuilder()
+    reused.build(store.freeze(), types)
+    durations: dict[str, list[float]] = {"fresh_s": [], "same_s": [], "changed_s": []}
 
-    def look(what: str, scenery: Scenery) -> None:
+    def time_build(key: str, builder: ClusterStateBuilder) -> None:
         watch = Stopwatch()
-        scenery.scene_of(store.freeze(), types)
-        took[what].append(watch.cpu_s)
+        builder.build(store.freeze(), types)
+        durations[key].append(watch.cpu_s)
 
     for round_ in range(ROUNDS):
-        look("fresh_s", Scenery())
-        look("same_s", kept)
-        change(store, round_)
-        look("changed_s", kept)
-    return {what: median(times) for what, times in took.items()} | {"changed_pods": pods // SHARE}
+        time_build("fresh_s", ClusterStateBuilder())
+        time_build("same_s", reused)
+        annotate_pods(store, round_)
+        time_build("changed_s", reused)
+    return {key: median(times) for key, times in durations.items()} | {
+        "changed_pods": pods // CHANGE_ONE_IN
+    }
 
 
 def main() -> None:
     """Print the figures as JSON."""
-    print_measured(measured)
+    print_measured(measure)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""How long does the first list of a big cluster take, and what does it cost? (a client process)
+"""A client that measures the initial list of a large cluster.
 
 python -m tests.bench.sync --url http://127.0.0.1:1234
 """
@@ -11,9 +11,9 @@ import json
 import random
 
 from tests.bench import weights
-from tests.bench.gauges import TICK_S, Pauses, Stopwatch, memory_mb
-from unmoor.app.collecting import settle
-from unmoor.kube.access import Config
+from tests.bench.gauges import TICK_S, LoopLatency, Stopwatch, memory_mb
+from unmoor.app.collecting import pause_gc_until_synced
+from unmoor.kube.access import RestConfig
 from unmoor.kube.client import KubeApi
 from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.clock import SystemClock
@@ -21,28 +21,31 @@ from unmoor.runtime.informer import Informer
 from unmoor.runtime.store import Store
 
 
-async def measured(url: str, authority: str, *, weighs: bool) -> dict[str, float]:
-    """List nodes and pods into a store with its indexes; say what it took."""
+async def measure(url: str, authority: str, *, profile_memory: bool) -> dict[str, float]:
+    """List nodes and pods into an indexed store, and return the measurements."""
     clock = SystemClock()
-    config = Config(server=url, authority=authority)
+    config = RestConfig(server=url, ca_data=authority)
     store = Store()
     before_mb = memory_mb("VmRSS")
-    async with KubeApi(config, clock=clock, random=random.Random(1)) as api, Pauses() as pauses:
+    async with (
+        KubeApi(config, clock=clock, random=random.Random(1)) as api,
+        LoopLatency() as pauses,
+    ):
         informer = Informer(api, store, clock, jitter=random.Random(1).random)
         watch = Stopwatch()
-        follow = asyncio.create_task(informer.run((NODES, PODS)))
-        await settle(informer)
+        informer_task = asyncio.create_task(informer.run((NODES, PODS)))
+        await pause_gc_until_synced(informer)
         figures = {"wall_s": watch.wall_s, "cpu_s": watch.cpu_s}
-        await asyncio.sleep(2 * TICK_S)  # the pause of the last batch is noted
-        follow.cancel()
+        await asyncio.sleep(2 * TICK_S)  # record the last batch's pause
+        informer_task.cancel()
     figures |= {
         "pods": len(store.all(PODS)),
         "nodes": len(store.all(NODES)),
         "before_mb": before_mb,
         "peak_mb": memory_mb(),
         "after_mb": memory_mb("VmRSS"),
-    } | pauses.ms()
-    return figures | (weights.of(store) if weighs else {})
+    } | pauses.percentiles_ms()
+    return figures | (weights.measure_store(store) if profile_memory else {})
 
 
 def main() -> None:
@@ -51,8 +54,8 @@ def main() -> None:
     parser.add_argument("--url", required=True)
     parser.add_argument("--authority", default="", help="PEM text of who vouches for the server")
     parser.add_argument("--weigh", action="store_true", help="say which objects take the memory")
-    given = parser.parse_args()
-    print(json.dumps(asyncio.run(measured(given.url, given.authority, weighs=given.weigh))))
+    args = parser.parse_args()
+    print(json.dumps(asyncio.run(measure(args.url, args.authority, profile_memory=args.weigh))))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
-"""What the parts cost (``make bench``). Measured, never asserted: no number here fails a build.
+"""Microbenchmarks (``make bench``). No timing is asserted.
 
-The sizes are those that unmoor is designed for: 5,000 nodes, 150,000 pods, 250 pods on a node.
+The sizes are unmoor's design scale: 5,000 nodes, 150,000 pods, 250 pods on a node.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.runtime.queue import WorkQueue
 from unmoor.runtime.store import Store
-from unmoor.sim.apiserver.server import Server
+from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.virtual import EPOCH, run
 
 NODES = 5_000
-PODS_ON_A_NODE = 30
+PODS_PER_NODE = 30
 
 
-def pods_of(node: int, count: int) -> list[Pod]:
+def build_pods(node: int, count: int) -> list[Pod]:
     """Pods of one node, of one owner."""
     owner = builders.owner("ReplicaSet", f"web-{node}")
     return [
-        builders.changed(
+        builders.replace_fields(
             builders.pod(f"pod-{node}-{i}", on=f"node-{node}"),
             metadata__resource_version="1",
             metadata__owner_references=(owner,),
@@ -42,35 +42,35 @@ def pods_of(node: int, count: int) -> list[Pod]:
 
 
 @pytest.fixture(scope="module")
-def big() -> Store:
+def large_store() -> Store:
     """A store with 150,000 pods on 5,000 nodes."""
     store = Store()
     for node in range(NODES):
-        for pod in pods_of(node, PODS_ON_A_NODE):
+        for pod in build_pods(node, PODS_PER_NODE):
             store.put(kinds.PODS, pod)
     return store
 
 
-def test_a_watch_event_reaches_store_and_indexes(benchmark: BenchmarkFixture, big: Store) -> None:
+def test_store_watch_event(benchmark: BenchmarkFixture, large_store: Store) -> None:
     """One changed pod in a store of 150,000."""
     versions = iter(range(2, 10_000_000))
-    pod = pods_of(7, 1)[0]
+    pod = build_pods(7, 1)[0]
 
     def apply() -> None:
         meta = msgspec.structs.replace(pod.metadata, resource_version=str(next(versions)))
-        big.put(kinds.PODS, msgspec.structs.replace(pod, metadata=meta))
+        large_store.put(kinds.PODS, msgspec.structs.replace(pod, metadata=meta))
 
     benchmark(apply)
 
 
-def test_a_view_of_everything_is_frozen(benchmark: BenchmarkFixture, big: Store) -> None:
-    """What a pass over the cluster begins with."""
-    frozen = benchmark(big.freeze)
+def test_freeze_full_view(benchmark: BenchmarkFixture, large_store: Store) -> None:
+    """The first step of every cluster-wide pass."""
+    frozen = benchmark(large_store.freeze)
 
-    assert len(frozen.all(kinds.PODS)) == NODES * PODS_ON_A_NODE
+    assert len(frozen.all(kinds.PODS)) == NODES * PODS_PER_NODE
 
 
-def test_a_step_of_a_drain(benchmark: BenchmarkFixture) -> None:
+def test_drain_reconcile(benchmark: BenchmarkFixture) -> None:
     """The termination of a node with 250 pods: the budget of a step is 5 ms."""
     node = builders.node(
         "a",
@@ -79,16 +79,16 @@ def test_a_step_of_a_drain(benchmark: BenchmarkFixture) -> None:
         labels={names.EXCLUDE_FROM_LOAD_BALANCERS: "karpenter"},
     )
     pods = [builders.pod(f"web-{i}", on="a") for i in range(250)]
-    view = View.of(
-        node, builders.machine("m-a"), *pods, builders.budget("web"), identity=builders.IDENTITY
+    view = View.from_objects(
+        node, builders.machine("m-a"), *pods, builders.pdb("web"), identity=builders.IDENTITY
     )
-    step = benchmark(lambda: termination.advance(view, "a", None, builders.moment()))
+    step = benchmark(lambda: termination.reconcile(view, "a", None, builders.moment()))
 
     assert step.effects
 
 
-def test_a_key_goes_through_the_queue(benchmark: BenchmarkFixture) -> None:
-    """Added, taken, done, with a wake-up."""
+def test_work_queue_cycle(benchmark: BenchmarkFixture) -> None:
+    """Add, take and finish a key, with a requeue."""
     queue = WorkQueue()
     times = iter(range(1, 100_000_000))
 
@@ -101,14 +101,14 @@ def test_a_key_goes_through_the_queue(benchmark: BenchmarkFixture) -> None:
     benchmark(once)
 
 
-def test_a_quantity_is_read(benchmark: BenchmarkFixture) -> None:
-    """One that has been seen before, as nearly all have."""
+def test_parse_quantity(benchmark: BenchmarkFixture) -> None:
+    """A cached quantity, as nearly all are."""
     assert benchmark(lambda: quantity.parse("1536Mi")) == quantity.parse("1.5Gi")
 
 
-def test_the_embedded_server_takes_a_patch(benchmark: BenchmarkFixture) -> None:
+def test_embedded_server_patch(benchmark: BenchmarkFixture) -> None:
     """A node's label, with a watch open."""
-    server = Server(clock=lambda: EPOCH, seed=1)
+    server = ApiServer(clock=lambda: EPOCH, seed=1)
     ref = kinds.NODES.ref("a")
     body: JSON = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}}
     server.create(ref, body)
@@ -120,11 +120,11 @@ def test_the_embedded_server_takes_a_patch(benchmark: BenchmarkFixture) -> None:
     benchmark(patch)
 
 
-def test_a_whole_drain_in_virtual_time(benchmark: BenchmarkFixture) -> None:
-    """Three machines come up, an application runs, a node is drained and ended."""
+def test_full_drain_in_virtual_time(benchmark: BenchmarkFixture) -> None:
+    """Launch three machines, run an application, then drain and terminate a node."""
 
-    async def play() -> None:
-        async with virtual.stage() as stage:
-            await SCENARIOS["manual-delete"](stage)
+    async def run_scenario() -> None:
+        async with virtual.scenario_cluster() as context:
+            await SCENARIOS["manual-delete"](context)
 
-    benchmark(lambda: run(play()))
+    benchmark(lambda: run(run_scenario()))

@@ -1,8 +1,7 @@
-"""Does a whole controller keep up with a stream of pod events? (a client process)
+"""A client that measures whether the controller keeps up with a stream of pod events.
 
-All that ``unmoor run`` has is at work: every informer, the store and its indexes, every row of
-the table of controllers, log and metrics. Only the events it publishes and its lease are left out.
-Steps are taken all the time: each pod event makes the machine behind its node look again.
+Everything in ``unmoor run`` is active except event publishing and leader election. Each pod event
+reconciles the Machine of its node.
 
     python -m tests.bench.watch --url http://127.0.0.1:1234 --rate 20000 --seconds 60
 """
@@ -23,148 +22,150 @@ from typing import Any
 import aiohttp
 
 from tests import builders
-from tests.bench.canned import SENT, TICK
-from tests.bench.gauges import Pauses, Stopwatch, memory_mb, percentile
+from tests.bench.canned import SENT_ANNOTATION, TICK
+from tests.bench.gauges import LoopLatency, Stopwatch, memory_mb, percentile
 from unmoor.app import logs
-from unmoor.app.collecting import settle
+from unmoor.app.collecting import pause_gc_until_synced
 from unmoor.app.logs import LogObserver
 from unmoor.app.metrics import Metrics
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.kube.access import Config
+from unmoor.kube.access import RestConfig
 from unmoor.kube.client import KubeApi
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.kinds import MACHINES
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.reconciler import either
+from unmoor.runtime.reconciler import new_or_old
 from unmoor.runtime.reconcilers import RECONCILERS
-from unmoor.runtime.story import Record
+from unmoor.runtime.story import StepRecord
 
 POLL_S = 0.05
 
 
-class Silent:
+class NullRecorder:
     """Publishes nothing."""
 
     def publish(self, event: Publish, now: datetime, repeat_after_s: float) -> None:
         """Drop it."""
 
 
-class Heard:
-    """What came, when, and which steps were taken."""
+class StreamStats:
+    """Event counts, delivery latencies and reconcile counts."""
 
     def __init__(self) -> None:
         self.steps: Counter[str] = Counter()
         self.crashes: list[str] = []
         self.has_ended = asyncio.Event()
-        self.begin()
+        self.reset()
 
-    def begin(self) -> None:
-        """Forget what was."""
+    def reset(self) -> None:
+        """Reset the counters."""
         self.events = 0
         self.late_s: list[float] = []
         self.steps.clear()
         self.has_ended.clear()
 
-    def take(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Hear the store."""
+    def on_change(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Record a store change."""
         if kind != "Pod":
             return
         self.events += 1
-        if either(old, new).name == TICK:
+        if new_or_old(old, new).name == TICK:
             if new is None:
                 self.has_ended.set()
             else:
-                sent_ns = int(new.metadata.annotations[SENT])
+                sent_ns = int(new.metadata.annotations[SENT_ANNOTATION])
                 self.late_s.append((time.monotonic_ns() - sent_ns) / 1e9)
 
-    def note(self, record: Record) -> None:
-        """Hear the loop."""
+    def on_step(self, record: StepRecord) -> None:
+        """Record a reconcile."""
         self.steps[record.reconciler] += 1
         if record.crash:
             self.crashes.append(record.crash)
 
 
-def assembled(api: KubeApi, heard: Heard) -> Controller:
-    """As ``unmoor run`` does it."""
+def build_controller(api: KubeApi, stats: StreamStats) -> Operator:
+    """Build the controller as ``unmoor run`` does."""
     clock = SystemClock()
-    ports = Ports(
+    ports = OperatorPorts(
         api=api,
         clock=clock,
         executor=ThreadExecutor(),
-        recorder=Silent(),
+        recorder=NullRecorder(),
         cloud=SimulatedCloud(api),
         jitter=random.Random(1).random,
     )
-    written = LogObserver(clock)
-    controller = Controller(
+    log_observer = LogObserver(clock)
+    controller = Operator(
         ports,
-        Options(lease=None, cluster=builders.CLUSTER),
-        observers=(written, Metrics(clock), heard.note),
-        report=written.report,
+        OperatorOptions(lease=None, cluster=builders.CLUSTER),
+        observers=(log_observer, Metrics(clock), stats.on_step),
+        report=log_observer.log_informer_error,
     )
-    written.story, written.view = controller.story, controller.store
+    log_observer.trace, log_observer.view = controller.trace, controller.store
     return controller
 
 
-async def asked(url: str) -> Any:
-    """Tell the server something, or ask it."""
-    async with aiohttp.ClientSession() as session, session.get(url) as answer:
-        return await answer.json()
+async def get_json(url: str) -> Any:
+    """Call a control endpoint of the canned server."""
+    async with aiohttp.ClientSession() as session, session.get(url) as response:
+        return await response.json()
 
 
-async def measured(url: str, rate: int, seconds: float) -> dict[str, Any]:
-    """Follow everything; then let events come at a rate, and as fast as they are taken."""
-    heard = Heard()
-    async with KubeApi(Config(server=url), clock=SystemClock(), random=random.Random(1)) as api:
-        controller = assembled(api, heard)
+async def measure(url: str, rate: int, seconds: float) -> dict[str, Any]:
+    """Sync, then measure a paced and an unthrottled event stream."""
+    stats = StreamStats()
+    async with KubeApi(RestConfig(server=url), clock=SystemClock(), random=random.Random(1)) as api:
+        controller = build_controller(api, stats)
         async with asyncio.TaskGroup() as tasks:
-            starting, start_pauses = Stopwatch(), Pauses()
+            starting, start_pauses = Stopwatch(), LoopLatency()
             async with start_pauses:
                 work = tasks.create_task(controller.run(RECONCILERS))
-                await settle(controller.informer)
+                await pause_gc_until_synced(controller.informer)
                 synced_s = starting.cpu_s
                 machines = len(controller.store.all(MACHINES))
-                while heard.steps["disruption-conditions"] < machines:  # noqa: ASYNC110
+                while stats.steps["disruption-conditions"] < machines:  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
             figures: dict[str, Any] = {
                 "start_wall_s": starting.wall_s,
                 "start_cpu_s": starting.cpu_s,
                 "synced_cpu_s": synced_s,
-                "start_pauses": start_pauses.ms(),
-                "start_steps": sum(heard.steps.values()),
+                "start_pauses": start_pauses.percentiles_ms(),
+                "start_steps": sum(stats.steps.values()),
                 "start_mb": memory_mb(),
             }
-            controller.store.subscribe(heard.take)
-            figures |= {"paced": await _stream(url, heard, rate, seconds)}
-            figures |= {"unpaced": await _stream(url, heard, 0, seconds / 5)}
+            controller.store.subscribe(stats.on_change)
+            figures |= {"paced": await _measure_stream(url, stats, rate, seconds)}
+            figures |= {"unpaced": await _measure_stream(url, stats, 0, seconds / 5)}
             work.cancel()
     return figures
 
 
-async def _stream(url: str, heard: Heard, rate: int, seconds: float) -> dict[str, Any]:
-    heard.begin()
-    async with Pauses() as pauses:
+async def _measure_stream(
+    url: str, stats: StreamStats, rate: int, seconds: float
+) -> dict[str, Any]:
+    stats.reset()
+    async with LoopLatency() as pauses:
         watch = Stopwatch()
-        await asked(f"{url}/go?rate={rate}&seconds={seconds}")
-        await heard.has_ended.wait()
+        await get_json(f"{url}/go?rate={rate}&seconds={seconds}")
+        await stats.has_ended.wait()
         wall_s, cpu_s = watch.wall_s, watch.cpu_s
-    late_s = sorted(heard.late_s)
+    late_s = sorted(stats.late_s)
     return {
-        "events": heard.events,
+        "events": stats.events,
         "wall_s": wall_s,
         "cpu_s": cpu_s,
-        "steps": sum(heard.steps.values()),
-        "steps_by_row": dict(heard.steps),
-        "crashes": len(heard.crashes),
-        "crash": heard.crashes[-1] if heard.crashes else "",
+        "steps": sum(stats.steps.values()),
+        "steps_by_row": dict(stats.steps),
+        "crashes": len(stats.crashes),
+        "crash": stats.crashes[-1] if stats.crashes else "",
         "late_p50_ms": percentile(late_s, 50) * 1000,
         "late_p99_ms": percentile(late_s, 99) * 1000,
         "late_max_ms": percentile(late_s, 100) * 1000,
         "peak_mb": memory_mb(),
-        "server": await asked(f"{url}/stats"),
-    } | pauses.ms()
+        "server": await get_json(f"{url}/stats"),
+    } | pauses.percentiles_ms()
 
 
 def main() -> None:
@@ -173,10 +174,10 @@ def main() -> None:
     parser.add_argument("--url", required=True)
     parser.add_argument("--rate", type=int, required=True, help="events a second")
     parser.add_argument("--seconds", type=float, required=True)
-    given = parser.parse_args()
-    with Path(os.devnull).open("w") as nowhere:
-        logs.configure(level="info", form="json", stream=nowhere)
-        print(json.dumps(asyncio.run(measured(given.url, given.rate, given.seconds))))
+    args = parser.parse_args()
+    with Path(os.devnull).open("w") as devnull:
+        logs.configure_logging(level="info", log_format="json", stream=devnull)
+        print(json.dumps(asyncio.run(measure(args.url, args.rate, args.seconds))))
 
 
 if __name__ == "__main__":

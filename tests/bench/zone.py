@@ -1,6 +1,6 @@
-"""A zone is lost: how soon are its nodes tainted, and its pods and volumes freed?
+"""Measures how soon a lost zone's nodes are tainted and their pods and volumes released.
 
-python -m tests.bench.zone --nodes 100 [--http]
+python -m tests.bench.zone_outage --nodes 100 [--http]
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from pathlib import Path
 from random import Random
 from typing import Any, TypeVar
 
-from tests.bench.face import UNHURRIED
-from tests.bench.measuring import Benchmark, Figure, Size, client, server
+from tests.bench.face import UNTHROTTLED
+from tests.bench.measuring import Benchmark, BenchSize, Figure, run_client, start_server
 from tests.scenarios import objects
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.kube import config
@@ -27,28 +27,28 @@ from unmoor.model import kinds, names
 from unmoor.model.base import JSON
 from unmoor.model.moment import rfc3339
 from unmoor.model.settings import NAMESPACE
-from unmoor.policy.shutdown.taint_record import taints_of
-from unmoor.runtime.around import ApiAround, Call
+from unmoor.policy.shutdown.taint_record import get_out_of_service_taints
+from unmoor.runtime.around import ApiCall, ApiMiddleware
 from unmoor.runtime.bucket import TokenBucket
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.ports import Api, Clock
 from unmoor.sim import manifests, virtual
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.attach_detach import AttachDetach
-from unmoor.sim.actors.attacher import Attacher
-from unmoor.sim.actors.nodelife import NodeLife
-from unmoor.sim.actors.pod_gc import PodGC
-from unmoor.sim.world import Process, World
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.attach_detach import AttachDetachController
+from unmoor.sim.actors.attacher import CsiAttacher
+from unmoor.sim.actors.nodelife import NodeLifecycleController
+from unmoor.sim.actors.pod_gc import PodGCController
+from unmoor.sim.world import ControllerProcess, Environment
 
 T = TypeVar("T")
-PODS_ON_A_NODE = 10
-AT_ONCE = 16
+PODS_PER_NODE = 10
+CONCURRENCY = 16
 POLL_S = 0.25
-PATIENCE_S = 600.0
+TIMEOUT_S = 600.0
 
 
-class Limited(ApiAround):
+class RateLimitedApi(ApiMiddleware):
     """A client at the default request rate."""
 
     def __init__(self, api: Api, clock: Clock) -> None:
@@ -57,87 +57,91 @@ class Limited(ApiAround):
         self._bucket = TokenBucket(ClientSettings().rate_per_s, ClientSettings().burst)
         self.requests = 0
 
-    async def _through(self, _call: Call, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         self.requests += 1
         await self._clock.sleep(self._bucket.reserve(self._clock.now().mono))
-        return await ask()
+        return await send()
 
 
-class Zone:
+class ZoneOutage:
     """The nodes, and the controllers of Kubernetes that act on them."""
 
     def __init__(self, api: Api, clock: Clock, nodes: int) -> None:
         self.api, self.clock = api, clock
         self.names = [f"node-{number}" for number in range(nodes)]
-        self.stage = Stage(api, clock, Random(0), at_once=AT_ONCE)
-        self.clients: list[Limited] = []
+        self.context = ControllerContext(api, clock, Random(0), workers=CONCURRENCY)
+        self.clients: list[RateLimitedApi] = []
         self.lost_at: dict[str, float] = {}
         self.tainted_at: dict[str, float] = {}
 
     async def measure(self, start_unmoor: Callable[[], Awaitable[None]]) -> dict[str, float]:
-        """Build it, lose it, and wait until no pod and no attachment is left."""
+        """Create the nodes, lose them, and wait until no pod or attachment remains."""
         await self.api.create(*objects.namespace(NAMESPACE))
         await self.api.create(*objects.settings(NAMESPACE, unmoor__outOfService="true"))
-        await self._each(self._build)
+        await self._for_each_node(self._build)
         await start_unmoor()
-        store = self.stage.store
-        store.subscribe(self._note)
-        actors = (
-            NodeLife(self._own(), grace_s=1e6),
-            PodGC(self._own()),
-            AttachDetach(self._own()),
-            Attacher(self._own()),
+        store = self.context.store
+        store.subscribe(self._on_change)
+        controllers = (
+            NodeLifecycleController(self._new_context(), grace_s=1e6),
+            PodGCController(self._new_context()),
+            AttachDetachController(self._new_context()),
+            CsiAttacher(self._new_context()),
         )
         async with asyncio.TaskGroup() as tasks:
-            playing = tasks.create_task(self.stage.run(actors))
+            controller_task = tasks.create_task(self.context.run(controllers))
             await self._until(
                 lambda: all(
-                    (n := store.node(one)) and n.status.volumes_attached for one in self.names
+                    (node := store.node(name)) and node.status.volumes_attached
+                    for name in self.names
                 )
             )
-            began_at, before = self.clock.now().mono, sum(one.requests for one in self.clients)
-            await self._each(self._lose)
+            started_at, before = (
+                self.clock.now().mono,
+                sum(client.requests for client in self.clients),
+            )
+            await self._for_each_node(self._mark_unreachable)
             await self._until(
                 lambda: not store.all(kinds.PODS) and not store.all(kinds.ATTACHMENTS)
             )
-            playing.cancel()
+            controller_task.cancel()
         return {
-            "taint_s": max(self.tainted_at[one] - self.lost_at[one] for one in self.names),
-            "all_tainted_s": max(self.tainted_at.values()) - began_at,
-            "freed_s": self.clock.now().mono - began_at,
-            "requests": sum(one.requests for one in self.clients) - before,
+            "taint_s": max(self.tainted_at[name] - self.lost_at[name] for name in self.names),
+            "all_tainted_s": max(self.tainted_at.values()) - started_at,
+            "freed_s": self.clock.now().mono - started_at,
+            "requests": sum(client.requests for client in self.clients) - before,
         }
 
-    def _own(self) -> Stage:
+    def _new_context(self) -> ControllerContext:
         """As in kube-controller-manager: one cache for all controllers, and a client for each."""
-        stage = copy.copy(self.stage)
-        stage.api = limited = Limited(self.api, self.clock)
+        context = copy.copy(self.context)
+        context.api = limited = RateLimitedApi(self.api, self.clock)
         self.clients.append(limited)
-        return stage
+        return context
 
-    def _note(self, kind: str, _old: Any, new: Any) -> None:
-        if kind == kinds.NODES.kind and new is not None and taints_of(new):
+    def _on_change(self, kind: str, _old: Any, new: Any) -> None:
+        if kind == kinds.NODES.kind and new is not None and get_out_of_service_taints(new):
             self.tainted_at.setdefault(new.name, self.clock.now().mono)
 
-    async def _until(self, holds: Callable[[], bool]) -> None:
-        async with asyncio.timeout(PATIENCE_S):
-            while not holds():
+    async def _until(self, condition: Callable[[], bool]) -> None:
+        async with asyncio.timeout(TIMEOUT_S):
+            while not condition():
                 await self.clock.sleep(POLL_S)
 
-    async def _each(self, act: Callable[[str], Awaitable[None]]) -> None:
-        for first in range(0, len(self.names), AT_ONCE):
-            await asyncio.gather(*map(act, self.names[first : first + AT_ONCE]))
+    async def _for_each_node(self, action: Callable[[str], Awaitable[None]]) -> None:
+        for first in range(0, len(self.names), CONCURRENCY):
+            await asyncio.gather(*map(action, self.names[first : first + CONCURRENCY]))
 
     async def _create(self, manifest: manifests.Manifest, status: JSON) -> None:
         await self.api.create(*manifest)
         await self.api.patch(manifest[0], {"status": status}, subresource="status")
 
     async def _build(self, name: str) -> None:
-        stopped = manifests.make(kinds.INSTANCES, name, {"zone": "z", "poweredOff": True})
+        stopped = manifests.manifest(kinds.INSTANCES, name, {"zone": "z", "poweredOff": True})
         await self._create(stopped, {"phase": "Stopped"})
-        marks = {names.MANAGED_BY: objects.CLUSTER, names.CONTROLLER_MANAGED_ATTACH: "true"}
-        node = manifests.make(
-            kinds.NODES, name, {"providerID": f"sim:///z/{name}"}, annotations=marks
+        annotations = {names.MANAGED_BY: objects.CLUSTER, names.CONTROLLER_MANAGED_ATTACH: "true"}
+        node = manifests.manifest(
+            kinds.NODES, name, {"providerID": f"sim:///z/{name}"}, annotations=annotations
         )
         in_use = [f"kubernetes.io/csi/{objects.DRIVER}^{name}"]
         await self._create(
@@ -148,7 +152,7 @@ class Zone:
         await self.api.create(*volume)
         await self._create(claim, {"phase": "Bound"})
         data = {"name": "data", "persistentVolumeClaim": {"claimName": name}}
-        waits = [
+        tolerations = [
             {
                 "key": names.UNREACHABLE,
                 "operator": "Exists",
@@ -156,15 +160,15 @@ class Zone:
                 "tolerationSeconds": 300,
             }
         ]
-        for number in range(PODS_ON_A_NODE):
+        for number in range(PODS_PER_NODE):
             spec = manifests.pod_spec(
-                nodeName=name, tolerations=waits, volumes=[] if number else [data]
+                nodeName=name, tolerations=tolerations, volumes=[] if number else [data]
             )
             running = {"name": spec["containers"][0]["name"], "state": {"running": {}}}
-            pod = manifests.make(kinds.PODS, f"{name}-{number}", spec, "default")
+            pod = manifests.manifest(kinds.PODS, f"{name}-{number}", spec, "default")
             await self._create(pod, {"phase": "Running", "containerStatuses": [running]})
 
-    async def _lose(self, name: str) -> None:
+    async def _mark_unreachable(self, name: str) -> None:
         now = self.clock.now()
         self.lost_at[name] = now.mono
         unknown = {"type": "Ready", "status": "Unknown", "lastTransitionTime": rfc3339(now.wall)}
@@ -172,18 +176,18 @@ class Zone:
         await self.api.patch(kinds.NODES.ref(name), body, subresource="status")
 
 
-async def simulated(nodes: int) -> dict[str, float]:
-    """In virtual time, where only the request rates and the controllers' periods take any."""
-    world = World(0, cloud=SimulatedCloud, types={})
-    api = Limited(world.api, world.clock)
-    unmoor = Process(world, Options(), api=api, cloud=SimulatedCloud(api))
+async def run_simulated(nodes: int) -> dict[str, float]:
+    """Run in virtual time, where only rate limits and controller periods take time."""
+    env = Environment(0, cloud=SimulatedCloud, types={})
+    api = RateLimitedApi(env.api, env.clock)
+    unmoor = ControllerProcess(env, OperatorOptions(), api=api, cloud=SimulatedCloud(api))
     try:
-        return await Zone(world.api, world.clock, nodes).measure(unmoor.start)
+        return await ZoneOutage(env.api, env.clock, nodes).measure(unmoor.start)
     finally:
         await unmoor.stop()
 
 
-async def over_http(nodes: int, kubeconfig: str) -> dict[str, float]:
+async def run_over_http(nodes: int, kubeconfig: str) -> dict[str, float]:
     """With ``unmoor run`` as a process of its own."""
     started: list[tuple[asyncio.subprocess.Process, asyncio.Task[bytes]]] = []
 
@@ -200,41 +204,43 @@ async def over_http(nodes: int, kubeconfig: str) -> dict[str, float]:
         started.append((process, asyncio.create_task(process.stderr.read())))
 
     clock, access = SystemClock(), config.load(path=kubeconfig)
-    async with KubeApi(access, clock=clock, random=Random(0), settings=UNHURRIED) as api:
+    async with KubeApi(access, clock=clock, random=Random(0), settings=UNTHROTTLED) as api:
         try:
-            return await Zone(api, clock, nodes).measure(start)
+            return await ZoneOutage(api, clock, nodes).measure(start)
         finally:
             for process, log in started:
                 process.terminate()
                 await asyncio.gather(process.wait(), log)
 
 
-def _kubeconfig(where: JSON) -> JSON:
-    authority = base64.b64encode(where["authority"].encode()).decode()
-    cluster = {"server": where["url"], "certificate-authority-data": authority}
+def _kubeconfig(endpoint: JSON) -> JSON:
+    authority = base64.b64encode(endpoint["authority"].encode()).decode()
+    cluster = {"server": endpoint["url"], "certificate-authority-data": authority}
     return {
         "current-context": "zone",
         "contexts": [{"name": "zone", "context": {"cluster": "zone", "user": "zone"}}],
         "clusters": [{"name": "zone", "cluster": cluster}],
-        "users": [{"name": "zone", "user": {"token": where["token"]}}],
+        "users": [{"name": "zone", "user": {"token": endpoint["token"]}}],
     }
 
 
-def run(size: Size) -> dict[str, Any]:
-    """A fifth of the cluster, both ways."""
-    given = ("tests.bench.zone", "--nodes", str(size.nodes // 5))
-    return {"simulated": client(*given), "over HTTP": client(*given, "--http", limit_s=900)}
+def run(size: BenchSize) -> dict[str, Any]:
+    """Lose a fifth of the cluster, in virtual time and over HTTP."""
+    args = ("tests.bench.zone", "--nodes", str(size.nodes // 5))
+    return {"simulated": run_client(*args), "over HTTP": run_client(*args, "--http", limit_s=900)}
 
 
 def read(raw: dict[str, Any]) -> Iterator[Figure]:
-    """Times count from when proof can be had."""
-    for how, one in raw.items():
-        yield Figure(f"{how}: from proof to taint, slowest node", one["taint_s"], "s", goal=10.0)
-        yield Figure(f"{how}: until all nodes are tainted", one["all_tainted_s"], "s")
+    """Times start when proof of power-off is available."""
+    for mode, measured in raw.items():
         yield Figure(
-            f"{how}: until all pods and volumes are freed", one["freed_s"], "s", goal=180.0
+            f"{mode}: from proof to taint, slowest node", measured["taint_s"], "s", goal=10.0
         )
-        yield Figure(f"{how}: requests of Kubernetes' controllers", one["requests"], "")
+        yield Figure(f"{mode}: until all nodes are tainted", measured["all_tainted_s"], "s")
+        yield Figure(
+            f"{mode}: until all pods and volumes are freed", measured["freed_s"], "s", goal=180.0
+        )
+        yield Figure(f"{mode}: requests of Kubernetes' controllers", measured["requests"], "")
 
 
 BENCHMARK = Benchmark(
@@ -255,14 +261,17 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--nodes", type=int, required=True)
     parser.add_argument("--http", action="store_true")
-    given = parser.parse_args()
-    if not given.http:
-        print(json.dumps(virtual.run(simulated(given.nodes))))
+    args = parser.parse_args()
+    if not args.http:
+        print(json.dumps(virtual.run(run_simulated(args.nodes))))
         return
-    with server("tests.bench.embedded") as (line, _), tempfile.NamedTemporaryFile("w") as file:
+    with (
+        start_server("tests.bench.embedded") as (line, _),
+        tempfile.NamedTemporaryFile("w") as file,
+    ):
         json.dump(_kubeconfig(json.loads(line)), file)
         file.flush()
-        print(json.dumps(asyncio.run(over_http(given.nodes, file.name))))
+        print(json.dumps(asyncio.run(run_over_http(args.nodes, file.name))))
 
 
 if __name__ == "__main__":

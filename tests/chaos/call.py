@@ -1,4 +1,4 @@
-"""One request on its way through the gateway, and the client that waits for the answer."""
+"""One request in the gateway, with the client's connection."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from tests.chaos.http import Head
 
 
 @dataclass
-class Call:
-    """``is_listened_to``: somebody waits for the client to leave, and ends all then.
+class ProxiedRequest:
+    """With ``has_disconnect_watcher``, another task cancels the handler on disconnect.
 
-    ``held_back``: what is to be told after the next line of a watch.
+    ``delayed_data`` is sent after the next watch line.
     """
 
     head: Head
     body: bytes
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter
-    is_listened_to: bool = False
-    held_back: bytes = b""
+    has_disconnect_watcher: bool = False
+    delayed_data: bytes = b""
 
     @property
     def path(self) -> str:
@@ -38,16 +38,16 @@ class Call:
     async def trickle(self, data: bytes) -> None:
         await wire.trickle(data, self.writer)
 
-    async def flood(self, piece: bytes) -> None:
-        """The same again and again, until the client has had enough."""
+    async def flood(self, data_chunk: bytes) -> None:
+        """Send the data repeatedly until the client disconnects."""
         while True:
-            await self.send(piece)
-            await asyncio.sleep(0)  # Or the news that it has left would never get through.
+            await self.send(data_chunk)
+            await asyncio.sleep(0)  # Yield so that the disconnect is noticed.
 
-    async def until_it_leaves(self) -> None:
-        if self.is_listened_to:
+    async def wait_for_disconnect(self) -> None:
+        if self.has_disconnect_watcher:
             await asyncio.Event().wait()
-        await wire.heard_out(self.reader)
+        await wire.read_until_eof(self.reader)
 
     def reset(self) -> None:
         wire.reset(self.writer)

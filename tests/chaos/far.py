@@ -1,4 +1,4 @@
-"""unmoor's client, informer and store at the far end of a bad way to an API server."""
+"""unmoor's client, informer and store behind a faulty network."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from typing import Any, TypeAlias
 import msgspec
 
 from tests.chaos.gateway import Gateway
-from tests.chaos.troubles import Fate
-from tests.chaos.wire import Wire
-from unmoor.kube.access import Config
-from unmoor.kube.auth import Secret, Token
+from tests.chaos.troubles import FaultSchedule
+from tests.chaos.wire import TcpProxy
+from unmoor.kube.access import RestConfig
+from unmoor.kube.auth import Secret, TokenAuth
 from unmoor.kube.client import ClientSettings, KubeApi
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import CONFIG_MAPS, NODES, PODS, Resource
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.informer import Informer
@@ -25,46 +25,44 @@ from unmoor.runtime.ports import Api, Query
 from unmoor.runtime.store import Store
 
 Kinds: TypeAlias = tuple[Resource[Any], ...]
-FOLLOWED: Kinds = (NODES, PODS, CONFIG_MAPS)
+WATCHED_KINDS: Kinds = (NODES, PODS, CONFIG_MAPS)
 NAMESPACE = "default"
 QUERIES = {"Pod": Query(namespace=NAMESPACE), "ConfigMap": Query(namespace=NAMESPACE)}
-IMPATIENT = ClientSettings(
+SHORT_TIMEOUTS = ClientSettings(
     timeout_s=0.6,
     watch_s=4.0,
     watch_grace_s=1.0,
     rate_per_s=1e4,
-    answer_limit_bytes=2**21,
-    line_limit_bytes=2**21,
+    max_response_bytes=2**21,
+    max_line_bytes=2**21,
 )
-HASTY = Cadence(watch_retry_s=0.01, watch_retry_most_s=0.2, watch_silence_s=0.6)
-PATIENT = msgspec.structs.replace(IMPATIENT, timeout_s=20.0)
-UNHURRIED = msgspec.structs.replace(HASTY, watch_silence_s=5.0)
-CALM_S = 30.0
-"""How long after the last trouble the store may differ from the server. It takes a second or two;
-the rest is for a crowded machine."""
+FAST_TIMING = Timing(watch_retry_s=0.01, watch_retry_most_s=0.2, watch_silence_s=0.6)
+LONG_TIMEOUTS = msgspec.structs.replace(SHORT_TIMEOUTS, timeout_s=20.0)
+RELAXED_TIMING = msgspec.structs.replace(FAST_TIMING, watch_silence_s=5.0)
+CONVERGENCE_TIMEOUT_S = 30.0
+"""Time for the store to converge after the last fault; generous, for a loaded machine."""
 
-BROKEN_GREETING = "Error on transport creation for incoming connection"
-"""What asyncio calls a TLS handshake that breaks off, at the gateway's end."""
-END_S = 30.0
-"""How long something may take to notice that all is over, on a crowded machine too."""
+HANDSHAKE_ERROR_MESSAGE = "Error on transport creation for incoming connection"
+"""asyncio's message for an aborted TLS handshake at the gateway."""
+TASK_EXIT_TIMEOUT_S = 30.0
 
 
-Seen: TypeAlias = dict[str, dict[str, str]]
+Versions: TypeAlias = dict[str, dict[str, str]]
 
 
-class Way:
-    """Where a server is, and how to be let in."""
+class Endpoint:
+    """A server's port and credentials."""
 
-    def __init__(self, port: int, authority: str, token: str) -> None:
-        self.port, self.authority, self.token = port, authority, token
+    def __init__(self, port: int, ca_pem: str, token: str) -> None:
+        self.port, self.ca_pem, self.token = port, ca_pem, token
 
 
-class Far:
-    """One process, as far as it reads and writes."""
+class ChaosClient:
+    """The API-facing part of one controller process."""
 
-    def __init__(self, api: KubeApi, wire: Wire, gateway: Gateway, kinds: Kinds) -> None:
-        self.api, self.wire, self.gateway, self._kinds = api, wire, gateway, kinds
-        self._cadence = HASTY
+    def __init__(self, api: KubeApi, tcp_proxy: TcpProxy, gateway: Gateway, kinds: Kinds) -> None:
+        self.api, self.tcp_proxy, self.gateway, self._kinds = api, tcp_proxy, gateway, kinds
+        self._timing = FAST_TIMING
         self.store = Store()
         self.clock = SystemClock()
         self.problems: list[str] = []
@@ -76,37 +74,46 @@ class Far:
             self.clock,
             jitter=Random(1).random,
             report=lambda resource, problem: self.problems.append(f"{resource.plural}: {problem}"),
-            cadence=lambda: self._cadence,
+            timing=lambda: self._timing,
         )
 
-    def be_patient(self) -> None:
-        """No trouble is to come: what takes long from now on does so on a crowded machine."""
-        self.api._settings = PATIENT
-        self._cadence = UNHURRIED
+    def relax_timeouts(self) -> None:
+        """Use long timeouts once faults have stopped, to tolerate a loaded machine."""
+        self.api._settings = LONG_TIMEOUTS
+        self._timing = RELAXED_TIMING
 
-    async def until(self, is_so: Callable[[], bool], within_s: float = CALM_S) -> None:
-        """Wait for the store to be so; it is looked at after each change."""
-        async with asyncio.timeout(within_s):
-            while not is_so():
+    async def wait_until(
+        self, predicate: Callable[[], bool], timeout_s: float = CONVERGENCE_TIMEOUT_S
+    ) -> None:
+        """Wait until the predicate holds, checking after each store change."""
+        async with asyncio.timeout(timeout_s):
+            while not predicate():
                 self.changed.clear()
                 await self.changed.wait()
 
-    async def until_equal(self, wanted: Seen) -> None:
-        """Wait for the store to be equal to the server, and say what is not."""
+    async def wait_until_equal(self, expected: Versions) -> None:
+        """Wait until the store matches ``expected``, or fail with the differences."""
         try:
-            await self.until(
-                lambda: all(wanted[kind] == held for kind, held in self.seen().items())
+            await self.wait_until(
+                lambda: all(
+                    expected[kind] == cached for kind, cached in self.cached_versions().items()
+                )
             )
         except TimeoutError:
-            seen = self.seen()
-            odd = {
-                kind: (held, wanted[kind]) for kind, held in seen.items() if held != wanted[kind]
+            actual = self.cached_versions()
+            mismatches = {
+                kind: (cached, expected[kind])
+                for kind, cached in actual.items()
+                if cached != expected[kind]
             }
-            told = "\n".join(self.problems[-20:])
-            raise AssertionError(f"not equal after {CALM_S:g} s of calm: {odd}\n{told}") from None
+            recent_problems = "\n".join(self.problems[-20:])
+            raise AssertionError(
+                f"not equal after {CONVERGENCE_TIMEOUT_S:g} s of calm: {mismatches}\n"
+                f"{recent_problems}"
+            ) from None
 
-    def seen(self) -> Seen:
-        """Uid and version of every object in the store, by kind and name."""
+    def cached_versions(self) -> Versions:
+        """Return each cached object's UID and resourceVersion, by kind and name."""
         return {
             kind.kind: {
                 "/".join(key): f"{obj.uid} {obj.metadata.resource_version}"
@@ -116,63 +123,65 @@ class Far:
         }
 
 
-async def there(api: Api) -> Seen:
-    """The same, as the server says."""
-    found: Seen = {}
-    for kind in FOLLOWED:
+async def list_server_versions(api: Api) -> Versions:
+    """Return each object's UID and resourceVersion on the server."""
+    versions: Versions = {}
+    for kind in WATCHED_KINDS:
         page = await api.list(kind, QUERIES.get(kind.kind, Query()))
-        assert page.broken == ()
-        found[kind.kind] = {
+        assert page.undecodable == ()
+        versions[kind.kind] = {
             "/".join(obj.key): f"{obj.uid} {obj.metadata.resource_version}" for obj in page.items
         }
-    return found
+    return versions
 
 
 @contextlib.asynccontextmanager
-async def far_from(way: Way, fate: Fate, kinds: Kinds = FOLLOWED) -> AsyncIterator[Far]:
-    """A process far from a server, which follows it until the end."""
+async def connect_with_faults(
+    endpoint: Endpoint, schedule: FaultSchedule, kinds: Kinds = WATCHED_KINDS
+) -> AsyncIterator[ChaosClient]:
+    """Run a client and its informer behind the fault-injecting proxies."""
     async with (
-        Gateway(way.port, way.authority, fate) as gateway,
-        Wire(gateway.port, fate.on_connection, gateway.impostor) as wire,
+        Gateway(endpoint.port, endpoint.ca_pem, schedule) as gateway,
+        TcpProxy(gateway.port, schedule.on_connection, gateway.untrusted_port) as tcp_proxy,
     ):
-        config = Config(
-            server=f"https://127.0.0.1:{wire.port}",
-            auth=Token(Secret(way.token)),
-            authority=gateway.authority,
+        config = RestConfig(
+            server=f"https://127.0.0.1:{tcp_proxy.port}",
+            auth=TokenAuth(Secret(endpoint.token)),
+            ca_data=gateway.ca_pem,
         )
-        api = KubeApi(config, clock=SystemClock(), random=Random(1), settings=IMPATIENT)
+        api = KubeApi(config, clock=SystemClock(), random=Random(1), settings=SHORT_TIMEOUTS)
         async with api:
-            far = Far(api, wire, gateway, kinds)
-            following = asyncio.create_task(far.informer.run(kinds, QUERIES))
+            client = ChaosClient(api, tcp_proxy, gateway, kinds)
+            informer_task = asyncio.create_task(client.informer.run(kinds, QUERIES))
             try:
-                yield far
+                yield client
             finally:
-                following.cancel()
-                (ended,) = await asyncio.gather(following, return_exceptions=True)
-            assert isinstance(ended, asyncio.CancelledError), ended
+                informer_task.cancel()
+                (result,) = await asyncio.gather(informer_task, return_exceptions=True)
+            assert isinstance(result, asyncio.CancelledError), result
             connector = api._session.connector if api._session is not None else None
             assert connector is None or not connector._acquired, "a request has not let go"
 
 
 @contextlib.asynccontextmanager
-async def nothing_left() -> AsyncIterator[None]:
-    """No task goes on for long, and no exception is unheard."""
+async def assert_no_leaks() -> AsyncIterator[None]:
+    """Assert that no task leaks and no exception goes unhandled."""
     loop = asyncio.get_running_loop()
     before = asyncio.all_tasks()
-    unheard: list[dict[str, Any]] = []
+    unhandled: list[dict[str, Any]] = []
 
-    def hear(_: object, context: dict[str, Any]) -> None:
-        if context["message"] != BROKEN_GREETING:
-            unheard.append(context)
+    def record_error(_: object, context: dict[str, Any]) -> None:
+        if context["message"] != HANDSHAKE_ERROR_MESSAGE:
+            unhandled.append(context)
 
-    loop.set_exception_handler(hear)
+    loop.set_exception_handler(record_error)
     try:
         yield
-        left = asyncio.all_tasks() - before
-        if left:
-            _, left = await asyncio.wait(left, timeout=END_S)
+        leaked = asyncio.all_tasks() - before
+        if leaked:
+            _, leaked = await asyncio.wait(leaked, timeout=TASK_EXIT_TIMEOUT_S)
         gc.collect()
     finally:
         loop.set_exception_handler(None)
-    assert left == set()
-    assert unheard == [], unheard
+    assert leaked == set()
+    assert unhandled == [], unhandled

@@ -1,11 +1,11 @@
-"""Who changes the server while the way to it is bad: somebody with a way of their own."""
+"""Changes objects on the server over a separate, reliable connection."""
 
 from __future__ import annotations
 
 from random import Random
 from typing import Any
 
-from tests.chaos.far import FOLLOWED, NAMESPACE
+from tests.chaos.far import NAMESPACE, WATCHED_KINDS
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions
@@ -18,28 +18,28 @@ _BODIES: dict[str, JSON] = {
 }
 
 
-def ref_of(resource: Resource[Any], name: str) -> Ref:
+def make_ref(resource: Resource[Any], name: str) -> Ref:
     return resource.ref(name, NAMESPACE if resource.is_namespaced else "")
 
 
-async def make(api: Api, resource: Resource[Any], name: str) -> JSON:
-    ref = ref_of(resource, name)
+async def create(api: Api, resource: Resource[Any], name: str) -> JSON:
+    ref = make_ref(resource, name)
     meta = {"name": name, **({"namespace": ref.namespace} if ref.namespace else {})}
     kind = {"apiVersion": resource.api_version, "kind": resource.kind}
     return await api.create(ref, {**kind, "metadata": meta, **_BODIES[resource.kind]})
 
 
-async def turn(api: Api, dice: Random) -> None:
-    """Make, label or remove something; what is there already, or not, is fine."""
-    resource = dice.choice(FOLLOWED)
-    name = dice.choice(NAMES)
-    ref = ref_of(resource, name)
+async def mutate_randomly(api: Api, rng: Random) -> None:
+    """Create, label or delete a random object, ignoring 404 and 409."""
+    resource = rng.choice(WATCHED_KINDS)
+    name = rng.choice(NAMES)
+    ref = make_ref(resource, name)
     try:
-        match dice.choice(["make", "make", "label", "label", "label", "remove"]):
+        match rng.choice(["make", "make", "label", "label", "label", "remove"]):
             case "make":
-                await make(api, resource, name)
+                await create(api, resource, name)
             case "label":
-                label = {"metadata": {"labels": {"turn": f"{dice.randrange(10**6)}"}}}
+                label = {"metadata": {"labels": {"turn": f"{rng.randrange(10**6)}"}}}
                 await api.patch(ref, label)
             case _:
                 await api.delete(ref, DeleteOptions(grace_s=0))
@@ -48,9 +48,8 @@ async def turn(api: Api, dice: Random) -> None:
             raise
 
 
-async def clear(api: Api) -> None:
-    """Remove everything."""
-    for resource in FOLLOWED:
+async def delete_all(api: Api) -> None:
+    for resource in WATCHED_KINDS:
         page = await api.list(resource.raw())
         for obj in page.items:
             meta = obj["metadata"]

@@ -1,4 +1,4 @@
-"""A storm on the way to a server that somebody else changes; then calm, and what must hold."""
+"""Chaos scenarios: inject network faults during writes, then check convergence."""
 
 from __future__ import annotations
 
@@ -8,116 +8,128 @@ from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 
 from tests.chaos import hands, writes
-from tests.chaos.far import CALM_S, Way, far_from, there
-from tests.chaos.troubles import Once, Trouble, Weather
+from tests.chaos.far import (
+    CONVERGENCE_TIMEOUT_S,
+    Endpoint,
+    connect_with_faults,
+    list_server_versions,
+)
+from tests.chaos.troubles import Fault, RandomFaults, SingleFault
 from unmoor.lifecycle.effects import Delete, Evict
 from unmoor.model.kinds import CONFIG_MAPS, NODES, PODS
 from unmoor.runtime.ports import Api
 
 ROUNDS = 2
-STRIKES_MOST = 10
-"""In one round, for all requests and connections together."""
-AT_ONCE = 8
-"""More processes would hinder each other: each of their requests makes handshakes."""
-STRIKE_S = 30.0
-CONNECTIONS_MOST = 24
-"""Three kinds are followed, each by one request at a time."""
-COUNT_LEAST = 8
+MAX_FAULTS_PER_ROUND = 10
+MAX_CONCURRENT_CLIENTS = 8
+"""More clients would slow each other down with TLS handshakes."""
+FAULT_TIMEOUT_S = 30.0
+MAX_CONNECTIONS = 24
+"""Three kinds are watched, each with one request at a time."""
+MIN_COUNT = 8
 
 
-async def nothing() -> None:
-    """Let nothing special happen."""
+async def no_op() -> None: ...
 
 
-async def storm(
-    way: Way,
+async def run_random_faults(
+    endpoint: Endpoint,
     direct: Api,
     seed: int,
-    in_the_middle: Callable[[], Awaitable[None]] = nothing,
+    after_first_round: Callable[[], Awaitable[None]] = no_op,
 ) -> None:
-    """Whatever happened, the store is equal to the server soon after it has ceased."""
-    dice, weather = Random(f"hands/{seed}"), Weather(seed)
-    async with far_from(way, weather) as far:
+    """Check that the store converges to the server once faults stop."""
+    rng, schedule = Random(f"hands/{seed}"), RandomFaults(seed)
+    async with connect_with_faults(endpoint, schedule) as client:
         for number in range(ROUNDS):
-            for _ in range(dice.randint(1, 5)):
-                await hands.turn(direct, dice)
-            await weather.strikes(dice.randint(1, STRIKES_MOST), STRIKE_S)
+            for _ in range(rng.randint(1, 5)):
+                await hands.mutate_randomly(direct, rng)
+            await schedule.wait_for_faults(rng.randint(1, MAX_FAULTS_PER_ROUND), FAULT_TIMEOUT_S)
             if number == 0:
-                await in_the_middle()
-        weather.is_calm = True
-        far.be_patient()
+                await after_first_round()
+        schedule.is_disabled = True
+        client.relax_timeouts()
         try:
-            for _ in range(2):  # and it stays so
-                await hands.turn(direct, dice)
-                await far.until_equal(await there(direct))
+            for _ in range(2):  # and stays converged
+                await hands.mutate_randomly(direct, rng)
+                await client.wait_until_equal(await list_server_versions(direct))
         except AssertionError as error:
-            error.add_note(f"seed {seed}, troubles: {dict(weather.struck)}")
+            error.add_note(f"seed {seed}, troubles: {dict(schedule.injected)}")
             raise
-        assert far.wire.peak <= CONNECTIONS_MOST
+        assert client.tcp_proxy.peak_connections <= MAX_CONNECTIONS
 
 
-async def alone(way: Way, direct: Api, troubles: Sequence[tuple[str, Trouble]]) -> None:
-    """Each of these troubles strikes another process, once, and none has lasting consequences."""
-    for at in range(0, len(troubles), AT_ONCE):
-        await _alone(way, direct, troubles[at : at + AT_ONCE])
-        await hands.clear(direct)
+async def run_single_faults(
+    endpoint: Endpoint, direct: Api, faults: Sequence[tuple[str, Fault]]
+) -> None:
+    """Inject each fault once into its own client, and check that all recover."""
+    for start in range(0, len(faults), MAX_CONCURRENT_CLIENTS):
+        await _run_batch(endpoint, direct, faults[start : start + MAX_CONCURRENT_CLIENTS])
+        await hands.delete_all(direct)
 
 
-async def _alone(way: Way, direct: Api, troubles: Sequence[tuple[str, Trouble]]) -> None:
-    fates = [Once(where, trouble) for where, trouble in troubles]
+async def _run_batch(endpoint: Endpoint, direct: Api, faults: Sequence[tuple[str, Fault]]) -> None:
+    schedules = [SingleFault(stage, fault) for stage, fault in faults]
     async with contextlib.AsyncExitStack() as stack:
         for name in "abc":
-            await hands.make(direct, NODES, name)
-        fars = [await stack.enter_async_context(far_from(way, fate, (NODES,))) for fate in fates]
-        for fate, far in zip(fates, fars, strict=True):
-            fate.when_struck = far.be_patient
-        async with asyncio.timeout(CALM_S):
-            await asyncio.gather(*(far.informer.wait_synced() for far in fars))
+            await hands.create(direct, NODES, name)
+        clients = [
+            await stack.enter_async_context(connect_with_faults(endpoint, schedule, (NODES,)))
+            for schedule in schedules
+        ]
+        for schedule, client in zip(schedules, clients, strict=True):
+            schedule.on_inject = client.relax_timeouts
+        async with asyncio.timeout(CONVERGENCE_TIMEOUT_S):
+            await asyncio.gather(*(client.informer.wait_synced() for client in clients))
         for name in "def":
-            await hands.make(direct, NODES, name)
+            await hands.create(direct, NODES, name)
         await direct.delete(NODES.ref("a"))
-        wanted = await there(direct)
-        await asyncio.gather(*(far.until_equal(wanted) for far in fars))
-    assert [fate.trouble for fate in fates if not fate.has_struck] == []
+        expected = await list_server_versions(direct)
+        await asyncio.gather(*(client.wait_until_equal(expected) for client in clients))
+    assert [schedule.fault for schedule in schedules if not schedule.was_injected] == []
 
 
-async def counted(way: Way, direct: Api, seed: int) -> None:
-    """Every number is written once, whatever becomes of the answers; in doubt it is looked up."""
-    weather = Weather(seed)
+async def run_counter(endpoint: Endpoint, direct: Api, seed: int) -> None:
+    """Check that each increment is written once; ambiguous writes must be read back."""
+    schedule = RandomFaults(seed)
     async with (
-        writes.witness(direct, CONFIG_MAPS, writes.COUNTER.name) as seen,
-        far_from(way, weather) as far,
+        writes.record_changes(direct, CONFIG_MAPS, writes.COUNTER.name) as recorder,
+        connect_with_faults(endpoint, schedule) as client,
     ):
-        noted = await writes.count(far, COUNT_LEAST)
-        weather.is_calm = True
-        far.be_patient()
+        call_log = await writes.increment_counter(client, MIN_COUNT)
+        schedule.is_disabled = True
+        client.relax_timeouts()
         counter = await direct.get(writes.COUNTER)
-        count = int(counter["metadata"]["annotations"][writes.COUNTED])
-        await seen.until(lambda: len(seen.seen) > count)
-        await far.until_equal(await there(direct))
-        told = [(change, obj["metadata"]["annotations"]) for change, obj in seen.seen]
-        assert told == [
-            ("MODIFIED" if number else "ADDED", {writes.COUNTED: str(number)})
+        count = int(counter["metadata"]["annotations"][writes.COUNT_ANNOTATION])
+        await recorder.wait_until(lambda: len(recorder.changes) > count)
+        await client.wait_until_equal(await list_server_versions(direct))
+        history = [(change, obj["metadata"]["annotations"]) for change, obj in recorder.changes]
+        assert history == [
+            ("MODIFIED" if number else "ADDED", {writes.COUNT_ANNOTATION: str(number)})
             for number in range(count + 1)
         ]
-        assert noted.blind() == []
+        assert call_log.unverified_writes() == []
 
 
-async def sent_away(way: Way, direct: Api, seed: int, how: type[Delete | Evict]) -> None:
-    """One pod goes, once; who comes after it under its name stays."""
-    name, weather = "guest", Weather(seed)
-    first = await hands.make(direct, PODS, name)
+async def run_pod_removal(
+    endpoint: Endpoint, direct: Api, seed: int, effect_type: type[Delete | Evict]
+) -> None:
+    """Check that a pod is removed once and its same-named replacement is not."""
+    name, schedule = "guest", RandomFaults(seed)
+    first = await hands.create(direct, PODS, name)
     async with (
-        writes.witness(direct, PODS, name) as seen,
-        far_from(way, weather) as far,
+        writes.record_changes(direct, PODS, name) as recorder,
+        connect_with_faults(endpoint, schedule) as client,
     ):
-        coming = asyncio.create_task(writes.replace_when_gone(direct, seen, name))
-        await writes.send_away(far, name, how)
-        await coming
-        weather.is_calm = True
-        far.be_patient()
-        await far.until_equal(await there(direct))
-    gone = [obj["metadata"]["uid"] for change, obj in seen.seen if change == "DELETED"]
-    assert gone == [first["metadata"]["uid"]]
-    successor = await direct.get(hands.ref_of(PODS, name))
-    assert "deletionTimestamp" not in successor["metadata"]
+        recreate_task = asyncio.create_task(writes.replace_when_gone(direct, recorder, name))
+        await writes.remove_pod(client, name, effect_type)
+        await recreate_task
+        schedule.is_disabled = True
+        client.relax_timeouts()
+        await client.wait_until_equal(await list_server_versions(direct))
+    deleted_uids = [
+        obj["metadata"]["uid"] for change, obj in recorder.changes if change == "DELETED"
+    ]
+    assert deleted_uids == [first["metadata"]["uid"]]
+    replacement = await direct.get(hands.make_ref(PODS, name))
+    assert "deletionTimestamp" not in replacement["metadata"]

@@ -1,6 +1,6 @@
-"""What goes wrong with a watch, between two lines of it or in the middle of one.
+"""Faults in a watch stream, within a line or between lines.
 
-Each trouble sends what it wants to a client; a watch that has had one is over, unless it says True.
+Each fault writes to the client and returns whether the watch continues.
 """
 
 from __future__ import annotations
@@ -8,137 +8,137 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from tests.chaos.answers import FLOOD, HTML, status
-from tests.chaos.call import Call
+from tests.chaos.answers import FLOOD, HTML, status_body
+from tests.chaos.call import ProxiedRequest
 from tests.chaos.http import LAST_CHUNK, chunk
 
-# -------------------------------------------------------------------------------------- in a line
+# Within a line
 
 
-async def ends_in_it(call: Call, line: bytes) -> bool:
+async def end_mid_line(call: ProxiedRequest, line: bytes) -> bool:
     await call.send(chunk(line[: len(line) // 2]) + LAST_CHUNK)
     return False
 
 
-async def cut_in_it(call: Call, line: bytes) -> bool:
+async def close_mid_line(call: ProxiedRequest, line: bytes) -> bool:
     await call.send(chunk(line)[: len(line) // 2])
     return False
 
 
-async def reset_in_it(call: Call, line: bytes) -> bool:
+async def reset_mid_line(call: ProxiedRequest, line: bytes) -> bool:
     await call.send(chunk(line[: len(line) // 2]))
     call.reset()
     return False
 
 
-async def garbled(call: Call, line: bytes) -> bool:
+async def corrupt_line(call: ProxiedRequest, line: bytes) -> bool:
     half = len(line) // 2
     await call.send(chunk(line[:half] + b"\x00\xff" + line[half + 2 :]))
     return True
 
 
-async def slow(call: Call, line: bytes) -> bool:
+async def trickle_line(call: ProxiedRequest, line: bytes) -> bool:
     await call.trickle(chunk(line))
     return True
 
 
-async def twice(call: Call, line: bytes) -> bool:
+async def duplicate_line(call: ProxiedRequest, line: bytes) -> bool:
     await call.send(chunk(line + line))
     return True
 
 
-async def late(call: Call, line: bytes) -> bool:
-    call.held_back = chunk(line)
+async def delay_line(call: ProxiedRequest, line: bytes) -> bool:
+    call.delayed_data = chunk(line)
     return True
 
 
-async def again_later(call: Call, line: bytes) -> bool:
+async def repeat_line_later(call: ProxiedRequest, line: bytes) -> bool:
     await call.send(chunk(line))
-    return await late(call, line)
+    return await delay_line(call, line)
 
 
-IN_IT: dict[str, Callable[[Call, bytes], Awaitable[bool]]] = {
-    "ends in a line": ends_in_it,
-    "cut in a line": cut_in_it,
-    "reset in a line": reset_in_it,
-    "garbled line": garbled,
-    "slow line": slow,
-    "line twice": twice,
-    "late line": late,
-    "line again later": again_later,
+LINE_FAULTS: dict[str, Callable[[ProxiedRequest, bytes], Awaitable[bool]]] = {
+    "ends in a line": end_mid_line,
+    "cut in a line": close_mid_line,
+    "reset in a line": reset_mid_line,
+    "garbled line": corrupt_line,
+    "slow line": trickle_line,
+    "line twice": duplicate_line,
+    "late line": delay_line,
+    "line again later": repeat_line_later,
 }
 
-# ---------------------------------------------------------------------------------- between two
+# Between lines
 
 
-async def ends(call: Call) -> bool:
+async def end_stream(call: ProxiedRequest) -> bool:
     await call.send(LAST_CHUNK)
     return False
 
 
-async def cut(_: Call) -> bool:
+async def close_connection(_: ProxiedRequest) -> bool:
     return False
 
 
-async def reset(call: Call) -> bool:
+async def reset(call: ProxiedRequest) -> bool:
     call.reset()
     return False
 
 
-async def silence(call: Call) -> bool:
-    await call.until_it_leaves()
+async def hang(call: ProxiedRequest) -> bool:
+    await call.wait_for_disconnect()
     return False
 
 
-async def page(call: Call) -> bool:
+async def inject_html(call: ProxiedRequest) -> bool:
     await call.send(chunk(HTML))
     return True
 
 
-async def no_end(call: Call) -> bool:
+async def endless_line(call: ProxiedRequest) -> bool:
     await call.send(chunk(b'{"type":"ADDED","object":'))
     await call.flood(chunk(FLOOD))
     return False
 
 
-async def bad_chunk(call: Call) -> bool:
+async def bad_chunk(call: ProxiedRequest) -> bool:
     await call.send(b"zz\r\n")
-    return await silence(call)
+    return await hang(call)
 
 
-async def expired(call: Call) -> bool:
-    return await _error(call, status(410, "Expired"))
+async def expired(call: ProxiedRequest) -> bool:
+    return await _send_error_event(call, status_body(410, "Expired"))
 
 
-async def server_error(call: Call) -> bool:
-    return await _error(call, status(500, "InternalError"))
+async def server_error(call: ProxiedRequest) -> bool:
+    return await _send_error_event(call, status_body(500, "InternalError"))
 
 
-async def _error(call: Call, told: bytes) -> bool:
-    event = {"type": "ERROR", "object": json.loads(told)}
+async def _send_error_event(call: ProxiedRequest, body: bytes) -> bool:
+    event = {"type": "ERROR", "object": json.loads(body)}
     await call.send(chunk(json.dumps(event).encode() + b"\n"))
-    return await ends(call)
+    return await end_stream(call)
 
 
-BETWEEN: dict[str, Callable[[Call], Awaitable[bool]]] = {
-    "ends": ends,
-    "cut": cut,
+BETWEEN_LINE_FAULTS: dict[str, Callable[[ProxiedRequest], Awaitable[bool]]] = {
+    "ends": end_stream,
+    "cut": close_connection,
     "reset": reset,
-    "silence": silence,
-    "page in the middle": page,
-    "line without end": no_end,
+    "silence": hang,
+    "page in the middle": inject_html,
+    "line without end": endless_line,
     "bad chunk": bad_chunk,
     "expired": expired,
     "server error": server_error,
 }
 
 
-async def lines(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """What a server sends, by the line, however it comes."""
-    rest = b""
-    async for piece in pieces:
-        *whole, rest = (rest + piece).split(b"\n")
-        for line in whole:
+async def iter_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Split the server's stream into lines."""
+    remainder = b""
+    async for data_chunk in chunks:
+        *complete, remainder = (remainder + data_chunk).split(b"\n")
+        for line in complete:
             yield line + b"\n"
-    if rest:
-        yield rest
+    if remainder:
+        yield remainder

@@ -1,8 +1,7 @@
-"""What can happen between a client and a server, by name, and which of it happens when.
+"""Names of network faults, and schedules that decide when each occurs.
 
-Same seed, same troubles: each request of a kind, and each connection, draws the next card of a deck
-of its own, so neither the order of requests nor their speed matters, and every trouble comes up
-before one comes up twice.
+Connections and each kind of request draw from separate seeded sequences, so the faults do not
+depend on request order or timing. Every fault occurs once before any repeats.
 """
 
 from __future__ import annotations
@@ -14,28 +13,28 @@ from random import Random
 from typing import NamedTuple, Protocol
 
 
-class Trouble(NamedTuple):
-    """``after``: so much passes unharmed before: bytes on the wire, lines of a watch."""
+class Fault(NamedTuple):
+    """``after`` is the number of bytes, or of watch lines, that pass before the fault."""
 
-    what: str
+    name: str
     after: int = 0
 
 
-WIRE = (
+CONNECTION_FAULT_NAMES = (
     "refused",  # reset as soon as it is accepted
-    "half-open",  # accepted, and never a byte
-    "no TLS",  # somebody else listens there
-    "impostor",  # a certificate that nobody vouches for
+    "half-open",  # accepted, but never sends a byte
+    "no TLS",  # a plain HTTP server answers
+    "impostor",  # an untrusted certificate
     "cut",
     "reset",
-    "half-closed",  # nothing comes any more, not even a good-bye, and everything is still taken
-    "frozen",  # open, but nothing passes any more, either way
+    "half-closed",  # sends EOF without close_notify, but keeps reading
+    "frozen",  # open, but no data passes in either direction
     "garbled",  # a bit flips
     "trickle",  # a byte at a time
 )
-"""To a connection; nobody here knows what it carries."""
+"""TCP-level faults."""
 
-NOT_DONE = (
+REQUEST_FAULT_NAMES = (
     "no answer: closed",
     "no answer: reset",
     "400 that quotes",
@@ -51,9 +50,9 @@ NOT_DONE = (
     "503 that hangs",
     "429 until later",
 )
-"""To a request that does not reach the server. What only patience ends comes last."""
+"""The request does not reach the server. Faults that end in a timeout are last."""
 
-NOT_TOLD = (
+RESPONSE_FAULT_NAMES = (
     "lost: silence",
     "says too much",
     "never ends",
@@ -78,12 +77,12 @@ NOT_TOLD = (
     "closes behind",
     "speaks unasked",
 )
-"""To the answer of a request that has reached the server. What only patience ends comes first."""
+"""The request reaches the server. Faults that end in a timeout are first."""
 
-READ = ("410", *NOT_DONE, *NOT_TOLD)
-WRITTEN = (*NOT_DONE, *NOT_TOLD)
+READ_FAULT_NAMES = ("410", *REQUEST_FAULT_NAMES, *RESPONSE_FAULT_NAMES)
+WRITE_FAULT_NAMES = (*REQUEST_FAULT_NAMES, *RESPONSE_FAULT_NAMES)
 
-IN_A_LINE = (
+LINE_FAULT_NAMES = (
     "slow line",
     "ends in a line",
     "cut in a line",
@@ -93,9 +92,8 @@ IN_A_LINE = (
     "late line",
     "line again later",
 )
-"""To a line of a watch."""
 
-BEFORE_A_LINE = (
+BETWEEN_LINE_FAULT_NAMES = (
     "silence",
     "slow head",
     "bad chunk",
@@ -108,118 +106,118 @@ BEFORE_A_LINE = (
     "expired",
     "server error",
 )
-"""To a watch, after some lines."""
 
-WATCHED = ("410", *NOT_DONE, *BEFORE_A_LINE, *IN_A_LINE)
-"""To a watch."""
+WATCH_FAULT_NAMES = ("410", *REQUEST_FAULT_NAMES, *BETWEEN_LINE_FAULT_NAMES, *LINE_FAULT_NAMES)
 
-_LINES_MOST = 4
-_BYTES_MOST = 12_000
-"""A handshake takes some two thousand; then come answers."""
+_MAX_LINES = 4
+_MAX_BYTES = 12_000
+"""The TLS handshake takes about 2,000 bytes; the rest are responses."""
 
 
-class Deck:
-    """Troubles in a seeded order, with as many turns on which nothing happens."""
+class FaultSequence:
+    """Faults in a seeded order, mixed with draws that have no fault."""
 
-    def __init__(self, name: str, troubles: Sequence[str], after_most: int, calm: int = 1) -> None:
-        self._dice = Random(name)
-        self._troubles = troubles
-        self._after_most = after_most
-        self._calm = calm
-        self._cards = self._deal()
+    def __init__(
+        self, name: str, faults: Sequence[str], max_after: int, clean_per_fault: int = 1
+    ) -> None:
+        self._rng = Random(name)
+        self._faults = faults
+        self._max_after = max_after
+        self._clean_per_fault = clean_per_fault
+        self._iterator = self._generate()
 
-    def draw(self) -> Trouble | None:
-        return next(self._cards)
+    def draw(self) -> Fault | None:
+        return next(self._iterator)
 
-    def _deal(self) -> Iterator[Trouble | None]:
+    def _generate(self) -> Iterator[Fault | None]:
         while True:
-            cards = [*self._troubles, *[""] * (self._calm * len(self._troubles))]
-            self._dice.shuffle(cards)
-            for card in cards:
-                after = self._dice.randint(0, self._after_most)
-                yield Trouble(card, after) if card else None
+            names = [*self._faults, *[""] * (self._clean_per_fault * len(self._faults))]
+            self._rng.shuffle(names)
+            for fault_name in names:
+                after = self._rng.randint(0, self._max_after)
+                yield Fault(fault_name, after) if fault_name else None
 
 
-class Fate(Protocol):
-    """What happens to each connection and request; asked once for each."""
+class FaultSchedule(Protocol):
+    """Chooses the fault for each connection and request; called once for each."""
 
-    def on_connection(self) -> Trouble | None: ...
-    def on_read(self, path: str) -> Trouble | None: ...
-    def on_write(self, path: str) -> Trouble | None: ...
-    def on_watch(self, path: str) -> Trouble | None: ...
+    def on_connection(self) -> Fault | None: ...
+    def on_read(self, path: str) -> Fault | None: ...
+    def on_write(self, path: str) -> Fault | None: ...
+    def on_watch(self, path: str) -> Fault | None: ...
 
 
-class Weather:
-    """Troubles until it is calm. ``struck`` counts them."""
+class RandomFaults:
+    """Injects random faults until disabled, and counts them in ``injected``."""
 
     def __init__(self, seed: int | str) -> None:
         self._seed = seed
-        self._decks: dict[str, Deck] = {}
-        self._news = asyncio.Event()
-        self.is_calm = False
-        self.struck: Counter[str] = Counter()
+        self._sequences: dict[str, FaultSequence] = {}
+        self._injected_event = asyncio.Event()
+        self.is_disabled = False
+        self.injected: Counter[str] = Counter()
 
-    async def strikes(self, times: int, within_s: float) -> None:
-        """Wait until so many more troubles have come."""
-        wanted = self.struck.total() + times
-        async with asyncio.timeout(within_s):
-            while self.struck.total() < wanted:
-                self._news.clear()
-                await self._news.wait()
+    async def wait_for_faults(self, count: int, timeout_s: float) -> None:
+        """Wait until ``count`` more faults have been injected."""
+        target = self.injected.total() + count
+        async with asyncio.timeout(timeout_s):
+            while self.injected.total() < target:
+                self._injected_event.clear()
+                await self._injected_event.wait()
 
-    def on_connection(self) -> Trouble | None:
-        return self._draw("wire", WIRE, _BYTES_MOST, calm=3)
+    def on_connection(self) -> Fault | None:
+        return self._draw("wire", CONNECTION_FAULT_NAMES, _MAX_BYTES, clean_per_fault=3)
 
-    def on_read(self, path: str) -> Trouble | None:
-        return self._draw(f"read {path}", READ, 0)
+    def on_read(self, path: str) -> Fault | None:
+        return self._draw(f"read {path}", READ_FAULT_NAMES, 0)
 
-    def on_write(self, path: str) -> Trouble | None:
-        return self._draw(f"write {path}", WRITTEN, 0)
+    def on_write(self, path: str) -> Fault | None:
+        return self._draw(f"write {path}", WRITE_FAULT_NAMES, 0)
 
-    def on_watch(self, path: str) -> Trouble | None:
-        return self._draw(f"watch {path}", WATCHED, _LINES_MOST)
+    def on_watch(self, path: str) -> Fault | None:
+        return self._draw(f"watch {path}", WATCH_FAULT_NAMES, _MAX_LINES)
 
     def _draw(
-        self, what: str, troubles: Sequence[str], after_most: int, calm: int = 1
-    ) -> Trouble | None:
-        if self.is_calm:
+        self, key: str, faults: Sequence[str], max_after: int, clean_per_fault: int = 1
+    ) -> Fault | None:
+        if self.is_disabled:
             return None
-        if what not in self._decks:
-            name = f"{self._seed}/{what}"
-            self._decks[what] = Deck(name, troubles, after_most, calm)
-        drawn = self._decks[what].draw()
-        if drawn is not None:
-            self.struck[f"{what.partition(' ')[0]}: {drawn.what}"] += 1
-            self._news.set()
-        return drawn
+        if key not in self._sequences:
+            name = f"{self._seed}/{key}"
+            self._sequences[key] = FaultSequence(name, faults, max_after, clean_per_fault)
+        fault = self._sequences[key].draw()
+        if fault is not None:
+            self.injected[f"{key.partition(' ')[0]}: {fault.name}"] += 1
+            self._injected_event.set()
+        return fault
 
 
-class Once:
-    """One trouble, the first time that it can happen there; else it is calm.
+class SingleFault:
+    """Injects one fault at the first opportunity.
 
-    ``where``: "wire", "read", "write" or "watch".
+    ``stage`` is "wire", "read", "write" or "watch".
     """
 
-    def __init__(self, where: str, trouble: Trouble) -> None:
-        self._where, self.trouble = where, trouble
-        self.has_struck = False
-        self.when_struck: Callable[[], None] = lambda: None
+    def __init__(self, stage: str, fault: Fault) -> None:
+        self._stage, self.fault = stage, fault
+        self.was_injected = False
+        self.on_inject: Callable[[], None] = lambda: None
 
-    def on_connection(self) -> Trouble | None:
-        return self._strike("wire")
+    def on_connection(self) -> Fault | None:
+        return self._inject("wire")
 
-    def on_read(self, _path: str) -> Trouble | None:
-        return self._strike("read")
+    def on_read(self, _path: str) -> Fault | None:
+        return self._inject("read")
 
-    def on_write(self, _path: str) -> Trouble | None:
-        return self._strike("write")
+    def on_write(self, _path: str) -> Fault | None:
+        return self._inject("write")
 
-    def on_watch(self, _path: str) -> Trouble | None:
-        return self._strike("watch")
+    def on_watch(self, _path: str) -> Fault | None:
+        return self._inject("watch")
 
-    def _strike(self, where: str) -> Trouble | None:
-        if self.has_struck or where != self._where:
+    def _inject(self, stage: str) -> Fault | None:
+        if self.was_injected or stage != self._stage:
             return None
-        self.has_struck = True
-        self.when_struck()
-        return self.trouble
+        self.was_injected = True
+        self.on_inject()
+        return self.fault

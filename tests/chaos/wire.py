@@ -1,7 +1,4 @@
-"""A wire from a port of ours to a server: bytes pass, or something happens to the connection.
-
-It carries whatever it is given and knows nothing of TLS or HTTP.
-"""
+"""A TCP proxy that injects connection faults. It does not parse TLS or HTTP."""
 
 from __future__ import annotations
 
@@ -12,33 +9,33 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Self
 
-from tests.chaos.troubles import Trouble
+from tests.chaos.troubles import Fault
 
-PIECE_BYTES = 2**14
-PACE_S = 0.01
-"""Between two bytes of a trickle."""
-BROKEN = (OSError, asyncio.IncompleteReadError)
+CHUNK_BYTES = 2**14
+TRICKLE_INTERVAL_S = 0.01
+CONNECTION_ERRORS = (OSError, asyncio.IncompleteReadError)
 
-Fate = Callable[[], Trouble | None]
-"""Asked once for each connection."""
+NextFault = Callable[[], Fault | None]
+"""Called once per connection."""
 
 
-class Wire:
-    """``port``: where it leads; ``impostor``: where it leads when somebody else answers there."""
+class TcpProxy:
+    """Proxies to ``port``, or to ``untrusted_port`` for the "impostor" fault."""
 
-    def __init__(self, port: int, fate: Fate = lambda: None, impostor: int = 0) -> None:
-        self._target, self._impostor = port, impostor
-        self._fate = fate
+    def __init__(
+        self, port: int, next_fault: NextFault = lambda: None, untrusted_port: int = 0
+    ) -> None:
+        self._target, self._untrusted_port = port, untrusted_port
+        self._next_fault = next_fault
         self._server: asyncio.Server | None = None
-        self._carrying: set[asyncio.Task[None]] = set()
+        self._handlers: set[asyncio.Task[None]] = set()
         self.port = 0
-        self.peak = 0
-        """The most connections at a time."""
+        self.peak_connections = 0
 
     @property
     def connections(self) -> int:
-        """How many there are now."""
-        return len(self._carrying)
+        """The number of open connections."""
+        return len(self._handlers)
 
     async def __aenter__(self) -> Self:
         self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
@@ -48,87 +45,87 @@ class Wire:
     async def __aexit__(self, *_: object) -> None:
         assert self._server is not None
         self._server.close()
-        await ended(self._carrying)
+        await cancel_all(self._handlers)
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._carry(reader, writer))
-        self._carrying.add(task)
-        task.add_done_callback(self._carrying.discard)
+        task = asyncio.create_task(self._handle(reader, writer))
+        self._handlers.add(task)
+        task.add_done_callback(self._handlers.discard)
         task.add_done_callback(lambda _: writer.transport.abort())  # even if it never ran
-        self.peak = max(self.peak, len(self._carrying))
+        self.peak_connections = max(self.peak_connections, len(self._handlers))
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        fate = self._fate()
+    async def _handle(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        fault = self._next_fault()
         try:
-            match fate:
-                case Trouble("refused"):
+            match fault:
+                case Fault("refused"):
                     reset(writer)
-                case Trouble("half-open"):
-                    await heard_out(reader)
-                case Trouble("no TLS"):
+                case Fault("half-open"):
+                    await read_until_eof(reader)
+                case Fault("no TLS"):
                     writer.write(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n")
-                    await heard_out(reader)
-                case Trouble("impostor"):
-                    await self._join(reader, writer, self._impostor, None)
+                    await read_until_eof(reader)
+                case Fault("impostor"):
+                    await self._relay(reader, writer, self._untrusted_port, None)
                 case _:
-                    await self._join(reader, writer, self._target, fate)
-        except BROKEN:
+                    await self._relay(reader, writer, self._target, fault)
+        except CONNECTION_ERRORS:
             pass
 
-    async def _join(
+    async def _relay(
         self,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
         port: int,
-        fate: Trouble | None,
+        fault: Fault | None,
     ) -> None:
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
+        upstream_reader, upstream_writer = await asyncio.open_connection("127.0.0.1", port)
         is_frozen = asyncio.Event()
-        ways = {
-            asyncio.create_task(_up(reader, far_writer, is_frozen)),
-            asyncio.create_task(_down(far_reader, writer, fate, is_frozen)),
+        copiers = {
+            asyncio.create_task(_copy_upstream(reader, upstream_writer, is_frozen)),
+            asyncio.create_task(_copy_downstream(upstream_reader, writer, fault, is_frozen)),
         }
         try:
-            await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(copiers, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            far_writer.transport.abort()
-            await ended(ways)
+            upstream_writer.transport.abort()
+            await cancel_all(copiers)
 
 
-async def _up(
+async def _copy_upstream(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, is_frozen: asyncio.Event
 ) -> None:
-    with suppress(*BROKEN):
-        while piece := await reader.read(PIECE_BYTES):
+    with suppress(*CONNECTION_ERRORS):
+        while data_chunk := await reader.read(CHUNK_BYTES):
             if not is_frozen.is_set():
-                writer.write(piece)
+                writer.write(data_chunk)
                 await writer.drain()
 
 
-async def _down(
+async def _copy_downstream(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
-    fate: Trouble | None,
+    fault: Fault | None,
     is_frozen: asyncio.Event,
 ) -> None:
-    left = fate.after if fate is not None else 0
-    with suppress(*BROKEN):
-        while piece := await reader.read(PIECE_BYTES):
-            if fate is not None and len(piece) > left:
-                writer.write(piece[:left])
+    remaining = fault.after if fault is not None else 0
+    with suppress(*CONNECTION_ERRORS):
+        while data_chunk := await reader.read(CHUNK_BYTES):
+            if fault is not None and len(data_chunk) > remaining:
+                writer.write(data_chunk[:remaining])
                 await writer.drain()
-                piece = await _struck(fate, piece[left:], writer, is_frozen)
-                fate = None
-            left -= len(piece)
-            writer.write(piece)
+                data_chunk = await _inject(fault, data_chunk[remaining:], writer, is_frozen)
+                fault = None
+            remaining -= len(data_chunk)
+            writer.write(data_chunk)
             await writer.drain()
 
 
-async def _struck(
-    fate: Trouble, piece: bytes, writer: asyncio.StreamWriter, is_frozen: asyncio.Event
+async def _inject(
+    fault: Fault, data_chunk: bytes, writer: asyncio.StreamWriter, is_frozen: asyncio.Event
 ) -> bytes:
-    """Let it happen; what of ``piece`` is to follow."""
-    match fate.what:
+    """Inject the fault and return the data that is still to be sent."""
+    match fault.name:
         case "cut":
             writer.close()
             raise ConnectionError
@@ -142,46 +139,47 @@ async def _struck(
             is_frozen.set()
             await asyncio.Event().wait()
         case "garbled":
-            return bytes([piece[0] ^ 0x40]) + piece[1:]
+            return bytes([data_chunk[0] ^ 0x40]) + data_chunk[1:]
         case "trickle":
-            await trickle(piece, writer)
+            await trickle(data_chunk, writer)
         case other:
             raise AssertionError(other)
     return b""
 
 
-# ----------------------------------------------------------------------------- what others need too
+# Shared helpers
 
 
-async def trickle(data: bytes, writer: asyncio.StreamWriter, pace_s: float = PACE_S) -> None:
-    """A byte at a time, until somebody loses patience."""
-    for at in range(len(data)):
-        writer.write(data[at : at + 1])
+async def trickle(
+    data: bytes, writer: asyncio.StreamWriter, interval_s: float = TRICKLE_INTERVAL_S
+) -> None:
+    """Send one byte at a time."""
+    for index in range(len(data)):
+        writer.write(data[index : index + 1])
         await writer.drain()
-        await asyncio.sleep(pace_s)
+        await asyncio.sleep(interval_s)
 
 
 def reset(writer: asyncio.StreamWriter) -> None:
     """Close with a RST."""
-    plug = writer.get_extra_info("socket")
-    if plug is not None:
+    sock = writer.get_extra_info("socket")
+    if sock is not None:
         with suppress(OSError):
-            plug.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     writer.transport.abort()
 
 
-async def heard_out(reader: asyncio.StreamReader) -> None:
-    """Read until the other side leaves."""
-    with suppress(*BROKEN):
-        while await reader.read(PIECE_BYTES):
+async def read_until_eof(reader: asyncio.StreamReader) -> None:
+    with suppress(*CONNECTION_ERRORS):
+        while await reader.read(CHUNK_BYTES):
             pass
 
 
-async def ended(tasks: set[asyncio.Task[None]]) -> None:
-    """Cancel them and wait; whatever but a cancellation ended one is raised."""
-    waiting = list(tasks)
-    for task in waiting:
+async def cancel_all(tasks: set[asyncio.Task[None]]) -> None:
+    """Cancel the tasks and wait, re-raising anything but cancellation."""
+    pending = list(tasks)
+    for task in pending:
         task.cancel()
-    for result in await asyncio.gather(*waiting, return_exceptions=True):
+    for result in await asyncio.gather(*pending, return_exceptions=True):
         if isinstance(result, Exception):
             raise result

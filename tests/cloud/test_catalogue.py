@@ -10,12 +10,12 @@ from unmoor.model import names
 from unmoor.model.ec2_capacity import GIB, MIB
 from unmoor.model.instance import InstanceType
 
-TYPES = {one.name: one for one in ec2_types()}
+TYPES = {instance_type.name: instance_type for instance_type in ec2_types()}
 ALL = {kind.name: kind for kind in all_ec2_types()}
 
 
-def test_it_is_sorted_and_read_once() -> None:
-    assert [one.name for one in ec2_types()] == sorted(TYPES)
+def test_types_are_sorted_and_cached() -> None:
+    assert [instance_type.name for instance_type in ec2_types()] == sorted(TYPES)
     assert len(TYPES) == 355
     assert ec2_types() is ec2_types()
 
@@ -33,31 +33,49 @@ def test_it_is_sorted_and_read_once() -> None:
         (f"{names.AWS_GROUP}/instance-accelerator-name", {"inferentia", "inferentia2", "trainium"}),
     ],
 )
-def test_there_is_something_of_each_kind(label: str, values: set[str]) -> None:
-    assert {one.labels[label] for one in ec2_types() if label in one.labels} == values
+def test_simulated_types_cover_label_values(label: str, values: set[str]) -> None:
+    assert {
+        instance_type.labels[label]
+        for instance_type in ec2_types()
+        if label in instance_type.labels
+    } == values
 
 
-def test_some_are_bare_metal() -> None:
-    assert sum(one.labels[names.INSTANCE_SIZE].startswith("metal") for one in ec2_types()) > 10
+def test_includes_bare_metal_types() -> None:
+    assert (
+        sum(
+            instance_type.labels[names.INSTANCE_SIZE].startswith("metal")
+            for instance_type in ec2_types()
+        )
+        > 10
+    )
 
 
-def test_devices_are_a_resource() -> None:
+def test_devices_are_allocatable_resources() -> None:
     assert TYPES["g5.12xlarge"].allocatable["nvidia.com/gpu"] == 4
     assert TYPES["inf2.24xlarge"].allocatable["aws.amazon.com/neuron"] == 6
 
 
-def test_a_type_as_its_data_sheet_has_it() -> None:
+def test_m5_large_matches_its_data_sheet() -> None:
     m5 = TYPES["m5.large"]
 
     assert m5.arch == "amd64"
     assert m5.capacity == {
         "cpu": 2000, "memory": (8192 - 615) * MIB, "pods": 29, "ephemeral-storage": 20 * GIB
     }  # fmt: skip
-    assert {o.zone for o in m5.offerings} == {"us-east-1a", "us-east-1b", "us-east-1c"}
-    assert {o.price_usd_per_h for o in m5.offerings if o.capacity_type == "on-demand"} == {0.096}
+    assert {offering.zone for offering in m5.offerings} == {
+        "us-east-1a",
+        "us-east-1b",
+        "us-east-1c",
+    }
+    assert {
+        offering.price_usd_per_h
+        for offering in m5.offerings
+        if offering.capacity_type == "on-demand"
+    } == {0.096}
 
 
-def test_what_is_left_for_pods() -> None:
+def test_allocatable_subtracts_reserved_resources() -> None:
     m5 = TYPES["m5.large"].allocatable
 
     assert m5["cpu"] == 1930
@@ -66,35 +84,50 @@ def test_what_is_left_for_pods() -> None:
 
 
 @pytest.mark.parametrize(
-    "family", sorted({one.labels[names.INSTANCE_FAMILY] for one in ec2_types()})
+    "family", sorted({instance_type.labels[names.INSTANCE_FAMILY] for instance_type in ec2_types()})
 )
 def test_every_type_of_a_family_is_sane(family: str) -> None:
-    of_the_family = [one for one in ec2_types() if one.labels[names.INSTANCE_FAMILY] == family]
+    members = [
+        instance_type
+        for instance_type in ec2_types()
+        if instance_type.labels[names.INSTANCE_FAMILY] == family
+    ]
 
-    assert of_the_family
-    for one in of_the_family:
-        check(one)
+    assert members
+    for instance_type in members:
+        assert_sane(instance_type)
 
 
-def check(one: InstanceType) -> None:
-    assert all(0 < one.allocatable[name] <= amount for name, amount in one.capacity.items())
+def assert_sane(instance_type: InstanceType) -> None:
+    assert all(
+        0 < instance_type.allocatable[name] <= amount
+        for name, amount in instance_type.capacity.items()
+    )
     on_demand = {
-        o.zone: o.price_usd_per_h for o in one.offerings if o.capacity_type == names.ON_DEMAND
+        offering.zone: offering.price_usd_per_h
+        for offering in instance_type.offerings
+        if offering.capacity_type == names.ON_DEMAND
     }
-    spot = {o.zone: o.price_usd_per_h for o in one.offerings if o.capacity_type == names.SPOT}
+    spot = {
+        offering.zone: offering.price_usd_per_h
+        for offering in instance_type.offerings
+        if offering.capacity_type == names.SPOT
+    }
     assert len(on_demand) == 3
     for zone, price in spot.items():
         assert price is not None
         assert 0 < price < (on_demand[zone] or 0)
     category, generation = (
-        one.labels[names.INSTANCE_CATEGORY],
-        one.labels[names.INSTANCE_GENERATION],
+        instance_type.labels[names.INSTANCE_CATEGORY],
+        instance_type.labels[names.INSTANCE_GENERATION],
     )
-    assert re.match(rf"{category}(-\d+tb)?{generation}", one.labels[names.INSTANCE_FAMILY])
-    assert set(one.labels) <= names.WELL_KNOWN_LABELS
+    assert re.match(
+        rf"{category}(-\d+tb)?{generation}", instance_type.labels[names.INSTANCE_FAMILY]
+    )
+    assert set(instance_type.labels) <= names.WELL_KNOWN_LABELS
 
 
-def test_the_full_catalogue_is_sorted_and_contains_the_simulated_types():
+def test_full_catalog_is_sorted_and_contains_simulated_types():
     assert list(ALL) == sorted(ALL)
     assert len(ALL) == 1340
     assert {name: ALL[name] for name in TYPES} == TYPES
@@ -102,7 +135,7 @@ def test_the_full_catalogue_is_sorted_and_contains_the_simulated_types():
 
 def test_every_type_is_sane():
     for kind in all_ec2_types():
-        check(kind)
+        assert_sane(kind)
 
 
 def test_described_labels_are_exactly_those_that_types_have():

@@ -2,8 +2,8 @@ import msgspec
 import pytest
 
 from unmoor.cloud import choice
-from unmoor.cloud.choice import NoneSuits, SoldOut, StockOut
-from unmoor.engine.pricing import Choice
+from unmoor.cloud.choice import NoAvailableOffering, NoMatchingOffering, UnavailablePattern
+from unmoor.engine.pricing import OfferingChoice
 from unmoor.model import names
 from unmoor.model.instance import InstanceType, LaunchRequest, Offering, OfferingName
 from unmoor.model.requirement import RequirementError
@@ -44,18 +44,22 @@ def request(*requirements: tuple[str, str, tuple[str, ...]], cpu: int = 1000) ->
     )
 
 
-def avoiding(wanted: LaunchRequest, *parts: tuple[str, str, str]) -> LaunchRequest:
-    return msgspec.structs.replace(wanted, avoid=tuple(OfferingName(*one) for one in parts))
+def with_avoided(launch_request: LaunchRequest, *parts: tuple[str, str, str]) -> LaunchRequest:
+    return msgspec.structs.replace(
+        launch_request, avoid=tuple(OfferingName(*part) for part in parts)
+    )
 
 
-def chosen(wanted: LaunchRequest, *stock_outs: StockOut) -> tuple[str, str, str]:
-    made = choice.choose(ALL, wanted, stock_outs)
-    assert isinstance(made, Choice)
-    return made.type.name, made.offering.zone, made.offering.capacity_type
+def choose_name(
+    launch_request: LaunchRequest, *unavailable: UnavailablePattern
+) -> tuple[str, str, str]:
+    result = choice.choose_offering(ALL, launch_request, unavailable)
+    assert isinstance(result, OfferingChoice)
+    return result.type.name, result.offering.zone, result.offering.capacity_type
 
 
 @pytest.mark.parametrize(
-    ("wanted", "expected"),
+    ("launch_request", "expected"),
     [
         pytest.param(request(), ("small", "b", "spot"), id="the cheapest"),
         pytest.param(request(cpu=4000), ("large", "a", "spot"), id="that is large enough"),
@@ -79,23 +83,29 @@ def chosen(wanted: LaunchRequest, *stock_outs: StockOut) -> tuple[str, str, str]
             request(("team", "In", ("shop",))), ("small", "b", "spot"), id="labels it will get"
         ),
         pytest.param(
-            avoiding(request(), ("small", "b", "spot")),
+            with_avoided(request(), ("small", "b", "spot")),
             ("arm", "a", "on-demand"),
             id="what is avoided comes last",
         ),
         pytest.param(
-            avoiding(request(cpu=4000), ("large", "a", "spot"), ("large", "a", "on-demand")),
+            with_avoided(request(cpu=4000), ("large", "a", "spot"), ("large", "a", "on-demand")),
             ("large", "a", "spot"),
             id="and is taken when there is nothing else",
         ),
     ],
 )
-def test_choice(wanted: LaunchRequest, expected: tuple[str, str, str]) -> None:
-    assert chosen(wanted) == expected
+def test_chooses_cheapest_matching_offering(
+    launch_request: LaunchRequest, expected: tuple[str, str, str]
+) -> None:
+    assert choose_name(launch_request) == expected
 
 
-def test_what_is_out_of_stock_is_passed_over() -> None:
-    assert chosen(request(), StockOut("small", "*", "spot")) == ("arm", "a", "on-demand")
+def test_unavailable_offering_is_skipped() -> None:
+    assert choose_name(request(), UnavailablePattern("small", "*", "spot")) == (
+        "arm",
+        "a",
+        "on-demand",
+    )
 
 
 GPU = msgspec.structs.replace(
@@ -104,56 +114,55 @@ GPU = msgspec.structs.replace(
 
 
 @pytest.mark.parametrize(
-    ("stock_outs", "expected"),
+    ("unavailable", "expected"),
     [
         pytest.param([], "large", id="a GPU is not for who did not ask"),
-        pytest.param([StockOut("large")], "gpu", id="unless nothing else is to be had"),
+        pytest.param([UnavailablePattern("large")], "gpu", id="unless nothing else is to be had"),
     ],
 )
-def test_special_machines_are_spared(stock_outs: list[StockOut], expected: str) -> None:
-    made = choice.choose((*ALL, GPU), request(cpu=4000), stock_outs)
+def test_exotic_types_are_last_resort(unavailable: list[UnavailablePattern], expected: str) -> None:
+    result = choice.choose_offering((*ALL, GPU), request(cpu=4000), unavailable)
 
-    assert isinstance(made, Choice)
-    assert made.type.name == expected
+    assert isinstance(result, OfferingChoice)
+    assert result.type.name == expected
 
 
-def test_all_sold_out_names_what_would_have_suited() -> None:
-    made = choice.choose(ALL, request(cpu=4000), [StockOut()])
+def test_insufficient_capacity_lists_matching_offerings() -> None:
+    result = choice.choose_offering(ALL, request(cpu=4000), [UnavailablePattern()])
 
-    assert isinstance(made, SoldOut)
-    assert made.message == "no capacity for large a on-demand, large a spot"
+    assert isinstance(result, NoAvailableOffering)
+    assert result.message == "no capacity for large a on-demand, large a spot"
 
 
 @pytest.mark.parametrize(
-    "wanted", [request(cpu=9000), request(("team", "In", ("other",))), request(("x", "Exists", ()))]
+    "launch_request",
+    [request(cpu=9000), request(("team", "In", ("other",))), request(("x", "Exists", ()))],
 )
-def test_nothing_suits(wanted: LaunchRequest) -> None:
-    assert isinstance(choice.choose(ALL, wanted), NoneSuits)
+def test_unsatisfiable_request_has_no_matching_offering(launch_request: LaunchRequest) -> None:
+    assert isinstance(choice.choose_offering(ALL, launch_request), NoMatchingOffering)
 
 
-def test_a_requirement_that_means_nothing_is_an_error() -> None:
+def test_invalid_requirement_raises() -> None:
     with pytest.raises(RequirementError, match="Sounds"):
-        choice.choose(ALL, request(("x", "Sounds", ())))
+        choice.choose_offering(ALL, request(("x", "Sounds", ())))
 
 
-def test_stock_outs_are_read_from_text() -> None:
+def test_unavailable_patterns_are_parsed() -> None:
     text = "m5.* us-east-1a spot # since Monday\n\n  # nothing\nc6i.large\n"
 
-    assert choice.parse_stock_outs(text) == (
-        StockOut("m5.*", "us-east-1a", "spot"),
-        StockOut("c6i.large", "*", "*"),
+    assert choice.parse_unavailable(text) == (
+        UnavailablePattern("m5.*", "us-east-1a", "spot"),
+        UnavailablePattern("c6i.large", "*", "*"),
     )
 
 
 @pytest.mark.parametrize(("cpu", "expected"), [(1000, "x.small"), (3000, "x.2xlarge")])
-def test_where_nobody_knows_a_price_the_smallest_with_room_is_launched(
-    cpu: int, expected: str
-) -> None:
+def test_smallest_fitting_type_wins_when_prices_are_unknown(cpu: int, expected: str) -> None:
     unknown: Prices = {("a", "on-demand"): None}
     sizes = {"x.12xlarge": 48_000, "x.2xlarge": 8_000, "x.small": 2_000}
     types = [instance_type(name, size, unknown) for name, size in sizes.items()]
 
-    made = choice.choose(types, request(cpu=cpu))
+    result = choice.choose_offering(types, request(cpu=cpu))
 
-    assert isinstance(made, Choice)
-    assert made.type.name == expected
+    assert isinstance(result, OfferingChoice)
+    assert result.type.name == expected

@@ -1,4 +1,4 @@
-"""What only the simulated cloud promises; the rest is in the suite of the port."""
+"""Behaviour specific to the simulated cloud; the port's contract suite covers the rest."""
 
 from collections.abc import Awaitable
 from typing import Any
@@ -9,22 +9,22 @@ from tests.sim.actors.cluster import Cluster, in_virtual_time
 from unmoor.cloud import simulated
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model.base import JSON, Ref
-from unmoor.model.cluster import SIMULATED_SHELF
+from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.instance import LaunchRequest
 from unmoor.model.kinds import INSTANCES, KINDS
-from unmoor.runtime.around import ApiAround
+from unmoor.runtime.around import ApiMiddleware
 from unmoor.runtime.ports import Api, ApiError, CloudError, PortError, Unreachable
 from unmoor.sim import virtual
-from unmoor.sim.apiserver import Server, status
+from unmoor.sim.apiserver import ApiServer, status
 from unmoor.sim.direct import DirectApi
 
-ASKED = LaunchRequest(
+REQUEST = LaunchRequest(
     token="5f0c-1", cluster="harbour", machine="m", labels={"team": "shop"}, tags={"a": "b"}
 )
 
 
-class Refusing:
-    """An API that has nothing to read and refuses to write, always with the same words."""
+class RejectingApi:
+    """An empty API that rejects every write with the same error."""
 
     def __init__(self, error: PortError) -> None:
         self.error = error
@@ -37,8 +37,8 @@ class Refusing:
         raise self.error
 
 
-class Blind(ApiAround):
-    """An API whose first answers about instances are these errors."""
+class FailingLookupApi(ApiMiddleware):
+    """An API whose first Instance reads raise these errors."""
 
     def __init__(self, api: Api, *errors: ApiError) -> None:
         super().__init__(api)
@@ -50,41 +50,41 @@ class Blind(ApiAround):
         return await super().get(ref)
 
 
-def absent(token: str) -> ApiError:
+def not_found(token: str) -> ApiError:
     return status.not_found(INSTANCES, simulated.instance_name(token))
 
 
-async def failure(call: Awaitable[Any]) -> PortError:
+async def catch_error(call: Awaitable[Any]) -> PortError:
     with pytest.raises(PortError) as caught:
         await call
     return caught.value
 
 
-def refusing(error: PortError) -> SimulatedCloud:
-    api: Any = Refusing(error)
-    over: Api = api
-    return SimulatedCloud(over)
+def cloud_failing_with(error: PortError) -> SimulatedCloud:
+    api: Any = RejectingApi(error)
+    typed_api: Api = api
+    return SimulatedCloud(typed_api)
 
 
 @in_virtual_time
-async def test_an_instance_is_an_api_object_named_after_its_token() -> None:
+async def test_instance_is_api_object_named_after_token() -> None:
     cluster = Cluster()
-    made = await cluster.cloud.create(ASKED)
-    name = simulated.instance_name(ASKED.token)
-    found = cluster.server.get(INSTANCES.ref(name))
+    created = await cluster.cloud.create(REQUEST)
+    name = simulated.instance_name(REQUEST.token)
+    stored = cluster.server.get(INSTANCES.ref(name))
 
-    assert made.provider_id == f"sim:///{made.zone}/{name}"
+    assert created.provider_id == f"sim:///{created.zone}/{name}"
     assert len(name) == len("i-0123456789abcdef0")
-    assert found["spec"]["token"] == ASKED.token
-    assert found["spec"]["labels"] == {"team": "shop"}
-    assert found["spec"]["tags"] == {"a": "b"}
+    assert stored["spec"]["token"] == REQUEST.token
+    assert stored["spec"]["labels"] == {"team": "shop"}
+    assert stored["spec"]["tags"] == {"a": "b"}
 
 
 @in_virtual_time
-async def test_stock_outs_are_read_from_a_config_map() -> None:
+async def test_unavailable_offerings_are_read_from_config_map() -> None:
     cluster = Cluster()
-    first = await cluster.cloud.create(ASKED)
-    ref = SIMULATED_SHELF
+    first = await cluster.cloud.create(REQUEST)
+    ref = SIMULATED_CLOUD_CONFIG
     body = {
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -100,7 +100,7 @@ async def test_stock_outs_are_read_from_a_config_map() -> None:
 
 
 @pytest.mark.parametrize(
-    ("said", "kind"),
+    ("api_error", "kind"),
     [
         (ApiError(429, "TooManyRequests", "slow down", retry_after_s=7.0), "rate-limited"),
         (ApiError(422, "Invalid", "no such field"), "invalid"),
@@ -109,45 +109,47 @@ async def test_stock_outs_are_read_from_a_config_map() -> None:
     ],
 )
 @in_virtual_time
-async def test_what_the_api_refuses_the_cloud_refuses(said: ApiError, kind: str) -> None:
-    error = await failure(refusing(said).create(ASKED))
+async def test_api_errors_map_to_cloud_errors(api_error: ApiError, kind: str) -> None:
+    error = await catch_error(cloud_failing_with(api_error).create(REQUEST))
 
     assert isinstance(error, CloudError)
     assert error.kind == kind
-    assert error.retry_after_s == said.retry_after_s
+    assert error.retry_after_s == api_error.retry_after_s
 
 
 @pytest.mark.parametrize(
-    "said",
+    "api_error",
     [Unreachable("cut off"), ApiError(500, "InternalError", ""), ApiError(504, "Timeout", "")],
 )
 @in_virtual_time
-async def test_after_a_server_error_nobody_knows(said: PortError) -> None:
-    error = await failure(refusing(said).create(ASKED))
+async def test_server_error_makes_launch_outcome_unknown(api_error: PortError) -> None:
+    error = await catch_error(cloud_failing_with(api_error).create(REQUEST))
 
     assert isinstance(error, Unreachable)
 
 
 @pytest.mark.parametrize("code", [403, 404, 500])
 @in_virtual_time
-async def test_what_cannot_be_looked_up_may_have_been_launched(code: int) -> None:
-    """A definite refusal would lead to another token, and to a second instance."""
+async def test_failed_lookup_makes_launch_outcome_unknown(code: int) -> None:
+    """A definite failure would cause a new token, and a second instance."""
     cluster = Cluster()
-    await cluster.cloud.create(ASKED)
-    refused = ApiError(code, "", "no")
-    at_once = SimulatedCloud(Blind(cluster.api, refused))
-    too_late = SimulatedCloud(Blind(cluster.api, absent(ASKED.token), refused))
+    await cluster.cloud.create(REQUEST)
+    api_error = ApiError(code, "", "no")
+    on_lookup = SimulatedCloud(FailingLookupApi(cluster.api, api_error))
+    after_create = SimulatedCloud(
+        FailingLookupApi(cluster.api, not_found(REQUEST.token), api_error)
+    )
 
-    assert isinstance(await failure(at_once.create(ASKED)), Unreachable)
-    assert isinstance(await failure(too_late.create(ASKED)), Unreachable)
+    assert isinstance(await catch_error(on_lookup.create(REQUEST)), Unreachable)
+    assert isinstance(await catch_error(after_create.create(REQUEST)), Unreachable)
 
 
 @in_virtual_time
-async def test_where_the_kind_is_not_served_an_instance_is_not_said_to_be_gone() -> None:
+async def test_unserved_kind_is_not_reported_as_instance_not_found() -> None:
     clock = virtual.VirtualClock()
-    served = [one for one in KINDS.values() if one is not INSTANCES]
-    cloud = SimulatedCloud(DirectApi(Server(clock=clock.wall, resources=served)))
-    error = await failure(cloud.get("sim:///us-east-1a/i-0123456789abcdef0"))
+    served = [resource for resource in KINDS.values() if resource is not INSTANCES]
+    cloud = SimulatedCloud(DirectApi(ApiServer(clock=clock.wall, resources=served)))
+    error = await catch_error(cloud.get("sim:///us-east-1a/i-0123456789abcdef0"))
 
     assert isinstance(error, CloudError)
     assert error.kind == "failed"

@@ -18,7 +18,7 @@ from hack import plan_schema
 from tests.compatibility.record import REQUIRES, new_section
 from unmoor.app.agent.process import AgentTelemetry
 from unmoor.app.cli import main
-from unmoor.app.metric_table import TABLES
+from unmoor.app.metric_table import METRICS_BY_PREFIX
 from unmoor.model.names import SIM_GROUP, WELL_KNOWN_LABELS
 from unmoor.policy.verdict import Reason
 from unmoor.sim.virtual import run
@@ -81,7 +81,7 @@ def crds():
 
 def plan_fields():
     """Every field that a plan can have, whether or not the fixture's plan has it."""
-    section, schema = new_section(), json.loads(plan_schema.text())
+    section, schema = new_section(), json.loads(plan_schema.render_schema())
     _add_schema(section, "Plan", schema, schema["$defs"])
     return section
 
@@ -106,7 +106,7 @@ def _add_schema(section, path, schema, definitions):
 def metrics():
     section = {
         f"{prefix}_{row.name} ({row.kind.value})": set(row.labels)
-        for prefix, rows in TABLES.items()
+        for prefix, rows in METRICS_BY_PREFIX.items()
         for row in rows
     }
     exposition = run(AgentTelemetry().scrape()).decode()
@@ -126,9 +126,9 @@ def labels_and_annotations():
     """Label, annotation, taint and finalizer keys and API versions, by their prefix."""
     section = new_section()
     simulator = "\n".join(path.read_text() for path in (SOURCE / "sim").rglob("*.py"))
-    found = _qualified_names(source_text())
-    found += [name for name in _qualified_names(simulator) if name[0] == SIM_GROUP]
-    for prefix, name in (*found, *(label.split("/") for label in WELL_KNOWN_LABELS)):
+    qualified = _qualified_names(source_text())
+    qualified += [name for name in _qualified_names(simulator) if name[0] == SIM_GROUP]
+    for prefix, name in (*qualified, *(label.split("/") for label in WELL_KNOWN_LABELS)):
         section[prefix].add(name)
     return section
 

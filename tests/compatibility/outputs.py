@@ -81,13 +81,13 @@ def simulations(_release, _directory):
         "demo": ("--pace", "0"),
         "swarm": ("--seeds", "1-1", "--hours", "0.1", "--jobs", "1", "--coverage"),
     }.items():
-        done = subprocess.run(
+        process = subprocess.run(
             [*UNMOOR, command, *arguments, "-o", "json"],
             capture_output=True,
             text=True,
             check=False,
         )
-        add_output(section, command, done.stdout)
+        add_output(section, command, process.stdout)
     return section
 
 
@@ -98,11 +98,11 @@ def live(release, directory):
 
 async def _live(release, directory):
     section = new_section()
-    async with loopback.cluster(directory) as cluster:
-        await cluster.node("a")
-        await cluster.deployment("web", 1)
-        await cluster.until("the pod runs", lambda: cluster.running_on("a"))
-        await cluster.node("b")
+    async with loopback.serve_cluster(directory) as cluster:
+        await cluster.create_node("a")
+        await cluster.create_deployment("web", 1)
+        await cluster.wait_until("the pod runs", lambda: cluster.running_pods("a"))
+        await cluster.create_node("b")
         agent = ("--node-name", "a", "--host-root", directory, "--shutdown-grace-period", "30s")
         for command, arguments in {
             "agent --check-config": agent,

@@ -17,7 +17,7 @@ from click.testing import CliRunner
 import unmoor
 from tests.compatibility import interfaces, outputs, record
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.app.cli import main as cli
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
@@ -26,11 +26,11 @@ from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.model.base import Ref
 from unmoor.model.kinds import KINDS
 from unmoor.model.settings import SETTINGS
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.ports import Query
-from unmoor.sim.gate import Gate
+from unmoor.sim.gate import ApiGate
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
 PYTHON_API = {
     "unmoor": "__version__",
@@ -59,15 +59,15 @@ RUNNING_PHASES = ("Pending", "Launching", "Deleting", "Settling")
 POOL = "karpenter.sh/provisioner-name"
 
 
-def snapshot(world):
+def snapshot(env):
     """Return the cluster as a List with one object on each line."""
     lines = []
     for kind, resource in KINDS.items():
-        for item in world.server.list(resource, Query()).items if kind != "Event" else ():
+        for item in env.server.list(resource, Query()).items if kind != "Event" else ():
             metadata = {k: v for k, v in item["metadata"].items() if k != "managedFields"}
             body = item | {"apiVersion": resource.api_version, "kind": kind, "metadata": metadata}
             lines.append(json.dumps(body, separators=(",", ":"), sort_keys=True))
-    header = f'"kind":"List","apiVersion":"v1","takenAt":"{world.clock.now().wall.isoformat()}"'
+    header = f'"kind":"List","apiVersion":"v1","takenAt":"{env.clock.now().wall.isoformat()}"'
     return f'{{{header},"items":[\n' + ",\n".join(lines) + "\n]}\n"
 
 
@@ -84,43 +84,45 @@ async def write_clusters(release):
     snapshots = {}
 
     def after_call(_call):
-        for item in world.server.list(KINDS["Disruption"], Query()).items:
+        for item in env.server.list(KINDS["Disruption"], Query()).items:
             phase = item.get("status", {}).get("phase", "Pending")
             if phase in RUNNING_PHASES and phase not in snapshots:
-                snapshots[phase] = snapshot(world)
+                snapshots[phase] = snapshot(env)
 
     async def create(*names):
         for body in yaml.safe_load_all(Path(__file__).with_name("cluster.yaml").read_text()):
             metadata = body["metadata"]
             if metadata["name"] in names:
                 ref = Ref(body["kind"], metadata["name"], namespace=metadata.get("namespace", ""))
-                await stage.apply((ref, body))
+                await scenario.apply((ref, body))
 
     async def oversized_node(name, pool):
-        await stage.apply(deployment("filler", pool, cpu="10"))
-        await world.clock.sleep(180)
-        await stage.apply(deployment(name, pool, replicas=2))
-        await stage.delete(Ref("Deployment", "filler", namespace="default"))
-        await world.clock.sleep(180)
+        await scenario.apply(deployment("filler", pool, cpu="10"))
+        await env.clock.sleep(180)
+        await scenario.apply(deployment(name, pool, replicas=2))
+        await scenario.delete(Ref("Deployment", "filler", namespace="default"))
+        await env.clock.sleep(180)
 
     async def patch(pool, body):
-        await world.api.patch(Ref("Provisioner", pool), body)
-        await world.clock.sleep(600)
+        await env.api.patch(Ref("Provisioner", pool), body)
+        await env.clock.sleep(600)
 
     consolidate = {"spec": {"consolidation": {"enabled": True}}}
-    async with World(1, cloud=SimulatedCloud, types={t.name: t for t in ec2_types()}) as world:
-        controller = Process(world, Options(lease=None), api=Gate(world.api, after=after_call))
-        stage = Stage(world.api, world.clock, world.cloud, controller, None)
-        await stage.apply(objects.namespace("karpenter"), objects.namespace("batch"))
+    async with Environment(1, cloud=SimulatedCloud, types={t.name: t for t in ec2_types()}) as env:
+        controller = ControllerProcess(
+            env, OperatorOptions(lease=None), api=ApiGate(env.api, after=after_call)
+        )
+        scenario = ScenarioCluster(env.api, env.clock, env.cloud, controller, None)
+        await scenario.apply(objects.namespace("karpenter"), objects.namespace("batch"))
         await create("karpenter-global-settings", "minimal", "web")
         await controller.start()
         await oversized_node("web", "web")
         await patch("web", consolidate)
 
         await create("full", "custom")
-        await stage.apply(
+        await scenario.apply(
             deployment("batch", "custom", annotations={"karpenter.sh/do-not-evict": "true"}),
-            objects.budget("batch", namespace="batch", app="batch", maxUnavailable=0),
+            objects.pdb("batch", namespace="batch", app="batch", maxUnavailable=0),
             deployment("unschedulable", "missing"),
         )
         await oversized_node("shop", "full")
@@ -128,11 +130,11 @@ async def write_clusters(release):
         await patch("full", consolidate | observe)
         await patch("full", {"spec": {"consolidation": None}})
         await patch("full", consolidate)
-        snapshots["Idle"] = snapshot(world)
+        snapshots["Idle"] = snapshot(env)
 
         await controller.stop()
         await patch("full", {"metadata": {"annotations": {"unmoor.dev/observe": None}}})
-        final = snapshot(world)
+        final = snapshot(env)
     for name in (*RUNNING_PHASES, "Idle"):
         (release / f"cluster-{name.lower()}.json").write_text(snapshots[name])
     return final
@@ -158,8 +160,8 @@ def event_reasons():
         values += call.args[positions[name] :][:1] if name in positions else []
     text = " ".join(map(ast.unparse, values))
     constants = re.findall(r'^([A-Z_]+) = "(\w+)"', interfaces.source_text(), re.MULTILINE)
-    found = {value for name, value in constants if re.search(rf"(?<![.\w]){name}\b", text)}
-    return found | set(re.findall(r"'(\w+)'", text))
+    reasons = {value for name, value in constants if re.search(rf"(?<![.\w]){name}\b", text)}
+    return reasons | set(re.findall(r"'(\w+)'", text))
 
 
 def main():

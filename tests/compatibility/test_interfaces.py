@@ -64,8 +64,8 @@ def test_the_public_modules_are_documented(release):
 @each_release
 def test_settings_are_still_read_and_changed_defaults_are_documented(release):
     defaults = settings.read({})
-    for key, words in record.read(release / "settings.txt").items():
-        value, errors = settings.read({key: " ".join(words)} if words else {})
+    for key, default_parts in record.read(release / "settings.txt").items():
+        value, errors = settings.read({key: " ".join(default_parts)} if default_parts else {})
 
         assert errors == (), key
         assert value == defaults[0] or f"`{key}`" in PAGE.read_text(), f"{key}: new default"

@@ -10,37 +10,43 @@ import pytest
 from tests.compatibility.outputs import invoke
 from tests.compatibility.record import RELEASES
 from unmoor.app.applying import plan_file
-from unmoor.app.applying.run import Run
-from unmoor.app.applying.target import Target
+from unmoor.app.applying.run import PlanRunner
+from unmoor.app.applying.target import TargetCluster
 from unmoor.app.replay.world import Restored
-from unmoor.app.survey import Options, from_files
+from unmoor.app.survey import SnapshotOptions, from_files
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.host.state_file import StateFile
-from unmoor.lifecycle.planning.applying import Mode
+from unmoor.lifecycle.planning.applying import ApplyMode
 from unmoor.model.base import Ref
 from unmoor.model.kinds import KINDS
 from unmoor.runtime import controller
 from unmoor.runtime.ports import Query
-from unmoor.sim.gate import Gate
+from unmoor.sim.gate import ApiGate
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
 pytestmark = pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 
 RUNNING = ("pending", "launching", "deleting", "settling")
 PHASES = ("Pending", "Launching", "Deleting", "Settling", "Succeeded")
-OUR_KINDS = ("Provisioner", "AWSNodeTemplate", "Machine", "Disruption")
+CUSTOM_KINDS = ("Provisioner", "AWSNodeTemplate", "Machine", "Disruption")
 OBSERVED_S = 600
 """Long enough for several drift polls."""
 
 
-def lost(stored, loaded, path=""):
+def find_lost_paths(stored, loaded, path=""):
     """Return the paths of the values in ``stored`` that ``loaded`` lacks or has changed."""
     if isinstance(stored, dict) and isinstance(loaded, dict):
-        return [p for k, v in stored.items() for p in lost(v, loaded.get(k), f"{path}.{k}")]
+        return [
+            p for k, v in stored.items() for p in find_lost_paths(v, loaded.get(k), f"{path}.{k}")
+        ]
     if isinstance(stored, list) and isinstance(loaded, list) and len(stored) == len(loaded):
-        return [p for pair in zip(stored, loaded, strict=True) for p in lost(*pair, f"{path}[]")]
+        return [
+            p
+            for pair in zip(stored, loaded, strict=True)
+            for p in find_lost_paths(*pair, f"{path}[]")
+        ]
     return [] if stored == loaded or (not stored and loaded is None) else [path]
 
 
@@ -52,31 +58,31 @@ def by_name(items, kind):
     return {item["metadata"]["name"]: item for item in items if item["kind"] == kind}
 
 
-def listed(world, kind):
-    items = world.server.list(KINDS[kind], Query()).items
+def list_by_name(env, kind):
+    items = env.server.list(KINDS[kind], Query()).items
     return {item["metadata"]["name"]: item for item in items}
 
 
-def phase_of(disruption):
+def get_phase(disruption):
     return disruption.get("status", {}).get("phase", "Pending")
 
 
 @asynccontextmanager
-async def restored(cluster):
+async def restore_cluster(cluster):
     """The stored objects in an API server with today's CRDs, at the time that they were saved."""
     types = {instance_type.name: instance_type for instance_type in ec2_types()}
     epoch = datetime.fromisoformat(cluster["takenAt"])
-    world = World(2, cloud=SimulatedCloud, types=types, epoch=epoch)
+    env = Environment(2, cloud=SimulatedCloud, types=types, epoch=epoch)
     for item in sorted(cluster["items"], key=lambda item: item["kind"] != "Namespace"):
         metadata = item["metadata"]
         ref = Ref(item["kind"], metadata["name"], namespace=metadata.get("namespace", ""))
-        if not world.server.has(ref):
-            assert lost(item, world.server.restore(ref, item)) in (
+        if not env.server.has(ref):
+            assert find_lost_paths(item, env.server.restore(ref, item)) in (
                 [],
                 [".metadata.resourceVersion"],
             )
-    async with world:
-        yield world
+    async with env:
+        yield env
 
 
 async def upgrade(cluster):
@@ -84,42 +90,46 @@ async def upgrade(cluster):
     phases, drifted = {}, set()
 
     def after_call(_call):
-        for name, disruption in listed(world, "Disruption").items():
-            phases.setdefault(name, []).append(phase_of(disruption))
-        for name, machine in listed(world, "Machine").items():
+        for name, disruption in list_by_name(env, "Disruption").items():
+            phases.setdefault(name, []).append(get_phase(disruption))
+        for name, machine in list_by_name(env, "Machine").items():
             conditions = machine.get("status", {}).get("conditions", ())
             drifted.update(name for c in conditions if c["type"] == "MachineDrifted")
 
-    async with restored(cluster) as world:
-        process = Process(
-            world, controller.Options(lease=None), api=Gate(world.api, after=after_call)
+    async with restore_cluster(cluster) as env:
+        process = ControllerProcess(
+            env, controller.OperatorOptions(lease=None), api=ApiGate(env.api, after=after_call)
         )
         await process.start()
-        await world.clock.sleep(OBSERVED_S)
+        await env.clock.sleep(OBSERVED_S)
         await process.stop()
-        return {kind: listed(world, kind) for kind in (*OUR_KINDS, "Instance")}, phases, drifted
+        return (
+            {kind: list_by_name(env, kind) for kind in (*CUSTOM_KINDS, "Instance")},
+            phases,
+            drifted,
+        )
 
 
 @pytest.mark.parametrize("state", [*RUNNING, "idle"])
 def test_custom_resources_decode_whole(release, state):
     items = json.loads((release / f"cluster-{state}.json").read_text())["items"]
-    for kind in OUR_KINDS:
+    for kind in CUSTOM_KINDS:
         assert by_name(items, kind)
         for item in by_name(items, kind).values():
             stored = {key: item[key] for key in ("spec", "status") if key in item}
 
-            assert lost(stored, as_json(msgspec.convert(item, KINDS[kind].type))) == []
+            assert find_lost_paths(stored, as_json(msgspec.convert(item, KINDS[kind].type))) == []
 
 
 def test_an_upgrade_drifts_no_machine_and_changes_no_record(release):
     cluster = json.loads((release / "cluster-idle.json").read_text())
     disruptions = by_name(cluster["items"], "Disruption")
-    assert set(map(phase_of, disruptions.values())) == {"Observed", "Succeeded", "Cancelled"}
+    assert set(map(get_phase, disruptions.values())) == {"Observed", "Succeeded", "Cancelled"}
 
     after, _, drifted = run(upgrade(cluster))
 
     assert drifted == set()
-    for kind in OUR_KINDS:
+    for kind in CUSTOM_KINDS:
         before = by_name(cluster["items"], kind)
         assert after[kind].keys() == before.keys()
         for name, item in before.items():
@@ -143,7 +153,7 @@ def test_an_edit_after_the_upgrade_still_drifts_the_stored_machines(release):
 def test_a_running_disruption_continues_where_it_was(release, state):
     cluster = json.loads((release / f"cluster-{state}.json").read_text())
     ((name, before),) = by_name(cluster["items"], "Disruption").items()
-    assert phase_of(before).lower() == state
+    assert get_phase(before).lower() == state
 
     after, phases, drifted = run(upgrade(cluster))
 
@@ -164,11 +174,14 @@ def test_a_running_disruption_continues_where_it_was(release, state):
 def test_the_dump_loads_whole(release):
     dump = json.loads((release / "dump.json").read_text())
 
-    survey = from_files([release / "dump.json"])
+    snapshot = from_files([release / "dump.json"])
 
-    assert (survey.is_safe, survey.left_out, survey.unread) == (True, (), ())
-    assert survey.moment.wall == datetime.fromisoformat(dump["unmoor"]["takenAt"])
-    assert lost(dump, json.loads(invoke("dump", "-", "--from", release / "dump.json"))) == []
+    assert (snapshot.is_safe, snapshot.left_out, snapshot.unread) == (True, (), ())
+    assert snapshot.moment.wall == datetime.fromisoformat(dump["unmoor"]["takenAt"])
+    assert (
+        find_lost_paths(dump, json.loads(invoke("dump", "-", "--from", release / "dump.json")))
+        == []
+    )
 
 
 def test_the_dump_has_the_same_plan(release):
@@ -182,16 +195,20 @@ def test_the_dump_has_the_same_plan(release):
 
 def test_the_plan_file_loads_whole_and_is_applied(release):
     text = (release / "plan.json").read_bytes()
-    plan = plan_file.read(text, "plan.json")
-    assert lost(json.loads(text), as_json(plan)) == []
+    plan = plan_file.read_plan(text, "plan.json")
+    assert find_lost_paths(json.loads(text), as_json(plan)) == []
 
     async def apply():
-        survey = from_files([release / "dump.json"], Options(keeps_raw=True))
-        async with Restored(survey, settings={"unmoor.applyOnly": "true"}) as world:
-            process = world.unmoor()
+        snapshot = from_files([release / "dump.json"], SnapshotOptions(keeps_raw=True))
+        async with Restored(snapshot, settings={"unmoor.applyOnly": "true"}) as env:
+            process = env.unmoor()
             await process.start()
-            await world.clock.sleep(60)
-            applying = Run(Target(world.api, world.clock, Options(), print), plan, Mode.CONTROLLER)
+            await env.clock.sleep(60)
+            applying = PlanRunner(
+                TargetCluster(env.api, env.clock, SnapshotOptions(), print),
+                plan,
+                ApplyMode.CONTROLLER,
+            )
             await applying.apply(1800)
             await process.stop()
             return as_json(applying.results)

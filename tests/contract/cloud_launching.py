@@ -1,4 +1,4 @@
-"""What every cloud must do when it is asked for a machine."""
+"""Cloud provider contract: launching instances."""
 
 from __future__ import annotations
 
@@ -8,222 +8,231 @@ import msgspec
 
 from tests.contract.cloud_port import (
     ON_DEMAND,
-    Ground,
+    CloudEnv,
     case,
+    expect_cloud_error,
     identity,
-    listed,
-    refused,
+    list_provider_ids,
     request,
-    until,
+    wait_for_state,
 )
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceState
 
-# -------------------------------------------------------------------------------------- launching
+# Launching
 
 
 @case
-async def it_launches_what_was_asked_for(ground: Ground) -> None:
-    asked = request(ground)
-    made = await ground.cloud.create(asked)
+async def launches_requested_instance(env: CloudEnv) -> None:
+    launch_request = request(env)
+    instance = await env.cloud.create(launch_request)
 
-    assert (made.token, made.cluster, made.machine) == (asked.token, ground.cluster, "worker-1")
-    assert made.provider_id.startswith(f"{ground.cloud.scheme}:///")
-    assert made.state in {InstanceState.PENDING, InstanceState.RUNNING}
-
-
-@case
-async def the_same_token_is_the_same_instance(ground: Ground) -> None:
-    asked = request(ground)
-    made = await ground.cloud.create(asked)
-
-    assert identity(await ground.cloud.create(asked)) == identity(made)
-    assert await listed(ground) == [made.provider_id]
+    assert (instance.token, instance.cluster, instance.machine) == (
+        launch_request.token,
+        env.cluster,
+        "worker-1",
+    )
+    assert instance.provider_id.startswith(f"{env.cloud.scheme}:///")
+    assert instance.state in {InstanceState.PENDING, InstanceState.RUNNING}
 
 
 @case
-async def the_same_token_five_times_at_once_is_one_instance(ground: Ground) -> None:
-    asked = request(ground)
-    made = await asyncio.gather(*(ground.cloud.create(asked) for _ in range(5)))
+async def create_is_idempotent_by_token(env: CloudEnv) -> None:
+    launch_request = request(env)
+    instance = await env.cloud.create(launch_request)
 
-    assert len({identity(one) for one in made}) == 1
-    assert len(await listed(ground)) == 1
+    assert identity(await env.cloud.create(launch_request)) == identity(instance)
+    assert await list_provider_ids(env) == [instance.provider_id]
 
 
 @case
-async def a_token_keeps_its_instance_even_if_other_things_are_asked(ground: Ground) -> None:
-    asked = request(ground, ON_DEMAND)
-    made = await ground.cloud.create(asked)
+async def concurrent_creates_with_same_token_launch_once(env: CloudEnv) -> None:
+    launch_request = request(env)
+    instances = await asyncio.gather(*(env.cloud.create(launch_request) for _ in range(5)))
+
+    assert len({identity(instance) for instance in instances}) == 1
+    assert len(await list_provider_ids(env)) == 1
+
+
+@case
+async def same_token_ignores_changed_requirements(env: CloudEnv) -> None:
+    launch_request = request(env, ON_DEMAND)
+    instance = await env.cloud.create(launch_request)
     spot = (names.CAPACITY_TYPE, "In", (names.SPOT,))
-    again = await ground.cloud.create(msgspec.structs.replace(asked, requirements=(spot,)))
+    again = await env.cloud.create(msgspec.structs.replace(launch_request, requirements=(spot,)))
 
-    assert identity(again) == identity(made)
+    assert identity(again) == identity(instance)
 
 
 @case
-async def another_token_is_another_instance(ground: Ground) -> None:
-    first = await ground.cloud.create(request(ground))
-    second = await ground.cloud.create(request(ground))
+async def different_tokens_launch_different_instances(env: CloudEnv) -> None:
+    first = await env.cloud.create(request(env))
+    second = await env.cloud.create(request(env))
 
     assert first.provider_id != second.provider_id
 
 
 @case
-async def a_token_does_not_bring_a_terminated_instance_back(ground: Ground) -> None:
-    asked = request(ground)
-    made = await ground.cloud.create(asked)
-    await ground.cloud.terminate(made.provider_id)
-    await until(ground, made.provider_id, InstanceState.TERMINATED)
-    again = await ground.cloud.create(asked)
+async def same_token_does_not_relaunch_terminated_instance(env: CloudEnv) -> None:
+    launch_request = request(env)
+    instance = await env.cloud.create(launch_request)
+    await env.cloud.terminate(instance.provider_id)
+    await wait_for_state(env, instance.provider_id, InstanceState.TERMINATED)
+    again = await env.cloud.create(launch_request)
 
-    assert again.provider_id == made.provider_id
-    assert again.state.is_going
-
-
-@case
-async def it_launches_in_the_zone_that_is_asked_for(ground: Ground) -> None:
-    for zone in ground.zones:
-        made = await ground.cloud.create(request(ground, (names.ZONE, "In", (zone,))))
-        assert made.zone == zone
+    assert again.provider_id == instance.provider_id
+    assert again.state.is_terminating
 
 
 @case
-async def it_launches_spot_where_spot_is_asked_for(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground, (names.CAPACITY_TYPE, "In", (names.SPOT,))))
-
-    assert made.capacity_type == names.SPOT
-
-
-@case
-async def it_launches_the_architecture_that_is_asked_for(ground: Ground) -> None:
-    arch = {one.name: one.arch for one in await ground.cloud.instance_types()}
-    for wanted in ("amd64", "arm64"):
-        made = await ground.cloud.create(request(ground, (names.ARCH, "In", (wanted,))))
-        assert arch[made.instance_type] == wanted
+async def launches_in_requested_zone(env: CloudEnv) -> None:
+    for zone in env.zones:
+        instance = await env.cloud.create(request(env, (names.ZONE, "In", (zone,))))
+        assert instance.zone == zone
 
 
 @case
-async def it_launches_the_type_that_is_asked_for(ground: Ground) -> None:
-    wanted = (await ground.cloud.instance_types())[-1].name
-    made = await ground.cloud.create(request(ground, (names.INSTANCE_TYPE, "In", (wanted,))))
+async def launches_spot_when_required(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env, (names.CAPACITY_TYPE, "In", (names.SPOT,))))
 
-    assert made.instance_type == wanted
+    assert instance.capacity_type == names.SPOT
 
 
 @case
-async def it_never_launches_what_is_excluded(ground: Ground) -> None:
-    first = await ground.cloud.create(request(ground))
-    second = await ground.cloud.create(
-        request(ground, (names.INSTANCE_TYPE, "NotIn", (first.instance_type,)))
+async def launches_requested_architecture(env: CloudEnv) -> None:
+    arch = {
+        instance_type.name: instance_type.arch for instance_type in await env.cloud.instance_types()
+    }
+    for required_arch in ("amd64", "arm64"):
+        instance = await env.cloud.create(request(env, (names.ARCH, "In", (required_arch,))))
+        assert arch[instance.instance_type] == required_arch
+
+
+@case
+async def launches_requested_instance_type(env: CloudEnv) -> None:
+    type_name = (await env.cloud.instance_types())[-1].name
+    instance = await env.cloud.create(request(env, (names.INSTANCE_TYPE, "In", (type_name,))))
+
+    assert instance.instance_type == type_name
+
+
+@case
+async def never_launches_excluded_instance_type(env: CloudEnv) -> None:
+    first = await env.cloud.create(request(env))
+    second = await env.cloud.create(
+        request(env, (names.INSTANCE_TYPE, "NotIn", (first.instance_type,)))
     )
 
     assert second.instance_type != first.instance_type
 
 
 @case
-async def it_launches_what_is_large_enough(ground: Ground) -> None:
-    wanted = {"cpu": 7000, "memory": 20 * 2**30, "pods": 20}
-    made = await ground.cloud.create(request(ground, requests=wanted))
+async def launched_instance_fits_requests(env: CloudEnv) -> None:
+    requests = {"cpu": 7000, "memory": 20 * 2**30, "pods": 20}
+    instance = await env.cloud.create(request(env, requests=requests))
 
-    assert resources.fits(wanted, made.allocatable)
+    assert resources.fits(requests, instance.allocatable)
 
 
 @case
-async def it_launches_the_cheapest_that_is_large_enough(ground: Ground) -> None:
-    wanted = {"cpu": 3000, "memory": 2**30, "pods": 10}
-    made = await ground.cloud.create(request(ground, ON_DEMAND, requests=wanted))
+async def launches_cheapest_offering_that_fits(env: CloudEnv) -> None:
+    requests = {"cpu": 3000, "memory": 2**30, "pods": 10}
+    instance = await env.cloud.create(request(env, ON_DEMAND, requests=requests))
     prices = {
-        (one.name, offering.zone): offering.price_usd_per_h
-        for one in await ground.cloud.instance_types()
-        for offering in one.offerings
-        if offering.capacity_type == names.ON_DEMAND and resources.fits(wanted, one.allocatable)
+        (instance_type.name, offering.zone): offering.price_usd_per_h
+        for instance_type in await env.cloud.instance_types()
+        for offering in instance_type.offerings
+        if offering.capacity_type == names.ON_DEMAND
+        and resources.fits(requests, instance_type.allocatable)
     }
-    known = [price for price in prices.values() if price is not None]
+    known_prices = [price for price in prices.values() if price is not None]
 
-    assert prices[made.instance_type, made.zone] == min(known)
-    assert made.price_usd_per_h in {None, min(known)}, "a cloud may not know"
+    assert prices[instance.instance_type, instance.zone] == min(known_prices)
+    assert instance.price_usd_per_h in {None, min(known_prices)}, "a cloud may not know"
 
 
 @case
-async def what_is_nowhere_on_sale_is_invalid(ground: Ground) -> None:
-    error = await refused(
-        ground.cloud.create(request(ground, (names.INSTANCE_TYPE, "In", ("m5.gigantic",))))
+async def unknown_instance_type_is_invalid(env: CloudEnv) -> None:
+    error = await expect_cloud_error(
+        env.cloud.create(request(env, (names.INSTANCE_TYPE, "In", ("m5.gigantic",))))
     )
 
     assert error.kind == "invalid"
-    assert await listed(ground) == []
+    assert await list_provider_ids(env) == []
 
 
 @case
-async def what_fits_nowhere_is_invalid(ground: Ground) -> None:
-    error = await refused(ground.cloud.create(request(ground, requests={"cpu": 10**9})))
+async def oversized_request_is_invalid(env: CloudEnv) -> None:
+    error = await expect_cloud_error(env.cloud.create(request(env, requests={"cpu": 10**9})))
 
     assert error.kind == "invalid"
-    assert await listed(ground) == []
+    assert await list_provider_ids(env) == []
 
 
 @case
-async def a_requirement_that_means_nothing_is_invalid(ground: Ground) -> None:
-    error = await refused(ground.cloud.create(request(ground, (names.ZONE, "Sounds", ("good",)))))
+async def unknown_operator_is_invalid(env: CloudEnv) -> None:
+    error = await expect_cloud_error(
+        env.cloud.create(request(env, (names.ZONE, "Sounds", ("good",))))
+    )
 
     assert error.kind == "invalid"
 
 
-# ------------------------------------------------------------------------------------- stock-outs
+# Insufficient capacity
 
 
 @case
-async def sold_out_everywhere_is_insufficient_capacity(ground: Ground) -> None:
-    await ground.sell_out("*", "*", "*")
-    error = await refused(ground.cloud.create(request(ground)))
+async def no_available_offering_is_insufficient_capacity(env: CloudEnv) -> None:
+    await env.make_unavailable("*", "*", "*")
+    error = await expect_cloud_error(env.cloud.create(request(env)))
 
     assert error.kind == "insufficient-capacity"
-    assert await listed(ground) == []
+    assert await list_provider_ids(env) == []
 
 
 @case
-async def what_is_sold_out_is_named(ground: Ground) -> None:
-    here = (names.ZONE, "In", ground.zones[:1])
-    await ground.sell_out("*", ground.zones[0], names.SPOT)
-    error = await refused(
-        ground.cloud.create(request(ground, here, (names.CAPACITY_TYPE, "In", (names.SPOT,))))
+async def capacity_error_lists_unavailable_offerings(env: CloudEnv) -> None:
+    first_zone = (names.ZONE, "In", env.zones[:1])
+    await env.make_unavailable("*", env.zones[0], names.SPOT)
+    error = await expect_cloud_error(
+        env.cloud.create(request(env, first_zone, (names.CAPACITY_TYPE, "In", (names.SPOT,))))
     )
 
     assert len(error.sold_out) > 0
-    assert {one.zone for one in error.sold_out} == {ground.zones[0]}
-    assert {one.capacity_type for one in error.sold_out} == {names.SPOT}
+    assert {offering.zone for offering in error.sold_out} == {env.zones[0]}
+    assert {offering.capacity_type for offering in error.sold_out} == {names.SPOT}
 
 
 @case
-async def sold_out_in_one_zone_means_another_zone(ground: Ground) -> None:
-    await ground.sell_out("*", ground.zones[0], "*")
-    anywhere = (names.ZONE, "In", ground.zones[:2])
-    made = await ground.cloud.create(request(ground, anywhere))
+async def falls_back_to_another_zone(env: CloudEnv) -> None:
+    await env.make_unavailable("*", env.zones[0], "*")
+    either_zone = (names.ZONE, "In", env.zones[:2])
+    instance = await env.cloud.create(request(env, either_zone))
 
-    assert made.zone == ground.zones[1]
-
-
-@case
-async def sold_out_as_spot_means_on_demand(ground: Ground) -> None:
-    await ground.sell_out("*", "*", names.SPOT)
-
-    assert (await ground.cloud.create(request(ground))).capacity_type == names.ON_DEMAND
+    assert instance.zone == env.zones[1]
 
 
 @case
-async def a_refused_token_may_be_used_again(ground: Ground) -> None:
-    asked = request(ground)
-    await ground.sell_out("*", "*", "*")
-    await refused(ground.cloud.create(asked))
-    await ground.restock()
+async def falls_back_from_spot_to_on_demand(env: CloudEnv) -> None:
+    await env.make_unavailable("*", "*", names.SPOT)
 
-    assert (await ground.cloud.create(asked)).token == asked.token
+    assert (await env.cloud.create(request(env))).capacity_type == names.ON_DEMAND
 
 
 @case
-async def a_stock_out_does_not_touch_what_is_there(ground: Ground) -> None:
-    asked = request(ground)
-    made = await ground.cloud.create(asked)
-    await ground.sell_out("*", "*", "*")
+async def token_of_failed_launch_is_reusable(env: CloudEnv) -> None:
+    launch_request = request(env)
+    await env.make_unavailable("*", "*", "*")
+    await expect_cloud_error(env.cloud.create(launch_request))
+    await env.restore_capacity()
 
-    assert identity(await ground.cloud.create(asked)) == identity(made)
+    assert (await env.cloud.create(launch_request)).token == launch_request.token
+
+
+@case
+async def capacity_shortage_does_not_affect_existing_token(env: CloudEnv) -> None:
+    launch_request = request(env)
+    instance = await env.cloud.create(launch_request)
+    await env.make_unavailable("*", "*", "*")
+
+    assert identity(await env.cloud.create(launch_request)) == identity(instance)

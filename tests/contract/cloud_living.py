@@ -1,260 +1,276 @@
-"""What every cloud must tell about a machine, and how it ends."""
+"""Cloud provider contract: reading, listing and terminating instances, and discovery."""
 
 from __future__ import annotations
 
 import msgspec
 
 from tests.contract.cloud_port import (
-    Ground,
+    CloudEnv,
     case,
     eventually,
+    expect_cloud_error,
+    get_state,
     identity,
-    listed,
-    refused,
+    list_provider_ids,
     request,
-    state_of,
-    until,
+    wait_for_state,
 )
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceState
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 from unmoor.runtime.ports import CloudError
 
-# ---------------------------------------------------------------------------------------- reading
+# Reading
 
 
 @case
-async def get_tells_the_same_as_create(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
+async def get_matches_create(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
 
-    assert identity(await ground.cloud.get(made.provider_id)) == identity(made)
+    assert identity(await env.cloud.get(instance.provider_id)) == identity(instance)
 
 
 @case
-async def an_instance_comes_to_run(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    await until(ground, made.provider_id, InstanceState.RUNNING)
-    running = await ground.cloud.get(made.provider_id)
+async def instance_reaches_running(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    await wait_for_state(env, instance.provider_id, InstanceState.RUNNING)
+    running = await env.cloud.get(instance.provider_id)
 
     assert running.launched_at is not None
-    assert identity(running) == identity(made)
+    assert identity(running) == identity(instance)
 
 
 @case
-async def an_instance_nobody_made_is_not_found(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    error = await refused(ground.cloud.get(made.provider_id[:-4] + "0000"))
+async def unknown_instance_is_not_found(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    error = await expect_cloud_error(env.cloud.get(instance.provider_id[:-4] + "0000"))
 
     assert error.kind == "not-found"
 
 
 @case
-async def an_instance_is_not_in_another_zone(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground, (names.ZONE, "In", ground.zones[:1])))
-    elsewhere = made.provider_id.replace(ground.zones[0], ground.zones[1])
-    error = await refused(ground.cloud.get(elsewhere))
+async def provider_id_with_wrong_zone_is_not_found(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env, (names.ZONE, "In", env.zones[:1])))
+    wrong_zone_id = instance.provider_id.replace(env.zones[0], env.zones[1])
+    error = await expect_cloud_error(env.cloud.get(wrong_zone_id))
 
     assert error.kind == "not-found"
 
 
 @case
-async def what_is_no_provider_id_is_invalid(ground: Ground) -> None:
-    for text in ("", "nonsense", f"{ground.cloud.scheme}:///", "other:///zone/i-1"):
-        assert (await refused(ground.cloud.get(text))).kind == "invalid"
-        assert (await refused(ground.cloud.terminate(text))).kind == "invalid"
+async def malformed_provider_id_is_invalid(env: CloudEnv) -> None:
+    for text in ("", "nonsense", f"{env.cloud.scheme}:///", "other:///zone/i-1"):
+        assert (await expect_cloud_error(env.cloud.get(text))).kind == "invalid"
+        assert (await expect_cloud_error(env.cloud.terminate(text))).kind == "invalid"
 
 
 @case
-async def it_tells_what_a_machine_has(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    types = {one.name: one for one in await ground.cloud.instance_types()}
-    one = types[made.instance_type]
+async def instance_reports_capacity_and_allocatable(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    types = {
+        instance_type.name: instance_type for instance_type in await env.cloud.instance_types()
+    }
+    instance_type = types[instance.instance_type]
 
-    assert made.capacity == dict(one.capacity)
-    assert made.allocatable == dict(one.allocatable)
-
-
-@case
-async def it_tells_which_labels_the_node_will_have(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-
-    assert made.labels[names.ZONE] == made.zone
-    assert made.labels[names.CAPACITY_TYPE] == made.capacity_type
-    assert made.labels[names.INSTANCE_TYPE] == made.instance_type
-    assert made.labels["team"] == "shop"
+    assert instance.capacity == dict(instance_type.capacity)
+    assert instance.allocatable == dict(instance_type.allocatable)
 
 
 @case
-async def a_cluster_lists_its_own_instances_only(ground: Ground) -> None:
-    other = f"{ground.cluster}-other"
-    mine = [await ground.cloud.create(request(ground)) for _ in range(3)]
-    foreign = await ground.cloud.create(request(ground, cluster=other))
+async def instance_reports_node_labels(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
 
-    assert sorted(await listed(ground)) == sorted(one.provider_id for one in mine)
-    assert [one.provider_id for one in await ground.cloud.list(other)] == [foreign.provider_id]
-
-
-@case
-async def an_unknown_cluster_has_no_instances(ground: Ground) -> None:
-    await ground.cloud.create(request(ground))
-
-    assert await ground.cloud.list(f"{ground.cluster}-nobody") == ()
+    assert instance.labels[names.ZONE] == instance.zone
+    assert instance.labels[names.CAPACITY_TYPE] == instance.capacity_type
+    assert instance.labels[names.INSTANCE_TYPE] == instance.instance_type
+    assert instance.labels["team"] == "shop"
 
 
 @case
-async def a_cluster_may_have_any_name(ground: Ground) -> None:
-    odd = f"{ground.cluster} of Mr. O'Neill / " + "x" * 80
-    made = await ground.cloud.create(request(ground, cluster=odd))
+async def list_is_scoped_to_cluster(env: CloudEnv) -> None:
+    other = f"{env.cluster}-other"
+    own_instances = [await env.cloud.create(request(env)) for _ in range(3)]
+    foreign = await env.cloud.create(request(env, cluster=other))
 
-    assert [one.provider_id for one in await ground.cloud.list(odd)] == [made.provider_id]
-
-
-# ------------------------------------------------------------------------------------------ ending
-
-
-@case
-async def a_terminated_instance_goes(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    await until(ground, made.provider_id, InstanceState.RUNNING)
-    await ground.cloud.terminate(made.provider_id)
-
-    assert (await state_of(ground, made.provider_id)).is_going
-    await until(ground, made.provider_id, InstanceState.TERMINATED)
+    assert sorted(await list_provider_ids(env)) == sorted(
+        listed_instance.provider_id for listed_instance in own_instances
+    )
+    assert [listed_instance.provider_id for listed_instance in await env.cloud.list(other)] == [
+        foreign.provider_id
+    ]
 
 
 @case
-async def an_instance_may_be_terminated_before_it_runs(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    await ground.cloud.terminate(made.provider_id)
+async def unknown_cluster_has_no_instances(env: CloudEnv) -> None:
+    await env.cloud.create(request(env))
 
-    await until(ground, made.provider_id, InstanceState.TERMINATED)
+    assert await env.cloud.list(f"{env.cluster}-nobody") == ()
 
 
 @case
-async def it_may_be_told_to_go_twice(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    await ground.cloud.terminate(made.provider_id)
+async def any_cluster_name_is_accepted(env: CloudEnv) -> None:
+    odd_name = f"{env.cluster} of Mr. O'Neill / " + "x" * 80
+    instance = await env.cloud.create(request(env, cluster=odd_name))
+
+    assert [listed_instance.provider_id for listed_instance in await env.cloud.list(odd_name)] == [
+        instance.provider_id
+    ]
+
+
+# Termination
+
+
+@case
+async def terminated_instance_shuts_down(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    await wait_for_state(env, instance.provider_id, InstanceState.RUNNING)
+    await env.cloud.terminate(instance.provider_id)
+
+    assert (await get_state(env, instance.provider_id)).is_terminating
+    await wait_for_state(env, instance.provider_id, InstanceState.TERMINATED)
+
+
+@case
+async def pending_instance_can_be_terminated(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    await env.cloud.terminate(instance.provider_id)
+
+    await wait_for_state(env, instance.provider_id, InstanceState.TERMINATED)
+
+
+@case
+async def terminate_is_idempotent(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    await env.cloud.terminate(instance.provider_id)
     try:
-        await ground.cloud.terminate(made.provider_id)
+        await env.cloud.terminate(instance.provider_id)
     except CloudError as error:
         if error.kind != "not-found":
             raise
 
 
 @case
-async def what_is_gone_cannot_be_terminated(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    await ground.cloud.terminate(made.provider_id)
-    await until(ground, made.provider_id, InstanceState.TERMINATED)
+async def terminating_terminated_instance_is_not_found(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    await env.cloud.terminate(instance.provider_id)
+    await wait_for_state(env, instance.provider_id, InstanceState.TERMINATED)
 
-    assert (await refused(ground.cloud.terminate(made.provider_id))).kind == "not-found"
+    assert (await expect_cloud_error(env.cloud.terminate(instance.provider_id))).kind == "not-found"
 
 
 @case
-async def what_never_was_cannot_be_terminated(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    error = await refused(ground.cloud.terminate(made.provider_id[:-4] + "0000"))
+async def terminating_unknown_instance_is_not_found(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    error = await expect_cloud_error(env.cloud.terminate(instance.provider_id[:-4] + "0000"))
 
     assert error.kind == "not-found"
 
 
 @case
-async def a_terminated_instance_is_not_listed_as_if_it_were_there(ground: Ground) -> None:
-    kept, made = [await ground.cloud.create(request(ground)) for _ in range(2)]
-    await ground.cloud.terminate(made.provider_id)
+async def terminated_instance_is_not_listed_as_live(env: CloudEnv) -> None:
+    kept, instance = [await env.cloud.create(request(env)) for _ in range(2)]
+    await env.cloud.terminate(instance.provider_id)
 
-    async def is_going() -> bool:
-        found = await ground.cloud.list(ground.cluster)
-        return [one.provider_id for one in found if not one.state.is_going] == [kept.provider_id]
+    async def is_only_kept_live() -> bool:
+        instances = await env.cloud.list(env.cluster)
+        return [
+            listed_instance.provider_id
+            for listed_instance in instances
+            if not listed_instance.state.is_terminating
+        ] == [kept.provider_id]
 
-    await eventually(ground, is_going)
-
-
-async def _stopped(ground: Ground) -> str:
-    made = await ground.cloud.create(request(ground))
-    await until(ground, made.provider_id, InstanceState.RUNNING)
-    await ground.set_power(made.provider_id, is_on=False)
-    await until(ground, made.provider_id, InstanceState.STOPPED)
-    return made.provider_id
+    await eventually(env, is_only_kept_live)
 
 
-@case
-async def a_stopped_machine_is_listed_and_can_be_terminated(ground: Ground) -> None:
-    provider_id = await _stopped(ground)
-
-    assert await listed(ground) == [provider_id]
-    await ground.cloud.terminate(provider_id)
-    await until(ground, provider_id, InstanceState.TERMINATED)
+async def _launch_stopped(env: CloudEnv) -> str:
+    instance = await env.cloud.create(request(env))
+    await wait_for_state(env, instance.provider_id, InstanceState.RUNNING)
+    await env.set_power(instance.provider_id, is_on=False)
+    await wait_for_state(env, instance.provider_id, InstanceState.STOPPED)
+    return instance.provider_id
 
 
 @case
-async def a_machine_that_is_started_again_is_no_longer_reported_stopped(ground: Ground) -> None:
-    provider_id = await _stopped(ground)
-    await ground.set_power(provider_id, is_on=True)
+async def stopped_instance_is_listed_and_can_be_terminated(env: CloudEnv) -> None:
+    provider_id = await _launch_stopped(env)
 
-    assert not (await state_of(ground, provider_id)).is_powered_off
-    await until(ground, provider_id, InstanceState.RUNNING)
-
-
-@case
-async def a_machine_that_dies_is_seen_to_be_gone(ground: Ground) -> None:
-    made = await ground.cloud.create(request(ground))
-    await until(ground, made.provider_id, InstanceState.RUNNING)
-    await ground.pull_the_plug(made.provider_id)
-
-    await until(ground, made.provider_id, InstanceState.TERMINATED)
-
-
-# ----------------------------------------------------------------------------------------- the shop
+    assert await list_provider_ids(env) == [provider_id]
+    await env.cloud.terminate(provider_id)
+    await wait_for_state(env, provider_id, InstanceState.TERMINATED)
 
 
 @case
-async def what_is_on_sale_is_complete(ground: Ground) -> None:
-    types = await ground.cloud.instance_types()
+async def restarted_instance_is_not_reported_stopped(env: CloudEnv) -> None:
+    provider_id = await _launch_stopped(env)
+    await env.set_power(provider_id, is_on=True)
 
-    assert len({one.name for one in types}) == len(types) > 0
-    for one in types:
-        assert one.labels[names.INSTANCE_TYPE] == one.name
-        assert one.labels[names.ARCH] == one.arch
-        assert resources.fits(one.allocatable, one.capacity)
-        assert {offering.zone for offering in one.offerings} <= set(ground.zones)
-        for offering in one.offerings:
+    assert not (await get_state(env, provider_id)).is_powered_off
+    await wait_for_state(env, provider_id, InstanceState.RUNNING)
+
+
+@case
+async def lost_instance_is_reported_terminated(env: CloudEnv) -> None:
+    instance = await env.cloud.create(request(env))
+    await wait_for_state(env, instance.provider_id, InstanceState.RUNNING)
+    await env.kill_instance(instance.provider_id)
+
+    await wait_for_state(env, instance.provider_id, InstanceState.TERMINATED)
+
+
+# Instance types
+
+
+@case
+async def instance_types_are_well_formed(env: CloudEnv) -> None:
+    types = await env.cloud.instance_types()
+
+    assert len({instance_type.name for instance_type in types}) == len(types) > 0
+    for instance_type in types:
+        assert instance_type.labels[names.INSTANCE_TYPE] == instance_type.name
+        assert instance_type.labels[names.ARCH] == instance_type.arch
+        assert resources.fits(instance_type.allocatable, instance_type.capacity)
+        assert {offering.zone for offering in instance_type.offerings} <= set(env.zones)
+        for offering in instance_type.offerings:
             assert offering.capacity_type in {names.SPOT, names.ON_DEMAND}
             assert offering.price_usd_per_h is None or offering.price_usd_per_h > 0
 
 
-# ----------------------------------------------------------------------------- what selectors find
+# Discovery
 
-EVERYTHING = Wish(family="AL2", subnets={"team": "*"}, security_groups={"team": "*"})
-
-
-@case
-async def it_tells_what_selectors_find_and_the_same_again(ground: Ground) -> None:
-    found = await ground.cloud.discover(EVERYTHING)
-
-    assert found.subnets
-    assert {one.zone for one in found.subnets} <= set(ground.zones)
-    assert found.security_groups
-    assert found.images
-    assert await ground.cloud.discover(EVERYTHING) == found
+MATCH_ALL = SelectorTerms(family="AL2", subnets={"team": "*"}, security_groups={"team": "*"})
 
 
 @case
-async def a_selector_that_finds_nothing_is_no_error(ground: Ground) -> None:
+async def discovery_finds_resources_and_is_stable(env: CloudEnv) -> None:
+    discovered = await env.cloud.discover(MATCH_ALL)
+
+    assert discovered.subnets
+    assert {subnet.zone for subnet in discovered.subnets} <= set(env.zones)
+    assert discovered.security_groups
+    assert discovered.images
+    assert await env.cloud.discover(MATCH_ALL) == discovered
+
+
+@case
+async def selector_without_matches_is_not_an_error(env: CloudEnv) -> None:
     ids = {"aws-ids": "subnet-nobody-made"}
-    found = await ground.cloud.discover(Wish(subnets=ids, is_launch_template=True))
+    discovered = await env.cloud.discover(SelectorTerms(subnets=ids, is_launch_template=True))
 
-    assert found == Selection()
+    assert discovered == Selection()
 
 
 @case
-async def a_machine_has_what_its_template_selects(ground: Ground) -> None:
-    found = await ground.cloud.discover(EVERYTHING)
-    node_class = msgspec.structs.replace(ground.node_class, selectors=EVERYTHING)
-    asked = msgspec.structs.replace(request(ground), node_class=node_class)
-    made = await ground.cloud.create(asked)
-    told = await ground.cloud.get(made.provider_id)
+async def instance_uses_discovered_resources(env: CloudEnv) -> None:
+    discovered = await env.cloud.discover(MATCH_ALL)
+    node_class = msgspec.structs.replace(env.node_class, selectors=MATCH_ALL)
+    launch_request = msgspec.structs.replace(request(env), node_class=node_class)
+    instance = await env.cloud.create(launch_request)
+    fetched = await env.cloud.get(instance.provider_id)
 
-    assert told.image in {one.id for one in found.images}
-    assert told.subnet in {one.id for one in found.subnets if one.zone == made.zone}
-    assert sorted(told.security_groups) == sorted(one.id for one in found.security_groups)
+    assert fetched.image in {resource.id for resource in discovered.images}
+    assert fetched.subnet in {
+        resource.id for resource in discovered.subnets if resource.zone == instance.zone
+    }
+    assert sorted(fetched.security_groups) == sorted(
+        resource.id for resource in discovered.security_groups
+    )

@@ -1,55 +1,54 @@
-"""Which faces there are in this run, each opened once for a case, in a place of its own."""
+"""Fixtures that run each contract test against every API backend."""
 
 from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
 from tests.contract import faces
-from tests.contract.faces import FACES, Open, Place
+from tests.contract.faces import BACKENDS, ApiEnv, Backend
 from tests.controlplane import ControlPlane
 
 
 @pytest.fixture(scope="session")
 def plane() -> Iterator[ControlPlane]:
-    """An API server on its own."""
+    """A standalone API server."""
     with faces.real_plane() as started:
         yield started
 
 
 @pytest.fixture(scope="session")
-def collected_plane() -> Iterator[ControlPlane]:
-    """An API server with nothing but the garbage collector and who empties namespaces."""
+def gc_plane() -> Iterator[ControlPlane]:
+    """An API server with only the garbage collector and the namespace controller."""
     with faces.real_plane(collects_garbage=True) as started:
         yield started
 
 
-@pytest.fixture(params=FACES)
-def face(request: pytest.FixtureRequest) -> Open:
+@pytest.fixture(params=BACKENDS)
+def backend(request: pytest.FixtureRequest) -> Backend:
     if request.param in faces.EMBEDDED:
         return faces.EMBEDDED[request.param]
     return faces.real(request.getfixturevalue("plane"))
 
 
-@pytest.fixture(params=FACES)
-def collected_face(request: pytest.FixtureRequest) -> Open:
+@pytest.fixture(params=BACKENDS)
+def gc_backend(request: pytest.FixtureRequest) -> Backend:
     if request.param in faces.EMBEDDED:
-        return faces.collected(faces.EMBEDDED[request.param])
-    return faces.real(request.getfixturevalue("collected_plane"))
+        return faces.with_garbage_collector(faces.EMBEDDED[request.param])
+    return faces.real(request.getfixturevalue("gc_plane"))
 
 
 @pytest.fixture
-async def place(face: Open) -> AsyncIterator[Place]:
-    """Where a case plays."""
-    async with face() as api:
-        place = Place(api)
-        await place.enter()
-        yield place
+async def env(backend: Backend) -> AsyncIterator[ApiEnv]:
+    async with backend() as api:
+        env = ApiEnv(api)
+        await env.create_namespace()
+        yield env
 
 
 @pytest.fixture
-async def collected(collected_face: Open) -> AsyncIterator[Place]:
-    """Where a case plays that wants a garbage collector."""
-    async with collected_face() as api:
-        place = Place(api)
-        await place.enter()
-        yield place
+async def gc_env(gc_backend: Backend) -> AsyncIterator[ApiEnv]:
+    """A test environment with a running garbage collector."""
+    async with gc_backend() as api:
+        env = ApiEnv(api)
+        await env.create_namespace()
+        yield env

@@ -1,12 +1,12 @@
-"""Custom kinds that contract cases define."""
+"""CRDs and custom resources for the contract tests."""
 
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from tests.contract.faces import PATIENCE_S, Place
-from tests.contract.wire import DEFINITIONS, DYNAMIC, Answer, Wire
+from tests.contract.faces import TIMEOUT_S, ApiEnv
+from tests.contract.wire import CRDS, DYNAMIC_KINDS, RawClient, RawResponse
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import Resource
 
@@ -61,7 +61,7 @@ STATUS: JSON = {
     "type": "object",
     "properties": {"replicas": {"type": "integer"}, "selector": {"type": "string"}},
 }
-DOORS: JSON = {
+SUBRESOURCES: JSON = {
     "status": {},
     "scale": {
         "specReplicasPath": ".spec.replicas",
@@ -69,17 +69,17 @@ DOORS: JSON = {
         "labelSelectorPath": ".status.selector",
     },
 }
-FILLED = {"color": "red", "nest": {"deep": "x"}, "size": 3}
+DEFAULTED_SPEC = {"color": "red", "nest": {"deep": "x"}, "size": 3}
 
 
-def definition(kind: str, plural: str, **version: Any) -> JSON:
+def build_crd(kind: str, plural: str, **version: Any) -> JSON:
     schema = {"type": "object", "properties": {"spec": SPEC, "status": STATUS}}
-    described: JSON = {
+    version_spec: JSON = {
         "name": "v1",
         "served": True,
         "storage": True,
         "schema": {"openAPIV3Schema": schema},
-        "subresources": DOORS,
+        "subresources": SUBRESOURCES,
         **version,
     }
     return {
@@ -90,62 +90,61 @@ def definition(kind: str, plural: str, **version: Any) -> JSON:
             "group": GROUP,
             "scope": "Namespaced",
             "names": {"plural": plural, "kind": kind},
-            "versions": [described],
+            "versions": [version_spec],
         },
     }
 
 
-async def eventually(is_so: Callable[[], Awaitable[bool]]) -> None:
-    """A real server does what follows from a definition in its own time."""
-    for _ in range(int(PATIENCE_S / POLL_S)):
-        if await is_so():
+async def eventually(predicate: Callable[[], Awaitable[bool]]) -> None:
+    """Poll until true; a real server processes CRDs asynchronously."""
+    for _ in range(int(TIMEOUT_S / POLL_S)):
+        if await predicate():
             return
         await asyncio.sleep(POLL_S)
     raise AssertionError("it did not become so")
 
 
-class Custom:
-    """One custom kind, in a namespace of the case."""
+class CustomKind:
+    """One custom kind, used in the test's namespace."""
 
-    def __init__(self, place: Place, kind: str, plural: str) -> None:
-        self.wire = Wire.of(place)
-        self.namespace = place.namespace
+    def __init__(self, env: ApiEnv, kind: str, plural: str) -> None:
+        self.client = RawClient.from_env(env)
+        self.namespace = env.namespace
         self.resource: Resource[Any] = Resource(kind, plural, GROUP, "v1", True, dict[str, Any])
-        self.definition = DEFINITIONS.ref(f"{plural}.{GROUP}")
-        DYNAMIC[kind] = self.resource
+        self.crd_ref = CRDS.ref(f"{plural}.{GROUP}")
+        DYNAMIC_KINDS[kind] = self.resource
 
-    def body(self, **version: Any) -> JSON:
-        """The definition."""
-        return definition(self.resource.kind, self.resource.plural, **version)
+    def crd(self, **version: Any) -> JSON:
+        return build_crd(self.resource.kind, self.resource.plural, **version)
 
-    async def define(self, **version: Any) -> Answer:
-        answer = await self.wire.create(DEFINITIONS, self.body(**version))
-        assert answer.code in {201, 409}, answer.message
-        await eventually(lambda: self.wire.is_served(self.resource))
-        return answer
+    async def install(self, **version: Any) -> RawResponse:
+        response = await self.client.create(CRDS, self.crd(**version))
+        assert response.code in {201, 409}, response.message
+        await eventually(lambda: self.client.is_served(self.resource))
+        return response
 
-    async def until_refused(self, spec: JSON) -> None:
-        """Wait until a changed definition is in force: then this spec is refused."""
+    async def wait_until_rejected(self, spec: JSON) -> None:
+        """Wait until a CRD change takes effect and this spec is rejected."""
 
         numbers = itertools.count()
 
-        async def is_refused() -> bool:
+        async def is_rejected() -> bool:
             return (await self.create(f"probe-{next(numbers)}", spec)).code == 422
 
-        await eventually(is_refused)
+        await eventually(is_rejected)
 
     def ref(self, name: str) -> Ref:
         return self.resource.ref(name, self.namespace)
 
-    async def create(self, name: str, spec: JSON | None = None, **parts: Any) -> Answer:
-        head = {"apiVersion": self.resource.api_version, "kind": self.resource.kind}
-        body = {**head, "metadata": {"name": name, **parts.pop("metadata", {})}, **parts}
+    async def create(self, name: str, spec: JSON | None = None, **parts: Any) -> RawResponse:
+        type_meta = {"apiVersion": self.resource.api_version, "kind": self.resource.kind}
+        body = {**type_meta, "metadata": {"name": name, **parts.pop("metadata", {})}, **parts}
         if spec is not None:
             body["spec"] = spec
-        return await self.wire.create(self.resource, body, namespace=self.namespace)
+        return await self.client.create(self.resource, body, namespace=self.namespace)
 
 
-def own(place: Place, stem: str) -> Custom:
-    """A kind of this case alone."""
-    plural = f"{stem}{place.unique}s"
-    return Custom(place, plural[:-1].capitalize(), plural)
+def unique_kind(env: ApiEnv, stem: str) -> CustomKind:
+    """Return a kind that no other test uses."""
+    plural = f"{stem}{env.suffix}s"
+    return CustomKind(env, plural[:-1].capitalize(), plural)

@@ -1,8 +1,8 @@
-"""The faces of the Kubernetes port that the contract suite runs on, and what its cases are made of.
+"""Backends and helpers for the Kubernetes API contract tests.
 
-A face is an ``Api`` and nothing else: no case asks which one it has. `direct` is our embedded
-server without a wire; `http` is our HTTP client in front of it, `real` in front of a real API
-server. The real one is right by definition: a case that fails on it is a wrong case.
+A backend is an ``Api``, and tests never check which one they have: `direct` is the embedded server
+in process, `http` is the same over HTTPS, and `real` is kube-apiserver. A test that fails on `real`
+is wrong by definition.
 """
 
 import asyncio
@@ -20,37 +20,37 @@ import pytest
 from tests import controlplane
 from tests.controlplane import ControlPlane
 from unmoor.kube import config
-from unmoor.kube.access import Config
-from unmoor.kube.auth import Secret, Token
+from unmoor.kube.access import RestConfig
+from unmoor.kube.auth import Secret, TokenAuth
 from unmoor.kube.client import KubeApi
 from unmoor.model.base import JSON, Ref
 from unmoor.model.crds import all_crds
 from unmoor.model.kinds import (
-    BUDGETS,
     CONFIG_MAPS,
     INSTANCES,
     KINDS,
     MACHINES,
     NAMESPACES,
     NODES,
+    PDBS,
     PODS,
     Resource,
 )
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.ports import Api, ApiError, Change, DeleteOptions, Query, WatchEvent
-from unmoor.sim.actors.actor import Stage
+from unmoor.runtime.ports import Api, ApiError, DeleteOptions, ObjectChange, Query, WatchEvent
+from unmoor.sim.actors.actor import ControllerContext
 from unmoor.sim.actors.garbage import GarbageCollector
-from unmoor.sim.actors.namespaces import Namespaces
-from unmoor.sim.apiserver import FAITHFUL, Server
+from unmoor.sim.actors.namespaces import NamespaceController
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.http import HttpFace
+from unmoor.sim.http import HttpApiServer
 
 T = TypeVar("T")
-Open: TypeAlias = Callable[[], Opened[Api]]
+Backend: TypeAlias = Callable[[], Opened[Api]]
 
-FACES = ["direct", "http", pytest.param("real", marks=pytest.mark.e2e)]
-PATIENCE_S = 20.0
-"""For what a real server does in its own time."""
+BACKENDS = ["direct", "http", pytest.param("real", marks=pytest.mark.e2e)]
+TIMEOUT_S = 20.0
+"""Timeout for asynchronous work on a real server."""
 
 
 TEMPLATE: JSON = {
@@ -60,41 +60,45 @@ TEMPLATE: JSON = {
 WORKLOAD: JSON = {"selector": {"matchLabels": {"app": "web"}}, "template": TEMPLATE}
 
 
-# -------------------------------------------------------------------------------------- the faces
+# Backends
 
 
 def wall() -> datetime:
-    """The embedded server's clock: real time, so that both faces tell plausible times."""
-    return datetime.now(UTC)  # noqa: TID251 - a server has a clock
+    """Use real time, so that all backends report plausible timestamps."""
+    return datetime.now(UTC)  # noqa: TID251  # the server needs a real clock
 
 
 @contextlib.asynccontextmanager
 async def direct() -> AsyncIterator[Api]:
-    """The embedded server, without a wire."""
-    yield DirectApi(Server(wall, seed=1, manners=FAITHFUL))
+    """The embedded server, in process."""
+    yield DirectApi(ApiServer(wall, seed=1, features=CONFORMANT))
 
 
 @contextlib.asynccontextmanager
 async def http() -> AsyncIterator[Api]:
-    """The embedded server behind a port, and our HTTP client in front of it."""
-    async with HttpFace(Server(wall, seed=1, manners=FAITHFUL)) as face:
-        access = Config(server=face.url, auth=Token(Secret(face.token)), authority=face.ca_pem)
-        async with KubeApi(access, clock=SystemClock(), random=random.Random(1)) as api:
+    """The embedded server over HTTPS."""
+    async with HttpApiServer(ApiServer(wall, seed=1, features=CONFORMANT)) as http_server:
+        rest_config = RestConfig(
+            server=http_server.url,
+            auth=TokenAuth(Secret(http_server.token)),
+            ca_data=http_server.ca_pem,
+        )
+        async with KubeApi(rest_config, clock=SystemClock(), random=random.Random(1)) as api:
             yield api
 
 
-def collected(face: Open) -> Open:
-    """The same with our garbage collector at work, and who empties namespaces."""
+def with_garbage_collector(backend: Backend) -> Backend:
+    """Add the simulated garbage collector and namespace controller to a backend."""
 
     @contextlib.asynccontextmanager
     async def opened() -> AsyncIterator[Api]:
-        async with face() as api:
-            stage = Stage(api, SystemClock(), random.Random(1))
+        async with backend() as api:
+            controller_ctx = ControllerContext(api, SystemClock(), random.Random(1))
             tasks = [
                 asyncio.create_task(
                     GarbageCollector(api, SystemClock(), resources=KINDS.values()).run()
                 ),
-                asyncio.create_task(stage.run([Namespaces(stage)])),
+                asyncio.create_task(controller_ctx.run([NamespaceController(controller_ctx)])),
             ]
             try:
                 yield api
@@ -106,62 +110,64 @@ def collected(face: Open) -> Open:
     return opened
 
 
-EMBEDDED: dict[str, Open] = {"direct": direct, "http": http}
+EMBEDDED: dict[str, Backend] = {"direct": direct, "http": http}
 
 
-def real(plane: ControlPlane) -> Open:
-    """Our HTTP client in front of a real API server."""
+def real(plane: ControlPlane) -> Backend:
+    """A real API server over HTTPS."""
 
     @contextlib.asynccontextmanager
     async def opened() -> AsyncIterator[Api]:
-        access = config.load(path=str(plane.kubeconfig))
-        async with KubeApi(access, clock=SystemClock(), random=random.Random(1)) as api:
+        rest_config = config.load(path=str(plane.kubeconfig))
+        async with KubeApi(rest_config, clock=SystemClock(), random=random.Random(1)) as api:
             yield api
 
     return opened
 
 
-def _is_served(plane: ControlPlane, definition: JSON) -> bool:
-    """An established kind is not served yet: its storage has to come up."""
-    name = definition["metadata"]["name"]
+def _is_served(plane: ControlPlane, crd: JSON) -> bool:
+    """An Established CRD is served only once its storage is ready."""
+    name = crd["metadata"]["name"]
     return plane.kubectl("get", name, check=False).returncode == 0
 
 
 @contextlib.contextmanager
 def real_plane(*, collects_garbage: bool = False) -> Iterator[ControlPlane]:
-    """A real API server that knows our kinds, alone or with two controllers that clean up."""
-    only = ["--controllers=garbage-collector-controller,namespace-controller"]
-    with ControlPlane(components=(), extra_args={"kube-controller-manager": only}) as plane:
+    """Start a real API server with unmoor's CRDs, optionally with garbage collection."""
+    controller_flags = ["--controllers=garbage-collector-controller,namespace-controller"]
+    with ControlPlane(
+        components=(), extra_args={"kube-controller-manager": controller_flags}
+    ) as plane:
         plane.create(*all_crds())
         plane.kubectl("wait", "--for=condition=Established", "--all", "crd", "--timeout=20s")
-        for definition in all_crds():
-            controlplane.eventually("served kind", functools.partial(_is_served, plane, definition))
-        if collects_garbage:  # It looks for new kinds at its start, and then every 30 s.
+        for crd in all_crds():
+            controlplane.eventually("served kind", functools.partial(_is_served, plane, crd))
+        if collects_garbage:  # It discovers kinds at startup and then every 30 s.
             plane.start_component("kube-controller-manager")
         yield plane
 
 
-# ------------------------------------------------------------------------------- where a case plays
+# Test environment
 
 _numbers = itertools.count(1)
 
 
-class Place:
-    """A namespace of its own, and a label that no other case uses: many cases share a server."""
+class ApiEnv:
+    """A namespace and label unique to one test, since tests share a server."""
 
     def __init__(self, api: Api) -> None:
         self.api = api
-        self.unique = f"c{next(_numbers)}"
-        self.namespace = f"ns-{self.unique}"
-        self.labels = {"case": self.unique}
-        self.selection = Query(labels=f"case={self.unique}")
+        self.suffix = f"c{next(_numbers)}"
+        self.namespace = f"ns-{self.suffix}"
+        self.labels = {"case": self.suffix}
+        self.query = Query(labels=f"case={self.suffix}")
 
-    async def enter(self) -> None:
+    async def create_namespace(self) -> None:
         await self.create(NAMESPACES, {"metadata": {"name": self.namespace}})
 
     def name(self, stem: str) -> str:
-        """A cluster-wide name that is this case's own."""
-        return f"{stem}-{self.unique}"
+        """Return a cluster-scoped name unique to this test."""
+        return f"{stem}-{self.suffix}"
 
     def ref(self, resource: Resource[Any], name: str) -> Ref:
         return resource.ref(name, self.namespace if resource.is_namespaced else "")
@@ -193,7 +199,7 @@ class Place:
         return INSTANCES.ref(meta["name"])
 
     async def pod(self, name: str = "pod", *, phase: str = "", **parts: Any) -> Ref:
-        """A pod; with a phase it is on a node, too, and ready if it runs."""
+        """Create a pod. With a phase it is also bound, and Ready if Running."""
         meta = {"name": name, "labels": self.labels, **parts.pop("metadata", {})}
         spec = {"containers": [{"name": "main", "image": "img:1"}], **parts.pop("spec", {})}
         if phase:
@@ -206,15 +212,15 @@ class Place:
             await self.set_status(ref, {"phase": phase, "conditions": conditions})
         return ref
 
-    async def budget(self, name: str = "budget", *, lag: bool = False, **parts: Any) -> Ref:
-        """A budget over the pods of this case; its status as the controller would write it."""
+    async def pdb(self, name: str = "budget", *, lag: bool = False, **parts: Any) -> Ref:
+        """Create a PDB over this test's pods, with a status as the controller would write."""
         spec = {"minAvailable": 1, "selector": {"matchLabels": self.labels}}
         spec |= parts.pop("spec", {})
-        created = await self.create(BUDGETS, {"metadata": {"name": name}, "spec": spec})
-        ref = self.ref(BUDGETS, name)
-        counted = {"disruptionsAllowed": 1, "currentHealthy": 2, "desiredHealthy": 1}
+        created = await self.create(PDBS, {"metadata": {"name": name}, "spec": spec})
+        ref = self.ref(PDBS, name)
+        counts = {"disruptionsAllowed": 1, "currentHealthy": 2, "desiredHealthy": 1}
         generation = 0 if lag else created["metadata"]["generation"]
-        status = {"observedGeneration": generation, "expectedPods": 2, **counted, **parts}
+        status = {"observedGeneration": generation, "expectedPods": 2, **counts, **parts}
         await self.set_status(ref, status)
         return ref
 
@@ -242,28 +248,29 @@ class Place:
         return await self.api.delete(ref, DeleteOptions(**options))
 
 
-# -------------------------------------------------------------------------------- what a case asks
+# Assertions and waits
 
 
-async def refused(case: Any) -> ApiError:
-    """The server's no to this call."""
+async def expect_api_error(call: Any) -> ApiError:
+    """Await a call that must fail, and return its error."""
     with pytest.raises(ApiError) as caught:
-        await case
+        await call
     return caught.value
 
 
 def causes(error: ApiError) -> list[tuple[str, str]]:
-    """Reason and field of each cause; the real server repeats some."""
-    found = error.status.get("details", {}).get("causes", [])
-    return list(dict.fromkeys((one.get("reason", ""), one.get("field", "")) for one in found))
+    """Return each cause's reason and field, without kube-apiserver's duplicates."""
+    entries = error.status.get("details", {}).get("causes", [])
+    return list(
+        dict.fromkeys((cause.get("reason", ""), cause.get("field", "")) for cause in entries)
+    )
 
 
 async def exists(api: Api, ref: Ref) -> bool:
-    return bool((await api.list(KINDS[ref.kind].raw(), only(ref))).items)
+    return bool((await api.list(KINDS[ref.kind].raw(), query_for(ref))).items)
 
 
-def only(ref: Ref) -> Query:
-    """A query for one object."""
+def query_for(ref: Ref) -> Query:
     return Query(namespace=ref.namespace, fields=f"metadata.name={ref.name}")
 
 
@@ -271,52 +278,51 @@ def only(ref: Ref) -> Query:
 async def watching(
     api: Api, resource: Resource[T], query: Query, since: str
 ) -> AsyncIterator[AsyncIterator[WatchEvent[T]]]:
-    """A watch that is ended with its case."""
+    """Open a watch that is closed on exit."""
     events = api.watch(resource, query, since=since)
     assert isinstance(events, AsyncGenerator)
-    async with contextlib.aclosing(events), asyncio.timeout(PATIENCE_S):
+    async with contextlib.aclosing(events), asyncio.timeout(TIMEOUT_S):
         yield events
 
 
-async def told(
-    place: Place, resource: Resource[Any], *, since: str, count: int, query: Query | None = None
+async def collect_changes(
+    env: ApiEnv, resource: Resource[Any], *, since: str, count: int, query: Query | None = None
 ) -> list[tuple[str, JSON]]:
-    """The next changes that a watch tells of."""
-    found: list[tuple[str, JSON]] = []
-    wanted = query if query is not None else place.selection
-    async with watching(place.api, resource.raw(), wanted, since) as events:
+    """Return the next ``count`` changes from a watch."""
+    changes: list[tuple[str, JSON]] = []
+    effective_query = query if query is not None else env.query
+    async with watching(env.api, resource.raw(), effective_query, since) as events:
         async for event in events:
-            if isinstance(event, Change):
-                found.append((event.type, event.object))
-            if len(found) == count:
+            if isinstance(event, ObjectChange):
+                changes.append((event.type, event.object))
+            if len(changes) == count:
                 break
-    return found
+    return changes
 
 
-async def version_of(place: Place, resource: Resource[Any]) -> str:
-    page = await place.api.list(resource.raw(), place.selection)
+async def get_list_version(env: ApiEnv, resource: Resource[Any]) -> str:
+    page = await env.api.list(resource.raw(), env.query)
     return page.resource_version
 
 
-async def gone(api: Api, ref: Ref) -> None:
-    """Wait until the object is no more."""
-    resource, query = KINDS[ref.kind].raw(), only(ref)
+async def wait_until_deleted(api: Api, ref: Ref) -> None:
+    resource, query = KINDS[ref.kind].raw(), query_for(ref)
     page = await api.list(resource, query)
     if page.items:
         async with watching(api, resource, query, page.resource_version) as events:
             async for event in events:
-                if isinstance(event, Change) and event.type == "DELETED":
+                if isinstance(event, ObjectChange) and event.type == "DELETED":
                     break
 
 
-async def changed(api: Api, ref: Ref, is_so: Callable[[JSON], bool]) -> JSON:
-    """Wait until the object is so, and return it."""
-    resource, query = KINDS[ref.kind].raw(), only(ref)
+async def wait_for_object(api: Api, ref: Ref, predicate: Callable[[JSON], bool]) -> JSON:
+    """Wait until the object satisfies the predicate, and return it."""
+    resource, query = KINDS[ref.kind].raw(), query_for(ref)
     page = await api.list(resource, query)
-    if is_so(page.items[0]):
+    if predicate(page.items[0]):
         return page.items[0]
     async with watching(api, resource, query, page.resource_version) as events:
         async for event in events:
-            if isinstance(event, Change) and is_so(event.object):
+            if isinstance(event, ObjectChange) and predicate(event.object):
                 return event.object
     raise AssertionError(f"the watch of {ref} ended")

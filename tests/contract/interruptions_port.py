@@ -1,4 +1,4 @@
-"""What every ``Interruptions`` port must do. The rules run on the simulated cloud and on AWS."""
+"""Contract of the ``Interruptions`` port, run on the simulated cloud and on AWS."""
 
 from typing import NamedTuple
 
@@ -59,7 +59,7 @@ async def a_scheduled_change_is_found_without_the_queue(sender):
     assert not notice.receipt
 
 
-RULES = (
+CASES = (
     each_kind_arrives_with_its_instance_and_time,
     a_received_message_is_hidden,
     only_the_unacknowledged_message_is_delivered_again,

@@ -1,6 +1,6 @@
-"""What a client of logind may rely on: one suite, for the simulated logind and the real one.
+"""Contract of the logind client, run on the simulated and the real logind.
 
-Each case of ``CASES`` gets a fresh host whose ``InhibitDelayMaxSec`` is the default of 5 s.
+Each case gets a fresh host with the default ``InhibitDelayMaxSec`` of 5 s.
 """
 
 from __future__ import annotations
@@ -13,44 +13,44 @@ import pytest
 
 from unmoor.runtime.shutdown_ports import Logind, LogindError
 
-PATIENCE_S = 20.0
+TIMEOUT_S = 20.0
 POLL_S = 0.02
 
 
 class Host(Protocol):
-    """The machine around logind, as its administrator sees it."""
+    """Administrative access to the host that runs logind."""
 
     def client(self) -> Logind: ...
     async def count_locks(self) -> int: ...
     async def request_reboot(self) -> None: ...
-    async def is_going_down(self) -> bool: ...
+    async def is_shutting_down(self) -> bool: ...
     async def cancel(self) -> None:
-        """Call off a reboot whose delay is over."""
+        """Cancel a reboot whose delay has elapsed."""
 
     async def restart_bus(self) -> None:
-        """Return when logind answers again."""
+        """Restart D-Bus and wait until logind responds again."""
 
 
 async def _polls() -> AsyncIterator[None]:
-    for _ in range(int(PATIENCE_S / POLL_S)):
+    for _ in range(int(TIMEOUT_S / POLL_S)):
         yield
         await asyncio.sleep(POLL_S)
-    pytest.fail(f"not within {PATIENCE_S} s")
+    pytest.fail(f"not within {TIMEOUT_S} s")
 
 
-async def _connected(host: Host) -> Logind:
+async def _connect(host: Host) -> Logind:
     client = host.client()
     await client.connect()
     return client
 
 
-async def _goes_down(host: Host) -> None:
+async def _wait_for_shutdown(host: Host) -> None:
     async for _ in _polls():
-        if await host.is_going_down():
+        if await host.is_shutting_down():
             return
 
 
-async def _limit_becomes(client: Logind, limit_s: int) -> None:
+async def _set_delay_limit(client: Logind, limit_s: int) -> None:
     await client.override(limit_s)
     await client.reload()
     async for _ in _polls():
@@ -58,16 +58,16 @@ async def _limit_becomes(client: Logind, limit_s: int) -> None:
             return
 
 
-async def a_drop_in_counts_after_a_reload(host: Host) -> None:
-    client = await _connected(host)
+async def drop_in_takes_effect_after_reload(host: Host) -> None:
+    client = await _connect(host)
     await client.override(90)
     assert await client.delay_limit_s() == 5
-    await _limit_becomes(client, 90)
+    await _set_delay_limit(client, 90)
     client.disconnect()
 
 
-async def a_lock_outlives_its_connection(host: Host) -> None:
-    client = await _connected(host)
+async def lock_outlives_connection(host: Host) -> None:
+    client = await _connect(host)
     lock = await client.inhibit()
     client.disconnect()
     assert await host.count_locks() == 1
@@ -77,9 +77,9 @@ async def a_lock_outlives_its_connection(host: Host) -> None:
             return
 
 
-async def a_reboot_waits_for_the_last_lock_and_refuses_new_ones(host: Host) -> None:
-    client = await _connected(host)
-    await _limit_becomes(client, 600)
+async def reboot_waits_for_last_lock_and_rejects_new_locks(host: Host) -> None:
+    client = await _connect(host)
+    await _set_delay_limit(client, 600)
     signals = await client.subscribe()
     locks = [await client.inhibit(), await client.inhibit()]
     assert not await client.is_preparing()
@@ -89,28 +89,28 @@ async def a_reboot_waits_for_the_last_lock_and_refuses_new_ones(host: Host) -> N
     with pytest.raises(LogindError, match="already running"):
         await client.inhibit()
     for lock in locks:
-        assert not await host.is_going_down()
+        assert not await host.is_shutting_down()
         client.release(lock)
-    await _goes_down(host)
+    await _wait_for_shutdown(host)
     assert await client.is_preparing()
     client.disconnect()
 
 
-async def a_lock_delays_no_longer_than_the_limit(host: Host) -> None:
-    client = await _connected(host)
-    await _limit_becomes(client, 1)
+async def lock_delays_at_most_the_limit(host: Host) -> None:
+    client = await _connect(host)
+    await _set_delay_limit(client, 1)
     lock = await client.inhibit()
     await host.request_reboot()
-    await _goes_down(host)
+    await _wait_for_shutdown(host)
     client.release(lock)
     client.disconnect()
 
 
-async def a_cancel_is_signalled_and_allows_locks_again(host: Host) -> None:
-    client = await _connected(host)
+async def cancel_is_signalled_and_allows_locks_again(host: Host) -> None:
+    client = await _connect(host)
     signals = await client.subscribe()
     await host.request_reboot()
-    await _goes_down(host)
+    await _wait_for_shutdown(host)
     await host.cancel()
     assert [await anext(signals), await anext(signals)] == [True, False]
     assert not await client.is_preparing()
@@ -118,8 +118,8 @@ async def a_cancel_is_signalled_and_allows_locks_again(host: Host) -> None:
     client.disconnect()
 
 
-async def signals_end_with_the_bus(host: Host) -> None:
-    client = await _connected(host)
+async def signal_stream_ends_on_bus_restart(host: Host) -> None:
+    client = await _connect(host)
     signals = await client.subscribe()
     await host.restart_bus()
     assert [value async for value in signals] == []
@@ -132,10 +132,10 @@ async def signals_end_with_the_bus(host: Host) -> None:
 
 
 CASES = (
-    a_drop_in_counts_after_a_reload,
-    a_lock_outlives_its_connection,
-    a_reboot_waits_for_the_last_lock_and_refuses_new_ones,
-    a_lock_delays_no_longer_than_the_limit,
-    a_cancel_is_signalled_and_allows_locks_again,
-    signals_end_with_the_bus,
+    drop_in_takes_effect_after_reload,
+    lock_outlives_connection,
+    reboot_waits_for_last_lock_and_rejects_new_locks,
+    lock_delays_at_most_the_limit,
+    cancel_is_signalled_and_allows_locks_again,
+    signal_stream_ends_on_bus_restart,
 )

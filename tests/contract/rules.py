@@ -1,18 +1,18 @@
-"""Provisioners and node templates, right and wrong: `validate` and each server must agree."""
+"""Valid and invalid Provisioners and node templates; `validate` and servers must agree."""
 
 from typing import TypeAlias
 
 from tests.model import provisioner_cases as t370
 from unmoor.model import names, validation
 from unmoor.model.base import JSON
-from unmoor.model.node_template import BLOCK_DEVICES_MOST
+from unmoor.model.node_template import MAX_BLOCK_DEVICES
 
 Case: TypeAlias = tuple[str, JSON]
-"""Its name, and what its spec has beside the least that a spec must have."""
+"""A name, and the fields to add to a minimal spec."""
 
 PROVISIONER: JSON = {"providerRef": {"name": "default"}}
 TEMPLATE: JSON = {"subnetSelector": {"team": "a"}, "securityGroupSelector": {"team": "a"}}
-LONG = "a" * 64
+TOO_LONG_NAME = "a" * 64
 CAPACITY_TYPE = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["spot"]}
 
 
@@ -36,7 +36,7 @@ def _device(**ebs: object) -> JSON:
     return {"blockDeviceMappings": [{"deviceName": "/dev/xvda", "ebs": ebs}]}
 
 
-RIGHT_PROVISIONERS: list[Case] = [
+VALID_PROVISIONERS: list[Case] = [
     ("the least", {}),
     ("emptiness", {"ttlSecondsAfterEmpty": 0}),
     ("emptiness without consolidation", {"ttlSecondsAfterEmpty": 3, "consolidation": {}}),
@@ -53,7 +53,7 @@ RIGHT_PROVISIONERS: list[Case] = [
     ("taint without effect", _taint()),
     (
         "taint on two grounds",
-        {"taints": [{"key": "a", "effect": one} for one in ("", "NoExecute")]},
+        {"taints": [{"key": "a", "effect": effect} for effect in ("", "NoExecute")]},
     ),
     (
         "taints in both lists",
@@ -81,7 +81,7 @@ RIGHT_PROVISIONERS: list[Case] = [
     ("pods", _kubelet(maxPods=0, podsPerCore=3, evictionMaxPodGracePeriod=0)),
     ("inline", {"providerRef": None, "provider": TEMPLATE}),
 ]
-WRONG_PROVISIONERS: list[Case] = [
+INVALID_PROVISIONERS: list[Case] = [
     ("emptiness before now", {"ttlSecondsAfterEmpty": -1}),
     ("emptiness after the end", {"ttlSecondsAfterEmpty": 9_223_372_037}),
     ("expiration before now", {"ttlSecondsUntilExpired": -1}),
@@ -98,9 +98,9 @@ WRONG_PROVISIONERS: list[Case] = [
     ("label of ours", {"labels": {names.PROVISIONER_NAME: "a"}}),
     ("label without a name", {"labels": {"example.com/": "a"}}),
     ("label of two words", {"labels": {"two words": "a"}}),
-    ("label with a long name", {"labels": {LONG: "a"}}),
+    ("label with a long name", {"labels": {TOO_LONG_NAME: "a"}}),
     ("label of two words as a value", {"labels": {"team": "two words"}}),
-    ("label with a long value", {"labels": {"team": LONG}}),
+    ("label with a long value", {"labels": {"team": TOO_LONG_NAME}}),
     ("label with a line break", {"labels": {"team": "a\n"}}),
     ("label of kubernetes", {"labels": {"kubernetes.io/mine": "a"}}),
     ("label under kubernetes", {"labels": {"sub.domain.k8s.io/mine": "a"}}),
@@ -108,7 +108,7 @@ WRONG_PROVISIONERS: list[Case] = [
     ("label under an exception", {"labels": {"sub.node.kubernetes.io/mine": "a"}}),
     ("label that each node has", {"labels": {names.HOSTNAME: "a"}}),
     ("label with an old name", {"labels": {"beta.kubernetes.io/arch": "arm64"}}),
-    ("labels", {"labels": {f"a{n}": "" for n in range(validation.LABELS_MOST + 1)}}),
+    ("labels", {"labels": {f"a{n}": "" for n in range(validation.MAX_LABELS + 1)}}),
     ("taint without key", _taint("")),
     ("taint of two words", _taint("two words")),
     ("taint with a bad value", _taint(value="two words")),
@@ -116,7 +116,7 @@ WRONG_PROVISIONERS: list[Case] = [
     ("taint twice", {"taints": [{"key": "a"}, {"key": "b"}, {"key": "a", "effect": ""}]}),
     ("startup taint twice", {"startupTaints": [{"key": "a"}, {"key": "a", "value": "b"}]}),
     ("taint in both lists", {**_taint(), "startupTaints": [{"key": "a", "value": "b"}]}),
-    ("taints", {"taints": [{"key": f"a{n}"} for n in range(validation.TAINTS_MOST + 1)]}),
+    ("taints", {"taints": [{"key": f"a{n}"} for n in range(validation.MAX_TAINTS + 1)]}),
     ("requirement of ours", _requirement(names.PROVISIONER_NAME, "In", "a")),
     ("requirement without key", _requirement("", "In", "a")),
     ("requirement of two words", _requirement("two words", "In", "a")),
@@ -134,7 +134,7 @@ WRONG_PROVISIONERS: list[Case] = [
     ("below nothing", {"requirements": [{"key": "team", "operator": "Lt"}]}),
     (
         "requirements",
-        {"requirements": [{"key": "a", "operator": "Exists"}] * (validation.REQUIREMENTS_MOST + 1)},
+        {"requirements": [{"key": "a", "operator": "Exists"}] * (validation.MAX_REQUIREMENTS + 1)},
     ),
     ("reserved pods", _kubelet(kubeReserved={"pods": "1"})),
     ("reserved for the system", _kubelet(systemReserved={"cpu": "1", "gpu": "1"})),
@@ -165,27 +165,27 @@ WRONG_PROVISIONERS: list[Case] = [
     ("grace below zero", _kubelet(evictionMaxPodGracePeriod=-1)),
 ]
 
-T370_RIGHT: list[Case] = [
+T370_VALID: list[Case] = [
     *((f"T370: {name}", parts) for name, parts in t370.ACCEPTED.items()),
     *((f"T370: {name}", _kubelet(**parts)) for name, parts in t370.KUBELET_ACCEPTED.items()),
 ]
-"""Those that our own code is asked field by field."""
-T370_WRONG: list[Case] = [
+"""Cases that the model's own tests check field by field."""
+T370_INVALID: list[Case] = [
     *(
         (f"T370: {name}", parts)
-        for name, (parts, _) in t370.REFUSED.items()
+        for name, (parts, _) in t370.REJECTED.items()
         if name not in t370.CODE_ONLY
     ),
-    *((f"T370: {name}", _kubelet(**parts)) for name, (parts, _) in t370.KUBELET_REFUSED.items()),
+    *((f"T370: {name}", _kubelet(**parts)) for name, (parts, _) in t370.KUBELET_REJECTED.items()),
 ]
 
-LAUNCHED: JSON = {"launchTemplate": "mine", "securityGroupSelector": None}
-RIGHT_TEMPLATES: list[Case] = [
+WITH_LAUNCH_TEMPLATE: JSON = {"launchTemplate": "mine", "securityGroupSelector": None}
+VALID_TEMPLATES: list[Case] = [
     ("the least", {}),
-    ("launch template", LAUNCHED),
+    ("launch template", WITH_LAUNCH_TEMPLATE),
     (
         "launch template and nothing else",
-        {**LAUNCHED, "amiSelector": {}, "blockDeviceMappings": []},
+        {**WITH_LAUNCH_TEMPLATE, "amiSelector": {}, "blockDeviceMappings": []},
     ),
     ("family", {"amiFamily": "Bottlerocket"}),
     ("own image", {"amiFamily": "Custom", "amiSelector": {"aws-ids": "ami-123, ami-abc"}}),
@@ -199,7 +199,7 @@ RIGHT_TEMPLATES: list[Case] = [
     ("volume of a snapshot", _device(snapshotID="snap-1")),
     ("tags", {"tags": {"team": "", "karpenter.sh/other": "a"}}),
 ]
-WRONG_TEMPLATES: list[Case] = [
+INVALID_TEMPLATES: list[Case] = [
     ("no subnets", {"subnetSelector": None}),
     ("empty subnets", {"subnetSelector": {}}),
     ("no groups", {"securityGroupSelector": None}),
@@ -215,7 +215,7 @@ WRONG_TEMPLATES: list[Case] = [
     ("no own image", {"amiFamily": "Custom"}),
     ("empty own image", {"amiFamily": "Custom", "amiSelector": {}}),
     *(
-        (f"launch template and {name}", {**LAUNCHED, name: value})
+        (f"launch template and {name}", {**WITH_LAUNCH_TEMPLATE, name: value})
         for name, value in {
             "securityGroupSelector": {"team": "a"},
             "metadataOptions": {},
@@ -245,7 +245,7 @@ WRONG_TEMPLATES: list[Case] = [
         "volumes",
         {
             "blockDeviceMappings": [{"deviceName": "a", "ebs": {"snapshotID": "s"}}]
-            * (BLOCK_DEVICES_MOST + 1)
+            * (MAX_BLOCK_DEVICES + 1)
         },
     ),
     ("tag without a key", {"tags": {"": "a"}}),

@@ -1,19 +1,19 @@
-"""What the server fills in and what it refuses in a new object, on each face alike."""
+"""Defaulting, admission and validation of new objects, on every backend."""
 
 import pytest
 
-from tests.contract.faces import WORKLOAD, Place, causes, refused
+from tests.contract.faces import WORKLOAD, ApiEnv, causes, expect_api_error
 from unmoor.model.base import JSON
 from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, LEASES, PRIORITY_CLASSES
 
-# ----------------------------------------------------------------------------------------- defaults
+# Defaults
 
 
-async def test_a_new_pod(place: Place) -> None:
+async def test_new_pod_gets_defaults(env: ApiEnv) -> None:
     limits = {"limits": {"cpu": "1"}, "requests": {"memory": "1Gi"}}
     container = {"name": "main", "image": "img", "resources": limits}
-    ref = await place.pod(spec={"containers": [container]})
-    pod = await place.api.get(ref)
+    ref = await env.pod(spec={"containers": [container]})
+    pod = await env.api.get(ref)
 
     assert pod["status"] == {"phase": "Pending", "qosClass": "Burstable"}
     assert pod["metadata"]["generation"] == 1
@@ -30,16 +30,19 @@ async def test_a_new_pod(place: Place) -> None:
         "requests": {"cpu": "1", "memory": "1Gi"},
     }
     assert pod["spec"]["containers"][0]["imagePullPolicy"] == "Always"
-    assert [(t["key"], t["tolerationSeconds"]) for t in pod["spec"]["tolerations"]] == [
+    assert [
+        (toleration["key"], toleration["tolerationSeconds"])
+        for toleration in pod["spec"]["tolerations"]
+    ] == [
         ("node.kubernetes.io/not-ready", 300),
         ("node.kubernetes.io/unreachable", 300),
     ]
 
 
-async def test_a_pod_that_tolerates_everything_keeps_its_tolerations(place: Place) -> None:
-    ref = await place.pod(spec={"tolerations": [{"operator": "Exists"}]})
+async def test_wildcard_toleration_suppresses_default_tolerations(env: ApiEnv) -> None:
+    ref = await env.pod(spec={"tolerations": [{"operator": "Exists"}]})
 
-    pod = await place.api.get(ref)
+    pod = await env.api.get(ref)
 
     assert pod["spec"]["tolerations"] == [{"operator": "Exists"}]
 
@@ -48,38 +51,38 @@ async def test_a_pod_that_tolerates_everything_keeps_its_tolerations(place: Plac
     ("name", "priority"),
     [("system-node-critical", 2_000_001_000), ("system-cluster-critical", 2_000_000_000)],
 )
-async def test_system_priorities(place: Place, name: str, priority: int) -> None:
-    ref = await place.pod(spec={"priorityClassName": name})
+async def test_system_priority_classes_resolve(env: ApiEnv, name: str, priority: int) -> None:
+    ref = await env.pod(spec={"priorityClassName": name})
 
-    assert (await place.api.get(ref))["spec"]["priority"] == priority
+    assert (await env.api.get(ref))["spec"]["priority"] == priority
 
 
-async def test_a_priority_class_gives_a_pod_its_priority(place: Place) -> None:
-    name = place.name("important")
+async def test_priority_class_sets_pod_priority(env: ApiEnv) -> None:
+    name = env.name("important")
     body = {"metadata": {"name": name}, "value": 1234, "preemptionPolicy": "Never"}
-    await place.create(PRIORITY_CLASSES, body)
-    ref = await place.pod(spec={"priorityClassName": name})
-    pod = await place.api.get(ref)
+    await env.create(PRIORITY_CLASSES, body)
+    ref = await env.pod(spec={"priorityClassName": name})
+    pod = await env.api.get(ref)
 
     assert (pod["spec"]["priority"], pod["spec"]["preemptionPolicy"]) == (1234, "Never")
 
 
-async def test_an_unknown_priority_class_is_forbidden(place: Place) -> None:
-    error = await refused(place.pod(spec={"priorityClassName": "nope"}))
+async def test_unknown_priority_class_is_forbidden(env: ApiEnv) -> None:
+    error = await expect_api_error(env.pod(spec={"priorityClassName": "nope"}))
 
     assert (error.code, error.reason) == (403, "Forbidden")
     assert error.message == ('pods "pod" is forbidden: no PriorityClass with name nope was found')
 
 
-async def test_a_priority_without_a_class_is_forbidden(place: Place) -> None:
-    error = await refused(place.pod(spec={"priority": 5}))
+async def test_priority_without_class_is_forbidden(env: ApiEnv) -> None:
+    error = await expect_api_error(env.pod(spec={"priority": 5}))
 
     assert (error.code, error.reason) == (403, "Forbidden")
 
 
-async def test_a_new_node_is_tainted_and_keeps_its_status(place: Place) -> None:
-    ref = await place.node(status={"capacity": {"cpu": "4"}})
-    node = await place.api.get(ref)
+async def test_new_node_is_tainted_and_keeps_status(env: ApiEnv) -> None:
+    ref = await env.node(status={"capacity": {"cpu": "4"}})
+    node = await env.api.get(ref)
 
     assert node["spec"]["taints"] == [
         {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}
@@ -88,24 +91,24 @@ async def test_a_new_node_is_tainted_and_keeps_its_status(place: Place) -> None:
     assert "generation" not in node["metadata"]
 
 
-async def test_a_new_deployment(place: Place) -> None:
+async def test_new_deployment_gets_defaults_and_empty_status(env: ApiEnv) -> None:
     body = {"metadata": {"name": "web"}, "spec": WORKLOAD, "status": {"replicas": 5}}
-    created = await place.create(DEPLOYMENTS, body)
+    created = await env.create(DEPLOYMENTS, body)
 
     assert created["spec"]["replicas"] == 1
     assert created["metadata"]["generation"] == 1
     assert created["status"] == {}
 
 
-async def test_a_new_custom_object_has_no_status(place: Place) -> None:
-    ref = await place.machine(status={"providerID": "x"}, metadata={"generation": 9})
-    machine = await place.api.get(ref)
+async def test_new_custom_resource_drops_status(env: ApiEnv) -> None:
+    ref = await env.machine(status={"providerID": "x"}, metadata={"generation": 9})
+    machine = await env.api.get(ref)
 
     assert "status" not in machine
     assert machine["metadata"]["generation"] == 1
 
 
-# --------------------------------------------------------------------------------------- refusals
+# Validation
 
 
 @pytest.mark.parametrize(
@@ -115,17 +118,17 @@ async def test_a_new_custom_object_has_no_status(place: Place) -> None:
         ({"containers": [{"name": "main"}]}, "spec.containers[0].image"),
     ],
 )
-async def test_a_pod_needs_containers(place: Place, spec: JSON, field: str) -> None:
-    error = await refused(place.pod(spec=spec))
+async def test_pod_requires_containers_with_images(env: ApiEnv, spec: JSON, field: str) -> None:
+    error = await expect_api_error(env.pod(spec=spec))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert causes(error) == [("FieldValueRequired", field)]
 
 
-async def test_a_quantity_that_is_none_is_refused(place: Place) -> None:
+async def test_invalid_quantity_is_rejected(env: ApiEnv) -> None:
     resources = {"requests": {"cpu": "much"}}
     container = {"name": "main", "image": "img", "resources": resources}
-    error = await refused(place.pod(spec={"containers": [container]}))
+    error = await expect_api_error(env.pod(spec={"containers": [container]}))
 
     assert (error.code, error.reason) == (400, "BadRequest")
     assert "quantities must match the regular expression" in error.message
@@ -135,33 +138,35 @@ async def test_a_quantity_that_is_none_is_refused(place: Place) -> None:
     ("labels", "code"),
     [({"bad key!": "x"}, 422), ({"k": "bad value!"}, 422), ({"k": "x" * 64}, 422), ({"k": 5}, 400)],
 )
-async def test_bad_labels_are_refused(place: Place, labels: JSON, code: int) -> None:
-    error = await refused(place.create(CONFIG_MAPS, {"metadata": {"name": "a", "labels": labels}}))
+async def test_invalid_labels_are_rejected(env: ApiEnv, labels: JSON, code: int) -> None:
+    error = await expect_api_error(
+        env.create(CONFIG_MAPS, {"metadata": {"name": "a", "labels": labels}})
+    )
 
     assert error.code == code
 
 
-async def test_a_finalizer_of_a_built_in_kind_has_a_domain(place: Place) -> None:
-    error = await refused(place.config_map("a", finalizers=["plain"]))
+async def test_builtin_kind_finalizer_must_be_qualified(env: ApiEnv) -> None:
+    error = await expect_api_error(env.config_map("a", finalizers=["plain"]))
 
     assert (error.code, error.reason) == (422, "Invalid")
 
 
-async def test_a_custom_field_of_the_wrong_type_is_refused(place: Place) -> None:
-    error = await refused(place.machine(spec={"taints": "none"}))
+async def test_custom_field_with_wrong_type_is_rejected(env: ApiEnv) -> None:
+    error = await expect_api_error(env.machine(spec={"taints": "none"}))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert causes(error) == [("FieldValueTypeInvalid", "spec.taints")]
 
 
-async def test_what_a_custom_schema_does_not_know_is_dropped(place: Place) -> None:
-    ref = await place.machine(spec={"color": "red", "taints": []})
+async def test_unknown_custom_field_is_pruned(env: ApiEnv) -> None:
+    ref = await env.machine(spec={"color": "red", "taints": []})
 
-    assert (await place.api.get(ref))["spec"] == {"taints": []}
+    assert (await env.api.get(ref))["spec"] == {"taints": []}
 
 
-async def test_a_lease_keeps_its_times(place: Place) -> None:
+async def test_lease_keeps_microsecond_timestamps(env: ApiEnv) -> None:
     spec = {"holderIdentity": "me", "renewTime": "2026-01-01T00:00:00.123456Z"}
-    created = await place.create(LEASES, {"metadata": {"name": "l"}, "spec": spec})
+    created = await env.create(LEASES, {"metadata": {"name": "l"}, "spec": spec})
 
     assert created["spec"] == spec

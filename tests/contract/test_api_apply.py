@@ -1,180 +1,180 @@
-"""Server-side apply: merging, conflicts and refusals, on each face alike."""
+"""Server-side apply: merging, conflicts and errors, on every backend."""
 
 import pytest
 
-from tests.contract.faces import Place
-from tests.contract.wire import Wire, applied, data, deployed, fields
+from tests.contract.faces import ApiEnv
+from tests.contract.wire import RawClient, apply_as, apply_deployment, data, fields
 from unmoor.model.base import JSON
-from unmoor.model.kinds import BUDGETS, CONFIG_MAPS, NODES
+from unmoor.model.kinds import CONFIG_MAPS, NODES, PDBS
 
 
 @pytest.fixture
-def wire(place: Place) -> Wire:
-    return Wire.of(place)
+def client(env: ApiEnv) -> RawClient:
+    return RawClient.from_env(env)
 
 
-# --------------------------------------------------------------------------------- create and merge
+# Create and merge
 
 
-async def test_an_apply_creates(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
+async def test_apply_creates_missing_object(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
     body = {"metadata": {"labels": {"x": "y"}}, "data": {"k": "1"}}
-    answer = await applied(wire, ref, "m", body)
+    response = await apply_as(client, ref, "m", body)
 
-    assert answer.code == 201
-    assert answer.body["data"] == {"k": "1"}
-    assert answer.owners == {
+    assert response.code == 201
+    assert response.body["data"] == {"k": "1"}
+    assert response.managed_fields == {
         ("m", "Apply"): {"f:data": {"f:k": {}}, "f:metadata": {"f:labels": {"f:x": {}}}}
     }
 
 
-async def test_our_port_applies_by_force(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1", l="1"))
+async def test_api_port_apply_forces_conflicts(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1", l="1"))
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, **data(k="2")}
-    answer = await place.api.patch(ref, body, how="apply")
-    found = await wire.get(ref)
+    response = await env.api.patch(ref, body, patch_type="apply")
+    fetched = await client.get(ref)
 
-    assert answer["data"] == {"k": "2", "l": "1"}
-    assert found.owners["unmoor", "Apply"] == {"f:data": fields("k")}
+    assert response["data"] == {"k": "2", "l": "1"}
+    assert fetched.managed_fields["unmoor", "Apply"] == {"f:data": fields("k")}
 
 
-async def test_the_same_again_is_no_write(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    first = await applied(wire, ref, "m", data(k="1"))
-    again = await applied(wire, ref, "m", data(k="1"))
+async def test_repeated_apply_is_a_no_op(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    first = await apply_as(client, ref, "m", data(k="1"))
+    again = await apply_as(client, ref, "m", data(k="1"))
 
     assert (first.code, again.code) == (201, 200)
     assert again.body == first.body
 
 
-async def test_what_is_applied_no_more_goes(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", {"metadata": {"labels": {"x": "y"}}, **data(k="1", l="2")})
-    answer = await applied(wire, ref, "m", data(k="1"))
+async def test_omitted_fields_are_removed(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", {"metadata": {"labels": {"x": "y"}}, **data(k="1", l="2")})
+    response = await apply_as(client, ref, "m", data(k="1"))
 
-    assert answer.body["data"] == {"k": "1"}
-    assert "labels" not in answer.body["metadata"]
-    assert answer.owners == {("m", "Apply"): {"f:data": fields("k")}}
+    assert response.body["data"] == {"k": "1"}
+    assert "labels" not in response.body["metadata"]
+    assert response.managed_fields == {("m", "Apply"): {"f:data": fields("k")}}
 
 
-async def test_what_another_owns_as_well_stays(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1", l="2"))
-    shared = await applied(wire, ref, "n", data(k="1"))
-    answer = await applied(wire, ref, "m", data(l="2"))
+async def test_omitted_field_with_another_owner_is_kept(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1", l="2"))
+    shared = await apply_as(client, ref, "n", data(k="1"))
+    response = await apply_as(client, ref, "m", data(l="2"))
 
     assert shared.code == 200
-    assert answer.body["data"] == {"k": "1", "l": "2"}
-    assert answer.owners == {
+    assert response.body["data"] == {"k": "1", "l": "2"}
+    assert response.managed_fields == {
         ("m", "Apply"): {"f:data": fields("l")},
         ("n", "Apply"): {"f:data": fields("k")},
     }
 
 
-async def test_sharing_a_field_is_a_write(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    first = await applied(wire, ref, "m", data(k="1"))
-    shared = await applied(wire, ref, "n", data(k="1"))
+async def test_sharing_ownership_bumps_resource_version(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    first = await apply_as(client, ref, "m", data(k="1"))
+    shared = await apply_as(client, ref, "n", data(k="1"))
 
-    versions = [one.body["metadata"]["resourceVersion"] for one in (first, shared)]
+    versions = [response.body["metadata"]["resourceVersion"] for response in (first, shared)]
     assert versions[0] != versions[1]
 
 
-async def test_a_dry_run_leaves_everything(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    rehearsed = await applied(wire, ref, "m", data(k="1"), dryRun="All")
-    missing = await wire.get(ref)
+async def test_dry_run_apply_stores_nothing(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    dry_run = await apply_as(client, ref, "m", data(k="1"), dryRun="All")
+    missing = await client.get(ref)
 
-    assert (rehearsed.code, missing.code) == (201, 404)
-
-
-# --------------------------------------------------------------------------------------- conflicts
+    assert (dry_run.code, missing.code) == (201, 404)
 
 
-async def test_one_conflict(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1"))
-    answer = await applied(wire, ref, "n", data(k="2"))
-
-    assert (answer.code, answer.reason) == (409, "Conflict")
-    assert answer.message == 'Apply failed with 1 conflict: conflict with "m": .data.k'
-    assert answer.causes == [("FieldManagerConflict", 'conflict with "m"', ".data.k")]
+# Conflicts
 
 
-async def test_two_conflicts_with_an_update(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1", l="1"))
-    await wire.patch(ref, data(k="2", l="2"), fieldManager="ed")
-    answer = await applied(wire, ref, "m", data(k="1", l="1"))
+async def test_one_conflict(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1"))
+    response = await apply_as(client, ref, "n", data(k="2"))
 
-    assert answer.message == (
+    assert (response.code, response.reason) == (409, "Conflict")
+    assert response.message == 'Apply failed with 1 conflict: conflict with "m": .data.k'
+    assert response.causes == [("FieldManagerConflict", 'conflict with "m"', ".data.k")]
+
+
+async def test_two_conflicts_with_an_update(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1", l="1"))
+    await client.patch(ref, data(k="2", l="2"), fieldManager="ed")
+    response = await apply_as(client, ref, "m", data(k="1", l="1"))
+
+    assert response.message == (
         'Apply failed with 2 conflicts: conflicts with "ed" using v1:\n- .data.k\n- .data.l'
     )
 
 
-async def test_conflicts_with_two_managers(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1"))
-    await applied(wire, ref, "n", data(l="1"))
-    answer = await applied(wire, ref, "o", data(k="2", l="2"))
+async def test_conflicts_with_two_managers(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1"))
+    await apply_as(client, ref, "n", data(l="1"))
+    response = await apply_as(client, ref, "o", data(k="2", l="2"))
 
-    assert answer.message == (
+    assert response.message == (
         'Apply failed with 2 conflicts: conflicts with "m":\n- .data.k\n'
         'conflicts with "n":\n- .data.l'
     )
-    assert [field for _, _, field in answer.causes] == [".data.k", ".data.l"]
+    assert [field for _, _, field in response.causes] == [".data.k", ".data.l"]
 
 
-async def test_force_takes_a_field_over(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1", l="1"))
-    answer = await applied(wire, ref, "n", data(k="2"), force="true")
+async def test_force_takes_ownership(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1", l="1"))
+    response = await apply_as(client, ref, "n", data(k="2"), force="true")
 
-    assert answer.body["data"] == {"k": "2", "l": "1"}
-    assert answer.owners == {
+    assert response.body["data"] == {"k": "2", "l": "1"}
+    assert response.managed_fields == {
         ("m", "Apply"): {"f:data": fields("l")},
         ("n", "Apply"): {"f:data": fields("k")},
     }
 
 
-async def test_a_conflict_in_a_list(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m")
+async def test_conflict_in_keyed_list(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m")
     container = {"name": "main", "image": "img:2"}
     body = {"spec": {"template": {"spec": {"containers": [container]}}}}
-    answer = await applied(wire, ref, "n", body)
+    response = await apply_as(client, ref, "n", body)
 
-    assert answer.message == (
+    assert response.message == (
         'Apply failed with 1 conflict: conflict with "m": '
         '.spec.template.spec.containers[name="main"].image'
     )
 
 
-async def test_an_update_takes_over_what_it_changes(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1", l="1"))
-    answer = await wire.patch(ref, data(k="2", z="3"), fieldManager="ed")
+async def test_update_takes_ownership_of_changed_fields(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1", l="1"))
+    response = await client.patch(ref, data(k="2", z="3"), fieldManager="ed")
 
-    assert answer.owners == {
+    assert response.managed_fields == {
         ("m", "Apply"): {"f:data": fields("l")},
         ("ed", "Update"): {"f:data": fields("k", "z")},
     }
 
 
-async def test_an_update_that_removes_a_field_leaves_no_owner(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    await applied(wire, ref, "m", data(k="1", l="1"))
-    answer = await wire.patch(ref, {"data": {"k": None}}, fieldManager="ed")
+async def test_update_that_removes_field_drops_its_owner(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    await apply_as(client, ref, "m", data(k="1", l="1"))
+    response = await client.patch(ref, {"data": {"k": None}}, fieldManager="ed")
 
-    assert answer.owners == {("m", "Apply"): {"f:data": fields("l")}}
-
-
-# ---------------------------------------------------------------------------------- lists and maps
+    assert response.managed_fields == {("m", "Apply"): {"f:data": fields("l")}}
 
 
-async def test_owners_of_a_deployment(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m", replicas=2)
-    answer = await wire.get(ref)
+# Lists and maps
+
+
+async def test_managed_fields_of_applied_deployment(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m", replicas=2)
+    response = await client.get(ref)
 
     main = {
         ".": {},
@@ -183,7 +183,7 @@ async def test_owners_of_a_deployment(place: Place, wire: Wire) -> None:
         "f:ports": {'k:{"containerPort":80,"protocol":"TCP"}': {".": {}, "f:containerPort": {}}},
         "f:resources": {"f:requests": fields("cpu")},
     }
-    assert answer.owners == {
+    assert response.managed_fields == {
         ("m", "Apply"): {
             "f:spec": {
                 **fields("replicas", "selector"),
@@ -196,32 +196,35 @@ async def test_owners_of_a_deployment(place: Place, wire: Wire) -> None:
     }
 
 
-async def test_a_second_manager_adds_a_container(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m")
-    side = {"name": "side", "image": "s"}
-    body = {"spec": {"template": {"spec": {"containers": [side]}}}}
-    answer = await applied(wire, ref, "n", body)
-    found = answer.body["spec"]["template"]["spec"]["containers"]
+async def test_second_manager_adds_container(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m")
+    sidecar = {"name": "side", "image": "s"}
+    body = {"spec": {"template": {"spec": {"containers": [sidecar]}}}}
+    response = await apply_as(client, ref, "n", body)
+    containers = response.body["spec"]["template"]["spec"]["containers"]
 
-    assert [(one["name"], one["image"]) for one in found] == [("main", "img:1"), ("side", "s")]
-    assert found[1]["imagePullPolicy"] == "Always"
-    assert answer.owners["n", "Apply"]["f:spec"]["f:template"]["f:spec"]["f:containers"] == {
-        'k:{"name":"side"}': {".": {}, **fields("image", "name")}
-    }
+    assert [(container["name"], container["image"]) for container in containers] == [
+        ("main", "img:1"),
+        ("side", "s"),
+    ]
+    assert containers[1]["imagePullPolicy"] == "Always"
+    assert response.managed_fields["n", "Apply"]["f:spec"]["f:template"]["f:spec"][
+        "f:containers"
+    ] == {'k:{"name":"side"}': {".": {}, **fields("image", "name")}}
 
 
-async def test_an_applier_takes_its_container_back(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m")
-    side = {"name": "side", "image": "s"}
-    await applied(wire, ref, "n", {"spec": {"template": {"spec": {"containers": [side]}}}})
-    answer = await applied(wire, ref, "n", {"metadata": {"labels": {"x": "y"}}})
-    found = answer.body["spec"]["template"]["spec"]["containers"]
+async def test_manager_removes_its_container(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m")
+    sidecar = {"name": "side", "image": "s"}
+    await apply_as(client, ref, "n", {"spec": {"template": {"spec": {"containers": [sidecar]}}}})
+    response = await apply_as(client, ref, "n", {"metadata": {"labels": {"x": "y"}}})
+    containers = response.body["spec"]["template"]["spec"]["containers"]
 
-    assert [one["name"] for one in found] == ["main"]
+    assert [container["name"] for container in containers] == ["main"]
 
 
 @pytest.mark.parametrize(
-    ("config", "after"),
+    ("config", "expected"),
     [
         (["a/c"], ["a/a", "a/b", "a/c"]),
         (["a/b", "a/a"], ["a/b", "a/a"]),
@@ -229,35 +232,37 @@ async def test_an_applier_takes_its_container_back(place: Place, wire: Wire) -> 
         (["a/b", "a/c"], ["a/a", "a/b", "a/c"]),
     ],
 )
-async def test_a_set_is_merged_in_order(
-    place: Place, wire: Wire, config: list[str], after: list[str]
+async def test_set_is_merged_in_order(
+    env: ApiEnv, client: RawClient, config: list[str], expected: list[str]
 ) -> None:
-    ref = await place.config_map("a", finalizers=["a/a", "a/b"])
-    answer = await applied(wire, ref, "n", {"metadata": {"finalizers": config}})
+    ref = await env.config_map("a", finalizers=["a/a", "a/b"])
+    response = await apply_as(client, ref, "n", {"metadata": {"finalizers": config}})
 
-    assert answer.body["metadata"]["finalizers"] == after
-    own = answer.owners["n", "Apply"]["f:metadata"]["f:finalizers"]
-    assert own == {f'v:"{one}"': {} for one in config}
+    assert response.body["metadata"]["finalizers"] == expected
+    owned = response.managed_fields["n", "Apply"]["f:metadata"]["f:finalizers"]
+    assert owned == {f'v:"{finalizer}"': {} for finalizer in config}
 
 
-async def test_an_atomic_list_has_one_owner(place: Place, wire: Wire) -> None:
-    ref = NODES.ref(place.name("node"))
+async def test_atomic_list_has_one_owner(env: ApiEnv, client: RawClient) -> None:
+    ref = NODES.ref(env.name("node"))
     taint = {"key": "a", "effect": "NoSchedule"}
-    await applied(wire, ref, "m", {"spec": {"taints": [taint]}})
-    answer = await applied(wire, ref, "n", {"spec": {"taints": [{**taint, "key": "b"}]}})
+    await apply_as(client, ref, "m", {"spec": {"taints": [taint]}})
+    response = await apply_as(client, ref, "n", {"spec": {"taints": [{**taint, "key": "b"}]}})
 
-    assert answer.message.endswith(": .spec.taints")
+    assert response.message.endswith(": .spec.taints")
 
 
-async def test_a_selector_has_one_owner(place: Place, wire: Wire) -> None:
-    ref = place.ref(BUDGETS, "b")
+async def test_selector_is_atomic(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(PDBS, "b")
     selector = {"matchLabels": {"a": "b"}}
-    answer = await applied(wire, ref, "m", {"spec": {"minAvailable": 1, "selector": selector}})
+    response = await apply_as(client, ref, "m", {"spec": {"minAvailable": 1, "selector": selector}})
 
-    assert answer.owners == {("m", "Apply"): {"f:spec": fields("minAvailable", "selector")}}
+    assert response.managed_fields == {
+        ("m", "Apply"): {"f:spec": fields("minAvailable", "selector")}
+    }
 
 
-# ----------------------------------------------------------------------------------------- refusals
+# Errors
 
 
 @pytest.mark.parametrize(
@@ -267,21 +272,21 @@ async def test_a_selector_has_one_owner(place: Place, wire: Wire) -> None:
         ({"fieldManager": "x" * 129}, "Too long: may not be more than 128 bytes"),
     ],
 )
-async def test_options_of_an_apply(
-    place: Place, wire: Wire, options: dict[str, str], cause: str
+async def test_invalid_field_manager_is_rejected(
+    env: ApiEnv, client: RawClient, options: dict[str, str], cause: str
 ) -> None:
-    answer = await wire.apply(place.ref(CONFIG_MAPS, "a"), data(k="1"), **options)
+    response = await client.apply(env.ref(CONFIG_MAPS, "a"), data(k="1"), **options)
 
-    assert answer.code == 422
-    assert answer.message == f'PatchOptions.meta.k8s.io "" is invalid: fieldManager: {cause}'
+    assert response.code == 422
+    assert response.message == f'PatchOptions.meta.k8s.io "" is invalid: fieldManager: {cause}'
 
 
-async def test_force_is_for_an_apply(place: Place, wire: Wire) -> None:
-    ref = await place.config_map("a")
-    answer = await wire.patch(ref, data(k="1"), force="true")
+async def test_force_is_rejected_for_non_apply_patch(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.config_map("a")
+    response = await client.patch(ref, data(k="1"), force="true")
 
-    assert answer.code == 422
-    assert answer.causes == [
+    assert response.code == 422
+    assert response.causes == [
         ("FieldValueForbidden", "Forbidden: may not be specified for non-apply patch", "force")
     ]
 
@@ -298,11 +303,13 @@ async def test_force_is_for_an_apply(place: Place, wire: Wire) -> None:
         ),
     ],
 )
-async def test_what_is_no_configuration(place: Place, wire: Wire, body: JSON, message: str) -> None:
-    ref = await place.config_map("a")
-    answer = await applied(wire, ref, "m", body)
+async def test_invalid_apply_configuration_is_rejected(
+    env: ApiEnv, client: RawClient, body: JSON, message: str
+) -> None:
+    ref = await env.config_map("a")
+    response = await apply_as(client, ref, "m", body)
 
-    assert (answer.code, answer.message) == (400, message)
+    assert (response.code, response.message) == (400, message)
 
 
 @pytest.mark.parametrize(
@@ -324,47 +331,47 @@ async def test_what_is_no_configuration(place: Place, wire: Wire, body: JSON, me
         ),
     ],
 )
-async def test_what_does_not_fit_the_schema(
-    place: Place, wire: Wire, body: JSON, message: str
+async def test_schema_violations_are_reported(
+    env: ApiEnv, client: RawClient, body: JSON, message: str
 ) -> None:
-    ref = await place.config_map("a")
-    answer = await applied(wire, ref, "m", body)
+    ref = await env.config_map("a")
+    response = await apply_as(client, ref, "m", body)
     text = "failed to create typed patch object (/a; /v1, Kind=ConfigMap): "
 
-    assert (answer.code, answer.reason) == (500, "")
-    # The real server lists several in any order.
-    assert sorted(answer.message.split("\n")) == sorted((text + message).split("\n"))
+    assert (response.code, response.reason) == (500, "")
+    # kube-apiserver lists multiple errors in any order.
+    assert sorted(response.message.split("\n")) == sorted((text + message).split("\n"))
 
 
-async def test_an_apply_with_an_old_version(place: Place, wire: Wire) -> None:
-    ref = await place.config_map("a")
+async def test_apply_with_stale_version_conflicts(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.config_map("a")
     body = {"metadata": {"resourceVersion": "1"}, "data": {"k": "1"}}
-    answer = await applied(wire, ref, "m", body)
+    response = await apply_as(client, ref, "m", body)
 
-    assert (answer.code, answer.reason) == (409, "Conflict")
-    assert "the object has been modified" in answer.message
+    assert (response.code, response.reason) == (409, "Conflict")
+    assert "the object has been modified" in response.message
 
 
-async def test_an_apply_to_an_object_that_is_gone(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "gone")
-    answer = await applied(wire, ref, "m", {"metadata": {"uid": "1"}})
+async def test_apply_with_uid_of_missing_object_conflicts(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "gone")
+    response = await apply_as(client, ref, "m", {"metadata": {"uid": "1"}})
 
-    assert (answer.code, answer.reason) == (409, "Conflict")
-    assert answer.message.endswith(
+    assert (response.code, response.reason) == (409, "Conflict")
+    assert response.message.endswith(
         "uid mismatch: the provided object specified uid 1, and no existing object was found"
     )
 
 
-async def test_an_apply_with_another_name(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    answer = await applied(wire, ref, "m", {"metadata": {"name": "b"}})
+async def test_apply_with_mismatched_name_is_rejected(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    response = await apply_as(client, ref, "m", {"metadata": {"name": "b"}})
 
-    assert answer.code == 400
-    assert answer.message == "the name of the object (b) does not match the name on the URL (a)"
+    assert response.code == 400
+    assert response.message == "the name of the object (b) does not match the name on the URL (a)"
 
 
-async def test_an_applied_status_of_nothing(place: Place, wire: Wire) -> None:
-    ref = NODES.ref(place.name("nothing"))
-    answer = await wire.apply(ref, {"status": {}}, door="status", fieldManager="m")
+async def test_status_apply_to_missing_object_is_not_found(env: ApiEnv, client: RawClient) -> None:
+    ref = NODES.ref(env.name("nothing"))
+    response = await client.apply(ref, {"status": {}}, subresource="status", fieldManager="m")
 
-    assert (answer.code, answer.reason) == (404, "NotFound")
+    assert (response.code, response.reason) == (404, "NotFound")

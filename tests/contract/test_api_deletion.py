@@ -1,11 +1,11 @@
-"""What a DELETE does: at once, after a grace period, after finalizers; on each face alike."""
+"""Deletion, grace periods and finalizers, on every backend."""
 
 from datetime import datetime
 from typing import Any
 
 import pytest
 
-from tests.contract.faces import WORKLOAD, Place, causes, exists, refused
+from tests.contract.faces import WORKLOAD, ApiEnv, causes, exists, expect_api_error
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import ATTACHMENTS, CONFIG_MAPS, CSI_NODES, DEPLOYMENTS, LEASES, PODS
 from unmoor.runtime.ports import DeleteOptions
@@ -15,56 +15,56 @@ def seconds_between(earlier: str, later: str) -> float:
     return (datetime.fromisoformat(later) - datetime.fromisoformat(earlier)).total_seconds()
 
 
-# ------------------------------------------------------------------------------------ plain objects
+# Immediate deletion
 
 
 @pytest.mark.parametrize("kind", ["node", "machine", "config_map"])
-async def test_a_plain_object_goes_at_once(place: Place, kind: str) -> None:
-    ref: Ref = await getattr(place, kind)()
-    uid = (await place.api.get(ref))["metadata"]["uid"]
-    answer = await place.delete(ref)
+async def test_object_is_deleted_immediately(env: ApiEnv, kind: str) -> None:
+    ref: Ref = await getattr(env, kind)()
+    uid = (await env.api.get(ref))["metadata"]["uid"]
+    response = await env.delete(ref)
 
-    assert (answer["kind"], answer["status"]) == ("Status", "Success")
-    assert (answer["details"]["name"], answer["details"]["uid"]) == (ref.name, uid)
-    assert not await exists(place.api, ref)
+    assert (response["kind"], response["status"]) == ("Status", "Success")
+    assert (response["details"]["name"], response["details"]["uid"]) == (ref.name, uid)
+    assert not await exists(env.api, ref)
 
 
-async def test_some_kinds_answer_with_what_they_deleted(place: Place) -> None:
+async def test_some_kinds_return_deleted_object(env: ApiEnv) -> None:
     attachment = {
-        "metadata": {"name": place.name("a")},
+        "metadata": {"name": env.name("a")},
         "spec": {"attacher": "x", "nodeName": "n", "source": {"persistentVolumeName": "v"}},
     }
-    await place.create(ATTACHMENTS, attachment)
-    csi = {"metadata": {"name": place.name("c")}, "spec": {"drivers": []}}
-    await place.create(CSI_NODES, csi)
+    await env.create(ATTACHMENTS, attachment)
+    csi = {"metadata": {"name": env.name("c")}, "spec": {"drivers": []}}
+    await env.create(CSI_NODES, csi)
 
     for resource, stem in ((ATTACHMENTS, "a"), (CSI_NODES, "c")):
-        answer = await place.delete(resource.ref(place.name(stem)))
-        assert answer["kind"] == resource.kind
-        assert "deletionTimestamp" not in answer["metadata"]
+        response = await env.delete(resource.ref(env.name(stem)))
+        assert response["kind"] == resource.kind
+        assert "deletionTimestamp" not in response["metadata"]
 
 
-async def test_what_is_not_there_cannot_be_deleted(place: Place) -> None:
-    error = await refused(place.delete(place.ref(CONFIG_MAPS, "no")))
+async def test_deleting_missing_object_is_not_found(env: ApiEnv) -> None:
+    error = await expect_api_error(env.delete(env.ref(CONFIG_MAPS, "no")))
 
     assert (error.code, error.reason) == (404, "NotFound")
 
 
-async def test_a_dry_run_deletes_nothing(place: Place) -> None:
-    ref = await place.node()
-    answer = await place.delete(ref, dry_run=True)
+async def test_dry_run_deletes_nothing(env: ApiEnv) -> None:
+    ref = await env.node()
+    response = await env.delete(ref, dry_run=True)
 
-    assert answer["status"] == "Success"
-    assert await exists(place.api, ref)
-
-
-# ------------------------------------------------------------------------------------ preconditions
+    assert response["status"] == "Success"
+    assert await exists(env.api, ref)
 
 
-async def test_another_uid_is_a_conflict(place: Place) -> None:
-    ref = await place.node()
-    uid = (await place.api.get(ref))["metadata"]["uid"]
-    error = await refused(place.delete(ref, uid="another"))
+# Preconditions
+
+
+async def test_uid_mismatch_conflicts(env: ApiEnv) -> None:
+    ref = await env.node()
+    uid = (await env.api.get(ref))["metadata"]["uid"]
+    error = await expect_api_error(env.delete(ref, uid="another"))
 
     assert (error.code, error.reason) == (409, "Conflict")
     assert error.message == (
@@ -72,95 +72,97 @@ async def test_another_uid_is_a_conflict(place: Place) -> None:
         f"(another) does not match the UID in record ({uid}). The object might have been deleted "
         "and then recreated"
     )
-    assert await exists(place.api, ref)
+    assert await exists(env.api, ref)
 
 
-async def test_another_version_is_a_conflict(place: Place) -> None:
-    ref = await place.machine()
-    error = await refused(place.delete(ref, resource_version="1"))
+async def test_resource_version_mismatch_conflicts(env: ApiEnv) -> None:
+    ref = await env.machine()
+    error = await expect_api_error(env.delete(ref, resource_version="1"))
 
     assert (error.code, error.reason) == (409, "Conflict")
     assert error.status["details"]["kind"] == "Machine"
 
 
-async def test_preconditions_that_hold(place: Place) -> None:
-    ref = await place.machine()
-    meta = (await place.api.get(ref))["metadata"]
-    await place.delete(ref, uid=meta["uid"], resource_version=meta["resourceVersion"])
+async def test_matching_preconditions_allow_deletion(env: ApiEnv) -> None:
+    ref = await env.machine()
+    meta = (await env.api.get(ref))["metadata"]
+    await env.delete(ref, uid=meta["uid"], resource_version=meta["resourceVersion"])
 
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
-async def test_preconditions_hold_for_a_pod(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    error = await refused(place.delete(ref, uid="another"))
+async def test_preconditions_apply_to_pods(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    error = await expect_api_error(env.delete(ref, uid="another"))
 
     assert (error.code, error.reason) == (409, "Conflict")
 
 
-# --------------------------------------------------------------------------------------- finalizers
+# Finalizers
 
 
-async def test_a_finalizer_holds_an_object(place: Place) -> None:
-    ref = await place.node(metadata={"finalizers": ["a.b/c"], "generation": 3})
-    going = await place.delete(ref)
-    again = await place.delete(ref)
+async def test_finalizer_blocks_deletion(env: ApiEnv) -> None:
+    ref = await env.node(metadata={"finalizers": ["a.b/c"], "generation": 3})
+    terminating = await env.delete(ref)
+    again = await env.delete(ref)
 
-    assert going["kind"] == "Node"
-    assert going["metadata"]["deletionTimestamp"]
-    assert going["metadata"]["deletionGracePeriodSeconds"] == 0
-    assert going["metadata"]["generation"] == 4
-    assert again == going
-
-
-async def test_an_object_without_generation_does_not_start_to_count(place: Place) -> None:
-    ref = await place.node(metadata={"finalizers": ["a.b/c"]})
-
-    assert "generation" not in (await place.delete(ref))["metadata"]
+    assert terminating["kind"] == "Node"
+    assert terminating["metadata"]["deletionTimestamp"]
+    assert terminating["metadata"]["deletionGracePeriodSeconds"] == 0
+    assert terminating["metadata"]["generation"] == 4
+    assert again == terminating
 
 
-async def test_the_last_finalizer_lets_it_go(place: Place) -> None:
-    ref = await place.machine(metadata={"finalizers": ["a.b/c", "a.b/d"]})
-    going = await place.delete(ref)
-    one_left = await place.api.patch(ref, {"metadata": {"finalizers": ["a.b/d"]}})
-    last = await place.api.patch(ref, {"metadata": {"finalizers": None}})
+async def test_deletion_does_not_add_generation(env: ApiEnv) -> None:
+    ref = await env.node(metadata={"finalizers": ["a.b/c"]})
 
-    assert one_left["metadata"]["generation"] == going["metadata"]["generation"] == 2
+    assert "generation" not in (await env.delete(ref))["metadata"]
+
+
+async def test_removing_last_finalizer_deletes_object(env: ApiEnv) -> None:
+    ref = await env.machine(metadata={"finalizers": ["a.b/c", "a.b/d"]})
+    terminating = await env.delete(ref)
+    one_left = await env.api.patch(ref, {"metadata": {"finalizers": ["a.b/d"]}})
+    last = await env.api.patch(ref, {"metadata": {"finalizers": None}})
+
+    assert one_left["metadata"]["generation"] == terminating["metadata"]["generation"] == 2
     assert last["metadata"]["resourceVersion"] == one_left["metadata"]["resourceVersion"]
     assert "finalizers" not in last["metadata"]
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
-async def test_the_last_finalizer_goes_through_status_too(place: Place) -> None:
-    ref = await place.node(metadata={"finalizers": ["a.b/c"]})
-    await place.delete(ref)
-    await place.api.patch(ref, {"metadata": {"finalizers": None}}, subresource="status")
+async def test_last_finalizer_can_be_removed_through_status(env: ApiEnv) -> None:
+    ref = await env.node(metadata={"finalizers": ["a.b/c"]})
+    await env.delete(ref)
+    await env.api.patch(ref, {"metadata": {"finalizers": None}}, subresource="status")
 
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
-async def test_a_deleting_object_can_still_be_edited(place: Place) -> None:
-    ref = await place.node(metadata={"finalizers": ["a.b/c"]})
-    await place.delete(ref)
-    edited = await place.api.patch(ref, {"spec": {"unschedulable": True}})
+async def test_terminating_object_can_be_updated(env: ApiEnv) -> None:
+    ref = await env.node(metadata={"finalizers": ["a.b/c"]})
+    await env.delete(ref)
+    edited = await env.api.patch(ref, {"spec": {"unschedulable": True}})
 
     assert edited["spec"]["unschedulable"] is True
     assert edited["metadata"]["deletionTimestamp"]
 
 
-async def test_a_deletion_is_not_taken_back(place: Place) -> None:
-    ref = await place.machine(metadata={"finalizers": ["a.b/c"]})
-    going = await place.delete(ref)
-    nothing: JSON = {"deletionTimestamp": None, "deletionGracePeriodSeconds": None}
-    after = await place.api.patch(ref, {"metadata": nothing})
+async def test_deletion_timestamp_cannot_be_cleared(env: ApiEnv) -> None:
+    ref = await env.machine(metadata={"finalizers": ["a.b/c"]})
+    terminating = await env.delete(ref)
+    cleared: JSON = {"deletionTimestamp": None, "deletionGracePeriodSeconds": None}
+    after = await env.api.patch(ref, {"metadata": cleared})
 
-    assert after == going
+    assert after == terminating
 
 
-async def test_no_finalizer_is_added_to_what_is_deleted(place: Place) -> None:
-    ref = await place.node(metadata={"finalizers": ["a.b/c"]})
-    await place.delete(ref)
-    error = await refused(place.api.patch(ref, {"metadata": {"finalizers": ["a.b/c", "a.b/d"]}}))
+async def test_finalizer_cannot_be_added_to_terminating_object(env: ApiEnv) -> None:
+    ref = await env.node(metadata={"finalizers": ["a.b/c"]})
+    await env.delete(ref)
+    error = await expect_api_error(
+        env.api.patch(ref, {"metadata": {"finalizers": ["a.b/c", "a.b/d"]}})
+    )
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert error.message == (
@@ -170,154 +172,154 @@ async def test_no_finalizer_is_added_to_what_is_deleted(place: Place) -> None:
     assert causes(error) == [("FieldValueForbidden", "metadata.finalizers")]
 
 
-# --------------------------------------------------------------------------------------------- pods
+# Pods
 
 
-async def test_a_running_pod_gets_its_grace_period(place: Place) -> None:
-    ref = await place.pod(phase="Running", spec={"terminationGracePeriodSeconds": 90})
-    going = await place.delete(ref)
-    meta = going["metadata"]
+async def test_running_pod_gets_grace_period(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running", spec={"terminationGracePeriodSeconds": 90})
+    terminating = await env.delete(ref)
+    meta = terminating["metadata"]
 
     assert meta["deletionGracePeriodSeconds"] == 90
     assert seconds_between(meta["creationTimestamp"], meta["deletionTimestamp"]) >= 90
     assert meta["generation"] == 2
-    assert await place.api.get(ref) == going
+    assert await env.api.get(ref) == terminating
 
 
-@pytest.mark.parametrize(("grace_s", "stays"), [(60, 30), (30, 30), (5, 5), (None, 30)])
-async def test_a_second_deletion_only_shortens(
-    place: Place, grace_s: int | None, stays: int
+@pytest.mark.parametrize(("grace_s", "expected_s"), [(60, 30), (30, 30), (5, 5), (None, 30)])
+async def test_second_deletion_only_shortens_grace_period(
+    env: ApiEnv, grace_s: int | None, expected_s: int
 ) -> None:
-    ref = await place.pod(phase="Running")
-    first = (await place.delete(ref))["metadata"]
-    second = (await place.delete(ref, grace_s=grace_s))["metadata"]
-    moved = seconds_between(second["deletionTimestamp"], first["deletionTimestamp"])
+    ref = await env.pod(phase="Running")
+    first = (await env.delete(ref))["metadata"]
+    second = (await env.delete(ref, grace_s=grace_s))["metadata"]
+    shortened_s = seconds_between(second["deletionTimestamp"], first["deletionTimestamp"])
 
-    assert second["deletionGracePeriodSeconds"] == stays
-    assert moved == 30 - stays
+    assert second["deletionGracePeriodSeconds"] == expected_s
+    assert shortened_s == 30 - expected_s
     assert second["generation"] == first["generation"]
 
 
-async def test_grace_zero_is_at_once(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    last = await place.delete(ref, grace_s=0)
+async def test_zero_grace_period_deletes_immediately(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    last = await env.delete(ref, grace_s=0)
 
     assert last["kind"] == "Pod"
     assert last["metadata"]["deletionGracePeriodSeconds"] == 0
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
-async def test_the_kubelet_has_the_last_word(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.delete(ref)
-    await place.delete(ref, grace_s=0)
+async def test_zero_grace_deletion_removes_terminating_pod(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.delete(ref)
+    await env.delete(ref, grace_s=0)
 
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
 @pytest.mark.parametrize("phase", ["", "Succeeded", "Failed"])
-async def test_a_pod_that_nobody_runs_goes_at_once(place: Place, phase: str) -> None:
-    ref = await place.pod(phase=phase)
-    last = await place.delete(ref)
+async def test_unbound_or_terminal_pod_is_deleted_immediately(env: ApiEnv, phase: str) -> None:
+    ref = await env.pod(phase=phase)
+    last = await env.delete(ref)
 
     assert last["metadata"]["deletionGracePeriodSeconds"] == 0
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
-async def test_a_pending_pod_on_a_node_gets_its_grace_period(place: Place) -> None:
-    ref = await place.pod(spec={"nodeName": "n"})
+async def test_bound_pending_pod_gets_grace_period(env: ApiEnv) -> None:
+    ref = await env.pod(spec={"nodeName": "n"})
 
-    assert (await place.delete(ref))["metadata"]["deletionGracePeriodSeconds"] == 30
-
-
-async def test_a_negative_grace_is_a_second(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-
-    assert (await place.delete(ref, grace_s=-1))["metadata"]["deletionGracePeriodSeconds"] == 1
+    assert (await env.delete(ref))["metadata"]["deletionGracePeriodSeconds"] == 30
 
 
-async def test_a_finalizer_holds_a_pod_without_grace(place: Place) -> None:
-    ref = await place.pod(phase="Running", metadata={"finalizers": ["a.b/c"]})
-    going = await place.delete(ref, grace_s=0)
-    await place.api.patch(ref, {"metadata": {"finalizers": None}})
+async def test_negative_grace_period_becomes_one_second(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
 
-    assert going["metadata"]["finalizers"] == ["a.b/c"]
-    assert not await exists(place.api, ref)
+    assert (await env.delete(ref, grace_s=-1))["metadata"]["deletionGracePeriodSeconds"] == 1
 
 
-async def test_a_pod_waits_for_its_kubelet_without_finalizers(place: Place) -> None:
-    ref = await place.pod(phase="Running", metadata={"finalizers": ["a.b/c"]})
-    await place.delete(ref)
-    await place.api.patch(ref, {"metadata": {"finalizers": None}})
+async def test_finalizer_blocks_zero_grace_pod_deletion(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running", metadata={"finalizers": ["a.b/c"]})
+    terminating = await env.delete(ref, grace_s=0)
+    await env.api.patch(ref, {"metadata": {"finalizers": None}})
 
-    assert await exists(place.api, ref)
-
-
-async def test_a_dry_run_of_a_pods_deletion(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    before = await place.api.get(ref)
-    answer = await place.delete(ref, dry_run=True)
-
-    assert answer["metadata"]["deletionGracePeriodSeconds"] == 30
-    assert await place.api.get(ref) == before
+    assert terminating["metadata"]["finalizers"] == ["a.b/c"]
+    assert not await exists(env.api, ref)
 
 
-# -------------------------------------------------------------------------------------- propagation
+async def test_removing_finalizers_does_not_skip_grace_period(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running", metadata={"finalizers": ["a.b/c"]})
+    await env.delete(ref)
+    await env.api.patch(ref, {"metadata": {"finalizers": None}})
+
+    assert await exists(env.api, ref)
+
+
+async def test_dry_run_pod_deletion_changes_nothing(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    before = await env.api.get(ref)
+    response = await env.delete(ref, dry_run=True)
+
+    assert response["metadata"]["deletionGracePeriodSeconds"] == 30
+    assert await env.api.get(ref) == before
+
+
+# Propagation
 
 
 @pytest.mark.parametrize(
     ("policy", "finalizer"), [("Foreground", "foregroundDeletion"), ("Orphan", "orphan")]
 )
-async def test_propagation_is_a_finalizer(place: Place, policy: Any, finalizer: str) -> None:
-    ref = await place.machine()
-    going = await place.delete(ref, propagation=policy)
+async def test_propagation_policy_adds_finalizer(env: ApiEnv, policy: Any, finalizer: str) -> None:
+    ref = await env.machine()
+    terminating = await env.delete(ref, propagation=policy)
 
-    assert going["metadata"]["finalizers"] == [finalizer]
-    assert going["metadata"]["deletionTimestamp"]
-    assert await exists(place.api, ref)
-
-
-async def test_background_has_no_finalizer(place: Place) -> None:
-    await place.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
-    await place.delete(place.ref(DEPLOYMENTS, "web"), propagation="Background")
-
-    assert not await exists(place.api, place.ref(DEPLOYMENTS, "web"))
+    assert terminating["metadata"]["finalizers"] == [finalizer]
+    assert terminating["metadata"]["deletionTimestamp"]
+    assert await exists(env.api, ref)
 
 
-async def test_a_policy_takes_the_other_policys_finalizer_off(place: Place) -> None:
-    ref = await place.config_map(finalizers=["orphan", "a.b/c"])
-    going = await place.delete(ref, propagation="Foreground")
+async def test_background_propagation_adds_no_finalizer(env: ApiEnv) -> None:
+    await env.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
+    await env.delete(env.ref(DEPLOYMENTS, "web"), propagation="Background")
 
-    assert sorted(going["metadata"]["finalizers"]) == ["a.b/c", "foregroundDeletion"]
-
-
-async def test_a_foreground_deletion_of_a_pod_that_nobody_runs(place: Place) -> None:
-    ref = await place.pod()
-    going = await place.delete(ref, propagation="Foreground")
-
-    assert going["metadata"]["finalizers"] == ["foregroundDeletion"]
-    assert going["metadata"]["deletionGracePeriodSeconds"] == 0
+    assert not await exists(env.api, env.ref(DEPLOYMENTS, "web"))
 
 
-async def test_a_second_policy_replaces_the_first(place: Place) -> None:
-    ref = await place.machine()
-    await place.delete(ref, propagation="Foreground")
-    again = await place.delete(ref, propagation="Orphan")
+async def test_propagation_policy_removes_other_policy_finalizer(env: ApiEnv) -> None:
+    ref = await env.config_map(finalizers=["orphan", "a.b/c"])
+    terminating = await env.delete(ref, propagation="Foreground")
+
+    assert sorted(terminating["metadata"]["finalizers"]) == ["a.b/c", "foregroundDeletion"]
+
+
+async def test_foreground_deletion_of_unbound_pod(env: ApiEnv) -> None:
+    ref = await env.pod()
+    terminating = await env.delete(ref, propagation="Foreground")
+
+    assert terminating["metadata"]["finalizers"] == ["foregroundDeletion"]
+    assert terminating["metadata"]["deletionGracePeriodSeconds"] == 0
+
+
+async def test_second_propagation_policy_replaces_first(env: ApiEnv) -> None:
+    ref = await env.machine()
+    await env.delete(ref, propagation="Foreground")
+    again = await env.delete(ref, propagation="Orphan")
 
     assert again["metadata"]["finalizers"] == ["orphan"]
 
 
-async def test_a_lease_goes_like_anything(place: Place) -> None:
-    await place.create(LEASES, {"metadata": {"name": "l"}, "spec": {"holderIdentity": "me"}})
-    answer = await place.api.delete(place.ref(LEASES, "l"), DeleteOptions(grace_s=30))
+async def test_lease_ignores_grace_period(env: ApiEnv) -> None:
+    await env.create(LEASES, {"metadata": {"name": "l"}, "spec": {"holderIdentity": "me"}})
+    response = await env.api.delete(env.ref(LEASES, "l"), DeleteOptions(grace_s=30))
 
-    assert answer["status"] == "Success"
+    assert response["status"] == "Success"
 
 
-async def test_a_name_can_be_used_again(place: Place) -> None:
-    ref = await place.pod()
-    first = (await place.api.get(ref))["metadata"]["uid"]
-    await place.delete(ref)
-    await place.pod()
+async def test_reused_name_gets_new_uid(env: ApiEnv) -> None:
+    ref = await env.pod()
+    first = (await env.api.get(ref))["metadata"]["uid"]
+    await env.delete(ref)
+    await env.pod()
 
-    assert (await place.api.get(place.ref(PODS, "pod")))["metadata"]["uid"] != first
+    assert (await env.api.get(env.ref(PODS, "pod")))["metadata"]["uid"] != first

@@ -1,7 +1,6 @@
-"""The same random requests to the embedded server and to a real one, and the same answers.
+"""Differential test: random requests to the embedded server and to kube-apiserver.
 
-The cases of the other files are what we thought of; these are what we did not. A failure names the
-seed and the story up to the first difference.
+A failure shows the seed and the requests up to the first difference.
 """
 
 import random
@@ -11,84 +10,92 @@ from typing import Any
 import pytest
 
 from tests.contract import faces
-from tests.contract.faces import Place, causes
+from tests.contract.faces import ApiEnv, causes
 from tests.controlplane import ControlPlane
 from unmoor.model.base import JSON, Ref
-from unmoor.model.kinds import BUDGETS, CONFIG_MAPS, DEPLOYMENTS, MACHINES, NODES, PODS, Resource
+from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, MACHINES, NODES, PDBS, PODS, Resource
 from unmoor.runtime.ports import ApiError, DeleteOptions
 
 pytestmark = pytest.mark.e2e
 
 STEPS = 120
 SEEDS = range(1, 9)
-KINDS_HERE: tuple[Resource[Any], ...] = (CONFIG_MAPS, MACHINES, NODES, PODS, BUDGETS, DEPLOYMENTS)
+TESTED_KINDS: tuple[Resource[Any], ...] = (CONFIG_MAPS, MACHINES, NODES, PODS, PDBS, DEPLOYMENTS)
 
-Request = Callable[[Place], Any]
-"""Built once from the dice, sent to each face; looks up uids and versions where it is sent."""
+SendRequest = Callable[[ApiEnv], Any]
+"""Generated once and sent to each backend; looks up UIDs and versions when sent."""
 
 
-class Dice:
-    """Draws requests. What it draws depends on the seed alone, never on an answer."""
+class RequestGenerator:
+    """Generates requests from the seed alone, independent of any response."""
 
     def __init__(self, seed: int) -> None:
-        self.random = random.Random(seed)
+        self.rng = random.Random(seed)
 
-    def one(self, *choices: Any) -> Any:
-        return self.random.choice(choices)
+    def choose(self, *choices: Any) -> Any:
+        return self.rng.choice(choices)
 
-    def request(self) -> tuple[str, Request]:
-        resource = self.one(*KINDS_HERE)
-        name = self.one("a", "b")
-        draw = self.one(
-            self.create, self.create, self.merge, self.merge, self.merge, self.listed, self.delete
+    def request(self) -> tuple[str, SendRequest]:
+        resource = self.choose(*TESTED_KINDS)
+        name = self.choose("a", "b")
+        draw = self.choose(
+            self.create,
+            self.create,
+            self.merge,
+            self.merge,
+            self.merge,
+            self.json_patch,
+            self.delete,
         )
         if resource is PODS:
-            draw = self.one(draw, draw, self.evict, self.bind)
-        told, request = draw(resource, name)
-        return f"{told} {resource.kind} {name}", request
+            draw = self.choose(draw, draw, self.evict, self.bind)
+        description, request = draw(resource, name)
+        return f"{description} {resource.kind} {name}", request
 
-    def create(self, resource: Resource[Any], name: str) -> tuple[str, Request]:
+    def create(self, resource: Resource[Any], name: str) -> tuple[str, SendRequest]:
         meta: JSON = {"labels": {"app": "x"}, **self.metadata()}
         body: JSON = {"spec": self.spec(resource, is_new=True), "status": self.status(resource)}
         if resource is CONFIG_MAPS:
             body = {"data": {"k": "v"}}
-        dry_run = self.one(False, False, True)
+        dry_run = self.choose(False, False, True)
 
-        async def send(place: Place) -> JSON:
-            full = {"metadata": {**meta, "name": named(place, resource, name)}, **body}
-            return await place.create(resource, full, dry_run=dry_run)
+        async def send(env: ApiEnv) -> JSON:
+            full_body = {"metadata": {**meta, "name": scoped_name(env, resource, name)}, **body}
+            return await env.create(resource, full_body, dry_run=dry_run)
 
         return f"create {meta} {body}{' (dry)' if dry_run else ''}", send
 
-    def merge(self, resource: Resource[Any], name: str) -> tuple[str, Request]:
+    def merge(self, resource: Resource[Any], name: str) -> tuple[str, SendRequest]:
         body: JSON = {"metadata": self.metadata()}
         if resource is CONFIG_MAPS:
-            body["data"] = self.one({"k": "w"}, {"k": None}, {})
+            body["data"] = self.choose({"k": "w"}, {"k": None}, {})
         else:
-            body["spec"] = self.one({}, {}, self.spec(resource, is_new=False))
+            body["spec"] = self.choose({}, {}, self.spec(resource, is_new=False))
             body["status"] = self.status(resource)
-        version = self.one("", "", "current", "1")
-        uid = self.one("", "", "current", "another")
-        door = self.one("", "", "status")
-        how = self.one("merge", "merge", "strategic")
-        dry_run = self.one(False, False, False, True)
+        version = self.choose("", "", "current", "1")
+        uid = self.choose("", "", "current", "another")
+        subresource = self.choose("", "", "status")
+        patch_type = self.choose("merge", "merge", "strategic")
+        dry_run = self.choose(False, False, False, True)
 
-        async def send(place: Place) -> JSON:
-            ref = ref_of(place, resource, name)
+        async def send(env: ApiEnv) -> JSON:
+            ref = make_ref(env, resource, name)
             meta = dict(body["metadata"])
-            for field, wanted in (("resourceVersion", version), ("uid", uid)):
-                if wanted == "current":
-                    meta[field] = (await place.api.get(ref))["metadata"][field]
-                elif wanted:
-                    meta[field] = wanted
-            full = {**body, "metadata": meta}
-            return await place.api.patch(ref, full, how=how, subresource=door, dry_run=dry_run)
+            for field, mode in (("resourceVersion", version), ("uid", uid)):
+                if mode == "current":
+                    meta[field] = (await env.api.get(ref))["metadata"][field]
+                elif mode:
+                    meta[field] = mode
+            full_body = {**body, "metadata": meta}
+            return await env.api.patch(
+                ref, full_body, patch_type=patch_type, subresource=subresource, dry_run=dry_run
+            )
 
-        return f"{how} {body} version={version} uid={uid} {door} dry={dry_run}", send
+        return f"{patch_type} {body} version={version} uid={uid} {subresource} dry={dry_run}", send
 
-    def listed(self, resource: Resource[Any], name: str) -> tuple[str, Request]:
+    def json_patch(self, resource: Resource[Any], name: str) -> tuple[str, SendRequest]:
         operations = [
-            self.one(
+            self.choose(
                 {"op": "add", "path": "/metadata/labels", "value": {"y": "z"}},
                 {"op": "remove", "path": "/metadata/labels/app"},
                 {"op": "remove", "path": "/metadata/finalizers/0"},
@@ -98,105 +105,105 @@ class Dice:
                 {"op": "replace", "path": "/metadata/labels/app", "value": "w"},
                 {"op": "copy", "from": "/metadata/labels", "path": "/metadata/annotations"},
             )
-            for _ in range(self.one(1, 2))
+            for _ in range(self.choose(1, 2))
         ]
-        door = self.one("", "", "status")
+        subresource = self.choose("", "", "status")
 
-        async def send(place: Place) -> JSON:
-            ref = ref_of(place, resource, name)
-            return await place.api.patch(ref, operations, how="json", subresource=door)
+        async def send(env: ApiEnv) -> JSON:
+            ref = make_ref(env, resource, name)
+            return await env.api.patch(ref, operations, patch_type="json", subresource=subresource)
 
-        return f"json {operations} {door}", send
+        return f"json {operations} {subresource}", send
 
-    def delete(self, resource: Resource[Any], name: str) -> tuple[str, Request]:
+    def delete(self, resource: Resource[Any], name: str) -> tuple[str, SendRequest]:
         options = DeleteOptions(
-            uid=self.one("", "", "", "another"),
-            resource_version=self.one("", "", "", "1"),
-            grace_s=self.one(None, None, 0, 5, 60),
-            propagation=self.one("", "", "Background", "Foreground", "Orphan"),
-            dry_run=self.one(False, False, False, True),
+            uid=self.choose("", "", "", "another"),
+            resource_version=self.choose("", "", "", "1"),
+            grace_s=self.choose(None, None, 0, 5, 60),
+            propagation=self.choose("", "", "Background", "Foreground", "Orphan"),
+            dry_run=self.choose(False, False, False, True),
         )
 
-        async def send(place: Place) -> JSON:
-            return await place.api.delete(ref_of(place, resource, name), options)
+        async def send(env: ApiEnv) -> JSON:
+            return await env.api.delete(make_ref(env, resource, name), options)
 
         return f"delete {options}", send
 
-    def evict(self, resource: Resource[Any], name: str) -> tuple[str, Request]:
-        grace = self.one({}, {}, {"gracePeriodSeconds": 0}, {"gracePeriodSeconds": 5})
+    def evict(self, resource: Resource[Any], name: str) -> tuple[str, SendRequest]:
+        grace = self.choose({}, {}, {"gracePeriodSeconds": 0}, {"gracePeriodSeconds": 5})
 
-        async def send(place: Place) -> JSON:
-            return await place.evict(ref_of(place, resource, name), **grace)
+        async def send(env: ApiEnv) -> JSON:
+            return await env.evict(make_ref(env, resource, name), **grace)
 
         return f"evict {grace}", send
 
-    def bind(self, resource: Resource[Any], name: str) -> tuple[str, Request]:
-        node = self.one("n1", "n2")
+    def bind(self, resource: Resource[Any], name: str) -> tuple[str, SendRequest]:
+        node = self.choose("n1", "n2")
 
-        async def send(place: Place) -> JSON:
-            return await place.bind(ref_of(place, resource, name), node)
+        async def send(env: ApiEnv) -> JSON:
+            return await env.bind(make_ref(env, resource, name), node)
 
         return f"bind to {node}", send
 
-    # ----------------------------------------------------------------------------- parts of objects
+    # Object parts
 
     def metadata(self) -> JSON:
         meta: JSON = {}
-        if self.one(True, False):
-            meta["labels"] = self.one({"app": "y"}, {"app": None, "z": "1"}, {"z": None}, {})
-        if self.one(True, False, False):
-            meta["annotations"] = self.one({"n": "1"}, {"n": None}, {"m": "2"})
-        if self.one(True, False, False):
+        if self.choose(True, False):
+            meta["labels"] = self.choose({"app": "y"}, {"app": None, "z": "1"}, {"z": None}, {})
+        if self.choose(True, False, False):
+            meta["annotations"] = self.choose({"n": "1"}, {"n": None}, {"m": "2"})
+        if self.choose(True, False, False):
             choices: tuple[Any, ...] = (["a.b/c"], ["a.b/c", "a.b/d"], ["a.b/d"], [], None)
-            meta["finalizers"] = self.one(*choices)
+            meta["finalizers"] = self.choose(*choices)
         return meta
 
     def spec(self, resource: Resource[Any], *, is_new: bool) -> JSON:
         match resource.kind:
             case "Machine":
-                return dict(self.one({}, {"taints": [{"key": "k"}]}, {"taints": [], "color": 1}))
+                return dict(self.choose({}, {"taints": [{"key": "k"}]}, {"taints": [], "color": 1}))
             case "Node":
-                taint = {"key": "k", "effect": self.one("NoSchedule", "NoExecute", "Bad")}
-                cordon = {"unschedulable": self.one(True, None)}
-                return dict(self.one({}, cordon, {"taints": [taint]}))
+                taint = {"key": "k", "effect": self.choose("NoSchedule", "NoExecute", "Bad")}
+                cordon = {"unschedulable": self.choose(True, None)}
+                return dict(self.choose({}, cordon, {"taints": [taint]}))
             case "Pod" if is_new:
-                place: JSON = self.one({}, {"nodeName": "n"}, {"nodeName": "n"})
-                return {"containers": [{"name": "main", "image": "i"}], **place}
+                binding: JSON = self.choose({}, {"nodeName": "n"}, {"nodeName": "n"})
+                return {"containers": [{"name": "main", "image": "i"}], **binding}
             case "Pod":
-                return dict(self.one({"nodeName": "m"}, {"activeDeadlineSeconds": 5}))
+                return dict(self.choose({"nodeName": "m"}, {"activeDeadlineSeconds": 5}))
             case "PodDisruptionBudget":
-                selector = {"matchLabels": {"app": self.one("x", "y")}}
-                return {"minAvailable": self.one(1, 2), "selector": selector}
+                selector = {"matchLabels": {"app": self.choose("x", "y")}}
+                return {"minAvailable": self.choose(1, 2), "selector": selector}
             case _:
-                return faces.WORKLOAD if is_new else {"replicas": self.one(1, 2)}
+                return faces.WORKLOAD if is_new else {"replicas": self.choose(1, 2)}
 
     def status(self, resource: Resource[Any]) -> JSON:
-        ready = {"type": "Ready", "status": self.one("True", "False")}
+        ready = {"type": "Ready", "status": self.choose("True", "False")}
         match resource.kind:
             case "Machine":
-                return dict(self.one({}, {"nodeName": "n"}, {"nodeName": None, "color": "red"}))
+                return dict(self.choose({}, {"nodeName": "n"}, {"nodeName": None, "color": "red"}))
             case "Node":
-                return dict(self.one({}, {"capacity": {"cpu": "4"}}, {"conditions": [ready]}))
+                return dict(self.choose({}, {"capacity": {"cpu": "4"}}, {"conditions": [ready]}))
             case "Pod":
-                phase = self.one("Pending", "Running", "Running", "Succeeded")
+                phase = self.choose("Pending", "Running", "Running", "Succeeded")
                 return {"phase": phase, "conditions": [ready]}
             case "PodDisruptionBudget":
-                counts = {"currentHealthy": self.one(0, 1, 2), "desiredHealthy": 1}
-                allowed = {"disruptionsAllowed": self.one(0, 1, 2), "expectedPods": 2}
-                return {"observedGeneration": self.one(0, 1, 9), **counts, **allowed}
+                counts = {"currentHealthy": self.choose(0, 1, 2), "desiredHealthy": 1}
+                allowed = {"disruptionsAllowed": self.choose(0, 1, 2), "expectedPods": 2}
+                return {"observedGeneration": self.choose(0, 1, 9), **counts, **allowed}
             case _:
                 return {"replicas": 1} if resource is DEPLOYMENTS else {}
 
 
-def named(place: Place, resource: Resource[Any], name: str) -> str:
-    return name if resource.is_namespaced else place.name(name)
+def scoped_name(env: ApiEnv, resource: Resource[Any], name: str) -> str:
+    return name if resource.is_namespaced else env.name(name)
 
 
-def ref_of(place: Place, resource: Resource[Any], name: str) -> Ref:
-    return place.ref(resource, named(place, resource, name))
+def make_ref(env: ApiEnv, resource: Resource[Any], name: str) -> Ref:
+    return env.ref(resource, scoped_name(env, resource, name))
 
 
-# --------------------------------------------------------------------------------- what is compared
+# Comparison
 
 TIMES = {
     "creationTimestamp",
@@ -205,16 +212,16 @@ TIMES = {
     "lastProbeTime",
     "lastTransitionTime",
 }
-OWN = {"uid", "resourceVersion", "managedFields"}
-FILLED_IN = {"daemonEndpoints", "nodeInfo", "allocatable"}
+SERVER_SPECIFIC = {"uid", "resourceVersion", "managedFields"}
+DEFAULTED_FIELDS = {"daemonEndpoints", "nodeInfo", "allocatable"}
 
 
-def plain(value: Any) -> Any:
-    """Without what differs by nature, and without what the real server fills in for show."""
+def normalize(value: Any) -> Any:
+    """Drop fields that necessarily differ or that only kube-apiserver fills in."""
     if isinstance(value, dict):
-        hidden = TIMES | OWN | FILLED_IN
-        kept = {name: plain(one) for name, one in value.items() if name not in hidden}
-        kept = {name: one for name, one in kept.items() if one}
+        hidden = TIMES | SERVER_SPECIFIC | DEFAULTED_FIELDS
+        kept = {name: normalize(child) for name, child in value.items() if name not in hidden}
+        kept = {name: child for name, child in kept.items() if child}
         if "disruptedPods" in kept:
             kept["disruptedPods"] = sorted(kept["disruptedPods"])
         if "deletionTimestamp" in kept:
@@ -222,52 +229,52 @@ def plain(value: Any) -> Any:
         if "template" in kept:
             kept = {"replicas": kept["replicas"], "selector": kept["selector"]}
         return kept
-    return [plain(one) for one in value] if isinstance(value, list) else value
+    return [normalize(child) for child in value] if isinstance(value, list) else value
 
 
-async def answer(place: Place, request: Request) -> Any:
+async def send_normalized(env: ApiEnv, request: SendRequest) -> Any:
     try:
-        return plain(await request(place))
+        return normalize(await request(env))
     except ApiError as error:
         return error.code, error.reason, causes(error), error.retry_after_s
 
 
-async def world(place: Place) -> Any:
-    """Everything there is, and in which order it was last written."""
-    found: dict[str, Any] = {}
+async def dump_state(env: ApiEnv) -> Any:
+    """Return all objects, and the order of their last writes."""
+    objects: dict[str, Any] = {}
     versions: list[tuple[int, str]] = []
-    for resource in KINDS_HERE:
+    for resource in TESTED_KINDS:
         for name in ("a", "b"):
-            ref = ref_of(place, resource, name)
-            if await faces.exists(place.api, ref):
-                obj = await place.api.get(ref)
+            ref = make_ref(env, resource, name)
+            if await faces.exists(env.api, ref):
+                obj = await env.api.get(ref)
                 label = f"{resource.kind} {name}"
-                found[label] = plain(obj)
+                objects[label] = normalize(obj)
                 versions.append((int(obj["metadata"]["resourceVersion"]), label))
-    return found, [label for _, label in sorted(versions)]
+    return objects, [label for _, label in sorted(versions)]
 
 
-def of_the_same_object(story: list[str]) -> str:
-    """What happened to the object of the last request."""
-    subject = story[-1].split()[-2:]
-    return "\n".join(one for one in story if one.split()[-2:] == subject)
+def format_object_history(history: list[str]) -> str:
+    """Return the requests that touched the same object as the last one."""
+    subject = history[-1].split()[-2:]
+    return "\n".join(line for line in history if line.split()[-2:] == subject)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.timeout(300)
-async def test_both_servers_answer_alike(plane: ControlPlane, seed: int) -> None:
-    dice = Dice(seed)
-    async with faces.direct() as ours, faces.real(plane)() as theirs:
-        places = Place(ours), Place(theirs)
-        places[0].unique = places[1].unique
-        places[0].namespace = places[1].namespace
-        for place in places:
-            await place.enter()
-        story: list[str] = []
+async def test_embedded_and_real_server_respond_identically(plane: ControlPlane, seed: int) -> None:
+    generator = RequestGenerator(seed)
+    async with faces.direct() as embedded_api, faces.real(plane)() as real_api:
+        envs = ApiEnv(embedded_api), ApiEnv(real_api)
+        envs[0].suffix = envs[1].suffix
+        envs[0].namespace = envs[1].namespace
+        for env in envs:
+            await env.create_namespace()
+        history: list[str] = []
         for _ in range(STEPS):
-            told, request = dice.request()
-            story.append(told)
-            answers = [await answer(place, request) for place in places]
-            assert answers[0] == answers[1], of_the_same_object(story)
-        worlds = [await world(place) for place in places]
-        assert worlds[0] == worlds[1], "\n".join(story)
+            description, request = generator.request()
+            history.append(description)
+            responses = [await send_normalized(env, request) for env in envs]
+            assert responses[0] == responses[1], format_object_history(history)
+        states = [await dump_state(env) for env in envs]
+        assert states[0] == states[1], "\n".join(history)

@@ -1,7 +1,7 @@
-"""Random applies, updates and removals of the embedded server and a real one: the same owners.
+"""Differential test of field ownership between the embedded server and kube-apiserver.
 
-Each step is one write by one of a few managers to one of a few objects. What is compared after each
-is the answer: its code and words, the object without times, and who owns which field.
+Each step is a random apply, merge or removal by one of a few managers. The code, message, object
+and managedFields of the responses are compared.
 """
 
 import random
@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from tests.contract import faces
-from tests.contract.customs import Custom
-from tests.contract.faces import Place
-from tests.contract.wire import Answer, Wire
+from tests.contract.customs import CustomKind
+from tests.contract.faces import ApiEnv
+from tests.contract.wire import RawClient, RawResponse
 from tests.controlplane import ControlPlane
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, NODES
@@ -24,115 +24,118 @@ pytestmark = pytest.mark.e2e
 STEPS = 100
 SEEDS = range(1, 9)
 MANAGERS = ("m", "n", "o")
-HIDDEN = ("creationTimestamp", "managedFields", "resourceVersion", "uid", "generation")
-"""A generation is compared elsewhere; here fields that the real one fills in would disturb it."""
+IGNORED_METADATA = ("creationTimestamp", "managedFields", "resourceVersion", "uid", "generation")
+"""Generation is compared elsewhere; kube-apiserver's defaulting would disturb it here."""
 
 
-class Dice:
-    """Draws writes. What it draws depends on the seed alone, never on an answer."""
+class ObjectGenerator:
+    """Generates objects from the seed alone, independent of any response."""
 
     def __init__(self, seed: int) -> None:
-        self.random = random.Random(seed)
+        self.rng = random.Random(seed)
 
-    def one(self, *choices: Any) -> Any:
-        return self.random.choice(choices)
+    def choose(self, *choices: Any) -> Any:
+        return self.rng.choice(choices)
 
-    def some(self, *choices: Any) -> list[Any]:
-        """Some of them, in any order."""
-        return self.random.sample(choices, self.random.randint(0, len(choices)))
+    def sample(self, *choices: Any) -> list[Any]:
+        """Return a random subset in random order."""
+        return self.rng.sample(choices, self.rng.randint(0, len(choices)))
 
-    def chosen(self, **fields: Callable[[], Any]) -> JSON:
-        return {name: fields[name]() for name in self.some(*fields)}
+    def sample_fields(self, **fields: Callable[[], Any]) -> JSON:
+        return {name: fields[name]() for name in self.sample(*fields)}
 
-    # ------------------------------------------------------------------------------------- objects
+    # Objects
 
     def metadata(self) -> JSON:
-        return self.chosen(
-            labels=lambda: {name: self.one("1", "2") for name in self.some("p", "q", "r")},
-            annotations=lambda: {name: self.one("1", "2") for name in self.some("p", "q")},
-            finalizers=lambda: self.some("a.b/x", "a.b/y", "a.b/z"),
+        return self.sample_fields(
+            labels=lambda: {name: self.choose("1", "2") for name in self.sample("p", "q", "r")},
+            annotations=lambda: {name: self.choose("1", "2") for name in self.sample("p", "q")},
+            finalizers=lambda: self.sample("a.b/x", "a.b/y", "a.b/z"),
         )
 
     def config_map(self) -> JSON:
-        return {"data": {name: self.one("1", "2") for name in self.some("a", "b", "c", "d")}}
+        return {"data": {name: self.choose("1", "2") for name in self.sample("a", "b", "c", "d")}}
 
     def node(self) -> JSON:
-        taints = [{"key": key, "effect": "NoSchedule"} for key in self.some("s", "t")]
+        taints = [{"key": key, "effect": "NoSchedule"} for key in self.sample("s", "t")]
         return {
-            "spec": self.chosen(
+            "spec": self.sample_fields(
                 taints=lambda: taints, providerID=lambda: "x", unschedulable=lambda: True
             )
         }
 
     def container(self, name: str) -> JSON:
-        parts = self.chosen(
-            image=lambda: self.one("i:1", "i:2"),
-            command=lambda: self.some("x", "y"),
-            env=lambda: [{"name": one, "value": self.one("1", "2")} for one in self.some(*"EFG")],
-            ports=lambda: [{"containerPort": ord(name) + one} for one in self.some(80, 90)],
-            resources=lambda: {"requests": dict.fromkeys(self.some("cpu", "memory"), "1")},
+        parts = self.sample_fields(
+            image=lambda: self.choose("i:1", "i:2"),
+            command=lambda: self.sample("x", "y"),
+            env=lambda: [
+                {"name": env_name, "value": self.choose("1", "2")}
+                for env_name in self.sample(*"EFG")
+            ],
+            ports=lambda: [{"containerPort": ord(name) + offset} for offset in self.sample(80, 90)],
+            resources=lambda: {"requests": dict.fromkeys(self.sample("cpu", "memory"), "1")},
         )
         return {"name": name, "image": "i:0", **parts}
 
     def deployment(self) -> JSON:
-        containers = [self.container(name) for name in self.some("c", "d", "e")]
+        containers = [self.container(name) for name in self.sample("c", "d", "e")]
         pod: JSON = {"containers": containers} if containers else {}
-        if self.one(True, False):
-            pod["nodeSelector"] = dict.fromkeys(self.some("k", "l"), "1")
+        if self.choose(True, False):
+            pod["nodeSelector"] = dict.fromkeys(self.sample("k", "l"), "1")
         template = {"metadata": {"labels": {"a": "b"}}, "spec": pod}
         spec: JSON = {"template": template, "selector": {"matchLabels": {"a": "b"}}}
-        return {"spec": spec | self.chosen(replicas=lambda: self.one(1, 2, 3))}
+        return {"spec": spec | self.sample_fields(replicas=lambda: self.choose(1, 2, 3))}
 
     def widget(self) -> JSON:
         parts = [
-            {"name": name, **self.chosen(value=lambda: self.one("1", "2"))}
-            for name in self.some("a", "b", "c")
+            {"name": name, **self.sample_fields(value=lambda: self.choose("1", "2"))}
+            for name in self.sample("a", "b", "c")
         ]
-        spec = self.chosen(
-            size=lambda: self.one(2, 3, 4),
-            color=lambda: self.one("red", "blue"),
-            tags=lambda: self.some("x", "y") or ["z"],
-            free=lambda: self.one({}, {"a": 1}, {"a": {"b": 1}, "c": [1, 2]}, {"a": {"d": {}}}),
+        spec = self.sample_fields(
+            size=lambda: self.choose(2, 3, 4),
+            color=lambda: self.choose("red", "blue"),
+            tags=lambda: self.sample("x", "y") or ["z"],
+            free=lambda: self.choose({}, {"a": 1}, {"a": {"b": 1}, "c": [1, 2]}, {"a": {"d": {}}}),
             parts=lambda: parts,
-            nest=lambda: self.one({}, {"deep": "y"}),
-            maybe=lambda: self.one("1", "2"),
+            nest=lambda: self.choose({}, {"deep": "y"}),
+            maybe=lambda: self.choose("1", "2"),
         )
-        return {"spec": spec} if self.one(True, True, True, False) else {}
+        return {"spec": spec} if self.choose(True, True, True, False) else {}
 
 
-class Story:
-    """One object of each kind, written to by several."""
+class WriteGenerator:
+    """Generates writes by several managers to one object of each kind."""
 
-    def __init__(self, dice: Dice) -> None:
-        self.dice = dice
+    def __init__(self, objects: ObjectGenerator) -> None:
+        self.objects = objects
 
-    def step(self) -> tuple[str, Callable[[Place], Any]]:
-        dice = self.dice
-        kind, body = dice.one(
-            ("ConfigMap", dice.config_map()),
-            ("Node", dice.node()),
-            ("Deployment", dice.deployment()),
-            ("Widget", dice.widget()),
+    def step(self) -> tuple[str, Callable[[ApiEnv], Any]]:
+        objects = self.objects
+        kind, body = objects.choose(
+            ("ConfigMap", objects.config_map()),
+            ("Node", objects.node()),
+            ("Deployment", objects.deployment()),
+            ("Widget", objects.widget()),
         )
-        if meta := dice.metadata():
+        if meta := objects.metadata():
             body["metadata"] = meta
-        manager = dice.one(*MANAGERS)
-        how: PatchType = dice.one("apply", "apply", "apply", "merge", "json")
+        manager = objects.choose(*MANAGERS)
+        patch_type: PatchType = objects.choose("apply", "apply", "apply", "merge", "json")
         options = {"fieldManager": manager}
-        if how == "apply" and dice.one(True, False):
+        if patch_type == "apply" and objects.choose(True, False):
             options["force"] = "true"
-        sent: Any = self.removal() if how == "json" else body
+        sent: Any = self.removal() if patch_type == "json" else body
 
-        async def send(place: Place) -> Answer:
-            wire, ref = Wire.of(place), ref_of(place, kind)
-            if how == "apply":
-                return await wire.apply(ref, sent, **options)
-            return await wire.patch(ref, sent, how=how, **options)
+        async def send(env: ApiEnv) -> RawResponse:
+            client, ref = RawClient.from_env(env), make_ref(env, kind)
+            if patch_type == "apply":
+                return await client.apply(ref, sent, **options)
+            return await client.patch(ref, sent, patch_type=patch_type, **options)
 
-        return f"{how} {options} {sent} {kind}", send
+        return f"{patch_type} {options} {sent} {kind}", send
 
     def removal(self) -> list[JSON]:
-        path = self.dice.one(
+        path = self.objects.choose(
             "/metadata/labels/p", "/metadata/labels", "/metadata/finalizers/0", "/data/a", "/data",
             "/spec/taints", "/spec/parts/0", "/spec/tags", "/spec/free",
             "/spec/template/spec/containers/1", "/spec/template/spec/containers/0/env/0",
@@ -140,69 +143,76 @@ class Story:
         return [{"op": "remove", "path": path}]
 
 
-def ref_of(place: Place, kind: str) -> Ref:
+def make_ref(env: ApiEnv, kind: str) -> Ref:
     match kind:
         case "ConfigMap":
-            return place.ref(CONFIG_MAPS, "a")
+            return env.ref(CONFIG_MAPS, "a")
         case "Deployment":
-            return place.ref(DEPLOYMENTS, "a")
+            return env.ref(DEPLOYMENTS, "a")
         case "Node":
-            return NODES.ref(place.name("a"))
+            return NODES.ref(env.name("a"))
         case _:
-            return Custom(place, "Widget", "widgets").ref("a")
+            return CustomKind(env, "Widget", "widgets").ref("a")
 
 
-def plain(answer: Answer) -> Any:
-    """What must be alike."""
-    if answer.code >= 400:
-        return answer.code, answer.reason, answer.causes or answer.message
-    body = dict(answer.body)
-    body["metadata"] = {k: v for k, v in body["metadata"].items() if k not in HIDDEN and v}
-    return answer.code, answer.owners, shown(body), list(answer.warnings)
+def normalize(response: RawResponse) -> Any:
+    """Return the parts of a response that must match."""
+    if response.code >= 400:
+        return response.code, response.reason, response.causes or response.message
+    body = dict(response.body)
+    body["metadata"] = {
+        key: value
+        for key, value in body["metadata"].items()
+        if key not in IGNORED_METADATA and value
+    }
+    return response.code, response.managed_fields, drop_defaulted(body), list(response.warnings)
 
 
-def shown(value: Any) -> Any:
-    """Without what the real server fills in for show."""
+def drop_defaulted(value: Any) -> Any:
+    """Drop status and empty values, which only kube-apiserver fills in."""
     if isinstance(value, dict):
-        kept = {name: shown(one) for name, one in value.items() if name != "status"}
-        return {name: one for name, one in kept.items() if one not in ({}, None)}
-    return [shown(one) for one in value] if isinstance(value, list) else value
+        kept = {name: drop_defaulted(child) for name, child in value.items() if name != "status"}
+        return {name: child for name, child in kept.items() if child not in ({}, None)}
+    return [drop_defaulted(child) for child in value] if isinstance(value, list) else value
 
 
-def differences(ours: Any, theirs: Any, path: str = "") -> list[str]:
-    """Where two answers part."""
-    if isinstance(ours, dict) and isinstance(theirs, dict):
+def diff(embedded: Any, real: Any, path: str = "") -> list[str]:
+    if isinstance(embedded, dict) and isinstance(real, dict):
         return [
             line
-            for name in {**ours, **theirs}
-            for line in differences(
-                ours.get(name, "nothing"), theirs.get(name, "nothing"), f"{path}/{name}"
+            for name in {**embedded, **real}
+            for line in diff(
+                embedded.get(name, "nothing"), real.get(name, "nothing"), f"{path}/{name}"
             )
         ]
-    if isinstance(ours, tuple) and isinstance(theirs, tuple) and len(ours) == len(theirs):
+    if isinstance(embedded, tuple) and isinstance(real, tuple) and len(embedded) == len(real):
         return [
             line
-            for one, other in zip(ours, theirs, strict=True)
-            for line in differences(one, other, path)
+            for left, right in zip(embedded, real, strict=True)
+            for line in diff(left, right, path)
         ]
-    return [] if ours == theirs else [f"{path}: {ours} is really {theirs}"]
+    return [] if embedded == real else [f"{path}: {embedded} is really {real}"]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.timeout(300)
-async def test_both_servers_know_the_same_owners(plane: ControlPlane, seed: int) -> None:
-    story, told = Story(Dice(seed)), list[str]()
-    async with faces.direct() as ours, faces.real(plane)() as theirs:
-        places = Place(ours), Place(theirs)
-        places[0].unique = places[1].unique
-        places[0].namespace = places[1].namespace
-        for place in places:
-            await place.enter()
-            await Custom(place, "Widget", "widgets").define()
+async def test_embedded_and_real_server_agree_on_managed_fields(
+    plane: ControlPlane, seed: int
+) -> None:
+    generator, history = WriteGenerator(ObjectGenerator(seed)), list[str]()
+    async with faces.direct() as embedded, faces.real(plane)() as real:
+        envs = ApiEnv(embedded), ApiEnv(real)
+        envs[0].suffix = envs[1].suffix
+        envs[0].namespace = envs[1].namespace
+        for env in envs:
+            await env.create_namespace()
+            await CustomKind(env, "Widget", "widgets").install()
         for _ in range(STEPS):
-            words, send = story.step()
-            told.append(words)
-            answers = [plain(await send(place)) for place in places]
-            kind = words.split()[-1]
-            found = differences(*answers)
-            assert not found, "\n".join([*found, *(one for one in told if one.split()[-1] == kind)])
+            description, send = generator.step()
+            history.append(description)
+            responses = [normalize(await send(env)) for env in envs]
+            kind = description.split()[-1]
+            mismatches = diff(*responses)
+            assert not mismatches, "\n".join(
+                [*mismatches, *(line for line in history if line.split()[-1] == kind)]
+            )

@@ -1,47 +1,50 @@
-"""When a pod may be evicted: budgets, exceptions, and the words of a no; on each face alike."""
+"""The Eviction API and PDBs, on every backend."""
 
 from typing import Any
 
 import pytest
 
-from tests.contract.faces import Place, exists, refused
+from tests.contract.faces import ApiEnv, exists, expect_api_error
 from unmoor.model.base import JSON
 from unmoor.model.kinds import PODS
 
-REFUSED = "Cannot evict pod as it would violate the pod's disruption budget."
+PDB_VIOLATION = "Cannot evict pod as it would violate the pod's disruption budget."
 
 
-def reasons(status: JSON) -> list[str]:
-    return [one["message"] for one in status["details"]["causes"]]
+def cause_messages(status: JSON) -> list[str]:
+    return [cause["message"] for cause in status["details"]["causes"]]
 
 
-async def is_going(place: Place, name: str = "pod") -> bool:
-    """Deleted already, or about to be."""
-    ref = place.ref(PODS, name)
-    if not await exists(place.api, ref):
+async def is_deleted_or_terminating(env: ApiEnv, name: str = "pod") -> bool:
+    ref = env.ref(PODS, name)
+    if not await exists(env.api, ref):
         return True
-    return "deletionTimestamp" in (await place.api.get(ref))["metadata"]
+    return "deletionTimestamp" in (await env.api.get(ref))["metadata"]
 
 
-# ------------------------------------------------------------------------------------------ allowed
+# Allowed evictions
 
 
-async def test_without_a_budget_a_pod_goes(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    answer = await place.evict(ref)
-    pod = await place.api.get(ref)
+async def test_pod_without_pdb_is_evicted(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    response = await env.evict(ref)
+    pod = await env.api.get(ref)
 
-    assert (answer["kind"], answer["status"]) == ("Status", "Success")
+    assert (response["kind"], response["status"]) == ("Status", "Success")
     assert pod["metadata"]["deletionGracePeriodSeconds"] == 30
-    target = next(c for c in pod["status"]["conditions"] if c["type"] == "DisruptionTarget")
+    target = next(
+        condition
+        for condition in pod["status"]["conditions"]
+        if condition["type"] == "DisruptionTarget"
+    )
     assert (target["status"], target["reason"]) == ("True", "EvictionByEvictionAPI")
 
 
-async def test_an_eviction_takes_one_disruption(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    budget = await place.budget(disruptionsAllowed=1)
-    await place.evict(ref)
-    status = (await place.api.get(budget))["status"]
+async def test_eviction_consumes_last_disruption(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    pdb = await env.pdb(disruptionsAllowed=1)
+    await env.evict(ref)
+    status = (await env.api.get(pdb))["status"]
 
     assert status["disruptionsAllowed"] == 0
     assert list(status["disruptedPods"]) == ["pod"]
@@ -51,129 +54,129 @@ async def test_an_eviction_takes_one_disruption(place: Place) -> None:
         "False",
         "InsufficientPods",
     )
-    assert await is_going(place)
+    assert await is_deleted_or_terminating(env)
 
 
-async def test_an_eviction_takes_only_one(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    budget = await place.budget(disruptionsAllowed=3)
-    await place.evict(ref)
-    status = (await place.api.get(budget))["status"]
+async def test_eviction_consumes_exactly_one_disruption(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    pdb = await env.pdb(disruptionsAllowed=3)
+    await env.evict(ref)
+    status = (await env.api.get(pdb))["status"]
 
     assert status["disruptionsAllowed"] == 2
     assert "conditions" not in status
 
 
-async def test_a_grace_period_may_be_given(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.evict(ref, gracePeriodSeconds=7)
+async def test_eviction_honours_grace_period(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.evict(ref, gracePeriodSeconds=7)
 
-    assert (await place.api.get(ref))["metadata"]["deletionGracePeriodSeconds"] == 7
+    assert (await env.api.get(ref))["metadata"]["deletionGracePeriodSeconds"] == 7
 
 
-async def test_a_grace_of_zero_is_at_once(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.evict(ref, gracePeriodSeconds=0)
+async def test_zero_grace_period_deletes_immediately(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.evict(ref, gracePeriodSeconds=0)
 
-    assert not await exists(place.api, ref)
+    assert not await exists(env.api, ref)
 
 
 @pytest.mark.parametrize("options", [{"dry_run": True}, {"dryRun": ["All"]}])
-async def test_a_dry_run_takes_nothing(place: Place, options: Any) -> None:
-    ref = await place.pod(phase="Running")
-    budget = await place.budget()
-    before = await place.api.get(budget)
-    answer = await place.evict(ref, **options)
+async def test_dry_run_consumes_no_disruption(env: ApiEnv, options: Any) -> None:
+    ref = await env.pod(phase="Running")
+    pdb = await env.pdb()
+    before = await env.api.get(pdb)
+    response = await env.evict(ref, **options)
 
-    assert answer["status"] == "Success"
-    assert await place.api.get(budget) == before
-    assert not await is_going(place)
+    assert response["status"] == "Success"
+    assert await env.api.get(pdb) == before
+    assert not await is_deleted_or_terminating(env)
 
 
-async def test_a_dry_run_still_asks_the_budget(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget(disruptionsAllowed=0)
+async def test_dry_run_still_checks_pdb(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(disruptionsAllowed=0)
 
-    assert (await refused(place.evict(ref, dry_run=True))).code == 429
+    assert (await expect_api_error(env.evict(ref, dry_run=True))).code == 429
 
 
 @pytest.mark.parametrize("phase", ["", "Pending", "Succeeded", "Failed"])
-async def test_a_pod_that_does_not_run_skips_the_budget(place: Place, phase: str) -> None:
-    ref = await place.pod(phase=phase)
-    budget = await place.budget(disruptionsAllowed=0)
-    before = await place.api.get(budget)
-    await place.evict(ref)
+async def test_non_running_pod_skips_pdb(env: ApiEnv, phase: str) -> None:
+    ref = await env.pod(phase=phase)
+    pdb = await env.pdb(disruptionsAllowed=0)
+    before = await env.api.get(pdb)
+    await env.evict(ref)
 
-    assert await is_going(place)
-    assert await place.api.get(budget) == before
-
-
-async def test_a_pod_that_goes_already_skips_the_budget(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget(disruptionsAllowed=0)
-    await place.delete(ref)
-    answer = await place.evict(ref)
-
-    assert answer["status"] == "Success"
+    assert await is_deleted_or_terminating(env)
+    assert await env.api.get(pdb) == before
 
 
-async def test_a_budget_elsewhere_is_none_of_its_business(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget(disruptionsAllowed=0, spec={"selector": {"matchLabels": {"a": "b"}}})
+async def test_terminating_pod_skips_pdb(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(disruptionsAllowed=0)
+    await env.delete(ref)
+    response = await env.evict(ref)
 
-    assert (await place.evict(ref))["status"] == "Success"
-
-
-async def test_a_budget_without_a_selector_selects_nothing(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget(disruptionsAllowed=0, spec={"selector": None})
-
-    assert (await place.evict(ref))["status"] == "Success"
+    assert response["status"] == "Success"
 
 
-# ---------------------------------------------------------------------------------------- unhealthy
+async def test_non_matching_pdb_is_ignored(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(disruptionsAllowed=0, spec={"selector": {"matchLabels": {"a": "b"}}})
+
+    assert (await env.evict(ref))["status"] == "Success"
 
 
-async def unready(place: Place) -> Any:
-    ref = await place.pod(phase="Running")
-    await place.set_status(ref, {"conditions": [{"type": "Ready", "status": "False"}]})
+async def test_pdb_without_selector_matches_nothing(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(disruptionsAllowed=0, spec={"selector": None})
+
+    assert (await env.evict(ref))["status"] == "Success"
+
+
+# Unhealthy pods
+
+
+async def create_unready_pod(env: ApiEnv) -> Any:
+    ref = await env.pod(phase="Running")
+    await env.set_status(ref, {"conditions": [{"type": "Ready", "status": "False"}]})
     return ref
 
 
-async def test_an_unready_pod_of_a_healthy_budget_goes_free(place: Place) -> None:
-    ref = await unready(place)
-    budget = await place.budget(disruptionsAllowed=0, currentHealthy=1, desiredHealthy=1)
-    before = await place.api.get(budget)
-    await place.evict(ref)
+async def test_unready_pod_of_healthy_pdb_consumes_no_disruption(env: ApiEnv) -> None:
+    ref = await create_unready_pod(env)
+    pdb = await env.pdb(disruptionsAllowed=0, currentHealthy=1, desiredHealthy=1)
+    before = await env.api.get(pdb)
+    await env.evict(ref)
 
-    assert await is_going(place)
-    assert await place.api.get(budget) == before
-
-
-async def test_a_healthy_budget_need_not_be_up_to_date(place: Place) -> None:
-    ref = await unready(place)
-    await place.budget(lag=True, disruptionsAllowed=0, currentHealthy=1, desiredHealthy=1)
-
-    assert (await place.evict(ref))["status"] == "Success"
+    assert await is_deleted_or_terminating(env)
+    assert await env.api.get(pdb) == before
 
 
-async def test_an_unready_pod_of_an_unhealthy_budget_stays(place: Place) -> None:
-    ref = await unready(place)
-    await place.budget(disruptionsAllowed=0, currentHealthy=0, desiredHealthy=1)
+async def test_unready_pod_of_healthy_pdb_ignores_stale_status(env: ApiEnv) -> None:
+    ref = await create_unready_pod(env)
+    await env.pdb(lag=True, disruptionsAllowed=0, currentHealthy=1, desiredHealthy=1)
 
-    assert (await refused(place.evict(ref))).code == 429
-
-
-async def test_a_budget_that_wants_nobody_healthy_is_not_healthy(place: Place) -> None:
-    ref = await unready(place)
-    await place.budget(disruptionsAllowed=0, currentHealthy=0, desiredHealthy=0)
-
-    assert (await refused(place.evict(ref))).code == 429
+    assert (await env.evict(ref))["status"] == "Success"
 
 
-async def test_always_allow_lets_unready_pods_go(place: Place) -> None:
-    ref = await unready(place)
-    await place.budget(
+async def test_unready_pod_of_unhealthy_pdb_is_blocked(env: ApiEnv) -> None:
+    ref = await create_unready_pod(env)
+    await env.pdb(disruptionsAllowed=0, currentHealthy=0, desiredHealthy=1)
+
+    assert (await expect_api_error(env.evict(ref))).code == 429
+
+
+async def test_unready_pod_is_blocked_when_desired_healthy_is_zero(env: ApiEnv) -> None:
+    ref = await create_unready_pod(env)
+    await env.pdb(disruptionsAllowed=0, currentHealthy=0, desiredHealthy=0)
+
+    assert (await expect_api_error(env.evict(ref))).code == 429
+
+
+async def test_always_allow_evicts_unready_pod(env: ApiEnv) -> None:
+    ref = await create_unready_pod(env)
+    await env.pdb(
         lag=True,
         disruptionsAllowed=0,
         currentHealthy=0,
@@ -181,18 +184,18 @@ async def test_always_allow_lets_unready_pods_go(place: Place) -> None:
         spec={"unhealthyPodEvictionPolicy": "AlwaysAllow"},
     )
 
-    assert (await place.evict(ref))["status"] == "Success"
+    assert (await env.evict(ref))["status"] == "Success"
 
 
-async def test_always_allow_does_not_concern_ready_pods(place: Place) -> None:
-    ref = await place.pod(phase="Running")
+async def test_always_allow_does_not_apply_to_ready_pod(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
     policy = {"unhealthyPodEvictionPolicy": "AlwaysAllow"}
-    await place.budget(disruptionsAllowed=0, spec=policy)
+    await env.pdb(disruptionsAllowed=0, spec=policy)
 
-    assert (await refused(place.evict(ref))).code == 429
+    assert (await expect_api_error(env.evict(ref))).code == 429
 
 
-# ------------------------------------------------------------------------------------------ refused
+# Rejected evictions
 
 
 @pytest.mark.parametrize(
@@ -203,21 +206,23 @@ async def test_always_allow_does_not_concern_ready_pods(place: Place) -> None:
         (2, 1, "does not allow evicting pods currently"),
     ],
 )
-async def test_an_exhausted_budget(place: Place, current: int, desired: int, reason: str) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget(disruptionsAllowed=0, currentHealthy=current, desiredHealthy=desired)
-    error = await refused(place.evict(ref))
+async def test_exhausted_pdb_returns_429(
+    env: ApiEnv, current: int, desired: int, reason: str
+) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(disruptionsAllowed=0, currentHealthy=current, desiredHealthy=desired)
+    error = await expect_api_error(env.evict(ref))
 
     assert (error.code, error.reason) == (429, "TooManyRequests")
-    assert error.message == REFUSED
+    assert error.message == PDB_VIOLATION
     assert error.retry_after_s is None
-    assert reasons(error.status) == [f"The disruption budget budget {reason}"]
+    assert cause_messages(error.status) == [f"The disruption budget budget {reason}"]
     assert error.status["details"]["causes"][0]["reason"] == "DisruptionBudget"
-    assert not await is_going(place)
+    assert not await is_deleted_or_terminating(env)
 
 
-async def test_a_budget_that_could_not_be_computed(place: Place) -> None:
-    ref = await place.pod(phase="Running")
+async def test_pdb_sync_failure_is_reported(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
     condition = {
         "type": "DisruptionAllowed",
         "status": "False",
@@ -225,33 +230,33 @@ async def test_a_budget_that_could_not_be_computed(place: Place) -> None:
         "message": "no controller",
         "lastTransitionTime": "2026-01-01T00:00:00Z",
     }
-    await place.budget(disruptionsAllowed=0, conditions=[condition])
-    error = await refused(place.evict(ref))
+    await env.pdb(disruptionsAllowed=0, conditions=[condition])
+    error = await expect_api_error(env.evict(ref))
 
-    [reason] = reasons(error.status)
+    [reason] = cause_messages(error.status)
     assert reason == (
         "The disruption budget budget does not allow evicting pods currently because it failed "
         "sync: no controller"
     )
 
 
-async def test_a_budget_that_lags(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget(lag=True)
-    error = await refused(place.evict(ref))
+async def test_stale_pdb_status_returns_retry_after(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb(lag=True)
+    error = await expect_api_error(env.evict(ref))
 
-    assert (error.code, error.reason, error.message) == (429, "TooManyRequests", REFUSED)
+    assert (error.code, error.reason, error.message) == (429, "TooManyRequests", PDB_VIOLATION)
     assert error.retry_after_s == 10
-    assert reasons(error.status) == [
+    assert cause_messages(error.status) == [
         "The disruption budget budget is still being processed by the server."
     ]
 
 
-async def test_two_budgets(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    await place.budget("one")
-    await place.budget("two")
-    error = await refused(place.evict(ref))
+async def test_multiple_pdbs_return_500(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    await env.pdb("one")
+    await env.pdb("two")
+    error = await expect_api_error(env.evict(ref))
 
     assert error.code == 500
     assert error.message == (
@@ -260,52 +265,52 @@ async def test_two_budgets(place: Place) -> None:
     )
 
 
-async def test_no_pod(place: Place) -> None:
-    error = await refused(place.evict(place.ref(PODS, "no")))
+async def test_missing_pod_is_not_found(env: ApiEnv) -> None:
+    error = await expect_api_error(env.evict(env.ref(PODS, "no")))
 
     assert (error.code, error.reason) == (404, "NotFound")
     assert error.message == 'pods "no" not found'
 
 
-async def test_another_name(place: Place) -> None:
-    ref = await place.pod(phase="Running")
+async def test_mismatched_name_is_rejected(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
     body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "other"}}
-    error = await refused(place.api.create(ref, body, subresource="eviction"))
+    error = await expect_api_error(env.api.create(ref, body, subresource="eviction"))
 
     assert (error.code, error.reason) == (400, "BadRequest")
 
 
 @pytest.mark.parametrize("field", ["uid", "resourceVersion"])
-async def test_preconditions(place: Place, field: str) -> None:
-    ref = await place.pod(phase="Running")
-    error = await refused(place.evict(ref, preconditions={field: "1"}))
+async def test_failed_precondition_conflicts(env: ApiEnv, field: str) -> None:
+    ref = await env.pod(phase="Running")
+    error = await expect_api_error(env.evict(ref, preconditions={field: "1"}))
 
     assert (error.code, error.reason) == (409, "Conflict")
-    assert not await is_going(place)
+    assert not await is_deleted_or_terminating(env)
 
 
 @pytest.mark.parametrize("phase", ["", "Succeeded"])
-async def test_preconditions_hold_without_budgets_too(place: Place, phase: str) -> None:
-    ref = await place.pod(phase=phase)
-    error = await refused(place.evict(ref, preconditions={"uid": "another"}))
+async def test_preconditions_apply_when_pdb_is_skipped(env: ApiEnv, phase: str) -> None:
+    ref = await env.pod(phase=phase)
+    error = await expect_api_error(env.evict(ref, preconditions={"uid": "another"}))
 
     assert (error.code, error.reason) == (409, "Conflict")
-    assert await exists(place.api, ref)
+    assert await exists(env.api, ref)
 
 
-async def test_the_right_pod(place: Place) -> None:
-    ref = await place.pod(phase="Running")
-    meta = (await place.api.get(ref))["metadata"]
-    conditions = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
-    await place.evict(ref, preconditions=conditions)
+async def test_matching_preconditions_allow_eviction(env: ApiEnv) -> None:
+    ref = await env.pod(phase="Running")
+    meta = (await env.api.get(ref))["metadata"]
+    preconditions = {"uid": meta["uid"], "resourceVersion": meta["resourceVersion"]}
+    await env.evict(ref, preconditions=preconditions)
 
-    assert await is_going(place)
+    assert await is_deleted_or_terminating(env)
 
 
-async def test_the_disruption_is_taken_before_the_uid_is_looked_at(place: Place) -> None:
-    """A known weakness of the real server: the budget pays for an eviction that did not happen."""
-    ref = await place.pod(phase="Running")
-    budget = await place.budget(disruptionsAllowed=1)
-    await refused(place.evict(ref, preconditions={"uid": "another"}))
+async def test_disruption_is_consumed_before_uid_check(env: ApiEnv) -> None:
+    """A known kube-apiserver flaw: the PDB is decremented although the eviction fails."""
+    ref = await env.pod(phase="Running")
+    pdb = await env.pdb(disruptionsAllowed=1)
+    await expect_api_error(env.evict(ref, preconditions={"uid": "another"}))
 
-    assert (await place.api.get(budget))["status"]["disruptionsAllowed"] == 0
+    assert (await env.api.get(pdb))["status"]["disruptionsAllowed"] == 0

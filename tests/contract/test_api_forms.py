@@ -1,25 +1,25 @@
-"""Wrong types, unknown and doubled fields, on each face alike."""
+"""Wrong types, unknown fields and duplicate fields, on every backend."""
 
 import json
 from typing import Any
 
 import pytest
 
-from tests.contract.faces import TEMPLATE, WORKLOAD, Place
-from tests.contract.wire import Answer, Wire
+from tests.contract.faces import TEMPLATE, WORKLOAD, ApiEnv
+from tests.contract.wire import RawClient, RawResponse
 from unmoor.model.base import JSON
 from unmoor.model.kinds import (
-    BUDGETS,
     CONFIG_MAPS,
     DEPLOYMENTS,
     LEASES,
     MACHINES,
     NODES,
+    PDBS,
     PODS,
     Resource,
 )
 
-RAW = "json: cannot unmarshal "
+UNMARSHAL = "json: cannot unmarshal "
 TIME = "2006-01-02T15:04:05Z07:00"
 QUANTITY = (
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
@@ -27,15 +27,15 @@ QUANTITY = (
 
 
 @pytest.fixture
-def wire(place: Place) -> Wire:
-    return Wire.of(place)
+def client(env: ApiEnv) -> RawClient:
+    return RawClient.from_env(env)
 
 
-async def created(
-    place: Place, wire: Wire, resource: Resource[Any], body: JSON | str, **options: str
-) -> Answer:
-    namespace = place.namespace if resource.is_namespaced else ""
-    return await wire.create(resource, body, namespace=namespace, dryRun="All", **options)
+async def dry_run_create(
+    env: ApiEnv, client: RawClient, resource: Resource[Any], body: JSON | str, **options: str
+) -> RawResponse:
+    namespace = env.namespace if resource.is_namespaced else ""
+    return await client.create(resource, body, namespace=namespace, dryRun="All", **options)
 
 
 def pod(**spec: object) -> JSON:
@@ -51,15 +51,15 @@ def node(**parts: object) -> JSON:
     return {"metadata": {"name": "x"}, **parts}
 
 
-# -------------------------------------------------------------------------------------- wrong types
+# Wrong types
 
 REPLICAS = "Go struct field DeploymentSpec.spec.replicas of type int32"
 SPEC = "Go struct field PodSpec.spec."
-BUDGET_SPEC = "Go struct field PodDisruptionBudgetSpec.spec."
+PDB_SPEC = "Go struct field PodDisruptionBudgetSpec.spec."
 
 
 @pytest.mark.parametrize(
-    ("value", "found"),
+    ("value", "json_type"),
     [
         ("x", "string"),
         (1.5, "number 1.5"),
@@ -69,13 +69,15 @@ BUDGET_SPEC = "Go struct field PodDisruptionBudgetSpec.spec."
         ({}, "object"),
     ],
 )
-async def test_a_number_that_is_none(place: Place, wire: Wire, value: object, found: str) -> None:
-    answer = await created(place, wire, DEPLOYMENTS, deployment(replicas=value))
+async def test_non_int32_replicas_are_rejected(
+    env: ApiEnv, client: RawClient, value: object, json_type: str
+) -> None:
+    response = await dry_run_create(env, client, DEPLOYMENTS, deployment(replicas=value))
 
-    assert (answer.code, answer.reason) == (400, "BadRequest")
-    assert answer.message == (
+    assert (response.code, response.reason) == (400, "BadRequest")
+    assert response.message == (
         'Deployment in version "v1" cannot be handled as a Deployment: '
-        f"{RAW}{found} into {REPLICAS}"
+        f"{UNMARSHAL}{json_type} into {REPLICAS}"
     )
 
 
@@ -94,31 +96,42 @@ async def test_a_number_that_is_none(place: Place, wire: Wire, value: object, fo
         ),
     ],
 )
-async def test_wrong_types_in_a_pod(place: Place, wire: Wire, spec: JSON, problem: str) -> None:
-    answer = await created(place, wire, PODS, pod(**spec))
+async def test_wrong_types_in_a_pod(
+    env: ApiEnv, client: RawClient, spec: JSON, problem: str
+) -> None:
+    response = await dry_run_create(env, client, PODS, pod(**spec))
 
-    assert answer.code == 400
-    assert answer.message == f'Pod in version "v1" cannot be handled as a Pod: {RAW}{problem}'
+    assert response.code == 400
+    assert (
+        response.message == f'Pod in version "v1" cannot be handled as a Pod: {UNMARSHAL}{problem}'
+    )
 
 
 @pytest.mark.parametrize(
     ("resource", "body", "problem"),
     [
-        (PODS, {"spec": "q"}, f"{RAW}string into Go struct field Pod.spec of type v1.PodSpec"),
+        (
+            PODS,
+            {"spec": "q"},
+            f"{UNMARSHAL}string into Go struct field Pod.spec of type v1.PodSpec",
+        ),
         (
             CONFIG_MAPS,
             {"metadata": {"labels": {"a": 1}}},
-            f"{RAW}number into Go struct field ObjectMeta.metadata.labels of type string",
+            f"{UNMARSHAL}number into Go struct field ObjectMeta.metadata.labels of type string",
         ),
         (
             CONFIG_MAPS,
             {"metadata": {"finalizers": "a"}},
-            f"{RAW}string into Go struct field ObjectMeta.metadata.finalizers of type []string",
+            (
+                f"{UNMARSHAL}string into Go struct field ObjectMeta.metadata.finalizers of type "
+                "[]string"
+            ),
         ),
         (
             CONFIG_MAPS,
             {"data": {"a": 1}},
-            f"{RAW}number into Go struct field ConfigMap.data of type string",
+            f"{UNMARSHAL}number into Go struct field ConfigMap.data of type string",
         ),
         (CONFIG_MAPS, {"binaryData": {"a": "!!"}}, "illegal base64 data at input byte 0"),
         (NODES, {"status": {"capacity": {"cpu": True}}}, QUANTITY),
@@ -131,12 +144,12 @@ async def test_wrong_types_in_a_pod(place: Place, wire: Wire, spec: JSON, proble
         (
             NODES,
             {"spec": {"taints": [{"key": "a", "timeAdded": 5}]}},
-            f"{RAW}number into Go struct field Taint.spec.taints.timeAdded of type string",
+            f"{UNMARSHAL}number into Go struct field Taint.spec.taints.timeAdded of type string",
         ),
         (
-            BUDGETS,
+            PDBS,
             {"spec": {"minAvailable": True}},
-            f"{RAW}bool into {BUDGET_SPEC}minAvailable of type int32",
+            f"{UNMARSHAL}bool into {PDB_SPEC}minAvailable of type int32",
         ),
         (
             LEASES,
@@ -146,121 +159,125 @@ async def test_wrong_types_in_a_pod(place: Place, wire: Wire, spec: JSON, proble
     ],
 )
 async def test_wrong_types(
-    place: Place, wire: Wire, resource: Resource[Any], body: JSON, problem: str
+    env: ApiEnv, client: RawClient, resource: Resource[Any], body: JSON, problem: str
 ) -> None:
-    answer = await created(place, wire, resource, {"metadata": {"name": "x"}, **body})
+    response = await dry_run_create(env, client, resource, {"metadata": {"name": "x"}, **body})
     kind = resource.kind
 
-    assert (answer.code, answer.reason) == (400, "BadRequest")
-    assert answer.message == (
+    assert (response.code, response.reason) == (400, "BadRequest")
+    assert response.message == (
         f'{kind} in version "{resource.version}" cannot be handled as a {kind}: {problem}'
     )
 
 
-async def test_metadata_that_is_none(place: Place, wire: Wire) -> None:
-    answer = await created(place, wire, PODS, {"metadata": "q"})
+async def test_non_object_metadata_is_rejected(env: ApiEnv, client: RawClient) -> None:
+    response = await dry_run_create(env, client, PODS, {"metadata": "q"})
 
-    assert (answer.code, answer.reason) == (400, "BadRequest")
-    assert answer.message.endswith(
-        f"{RAW}string into Go struct field Pod.metadata of type v1.ObjectMeta"
+    assert (response.code, response.reason) == (400, "BadRequest")
+    assert response.message.endswith(
+        f"{UNMARSHAL}string into Go struct field Pod.metadata of type v1.ObjectMeta"
     )
 
 
-async def test_a_wrong_type_in_the_metadata_of_a_custom_object(place: Place, wire: Wire) -> None:
-    head = {"apiVersion": MACHINES.api_version, "kind": "Machine"}
+async def test_a_wrong_type_in_the_metadata_of_a_custom_object(
+    env: ApiEnv, client: RawClient
+) -> None:
+    type_meta = {"apiVersion": MACHINES.api_version, "kind": "Machine"}
     meta = {"name": "x", "labels": {"a": 1}}
-    answer = await created(place, wire, MACHINES, {**head, "metadata": meta})
+    response = await dry_run_create(env, client, MACHINES, {**type_meta, "metadata": meta})
 
-    assert answer.code == 400
-    assert answer.message == (
+    assert response.code == 400
+    assert response.message == (
         'Machine in version "v1alpha5" cannot be handled as a Machine: '
-        f"{RAW}number into Go struct field ObjectMeta.labels of type string"
+        f"{UNMARSHAL}number into Go struct field ObjectMeta.labels of type string"
     )
 
 
-@pytest.mark.parametrize("how", ["merge", "json"])
-async def test_a_wrong_type_in_a_patch(place: Place, wire: Wire, how: str) -> None:
-    await place.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
+@pytest.mark.parametrize("patch_type", ["merge", "json"])
+async def test_a_wrong_type_in_a_patch(env: ApiEnv, client: RawClient, patch_type: str) -> None:
+    await env.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
     operation = {"op": "replace", "path": "/spec/replicas", "value": "x"}
-    body = {"spec": {"replicas": "x"}} if how == "merge" else [operation]
-    answer = await wire.patch(place.ref(DEPLOYMENTS, "web"), body, how=how)  # type: ignore[arg-type]
+    body = {"spec": {"replicas": "x"}} if patch_type == "merge" else [operation]
+    response = await client.patch(env.ref(DEPLOYMENTS, "web"), body, patch_type=patch_type)  # type: ignore[arg-type]
 
-    assert (answer.code, answer.reason) == (422, "Invalid")
-    assert answer.message.endswith(f'": {RAW}string into {REPLICAS}')
-    assert [(reason, field) for reason, _, field in answer.causes] == [
+    assert (response.code, response.reason) == (422, "Invalid")
+    assert response.message.endswith(f'": {UNMARSHAL}string into {REPLICAS}')
+    assert [(reason, field) for reason, _, field in response.causes] == [
         ("FieldValueInvalid", "patch")
     ]
 
 
-async def test_a_wrong_type_in_a_strategic_patch(place: Place, wire: Wire) -> None:
-    await place.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
-    ref = place.ref(DEPLOYMENTS, "web")
-    answer = await wire.patch(ref, {"spec": {"replicas": "x"}}, how="strategic")
+async def test_a_wrong_type_in_a_strategic_patch(env: ApiEnv, client: RawClient) -> None:
+    await env.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
+    ref = env.ref(DEPLOYMENTS, "web")
+    response = await client.patch(ref, {"spec": {"replicas": "x"}}, patch_type="strategic")
 
-    assert (answer.code, answer.reason) == (422, "Invalid")
-    assert answer.message.startswith(
+    assert (response.code, response.reason) == (422, "Invalid")
+    assert response.message.startswith(
         ' "" is invalid: patch: Invalid value: "map[spec:map[replicas:x]]": '
     )
 
 
-async def test_a_wrong_type_in_a_put(place: Place, wire: Wire) -> None:
+async def test_a_wrong_type_in_a_put(env: ApiEnv, client: RawClient) -> None:
     body = {"metadata": {"name": "web"}, "spec": WORKLOAD}
-    await place.create(DEPLOYMENTS, body)
-    head = {"apiVersion": "apps/v1", "kind": "Deployment"}
-    changed = {**head, **body, "spec": {**WORKLOAD, "replicas": "x"}}
-    answer = await wire.replace(place.ref(DEPLOYMENTS, "web"), changed)
+    await env.create(DEPLOYMENTS, body)
+    type_meta = {"apiVersion": "apps/v1", "kind": "Deployment"}
+    changed = {**type_meta, **body, "spec": {**WORKLOAD, "replicas": "x"}}
+    response = await client.replace(env.ref(DEPLOYMENTS, "web"), changed)
 
-    assert (answer.code, answer.reason) == (400, "BadRequest")
-    assert answer.message.endswith(f"{RAW}string into {REPLICAS}")
+    assert (response.code, response.reason) == (400, "BadRequest")
+    assert response.message.endswith(f"{UNMARSHAL}string into {REPLICAS}")
 
 
-# ----------------------------------------------------------------------- unknown and doubled fields
+# Unknown and duplicate fields
 
 
 @pytest.mark.parametrize("validation", ["", "Ignore", "Warn", "Strict"])
-async def test_unknown_fields(place: Place, wire: Wire, validation: str) -> None:
+async def test_unknown_fields(env: ApiEnv, client: RawClient, validation: str) -> None:
     body = {**deployment(foo=1), "bar": {"x": 1}}
     body["metadata"] = {"name": "x", "baz": 1}
     options = {"fieldValidation": validation} if validation else {}
-    answer = await created(place, wire, DEPLOYMENTS, body, **options)
-    said = [f'unknown field "{name}"' for name in ("metadata.baz", "spec.foo", "bar")]
+    response = await dry_run_create(env, client, DEPLOYMENTS, body, **options)
+    messages = [f'unknown field "{name}"' for name in ("metadata.baz", "spec.foo", "bar")]
 
     if validation == "Strict":
-        assert (answer.code, answer.reason) == (400, "BadRequest")
-        assert answer.message == (
+        assert (response.code, response.reason) == (400, "BadRequest")
+        assert response.message == (
             'Deployment in version "v1" cannot be handled as a Deployment: '
-            f"strict decoding error: {', '.join(said)}"
+            f"strict decoding error: {', '.join(messages)}"
         )
         return
-    assert answer.code == 201
-    assert list(answer.warnings) == ([] if validation == "Ignore" else said)
-    assert "bar" not in answer.body
-    assert "foo" not in answer.body["spec"]
+    assert response.code == 201
+    assert list(response.warnings) == ([] if validation == "Ignore" else messages)
+    assert "bar" not in response.body
+    assert "foo" not in response.body["spec"]
 
 
-async def test_names_are_not_guessed(place: Place, wire: Wire) -> None:
+async def test_field_names_are_case_sensitive(env: ApiEnv, client: RawClient) -> None:
     body = {"metadata": {"name": "x"}, "spec": {"Containers": [{"Name": "c", "image": "i"}]}}
-    answer = await created(place, wire, PODS, body, fieldValidation="Strict")
+    response = await dry_run_create(env, client, PODS, body, fieldValidation="Strict")
 
-    assert answer.message.endswith('strict decoding error: unknown field "spec.Containers"')
+    assert response.message.endswith('strict decoding error: unknown field "spec.Containers"')
 
 
 @pytest.mark.parametrize("validation", ["Warn", "Strict"])
-async def test_doubled_fields(place: Place, wire: Wire, validation: str) -> None:
+async def test_duplicate_fields(env: ApiEnv, client: RawClient, validation: str) -> None:
     text = '{"metadata":{"name":"a","name":"b"},"data":{"k":"1","k":"2"}}'
-    answer = await created(place, wire, CONFIG_MAPS, text, fieldValidation=validation)
-    said = ['duplicate field "metadata.name"', 'duplicate field "data.k"']
+    response = await dry_run_create(env, client, CONFIG_MAPS, text, fieldValidation=validation)
+    messages = ['duplicate field "metadata.name"', 'duplicate field "data.k"']
 
     if validation == "Strict":
-        assert answer.code == 400
-        assert answer.message.endswith(f"strict decoding error: {', '.join(said)}")
+        assert response.code == 400
+        assert response.message.endswith(f"strict decoding error: {', '.join(messages)}")
     else:
-        assert list(answer.warnings) == said
-        assert (answer.body["metadata"]["name"], answer.body["data"]) == ("b", {"k": "2"})
+        assert list(response.warnings) == messages
+        assert (response.body["metadata"]["name"], response.body["data"]) == ("b", {"k": "2"})
 
 
 @pytest.mark.parametrize("validation", ["Warn", "Strict"])
-async def test_unknown_fields_of_a_custom_object(place: Place, wire: Wire, validation: str) -> None:
+async def test_unknown_fields_of_a_custom_object(
+    env: ApiEnv, client: RawClient, validation: str
+) -> None:
     body = {
         "apiVersion": MACHINES.api_version,
         "kind": "Machine",
@@ -268,79 +285,81 @@ async def test_unknown_fields_of_a_custom_object(place: Place, wire: Wire, valid
         "spec": {"foo": 1, "resources": {"bar": 1}, "taints": [{"key": "a", "x": 1}]},
         "top": 1,
     }
-    answer = await created(place, wire, MACHINES, body, fieldValidation=validation)
+    response = await dry_run_create(env, client, MACHINES, body, fieldValidation=validation)
     paths = ("metadata.foo", "spec.foo", "spec.resources.bar", "spec.taints[0].x", "top")
-    said = [f'unknown field "{path}"' for path in paths]
+    messages = [f'unknown field "{path}"' for path in paths]
 
     if validation == "Strict":
-        assert answer.code == 400
-        assert answer.message.endswith(f"strict decoding error: {', '.join(said)}")
+        assert response.code == 400
+        assert response.message.endswith(f"strict decoding error: {', '.join(messages)}")
     else:
-        assert list(answer.warnings) == said
-        assert answer.body["spec"] == {"resources": {}, "taints": [{"key": "a"}]}
+        assert list(response.warnings) == messages
+        assert response.body["spec"] == {"resources": {}, "taints": [{"key": "a"}]}
 
 
-@pytest.mark.parametrize("how", ["merge", "strategic", "json"])
+@pytest.mark.parametrize("patch_type", ["merge", "strategic", "json"])
 @pytest.mark.parametrize("validation", ["Warn", "Strict"])
 async def test_unknown_fields_in_a_patch(
-    place: Place, wire: Wire, how: str, validation: str
+    env: ApiEnv, client: RawClient, patch_type: str, validation: str
 ) -> None:
-    await place.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
+    await env.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
     operation = {"op": "add", "path": "/spec/foo", "value": 1}
-    body: object = [operation] if how == "json" else {"spec": {"foo": 1}}
-    ref = place.ref(DEPLOYMENTS, "web")
+    body: object = [operation] if patch_type == "json" else {"spec": {"foo": 1}}
+    ref = env.ref(DEPLOYMENTS, "web")
     options = {"fieldValidation": validation}
-    answer = await wire.patch(ref, body, how=how, **options)  # type: ignore[arg-type]
+    response = await client.patch(ref, body, patch_type=patch_type, **options)  # type: ignore[arg-type]
 
     if validation == "Strict":
-        assert (answer.code, answer.reason) == (422, "Invalid")
-        assert answer.message.endswith('": strict decoding error: unknown field "spec.foo"')
+        assert (response.code, response.reason) == (422, "Invalid")
+        assert response.message.endswith('": strict decoding error: unknown field "spec.foo"')
     else:
-        assert (answer.code, answer.warnings) == (200, ('unknown field "spec.foo"',))
-        assert "foo" not in answer.body["spec"]
+        assert (response.code, response.warnings) == (200, ('unknown field "spec.foo"',))
+        assert "foo" not in response.body["spec"]
 
 
-async def test_unknown_fields_in_a_put(place: Place, wire: Wire) -> None:
-    ref = await place.config_map("a")
-    head = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}
-    answer = await wire.replace(ref, {**head, "foo": 1}, fieldValidation="Strict")
+async def test_unknown_fields_in_a_put(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.config_map("a")
+    type_meta = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}
+    response = await client.replace(ref, {**type_meta, "foo": 1}, fieldValidation="Strict")
 
-    assert answer.code == 400
-    assert answer.message.endswith('strict decoding error: unknown field "foo"')
+    assert response.code == 400
+    assert response.message.endswith('strict decoding error: unknown field "foo"')
 
 
-async def test_doubled_fields_in_a_merge_patch(place: Place, wire: Wire) -> None:
-    ref = await place.config_map("a")
+async def test_duplicate_fields_in_merge_patch(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.config_map("a")
     text = '{"data":{"k":"1","k":"2"}}'
-    refused = await wire.patch(ref, text, fieldValidation="Strict")
-    warned = await wire.patch(ref, text)
+    rejected = await client.patch(ref, text, fieldValidation="Strict")
+    warned = await client.patch(ref, text)
 
-    assert refused.code == 422
-    assert refused.message.endswith('strict decoding error: duplicate field "data.k"')
+    assert rejected.code == 422
+    assert rejected.message.endswith('strict decoding error: duplicate field "data.k"')
     assert warned.warnings == ('duplicate field "data.k"',)
     assert warned.body["data"]["k"] == "2"
 
 
-async def test_doubled_fields_in_an_apply(place: Place, wire: Wire) -> None:
-    ref = place.ref(CONFIG_MAPS, "a")
-    head = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}})
-    text = head[:-1] + ',"data":{"k":"1","k":"2"}}'
+async def test_duplicate_fields_in_apply(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(CONFIG_MAPS, "a")
+    type_meta = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}})
+    text = type_meta[:-1] + ',"data":{"k":"1","k":"2"}}'
     options = {"fieldManager": "m"}
-    refused = await wire.patch(ref, text, how="apply", fieldValidation="Strict", **options)
-    warned = await wire.patch(ref, text, how="apply", **options)
+    rejected = await client.patch(
+        ref, text, patch_type="apply", fieldValidation="Strict", **options
+    )
+    warned = await client.patch(ref, text, patch_type="apply", **options)
 
-    assert (refused.code, refused.reason) == (400, "BadRequest")
-    assert 'key "k" already set in map' in refused.message
-    assert ['key "k" already set in map' in one for one in warned.warnings] == [True]
+    assert (rejected.code, rejected.reason) == (400, "BadRequest")
+    assert 'key "k" already set in map' in rejected.message
+    assert ['key "k" already set in map' in warning for warning in warned.warnings] == [True]
 
 
-async def test_what_a_template_does_not_know(place: Place, wire: Wire) -> None:
+async def test_unknown_field_in_pod_template(env: ApiEnv, client: RawClient) -> None:
     container = {"name": "main", "image": "i", "q": 1}
     template = {**TEMPLATE, "spec": {"containers": [container]}}
-    answer = await created(
-        place, wire, DEPLOYMENTS, deployment(template=template), fieldValidation="Strict"
+    response = await dry_run_create(
+        env, client, DEPLOYMENTS, deployment(template=template), fieldValidation="Strict"
     )
 
-    assert answer.message.endswith(
+    assert response.message.endswith(
         'strict decoding error: unknown field "spec.template.spec.containers[0].q"'
     )

@@ -1,21 +1,20 @@
-"""What the garbage collector does, ours and the real one, seen through the Api port alone."""
+"""Garbage collection through the Api port, simulated and real."""
 
 from typing import Any
 
 import pytest
 
-from tests.contract.faces import Place, changed, exists, gone
+from tests.contract.faces import ApiEnv, exists, wait_for_object, wait_until_deleted
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import CONFIG_MAPS, KINDS, LEASES, NODES, PODS
 
 
-async def owned_by(
-    place: Place, *refs: Ref, blocks: bool = False, controller: bool = False
+async def build_owner_references(
+    env: ApiEnv, *refs: Ref, blocks: bool = False, controller: bool = False
 ) -> list[JSON]:
-    """Owner references to these objects as they are now."""
-    found = []
+    references = []
     for ref in refs:
-        uid = (await place.api.get(ref))["metadata"]["uid"]
+        uid = (await env.api.get(ref))["metadata"]["uid"]
         kind = KINDS[ref.kind]
         reference: JSON = {"apiVersion": kind.api_version, "kind": ref.kind, "name": ref.name}
         reference["uid"] = uid
@@ -23,185 +22,199 @@ async def owned_by(
             reference["blockOwnerDeletion"] = True
         if controller:
             reference["controller"] = True
-        found.append(reference)
-    return found
+        references.append(reference)
+    return references
 
 
-async def dependent(place: Place, name: str, owners: list[JSON], **meta: Any) -> Ref:
-    return await place.config_map(name, ownerReferences=owners, **meta)
+async def create_dependent(env: ApiEnv, name: str, owners: list[JSON], **meta: Any) -> Ref:
+    return await env.config_map(name, ownerReferences=owners, **meta)
 
 
-async def test_dependents_go_with_their_owner(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    child = await dependent(collected, "child", await owned_by(collected, owner))
-    grandchild = await dependent(collected, "grandchild", await owned_by(collected, child))
-    stranger = await collected.config_map("stranger")
-    await collected.delete(owner, propagation="Background")
+async def test_dependents_are_deleted_with_owner(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    child = await create_dependent(gc_env, "child", await build_owner_references(gc_env, owner))
+    grandchild = await create_dependent(
+        gc_env, "grandchild", await build_owner_references(gc_env, child)
+    )
+    unrelated = await gc_env.config_map("stranger")
+    await gc_env.delete(owner, propagation="Background")
 
-    await gone(collected.api, grandchild)
-    assert not await exists(collected.api, child)
-    assert await exists(collected.api, stranger)
-
-
-async def test_a_namespaced_object_may_belong_to_a_node(collected: Place) -> None:
-    node = await collected.node()
-    meta = {"name": "lease", "ownerReferences": await owned_by(collected, node)}
-    await collected.create(LEASES, {"metadata": meta, "spec": {"holderIdentity": "me"}})
-    await collected.delete(node)
-
-    await gone(collected.api, collected.ref(LEASES, "lease"))
+    await wait_until_deleted(gc_env.api, grandchild)
+    assert not await exists(gc_env.api, child)
+    assert await exists(gc_env.api, unrelated)
 
 
-async def test_a_node_goes_with_its_machine(collected: Place) -> None:
-    machine = await collected.machine()
-    owners = await owned_by(collected, machine, blocks=True)
-    node = await collected.node(metadata={"ownerReferences": owners})
-    await collected.delete(machine)
+async def test_namespaced_object_can_be_owned_by_node(gc_env: ApiEnv) -> None:
+    node = await gc_env.node()
+    meta = {"name": "lease", "ownerReferences": await build_owner_references(gc_env, node)}
+    await gc_env.create(LEASES, {"metadata": meta, "spec": {"holderIdentity": "me"}})
+    await gc_env.delete(node)
 
-    await gone(collected.api, node)
-
-
-async def test_a_finalizer_holds_a_dependent(collected: Place) -> None:
-    machine = await collected.machine()
-    meta = {"ownerReferences": await owned_by(collected, machine), "finalizers": ["a.b/c"]}
-    node = await collected.node(metadata=meta)
-    await collected.delete(machine)
-
-    await changed(collected.api, node, lambda obj: "deletionTimestamp" in obj["metadata"])
-    await collected.api.patch(node, {"metadata": {"finalizers": None}})
-    assert not await exists(collected.api, node)
+    await wait_until_deleted(gc_env.api, gc_env.ref(LEASES, "lease"))
 
 
-async def test_an_owner_that_never_was(collected: Place) -> None:
+async def test_node_is_deleted_with_its_machine(gc_env: ApiEnv) -> None:
+    machine = await gc_env.machine()
+    owners = await build_owner_references(gc_env, machine, blocks=True)
+    node = await gc_env.node(metadata={"ownerReferences": owners})
+    await gc_env.delete(machine)
+
+    await wait_until_deleted(gc_env.api, node)
+
+
+async def test_finalizer_blocks_dependent_deletion(gc_env: ApiEnv) -> None:
+    machine = await gc_env.machine()
+    meta = {
+        "ownerReferences": await build_owner_references(gc_env, machine),
+        "finalizers": ["a.b/c"],
+    }
+    node = await gc_env.node(metadata=meta)
+    await gc_env.delete(machine)
+
+    await wait_for_object(gc_env.api, node, lambda obj: "deletionTimestamp" in obj["metadata"])
+    await gc_env.api.patch(node, {"metadata": {"finalizers": None}})
+    assert not await exists(gc_env.api, node)
+
+
+async def test_dependent_of_nonexistent_owner_is_deleted(gc_env: ApiEnv) -> None:
     owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "never", "uid": "no-such-uid"}
-    child = await dependent(collected, "child", [owner])
+    child = await create_dependent(gc_env, "child", [owner])
 
-    await gone(collected.api, child)
-
-
-async def test_an_owner_of_the_same_name_is_another(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    [reference] = await owned_by(collected, owner)
-    child = await dependent(collected, "child", [{**reference, "uid": "an-older-uid"}])
-
-    await gone(collected.api, child)
-    assert await exists(collected.api, owner)
+    await wait_until_deleted(gc_env.api, child)
 
 
-async def test_one_living_owner_is_enough(collected: Place) -> None:
-    first, second = await collected.config_map("first"), await collected.config_map("second")
-    child = await dependent(collected, "child", await owned_by(collected, first, second))
-    await collected.delete(first)
+async def test_owner_is_matched_by_uid(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    [reference] = await build_owner_references(gc_env, owner)
+    child = await create_dependent(gc_env, "child", [{**reference, "uid": "an-older-uid"}])
 
-    after = await changed(
-        collected.api, child, lambda obj: len(obj["metadata"]["ownerReferences"]) == 1
+    await wait_until_deleted(gc_env.api, child)
+    assert await exists(gc_env.api, owner)
+
+
+async def test_dependent_survives_while_any_owner_exists(gc_env: ApiEnv) -> None:
+    first, second = await gc_env.config_map("first"), await gc_env.config_map("second")
+    child = await create_dependent(
+        gc_env, "child", await build_owner_references(gc_env, first, second)
     )
-    assert after["metadata"]["ownerReferences"][0]["name"] == "second"
-    await collected.delete(second)
-    await gone(collected.api, child)
+    await gc_env.delete(first)
+
+    updated = await wait_for_object(
+        gc_env.api, child, lambda obj: len(obj["metadata"]["ownerReferences"]) == 1
+    )
+    assert updated["metadata"]["ownerReferences"][0]["name"] == "second"
+    await gc_env.delete(second)
+    await wait_until_deleted(gc_env.api, child)
 
 
-async def test_foreground_waits_for_those_that_block(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    blocking = await dependent(
-        collected,
+async def test_foreground_waits_for_blocking_dependents(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    blocking = await create_dependent(
+        gc_env,
         "blocking",
-        await owned_by(collected, owner, blocks=True),
+        await build_owner_references(gc_env, owner, blocks=True),
         finalizers=["a.b/c"],
     )
-    going = await collected.delete(owner, propagation="Foreground")
+    terminating = await gc_env.delete(owner, propagation="Foreground")
 
-    assert going["metadata"]["finalizers"] == ["foregroundDeletion"]
-    await changed(collected.api, blocking, lambda obj: "deletionTimestamp" in obj["metadata"])
-    assert await exists(collected.api, owner)
-    await collected.api.patch(blocking, {"metadata": {"finalizers": None}})
-    await gone(collected.api, owner)
+    assert terminating["metadata"]["finalizers"] == ["foregroundDeletion"]
+    await wait_for_object(gc_env.api, blocking, lambda obj: "deletionTimestamp" in obj["metadata"])
+    assert await exists(gc_env.api, owner)
+    await gc_env.api.patch(blocking, {"metadata": {"finalizers": None}})
+    await wait_until_deleted(gc_env.api, owner)
 
 
-async def test_foreground_does_not_wait_for_those_that_do_not_block(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    child = await dependent(
-        collected, "child", await owned_by(collected, owner), finalizers=["a.b/c"]
+async def test_foreground_does_not_wait_for_non_blocking_dependents(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    child = await create_dependent(
+        gc_env, "child", await build_owner_references(gc_env, owner), finalizers=["a.b/c"]
     )
-    await collected.delete(owner, propagation="Foreground")
+    await gc_env.delete(owner, propagation="Foreground")
 
-    await gone(collected.api, owner)
-    await changed(collected.api, child, lambda obj: "deletionTimestamp" in obj["metadata"])
-
-
-async def test_foreground_without_dependents_is_soon_over(collected: Place) -> None:
-    owner = await collected.machine()
-    await collected.delete(owner, propagation="Foreground")
-
-    await gone(collected.api, owner)
+    await wait_until_deleted(gc_env.api, owner)
+    await wait_for_object(gc_env.api, child, lambda obj: "deletionTimestamp" in obj["metadata"])
 
 
-async def test_foreground_goes_down_the_line(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    child = await dependent(collected, "child", await owned_by(collected, owner, blocks=True))
-    grandchild = await dependent(
-        collected,
+async def test_foreground_without_dependents_completes(gc_env: ApiEnv) -> None:
+    owner = await gc_env.machine()
+    await gc_env.delete(owner, propagation="Foreground")
+
+    await wait_until_deleted(gc_env.api, owner)
+
+
+async def test_foreground_cascades_to_grandchildren(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    child = await create_dependent(
+        gc_env, "child", await build_owner_references(gc_env, owner, blocks=True)
+    )
+    grandchild = await create_dependent(
+        gc_env,
         "grandchild",
-        await owned_by(collected, child, blocks=True),
+        await build_owner_references(gc_env, child, blocks=True),
         finalizers=["a.b/c"],
     )
-    await collected.delete(owner, propagation="Foreground")
+    await gc_env.delete(owner, propagation="Foreground")
 
-    await changed(collected.api, grandchild, lambda obj: "deletionTimestamp" in obj["metadata"])
-    waiting = await collected.api.get(child)
-    assert waiting["metadata"]["finalizers"] == ["foregroundDeletion"]
-    await collected.api.patch(grandchild, {"metadata": {"finalizers": None}})
-    await gone(collected.api, owner)
-    assert not await exists(collected.api, child)
-
-
-async def test_an_owner_in_foreground_is_no_owner(collected: Place) -> None:
-    """A dependent with another, living owner loses the one that waits, and stays."""
-    first, second = await collected.config_map("first"), await collected.config_map("second")
-    owners = await owned_by(collected, first, second, blocks=True)
-    child = await dependent(collected, "child", owners)
-    await collected.delete(first, propagation="Foreground")
-
-    await gone(collected.api, first)
-    references = (await collected.api.get(child))["metadata"]["ownerReferences"]
-    assert [one["name"] for one in references] == ["second"]
-
-
-async def test_orphans_stay(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    child = await dependent(collected, "child", await owned_by(collected, owner))
-    # The real collector must have seen the dependent, or it does not know whom to set free.
-    await collected.config_map("later")
-    await collected.delete(owner, propagation="Orphan")
-
-    await gone(collected.api, owner)
-    after = await changed(
-        collected.api, child, lambda obj: "ownerReferences" not in obj["metadata"]
+    await wait_for_object(
+        gc_env.api, grandchild, lambda obj: "deletionTimestamp" in obj["metadata"]
     )
-    assert "deletionTimestamp" not in after["metadata"]
+    waiting = await gc_env.api.get(child)
+    assert waiting["metadata"]["finalizers"] == ["foregroundDeletion"]
+    await gc_env.api.patch(grandchild, {"metadata": {"finalizers": None}})
+    await wait_until_deleted(gc_env.api, owner)
+    assert not await exists(gc_env.api, child)
 
 
-async def test_a_pod_that_is_collected_gets_its_grace_period(collected: Place) -> None:
-    owner = await collected.config_map("owner")
-    meta = {"ownerReferences": await owned_by(collected, owner, controller=True)}
-    pod = await collected.pod("pod", phase="Running", metadata=meta)
-    await collected.delete(owner)
+async def test_dependent_with_another_owner_survives_foreground_deletion(gc_env: ApiEnv) -> None:
+    first, second = await gc_env.config_map("first"), await gc_env.config_map("second")
+    owners = await build_owner_references(gc_env, first, second, blocks=True)
+    child = await create_dependent(gc_env, "child", owners)
+    await gc_env.delete(first, propagation="Foreground")
 
-    after = await changed(collected.api, pod, lambda obj: "deletionTimestamp" in obj["metadata"])
-    assert after["metadata"]["deletionGracePeriodSeconds"] == 30
+    await wait_until_deleted(gc_env.api, first)
+    references = (await gc_env.api.get(child))["metadata"]["ownerReferences"]
+    assert [reference["name"] for reference in references] == ["second"]
 
 
-@pytest.mark.parametrize("resource", [CONFIG_MAPS, PODS, NODES], ids=lambda one: str(one.kind))
-async def test_an_owner_added_later_counts(collected: Place, resource: Any) -> None:
-    owner = await collected.machine()
+async def test_orphan_policy_keeps_dependents(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    child = await create_dependent(gc_env, "child", await build_owner_references(gc_env, owner))
+    # The real collector can only orphan a dependent that it has already observed.
+    await gc_env.config_map("later")
+    await gc_env.delete(owner, propagation="Orphan")
+
+    await wait_until_deleted(gc_env.api, owner)
+    updated = await wait_for_object(
+        gc_env.api, child, lambda obj: "ownerReferences" not in obj["metadata"]
+    )
+    assert "deletionTimestamp" not in updated["metadata"]
+
+
+async def test_garbage_collected_pod_gets_grace_period(gc_env: ApiEnv) -> None:
+    owner = await gc_env.config_map("owner")
+    meta = {"ownerReferences": await build_owner_references(gc_env, owner, controller=True)}
+    pod = await gc_env.pod("pod", phase="Running", metadata=meta)
+    await gc_env.delete(owner)
+
+    updated = await wait_for_object(
+        gc_env.api, pod, lambda obj: "deletionTimestamp" in obj["metadata"]
+    )
+    assert updated["metadata"]["deletionGracePeriodSeconds"] == 30
+
+
+@pytest.mark.parametrize(
+    "resource", [CONFIG_MAPS, PODS, NODES], ids=lambda resource: str(resource.kind)
+)
+async def test_owner_reference_added_later_is_honoured(gc_env: ApiEnv, resource: Any) -> None:
+    owner = await gc_env.machine()
     if resource is CONFIG_MAPS:
-        ref = await collected.config_map("late")
+        ref = await gc_env.config_map("late")
     elif resource is PODS:
-        ref = await collected.pod("late")
+        ref = await gc_env.pod("late")
     else:
-        ref = await collected.node("late")
-    owners = await owned_by(collected, owner)
-    await collected.api.patch(ref, {"metadata": {"ownerReferences": owners}})
-    await collected.delete(owner)
+        ref = await gc_env.node("late")
+    owners = await build_owner_references(gc_env, owner)
+    await gc_env.api.patch(ref, {"metadata": {"ownerReferences": owners}})
+    await gc_env.delete(owner)
 
-    await gone(collected.api, ref)
+    await wait_until_deleted(gc_env.api, ref)

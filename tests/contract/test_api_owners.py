@@ -1,30 +1,30 @@
-"""Who owns which field after which write, on each face alike."""
+"""managedFields after each kind of write, on every backend."""
 
 import pytest
 
-from tests.contract.faces import Place
-from tests.contract.wire import Wire, applied, data, deployed, fields
+from tests.contract.faces import ApiEnv
+from tests.contract.wire import RawClient, apply_as, apply_deployment, data, fields
 from unmoor.model.base import JSON
-from unmoor.model.kinds import BUDGETS, CONFIG_MAPS, LEASES, MACHINES, NODES, PODS
+from unmoor.model.kinds import CONFIG_MAPS, LEASES, MACHINES, NODES, PDBS, PODS
 
 
 @pytest.fixture
-def wire(place: Place) -> Wire:
-    return Wire.of(place)
+def client(env: ApiEnv) -> RawClient:
+    return RawClient.from_env(env)
 
 
-# ------------------------------------------------------------------------------------ custom kinds
+# Custom kinds
 
 
-async def test_owners_of_a_custom_object(place: Place, wire: Wire) -> None:
-    ref = MACHINES.ref(place.name("machine"))
+async def test_apply_to_custom_resource(env: ApiEnv, client: RawClient) -> None:
+    ref = MACHINES.ref(env.name("machine"))
     spec = {"resources": {"requests": {"cpu": 1}}, "taints": [{"key": "k", "effect": "NoExecute"}]}
     body = {"metadata": {"finalizers": ["x.y/z"]}, "spec": spec, "status": {"nodeName": "n"}}
-    answer = await applied(wire, ref, "m", body)
+    response = await apply_as(client, ref, "m", body)
 
-    assert answer.code == 201
-    assert "status" not in answer.body
-    assert answer.owners == {
+    assert response.code == 201
+    assert "status" not in response.body
+    assert response.managed_fields == {
         ("m", "Apply"): {
             "f:metadata": {"f:finalizers": {'v:"x.y/z"': {}}},
             "f:spec": {"f:resources": {"f:requests": fields("cpu")}, "f:taints": {}},
@@ -32,28 +32,30 @@ async def test_owners_of_a_custom_object(place: Place, wire: Wire) -> None:
     }
 
 
-async def test_an_applied_status_of_a_custom_object(place: Place, wire: Wire) -> None:
-    ref = MACHINES.ref(place.name("machine"))
-    await applied(wire, ref, "m", {"spec": {}})
+async def test_status_apply_to_custom_resource(env: ApiEnv, client: RawClient) -> None:
+    ref = MACHINES.ref(env.name("machine"))
+    await apply_as(client, ref, "m", {"spec": {}})
     body = {
         "metadata": {"labels": {"a": "b"}},
         "spec": {"taints": []},
         "status": {"nodeName": "n", "conditions": [{"type": "A", "status": "True"}]},
     }
-    answer = await wire.apply(ref, body, door="status", fieldManager="s")
+    response = await client.apply(ref, body, subresource="status", fieldManager="s")
 
-    assert answer.body["status"] == body["status"]
-    assert "labels" not in answer.body["metadata"]
-    assert answer.owners["s", "Apply", "status"] == {"f:status": fields("conditions", "nodeName")}
+    assert response.body["status"] == body["status"]
+    assert "labels" not in response.body["metadata"]
+    assert response.managed_fields["s", "Apply", "status"] == {
+        "f:status": fields("conditions", "nodeName")
+    }
 
 
-async def test_a_created_custom_object_has_owners(place: Place, wire: Wire) -> None:
-    head = {"apiVersion": MACHINES.api_version, "kind": "Machine"}
+async def test_created_custom_resource_has_managed_fields(env: ApiEnv, client: RawClient) -> None:
+    type_meta = {"apiVersion": MACHINES.api_version, "kind": "Machine"}
     spec = {"taints": [], "machineTemplateRef": {"name": "t"}}
-    body = {**head, "metadata": {"name": place.name("machine")}, "spec": spec}
-    answer = await wire.create(MACHINES, body, fieldManager="c")
+    body = {**type_meta, "metadata": {"name": env.name("machine")}, "spec": spec}
+    response = await client.create(MACHINES, body, fieldManager="c")
 
-    assert answer.owners == {
+    assert response.managed_fields == {
         ("c", "Update"): {
             "f:spec": {
                 ".": {},
@@ -64,21 +66,21 @@ async def test_a_created_custom_object_has_owners(place: Place, wire: Wire) -> N
     }
 
 
-async def test_fields_that_a_custom_schema_lacks(place: Place, wire: Wire) -> None:
-    ref = MACHINES.ref(place.name("machine"))
-    answer = await applied(wire, ref, "m", {"spec": {"color": "red"}})
+async def test_apply_rejects_fields_missing_from_crd_schema(env: ApiEnv, client: RawClient) -> None:
+    ref = MACHINES.ref(env.name("machine"))
+    response = await apply_as(client, ref, "m", {"spec": {"color": "red"}})
 
-    assert (answer.code, answer.reason) == (500, "")
-    assert answer.message == (
+    assert (response.code, response.reason) == (500, "")
+    assert response.message == (
         f"failed to create typed patch object (/{ref.name}; karpenter.sh/v1alpha5, Kind=Machine): "
         ".spec.color: field not declared in schema"
     )
 
 
-# ------------------------------------------------------------------------ what updates are noted as
+# Update operations
 
 
-async def test_a_created_object_has_owners(place: Place, wire: Wire) -> None:
+async def test_created_object_has_managed_fields(env: ApiEnv, client: RawClient) -> None:
     owner = {"apiVersion": "v1", "kind": "Pod", "name": "x", "uid": "u"}
     meta = {
         "generateName": "g",
@@ -87,9 +89,9 @@ async def test_a_created_object_has_owners(place: Place, wire: Wire) -> None:
         "annotations": {"q": "r"},
     }
     body = {"metadata": meta, "data": {"k": "1"}}
-    answer = await wire.create(CONFIG_MAPS, body, namespace=place.namespace, fieldManager="c")
+    response = await client.create(CONFIG_MAPS, body, namespace=env.namespace, fieldManager="c")
 
-    assert answer.owners == {
+    assert response.managed_fields == {
         ("c", "Update"): {
             "f:data": {".": {}, "f:k": {}},
             "f:metadata": {
@@ -102,14 +104,14 @@ async def test_a_created_object_has_owners(place: Place, wire: Wire) -> None:
     }
 
 
-async def test_a_created_pod_has_owners(place: Place, wire: Wire) -> None:
+async def test_created_pod_has_managed_fields(env: ApiEnv, client: RawClient) -> None:
     container = {"name": "c", "image": "i"}
     body = {"metadata": {"name": "p"}, "spec": {"containers": [container]}}
-    answer = await wire.create(PODS, body, namespace=place.namespace, fieldManager="c")
+    response = await client.create(PODS, body, namespace=env.namespace, fieldManager="c")
 
     names = ("image", "imagePullPolicy", "name", "resources", "terminationMessagePath")
     main = {".": {}, **fields(*names, "terminationMessagePolicy")}
-    assert answer.owners == {
+    assert response.managed_fields == {
         ("c", "Update"): {
             "f:spec": {
                 "f:containers": {'k:{"name":"c"}': main},
@@ -120,12 +122,12 @@ async def test_a_created_pod_has_owners(place: Place, wire: Wire) -> None:
     }
 
 
-async def test_a_created_node_has_owners(place: Place, wire: Wire) -> None:
-    meta = {"name": place.name("node"), "labels": {"a": "b"}}
+async def test_created_node_has_managed_fields(env: ApiEnv, client: RawClient) -> None:
+    meta = {"name": env.name("node"), "labels": {"a": "b"}}
     body = {"metadata": meta, "spec": {"providerID": "x"}, "status": {"capacity": {"cpu": "1"}}}
-    answer = await wire.create(NODES, body, fieldManager="c")
+    response = await client.create(NODES, body, fieldManager="c")
 
-    assert answer.owners == {
+    assert response.managed_fields == {
         ("c", "Update"): {
             "f:metadata": {"f:labels": {".": {}, "f:a": {}}},
             "f:spec": {"f:providerID": {}},
@@ -133,13 +135,13 @@ async def test_a_created_node_has_owners(place: Place, wire: Wire) -> None:
     }
 
 
-async def test_a_status_is_owned_apart(place: Place, wire: Wire) -> None:
-    ref = await place.node()
+async def test_status_has_separate_entry(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.node()
     status = {"addresses": [{"type": "Hostname", "address": "h"}], "capacity": {"cpu": "4"}}
     body = {"metadata": {"labels": {"p": "q"}}, "spec": {"providerID": "x"}, "status": status}
-    answer = await wire.patch(ref, body, door="status", fieldManager="k")
+    response = await client.patch(ref, body, subresource="status", fieldManager="k")
 
-    assert answer.owners["k", "Update", "status"] == {
+    assert response.managed_fields["k", "Update", "status"] == {
         "f:metadata": {"f:labels": {"f:p": {}}},
         "f:status": {
             "f:addresses": {
@@ -152,103 +154,105 @@ async def test_a_status_is_owned_apart(place: Place, wire: Wire) -> None:
     }
 
 
-async def test_a_zero_is_nobodys(place: Place, wire: Wire) -> None:
+async def test_zero_value_has_no_owner(env: ApiEnv, client: RawClient) -> None:
     selector = {"matchLabels": {"a": "b"}}
     body = {"metadata": {"name": "b"}, "spec": {"minAvailable": 1, "selector": selector}}
-    await wire.create(BUDGETS, body, namespace=place.namespace, fieldManager="c")
+    await client.create(PDBS, body, namespace=env.namespace, fieldManager="c")
     status = {"status": {"disruptionsAllowed": 1, "currentHealthy": 0}}
-    ref = place.ref(BUDGETS, "b")
-    answer = await wire.patch(ref, status, door="status", fieldManager="k")
+    ref = env.ref(PDBS, "b")
+    response = await client.patch(ref, status, subresource="status", fieldManager="k")
 
-    assert answer.owners["k", "Update", "status"] == {"f:status": fields("disruptionsAllowed")}
+    assert response.managed_fields["k", "Update", "status"] == {
+        "f:status": fields("disruptionsAllowed")
+    }
 
 
-async def test_a_lease_that_a_put_creates(place: Place, wire: Wire) -> None:
-    ref = place.ref(LEASES, "l")
+async def test_lease_created_by_put_has_managed_fields(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(LEASES, "l")
     body = {
         "apiVersion": LEASES.api_version,
         "kind": "Lease",
         "metadata": {"name": "l"},
         "spec": {"holderIdentity": "x", "leaseDurationSeconds": 1},
     }
-    answer = await wire.replace(ref, body, fieldManager="c")
+    response = await client.replace(ref, body, fieldManager="c")
 
     names = fields("holderIdentity", "leaseDurationSeconds")
-    assert answer.owners == {("c", "Update"): {"f:spec": names}}
+    assert response.managed_fields == {("c", "Update"): {"f:spec": names}}
 
 
-async def test_an_item_that_a_json_patch_changes(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m")
-    where = "/spec/template/spec/containers/0/image"
-    operation = {"op": "replace", "path": where, "value": "img:2"}
-    answer = await wire.patch(ref, [operation], how="json", fieldManager="j")
+async def test_json_patch_owns_changed_list_item_field(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m")
+    pointer = "/spec/template/spec/containers/0/image"
+    operation = {"op": "replace", "path": pointer, "value": "img:2"}
+    response = await client.patch(ref, [operation], patch_type="json", fieldManager="j")
 
     containers: JSON = {'k:{"name":"main"}': {"f:image": {}}}
     template = {"f:template": {"f:spec": {"f:containers": containers}}}
-    assert answer.owners["j", "Update"] == {"f:spec": template}
+    assert response.managed_fields["j", "Update"] == {"f:spec": template}
 
 
-# -------------------------------------------------------------------------------------------- scale
+# Scale
 
 
-async def test_scale_owns_replicas_when_they_are_owned(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m", replicas=2)
+async def test_scale_takes_over_owned_replicas(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m", replicas=2)
     body = {"spec": {"replicas": 3}}
-    await wire.patch(ref, body, door="scale", fieldManager="s")
-    answer = await wire.get(ref)
+    await client.patch(ref, body, subresource="scale", fieldManager="s")
+    response = await client.get(ref)
 
-    assert answer.body["spec"]["replicas"] == 3
-    assert answer.owners["s", "Update", "scale"] == {"f:spec": fields("replicas")}
-    assert "f:replicas" not in answer.owners["m", "Apply"]["f:spec"]
-    refused = await applied(wire, ref, "m", {"spec": {"replicas": 2}})
-    assert refused.message == (
+    assert response.body["spec"]["replicas"] == 3
+    assert response.managed_fields["s", "Update", "scale"] == {"f:spec": fields("replicas")}
+    assert "f:replicas" not in response.managed_fields["m", "Apply"]["f:spec"]
+    conflict = await apply_as(client, ref, "m", {"spec": {"replicas": 2}})
+    assert conflict.message == (
         'Apply failed with 1 conflict: conflict with "s" with subresource "scale" using apps/v1: '
         ".spec.replicas"
     )
 
 
-async def test_scale_of_replicas_that_nobody_owns(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m")
-    await wire.patch(ref, {"spec": {"replicas": 3}}, door="scale", fieldManager="s")
+async def test_scale_does_not_track_unowned_replicas(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m")
+    await client.patch(ref, {"spec": {"replicas": 3}}, subresource="scale", fieldManager="s")
 
-    assert list((await wire.get(ref)).owners) == [("m", "Apply")]
+    assert list((await client.get(ref)).managed_fields) == [("m", "Apply")]
 
 
-async def test_an_applied_scale(place: Place, wire: Wire) -> None:
-    ref = await deployed(place, wire, "m")
+async def test_apply_to_scale_subresource(env: ApiEnv, client: RawClient) -> None:
+    ref = await apply_deployment(env, client, "m")
     scale = {"apiVersion": "autoscaling/v1", "kind": "Scale", "spec": {"replicas": 3}}
-    refused = await wire.apply(ref, scale, door="scale", fieldManager="s")
-    answer = await wire.apply(ref, scale, door="scale", fieldManager="s", force="true")
+    conflict = await client.apply(ref, scale, subresource="scale", fieldManager="s")
+    response = await client.apply(ref, scale, subresource="scale", fieldManager="s", force="true")
 
-    assert refused.causes == [
+    assert conflict.causes == [
         (
             "FieldManagerConflict",
             'conflict with "before-first-apply" with subresource "scale" using autoscaling/v1',
             ".spec.replicas",
         )
     ]
-    assert (answer.code, answer.body["spec"]) == (200, {"replicas": 3})
-    found = (await wire.get(ref)).owners
-    assert found["s", "Apply", "scale"] == {"f:spec": fields("replicas")}
+    assert (response.code, response.body["spec"]) == (200, {"replicas": 3})
+    managed_fields = (await client.get(ref)).managed_fields
+    assert managed_fields["s", "Apply", "scale"] == {"f:spec": fields("replicas")}
 
 
-# ------------------------------------------------------------------------- entries that are written
+# Client-written managedFields
 
 
-async def test_entries_can_be_dropped_and_come_back(place: Place, wire: Wire) -> None:
-    ref = await place.config_map("a")
-    dropped = await wire.patch(ref, {"metadata": {"managedFields": [{}]}}, fieldManager="x")
-    quiet = await wire.patch(ref, {"data": {"b": "2"}}, fieldManager="x")
-    again = await applied(wire, ref, "m", data(b="2"))
+async def test_cleared_managed_fields_return_on_apply(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.config_map("a")
+    dropped = await client.patch(ref, {"metadata": {"managedFields": [{}]}}, fieldManager="x")
+    untracked = await client.patch(ref, {"data": {"b": "2"}}, fieldManager="x")
+    again = await apply_as(client, ref, "m", data(b="2"))
 
-    assert dropped.owners == quiet.owners == {}
-    found = again.owners
-    assert set(found) == {("m", "Apply"), ("before-first-apply", "Update")}
-    assert found["before-first-apply", "Update"]["f:data"] == {".": {}, **fields("a", "b")}
+    assert dropped.managed_fields == untracked.managed_fields == {}
+    managed_fields = again.managed_fields
+    assert set(managed_fields) == {("m", "Apply"), ("before-first-apply", "Update")}
+    assert managed_fields["before-first-apply", "Update"]["f:data"] == {".": {}, **fields("a", "b")}
 
 
-async def test_entries_can_be_written(place: Place, wire: Wire) -> None:
-    ref = await place.config_map("a")
+async def test_managed_fields_can_be_overwritten(env: ApiEnv, client: RawClient) -> None:
+    ref = await env.config_map("a")
     entry = {
         "manager": "z",
         "operation": "Apply",
@@ -256,8 +260,8 @@ async def test_entries_can_be_written(place: Place, wire: Wire) -> None:
         "fieldsType": "FieldsV1",
         "fieldsV1": {"f:data": {"f:a": {}}},
     }
-    answer = await wire.patch(ref, {"metadata": {"managedFields": [entry]}}, fieldManager="x")
-    removed = await applied(wire, ref, "z", data(b="1"))
+    response = await client.patch(ref, {"metadata": {"managedFields": [entry]}}, fieldManager="x")
+    removed = await apply_as(client, ref, "z", data(b="1"))
 
-    assert answer.owners == {("z", "Apply"): {"f:data": {"f:a": {}}}}
+    assert response.managed_fields == {("z", "Apply"): {"f:data": {"f:a": {}}}}
     assert removed.body["data"] == {"b": "1"}

@@ -1,19 +1,19 @@
-"""What JSON patch and strategic merge patch make of an object, on each face alike."""
+"""JSON patch and strategic merge patch, on every backend."""
 
 from typing import Any
 
 import pytest
 
-from tests.contract.faces import WORKLOAD, Place, refused
+from tests.contract.faces import WORKLOAD, ApiEnv, expect_api_error
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DEPLOYMENTS
 from unmoor.runtime.ports import PatchType
 
-# ------------------------------------------------------------------------------------- json patch
+# JSON patch
 
 
-async def test_a_json_patch(place: Place) -> None:
-    ref = await place.config_map(finalizers=["a.b/c", "a.b/d"])
+async def test_json_patch_operations(env: ApiEnv) -> None:
+    ref = await env.config_map(finalizers=["a.b/c", "a.b/d"])
     operations = [
         {"op": "test", "path": "/data/a", "value": "1"},
         {"op": "add", "path": "/data/b", "value": "2"},
@@ -22,7 +22,7 @@ async def test_a_json_patch(place: Place) -> None:
         {"op": "add", "path": "/metadata/finalizers/-", "value": "a.b/e"},
         {"op": "add", "path": "/metadata/labels/x~1y", "value": "z"},
     ]
-    patched = await place.api.patch(ref, operations, how="json")
+    patched = await env.api.patch(ref, operations, patch_type="json")
 
     assert patched["data"] == {"b": "2", "c": "1"}
     assert patched["metadata"]["finalizers"] == ["a.b/d", "a.b/e"]
@@ -39,37 +39,41 @@ async def test_a_json_patch(place: Place) -> None:
     ],
     ids=lambda operation: operation["op"],
 )
-async def test_a_json_patch_that_does_not_apply(place: Place, operation: JSON) -> None:
-    ref = await place.config_map()
-    before = await place.api.get(ref)
+async def test_failed_json_patch_changes_nothing(env: ApiEnv, operation: JSON) -> None:
+    ref = await env.config_map()
+    before = await env.api.get(ref)
     adding = {"op": "add", "path": "/data/new", "value": "x"}
-    error = await refused(place.api.patch(ref, [adding, operation], how="json"))
+    error = await expect_api_error(env.api.patch(ref, [adding, operation], patch_type="json"))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert error.message == "the server rejected our request due to an error in our request"
-    assert await place.api.get(ref) == before
+    assert await env.api.get(ref) == before
 
 
-async def test_a_json_replace_of_a_missing_member_adds_it(place: Place) -> None:
-    ref = await place.config_map()
+async def test_json_patch_replace_adds_missing_member(env: ApiEnv) -> None:
+    ref = await env.config_map()
     operation = {"op": "replace", "path": "/data/new", "value": "x"}
 
-    assert (await place.api.patch(ref, [operation], how="json"))["data"]["new"] == "x"
+    assert (await env.api.patch(ref, [operation], patch_type="json"))["data"]["new"] == "x"
 
 
-@pytest.mark.parametrize(("how", "body"), [("json", {"a": 1}), ("merge", [1]), ("strategic", [1])])
-async def test_a_patch_of_the_wrong_shape(place: Place, how: PatchType, body: Any) -> None:
-    ref = await place.config_map()
-    error = await refused(place.api.patch(ref, body, how=how))
+@pytest.mark.parametrize(
+    ("patch_type", "body"), [("json", {"a": 1}), ("merge", [1]), ("strategic", [1])]
+)
+async def test_patch_of_wrong_json_type_is_rejected(
+    env: ApiEnv, patch_type: PatchType, body: Any
+) -> None:
+    ref = await env.config_map()
+    error = await expect_api_error(env.api.patch(ref, body, patch_type=patch_type))
 
     assert (error.code, error.reason) == (400, "BadRequest")
 
 
-# -------------------------------------------------------------------------------- strategic patch
+# Strategic merge patch
 
 
 @pytest.mark.parametrize(
-    ("before", "patch", "after"),
+    ("before", "patch", "expected"),
     [
         ("AB", {"conditions": "C"}, "CAB"),
         ("AB", {"conditions": "BC"}, "ABC"),
@@ -82,19 +86,21 @@ async def test_a_patch_of_the_wrong_shape(place: Place, how: PatchType, body: An
     ],
 )
 async def test_strategic_lists_merge_by_key(
-    place: Place, before: str, patch: dict[str, str], after: str
+    env: ApiEnv, before: str, patch: dict[str, str], expected: str
 ) -> None:
-    ref = await place.node()
-    await place.set_status(ref, {"conditions": [_condition(one, "True") for one in before]})
+    ref = await env.node()
+    await env.set_status(ref, {"conditions": [_condition(item, "True") for item in before]})
     body = {
-        name: [{"type": one} if "$" in name else _condition(one, "False") for one in letters]
+        name: [{"type": item} if "$" in name else _condition(item, "False") for item in letters]
         for name, letters in patch.items()
     }
-    patched = await place.api.patch(ref, {"status": body}, how="strategic", subresource="status")
-    found = patched["status"]["conditions"]
+    patched = await env.api.patch(
+        ref, {"status": body}, patch_type="strategic", subresource="status"
+    )
+    merged = patched["status"]["conditions"]
 
-    assert "".join(one["type"] for one in found) == after
-    changed = {one["type"] for one in found if one["status"] == "False"}
+    assert "".join(item["type"] for item in merged) == expected
+    changed = {item["type"] for item in merged if item["status"] == "False"}
     assert changed == set(patch.get("conditions", ""))
 
 
@@ -103,23 +109,23 @@ def _condition(kind: str, status: str) -> JSON:
 
 
 @pytest.mark.parametrize(
-    ("items", "after"),
+    ("items", "expected"),
     [
         ([{"type": "B", "$patch": "delete"}], "AC"),
         ([{"$patch": "replace"}, {"type": "Q", "status": "True"}], "Q"),
     ],
 )
-async def test_strategic_list_directives(place: Place, items: list[JSON], after: str) -> None:
-    ref = await place.node()
-    await place.set_status(ref, {"conditions": [_condition(one, "True") for one in "ABC"]})
+async def test_strategic_list_directives(env: ApiEnv, items: list[JSON], expected: str) -> None:
+    ref = await env.node()
+    await env.set_status(ref, {"conditions": [_condition(item, "True") for item in "ABC"]})
     body = {"status": {"conditions": items}}
-    patched = await place.api.patch(ref, body, how="strategic", subresource="status")
+    patched = await env.api.patch(ref, body, patch_type="strategic", subresource="status")
 
-    assert "".join(one["type"] for one in patched["status"]["conditions"]) == after
+    assert "".join(item["type"] for item in patched["status"]["conditions"]) == expected
 
 
 @pytest.mark.parametrize(
-    ("patch", "after"),
+    ("patch", "expected"),
     [
         ({"finalizers": ["c/c"]}, ["c/c", "a/a", "b/b"]),
         ({"finalizers": ["b/b", "c/c"]}, ["a/a", "b/b", "c/c"]),
@@ -128,42 +134,46 @@ async def test_strategic_list_directives(place: Place, items: list[JSON], after:
         ({"finalizers": None}, None),
     ],
 )
-async def test_strategic_lists_of_words(place: Place, patch: JSON, after: list[str] | None) -> None:
-    ref = await place.config_map(finalizers=["a/a", "b/b"])
-    patched = await place.api.patch(ref, {"metadata": patch}, how="strategic")
+async def test_strategic_merge_of_primitive_lists(
+    env: ApiEnv, patch: JSON, expected: list[str] | None
+) -> None:
+    ref = await env.config_map(finalizers=["a/a", "b/b"])
+    patched = await env.api.patch(ref, {"metadata": patch}, patch_type="strategic")
 
-    assert patched["metadata"].get("finalizers") == after
+    assert patched["metadata"].get("finalizers") == expected
 
 
-async def test_strategic_patch_replaces_taints(place: Place) -> None:
-    ref = await place.node()
+async def test_strategic_patch_replaces_taints(env: ApiEnv) -> None:
+    ref = await env.node()
     body = {"spec": {"taints": [{"key": "b", "effect": "NoSchedule"}]}}
-    patched = await place.api.patch(ref, body, how="strategic")
+    patched = await env.api.patch(ref, body, patch_type="strategic")
 
     assert patched["spec"]["taints"] == body["spec"]["taints"]
 
 
-async def test_strategic_merge_of_containers(place: Place) -> None:
-    await place.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
+async def test_strategic_merge_of_containers(env: ApiEnv) -> None:
+    await env.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
     containers = [{"name": "main", "image": "img:2"}, {"name": "side", "image": "s"}]
     body = {"spec": {"template": {"spec": {"containers": containers}}}}
-    patched = await place.api.patch(place.ref(DEPLOYMENTS, "web"), body, how="strategic")
-    found = patched["spec"]["template"]["spec"]["containers"]
+    patched = await env.api.patch(env.ref(DEPLOYMENTS, "web"), body, patch_type="strategic")
+    merged = patched["spec"]["template"]["spec"]["containers"]
 
-    assert [(one["name"], one["image"]) for one in found] == [("main", "img:2"), ("side", "s")]
+    assert [(item["name"], item["image"]) for item in merged] == [("main", "img:2"), ("side", "s")]
 
 
-async def test_strategic_without_the_key_is_an_error(place: Place) -> None:
-    ref = await place.node()
-    await place.set_status(ref, {"conditions": [_condition("A", "True")]})
+async def test_strategic_patch_without_merge_key_fails(env: ApiEnv) -> None:
+    ref = await env.node()
+    await env.set_status(ref, {"conditions": [_condition("A", "True")]})
     body = {"status": {"conditions": [{"status": "True"}]}}
-    error = await refused(place.api.patch(ref, body, how="strategic", subresource="status"))
+    error = await expect_api_error(
+        env.api.patch(ref, body, patch_type="strategic", subresource="status")
+    )
 
     assert error.code == 500
 
 
-async def test_custom_kinds_have_no_strategic_patch(place: Place) -> None:
-    ref = await place.machine()
-    error = await refused(place.api.patch(ref, {"spec": {}}, how="strategic"))
+async def test_custom_kinds_reject_strategic_patch(env: ApiEnv) -> None:
+    ref = await env.machine()
+    error = await expect_api_error(env.api.patch(ref, {"spec": {}}, patch_type="strategic"))
 
     assert (error.code, error.reason) == (415, "UnsupportedMediaType")

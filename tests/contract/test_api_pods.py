@@ -1,29 +1,29 @@
-"""What is special about pods and nodes: edits, binding, scale; on each face alike."""
+"""Pod and node updates, binding and scale, on every backend."""
 
 import pytest
 
-from tests.contract.faces import WORKLOAD, Place, causes, refused
+from tests.contract.faces import WORKLOAD, ApiEnv, causes, expect_api_error
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DEPLOYMENTS, MACHINES, PODS
 
-# ---------------------------------------------------------------------------------- pods, and nodes
+# Pods and nodes
 
 
 @pytest.mark.parametrize(
     "change", [{"nodeName": "other"}, {"terminationGracePeriodSeconds": 3}, {"hostname": "h"}]
 )
-async def test_a_pod_cannot_be_made_another(place: Place, change: JSON) -> None:
-    ref = await place.pod(spec={"nodeName": "n"})
-    error = await refused(place.api.patch(ref, {"spec": change}))
+async def test_immutable_pod_fields_are_rejected(env: ApiEnv, change: JSON) -> None:
+    ref = await env.pod(spec={"nodeName": "n"})
+    error = await expect_api_error(env.api.patch(ref, {"spec": change}))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert causes(error) == [("FieldValueForbidden", "spec")]
 
 
-async def test_a_pods_image_may_change(place: Place) -> None:
-    ref = await place.pod()
+async def test_pod_image_is_mutable(env: ApiEnv) -> None:
+    ref = await env.pod()
     body = {"spec": {"containers": [{"name": "main", "image": "img:2"}]}}
-    patched = await place.api.patch(ref, body, how="strategic")
+    patched = await env.api.patch(ref, body, patch_type="strategic")
 
     assert patched["spec"]["containers"][0]["image"] == "img:2"
     assert patched["metadata"]["generation"] == 2
@@ -40,37 +40,37 @@ async def test_a_pods_image_may_change(place: Place) -> None:
     ],
 )
 async def test_bad_taints_are_invalid(
-    place: Place, taints: list[JSON], cause: tuple[str, str]
+    env: ApiEnv, taints: list[JSON], cause: tuple[str, str]
 ) -> None:
-    ref = await place.node()
-    error = await refused(place.api.patch(ref, {"spec": {"taints": taints}}))
+    ref = await env.node()
+    error = await expect_api_error(env.api.patch(ref, {"spec": {"taints": taints}}))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert causes(error) == [cause]
 
 
-async def test_a_quantity_that_is_none_in_a_patch_is_invalid(place: Place) -> None:
-    ref = await place.node()
-    error = await refused(place.set_status(ref, {"capacity": {"cpu": "much"}}))
+async def test_invalid_quantity_in_patch_is_rejected(env: ApiEnv) -> None:
+    ref = await env.node()
+    error = await expect_api_error(env.set_status(ref, {"capacity": {"cpu": "much"}}))
 
     assert (error.code, error.reason) == (422, "Invalid")
 
 
-async def test_a_label_that_is_no_text_in_a_patch_is_invalid(place: Place) -> None:
-    ref = await place.node()
-    error = await refused(place.api.patch(ref, {"metadata": {"labels": {"a": 5}}}))
+async def test_non_string_label_in_patch_is_rejected(env: ApiEnv) -> None:
+    ref = await env.node()
+    error = await expect_api_error(env.api.patch(ref, {"metadata": {"labels": {"a": 5}}}))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert causes(error) == [("FieldValueInvalid", "patch")]
 
 
-# ------------------------------------------------------------------------------- binding, and scale
+# Binding and scale
 
 
-async def test_a_binding_puts_a_pod_on_a_node(place: Place) -> None:
-    ref = await place.pod()
-    await place.bind(ref, "some-node")
-    pod = await place.api.get(ref)
+async def test_binding_assigns_pod_to_node(env: ApiEnv) -> None:
+    ref = await env.pod()
+    await env.bind(ref, "some-node")
+    pod = await env.api.get(ref)
 
     assert pod["spec"]["nodeName"] == "some-node"
     assert pod["metadata"]["generation"] == 1
@@ -78,9 +78,9 @@ async def test_a_binding_puts_a_pod_on_a_node(place: Place) -> None:
     assert (condition["type"], condition["status"]) == ("PodScheduled", "True")
 
 
-async def test_a_pod_is_bound_once(place: Place) -> None:
-    ref = await place.pod(spec={"nodeName": "n"})
-    error = await refused(place.bind(ref, "other"))
+async def test_bound_pod_cannot_be_rebound(env: ApiEnv) -> None:
+    ref = await env.pod(spec={"nodeName": "n"})
+    error = await expect_api_error(env.bind(ref, "other"))
 
     assert (error.code, error.reason) == (409, "Conflict")
     assert error.message == (
@@ -89,50 +89,52 @@ async def test_a_pod_is_bound_once(place: Place) -> None:
     )
 
 
-async def test_another_pod_of_the_name_is_not_bound(place: Place) -> None:
-    ref = await place.pod()
-    error = await refused(place.bind(ref, "n", uid="another"))
+async def test_binding_with_wrong_uid_conflicts(env: ApiEnv) -> None:
+    ref = await env.pod()
+    error = await expect_api_error(env.bind(ref, "n", uid="another"))
 
     assert (error.code, error.reason) == (409, "Conflict")
 
 
-async def test_a_pod_that_goes_is_not_bound(place: Place) -> None:
-    ref = await place.pod(metadata={"finalizers": ["a.b/c"]})
-    await place.delete(ref)
-    error = await refused(place.bind(ref, "n"))
+async def test_terminating_pod_cannot_be_bound(env: ApiEnv) -> None:
+    ref = await env.pod(metadata={"finalizers": ["a.b/c"]})
+    await env.delete(ref)
+    error = await expect_api_error(env.bind(ref, "n"))
 
     assert (error.code, error.reason) == (409, "Conflict")
 
 
-async def test_a_gated_pod_is_not_bound(place: Place) -> None:
-    ref = await place.pod(spec={"schedulingGates": [{"name": "wait"}]})
-    error = await refused(place.bind(ref, "n"))
+async def test_gated_pod_cannot_be_bound(env: ApiEnv) -> None:
+    ref = await env.pod(spec={"schedulingGates": [{"name": "wait"}]})
+    error = await expect_api_error(env.bind(ref, "n"))
 
     assert (error.code, error.reason) == (409, "Conflict")
 
 
-async def test_no_pod_no_binding(place: Place) -> None:
-    error = await refused(place.bind(place.ref(PODS, "no"), "n"))
+async def test_binding_missing_pod_is_not_found(env: ApiEnv) -> None:
+    error = await expect_api_error(env.bind(env.ref(PODS, "no"), "n"))
 
     assert (error.code, error.reason) == (404, "NotFound")
 
 
-async def test_scale(place: Place) -> None:
-    await place.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
-    ref = place.ref(DEPLOYMENTS, "web")
-    scale = await place.api.patch(ref, {"spec": {"replicas": 4}}, subresource="scale")
-    found = await place.api.get(ref)
+async def test_scale(env: ApiEnv) -> None:
+    await env.create(DEPLOYMENTS, {"metadata": {"name": "web"}, "spec": WORKLOAD})
+    ref = env.ref(DEPLOYMENTS, "web")
+    scale = await env.api.patch(ref, {"spec": {"replicas": 4}}, subresource="scale")
+    deployment = await env.api.get(ref)
 
     assert (scale["kind"], scale["spec"], scale["status"]["selector"]) == (
         "Scale",
         {"replicas": 4},
         "app=web",
     )
-    assert (found["spec"]["replicas"], found["metadata"]["generation"]) == (4, 2)
+    assert (deployment["spec"]["replicas"], deployment["metadata"]["generation"]) == (4, 2)
 
 
-async def test_machines_do_not_scale(place: Place) -> None:
-    ref = await place.machine()
-    error = await refused(place.api.patch(ref, {"spec": {"replicas": 4}}, subresource="scale"))
+async def test_machines_have_no_scale_subresource(env: ApiEnv) -> None:
+    ref = await env.machine()
+    error = await expect_api_error(
+        env.api.patch(ref, {"spec": {"replicas": 4}}, subresource="scale")
+    )
 
     assert (error.code, error.reason, ref.kind) == (404, "NotFound", MACHINES.kind)

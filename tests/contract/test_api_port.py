@@ -1,10 +1,10 @@
-"""What every Api gives: objects by name, lists, and the server's no, on each face alike."""
+"""Get, list and create through the Api port, on every backend."""
 
 from typing import Any
 
 import pytest
 
-from tests.contract.faces import Place, causes, exists, refused
+from tests.contract.faces import ApiEnv, causes, exists, expect_api_error
 from unmoor.model.kinds import (
     CONFIG_MAPS,
     MACHINES,
@@ -15,18 +15,18 @@ from unmoor.model.kinds import (
 )
 from unmoor.runtime.ports import Query
 
-# ----------------------------------------------------------------------------------------- reading
+# Reads
 
 
-async def test_a_created_object_can_be_read(place: Place) -> None:
-    created = await place.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "data": {"k": "v"}})
+async def test_created_object_can_be_read(env: ApiEnv) -> None:
+    created = await env.create(CONFIG_MAPS, {"metadata": {"name": "a"}, "data": {"k": "v"}})
 
-    found = await place.api.get(place.ref(CONFIG_MAPS, "a"))
+    fetched = await env.api.get(env.ref(CONFIG_MAPS, "a"))
 
-    assert found["data"] == {"k": "v"}
-    assert found["metadata"] == created["metadata"]
-    assert found["kind"] == "ConfigMap"
-    assert found["apiVersion"] == "v1"
+    assert fetched["data"] == {"k": "v"}
+    assert fetched["metadata"] == created["metadata"]
+    assert fetched["kind"] == "ConfigMap"
+    assert fetched["apiVersion"] == "v1"
 
 
 @pytest.mark.parametrize(
@@ -34,10 +34,8 @@ async def test_a_created_object_can_be_read(place: Place) -> None:
     [(NODES, "nodes"), (PODS, "pods"), (MACHINES, "machines.karpenter.sh")],
     ids=["node", "pod", "custom"],
 )
-async def test_what_is_not_there_is_not_found(
-    place: Place, resource: Resource[Any], name: str
-) -> None:
-    error = await refused(place.api.get(place.ref(resource, "nobody")))
+async def test_missing_object_is_not_found(env: ApiEnv, resource: Resource[Any], name: str) -> None:
+    error = await expect_api_error(env.api.get(env.ref(resource, "nobody")))
 
     assert (error.code, error.reason) == (404, "NotFound")
     assert error.message == f'{name} "nobody" not found'
@@ -45,33 +43,35 @@ async def test_what_is_not_there_is_not_found(
     assert error.status["details"]["name"] == "nobody"
 
 
-async def test_a_list_is_sorted_by_name_and_decoded(place: Place) -> None:
+async def test_list_is_sorted_by_name_and_decoded(env: ApiEnv) -> None:
     for name in ("b", "c", "a"):
-        await place.pod(name)
+        await env.pod(name)
 
-    page = await place.api.list(PODS, place.selection)
+    page = await env.api.list(PODS, env.query)
 
     assert [pod.name for pod in page.items] == ["a", "b", "c"]
     assert page.next == ""
     assert int(page.resource_version) > 0
 
 
-async def test_raw_lists_have_every_field(place: Place) -> None:
-    await place.config_map()
+async def test_raw_lists_have_every_field(env: ApiEnv) -> None:
+    await env.config_map()
 
-    page = await place.api.list(CONFIG_MAPS.raw(), place.selection)
+    page = await env.api.list(CONFIG_MAPS.raw(), env.query)
 
     assert page.items[0]["data"] == {"a": "1"}
 
 
-async def test_a_namespace_narrows_a_list(place: Place) -> None:
-    await place.config_map()
+async def test_list_is_scoped_to_namespace(env: ApiEnv) -> None:
+    await env.config_map()
 
-    here = await place.api.list(CONFIG_MAPS, Query(namespace=place.namespace))
-    elsewhere = await place.api.list(CONFIG_MAPS, Query(namespace="nowhere"))
+    in_namespace = await env.api.list(CONFIG_MAPS, Query(namespace=env.namespace))
+    other_namespace = await env.api.list(CONFIG_MAPS, Query(namespace="nowhere"))
 
-    assert [one.name for one in here.items if one.name != "kube-root-ca.crt"] == ["config"]
-    assert elsewhere.items == ()
+    assert [item.name for item in in_namespace.items if item.name != "kube-root-ca.crt"] == [
+        "config"
+    ]
+    assert other_namespace.items == ()
 
 
 @pytest.mark.parametrize(
@@ -86,13 +86,13 @@ async def test_a_namespace_narrows_a_list(place: Place) -> None:
         ("tier=web,tier=db", []),
     ],
 )
-async def test_label_selectors(place: Place, selector: str, names: list[str]) -> None:
+async def test_label_selectors(env: ApiEnv, selector: str, names: list[str]) -> None:
     for name, tier in (("a", {"tier": "web"}), ("b", {"tier": "db"}), ("c", {})):
-        await place.config_map(name, labels=place.labels | tier)
+        await env.config_map(name, labels=env.labels | tier)
 
-    page = await place.api.list(CONFIG_MAPS, Query(labels=f"{place.selection.labels},{selector}"))
+    page = await env.api.list(CONFIG_MAPS, Query(labels=f"{env.query.labels},{selector}"))
 
-    assert [one.name for one in page.items] == names
+    assert [item.name for item in page.items] == names
 
 
 @pytest.mark.parametrize(
@@ -107,165 +107,165 @@ async def test_label_selectors(place: Place, selector: str, names: list[str]) ->
         ("metadata.name!=b,spec.nodeName!=n1", ["c"]),
     ],
 )
-async def test_field_selectors_of_pods(place: Place, selector: str, names: list[str]) -> None:
-    await place.pod("a", spec={"nodeName": "n1"})
-    await place.pod("b", phase="Running")
-    await place.pod("c")
+async def test_field_selectors_of_pods(env: ApiEnv, selector: str, names: list[str]) -> None:
+    await env.pod("a", spec={"nodeName": "n1"})
+    await env.pod("b", phase="Running")
+    await env.pod("c")
 
-    page = await place.api.list(PODS, Query(namespace=place.namespace, fields=selector))
+    page = await env.api.list(PODS, Query(namespace=env.namespace, fields=selector))
 
     assert [pod.name for pod in page.items] == names
 
 
 @pytest.mark.parametrize(("value", "stem"), [("true", "a"), ("false", "b")])
-async def test_field_selector_of_cordoned_nodes(place: Place, value: str, stem: str) -> None:
-    await place.node("a", spec={"unschedulable": True})
-    await place.node("b")
+async def test_field_selector_of_cordoned_nodes(env: ApiEnv, value: str, stem: str) -> None:
+    await env.node("a", spec={"unschedulable": True})
+    await env.node("b")
 
-    query = Query(labels=place.selection.labels, fields=f"spec.unschedulable={value}")
-    page = await place.api.list(NODES, query)
+    query = Query(labels=env.query.labels, fields=f"spec.unschedulable={value}")
+    page = await env.api.list(NODES, query)
 
-    assert [node.name for node in page.items] == [place.name(stem)]
+    assert [node.name for node in page.items] == [env.name(stem)]
 
 
-async def test_field_selector_of_a_custom_kind(place: Place) -> None:
-    await place.machine("a")
-    await place.machine("b")
+async def test_field_selector_of_a_custom_kind(env: ApiEnv) -> None:
+    await env.machine("a")
+    await env.machine("b")
 
-    query = Query(labels=place.selection.labels, fields=f"metadata.name={place.name('b')}")
-    page = await place.api.list(MACHINES, query)
+    query = Query(labels=env.query.labels, fields=f"metadata.name={env.name('b')}")
+    page = await env.api.list(MACHINES, query)
 
-    assert [machine.name for machine in page.items] == [place.name("b")]
+    assert [machine.name for machine in page.items] == [env.name("b")]
 
 
 @pytest.mark.parametrize(
     "query", [Query(labels="a b"), Query(labels="a in ()x"), Query(fields="spec.color=red")]
 )
-async def test_a_bad_selector_is_a_bad_request(place: Place, query: Query) -> None:
-    error = await refused(place.api.list(NODES, query))
+async def test_invalid_selector_is_bad_request(env: ApiEnv, query: Query) -> None:
+    error = await expect_api_error(env.api.list(NODES, query))
 
     assert (error.code, error.reason) == (400, "BadRequest")
 
 
-async def test_pages_are_one_snapshot(place: Place) -> None:
+async def test_pages_come_from_one_snapshot(env: ApiEnv) -> None:
     for number in range(5):
-        await place.config_map(f"c{number}")
+        await env.config_map(f"c{number}")
 
-    first = await place.api.list(CONFIG_MAPS, place.selection, limit=2)
-    await place.config_map("c9")
-    await place.delete(place.ref(CONFIG_MAPS, "c4"))
-    second = await place.api.list(CONFIG_MAPS, place.selection, limit=2, after=first.next)
-    third = await place.api.list(CONFIG_MAPS, place.selection, limit=2, after=second.next)
+    first = await env.api.list(CONFIG_MAPS, env.query, limit=2)
+    await env.config_map("c9")
+    await env.delete(env.ref(CONFIG_MAPS, "c4"))
+    second = await env.api.list(CONFIG_MAPS, env.query, limit=2, continue_token=first.next)
+    third = await env.api.list(CONFIG_MAPS, env.query, limit=2, continue_token=second.next)
 
-    pages = [[one.name for one in page.items] for page in (first, second, third)]
+    pages = [[item.name for item in page.items] for page in (first, second, third)]
     assert pages == [["c0", "c1"], ["c2", "c3"], ["c4"]]
     assert third.next == ""
     assert first.resource_version == second.resource_version == third.resource_version
 
 
-async def test_a_page_with_room_left_is_the_last(place: Place) -> None:
-    await place.config_map()
+async def test_partial_page_has_no_continue_token(env: ApiEnv) -> None:
+    await env.config_map()
 
-    page = await place.api.list(CONFIG_MAPS, place.selection, limit=2)
+    page = await env.api.list(CONFIG_MAPS, env.query, limit=2)
 
     assert page.next == ""
 
 
-async def test_a_bad_page_token_is_a_bad_request(place: Place) -> None:
-    error = await refused(place.api.list(CONFIG_MAPS, limit=2, after="nonsense"))
+async def test_invalid_continue_token_is_bad_request(env: ApiEnv) -> None:
+    error = await expect_api_error(env.api.list(CONFIG_MAPS, limit=2, continue_token="nonsense"))
 
     assert (error.code, error.reason) == (400, "BadRequest")
 
 
-# ---------------------------------------------------------------------------------------- creating
+# Creation
 
 
-async def test_a_new_object_gets_an_identity(place: Place) -> None:
-    first = await place.create(CONFIG_MAPS, {"metadata": {"name": "a", "uid": "mine"}})
-    second = await place.create(CONFIG_MAPS, {"metadata": {"name": "b"}})
+async def test_new_object_gets_server_set_metadata(env: ApiEnv) -> None:
+    first = await env.create(CONFIG_MAPS, {"metadata": {"name": "a", "uid": "mine"}})
+    second = await env.create(CONFIG_MAPS, {"metadata": {"name": "b"}})
 
     assert len(first["metadata"]["uid"]) == 36
     assert first["metadata"]["uid"] != second["metadata"]["uid"]
     assert int(first["metadata"]["resourceVersion"]) < int(second["metadata"]["resourceVersion"])
     assert first["metadata"]["creationTimestamp"].endswith("Z")
-    assert first["metadata"]["namespace"] == place.namespace
+    assert first["metadata"]["namespace"] == env.namespace
 
 
-async def test_a_taken_name_is_refused(place: Place) -> None:
-    await place.config_map("a")
+async def test_duplicate_name_already_exists(env: ApiEnv) -> None:
+    await env.config_map("a")
 
-    error = await refused(place.config_map("a"))
+    error = await expect_api_error(env.config_map("a"))
 
     assert (error.code, error.reason) == (409, "AlreadyExists")
     assert error.message == 'configmaps "a" already exists'
 
 
-async def test_a_generated_name(place: Place) -> None:
-    created = await place.create(CONFIG_MAPS, {"metadata": {"generateName": "some-"}})
+async def test_generate_name_adds_suffix(env: ApiEnv) -> None:
+    created = await env.create(CONFIG_MAPS, {"metadata": {"generateName": "some-"}})
 
     assert len(created["metadata"]["name"]) == len("some-") + 5
-    assert await exists(place.api, place.ref(CONFIG_MAPS, created["metadata"]["name"]))
+    assert await exists(env.api, env.ref(CONFIG_MAPS, created["metadata"]["name"]))
 
 
-async def test_a_dry_run_creates_nothing(place: Place) -> None:
-    created = await place.create(CONFIG_MAPS, {"metadata": {"name": "a"}}, dry_run=True)
+async def test_dry_run_creates_nothing(env: ApiEnv) -> None:
+    created = await env.create(CONFIG_MAPS, {"metadata": {"name": "a"}}, dry_run=True)
 
     assert created["metadata"]["uid"]
     assert "resourceVersion" not in created["metadata"]
-    assert not await exists(place.api, place.ref(CONFIG_MAPS, "a"))
+    assert not await exists(env.api, env.ref(CONFIG_MAPS, "a"))
 
 
 @pytest.mark.parametrize(
     ("name", "reason"), [("Bad_Name", "FieldValueInvalid"), ("", "FieldValueRequired")]
 )
-async def test_a_bad_name_is_invalid(place: Place, name: str, reason: str) -> None:
-    error = await refused(place.create(NODES, {"metadata": {"name": name}}))
+async def test_invalid_name_is_rejected(env: ApiEnv, name: str, reason: str) -> None:
+    error = await expect_api_error(env.create(NODES, {"metadata": {"name": name}}))
 
     assert (error.code, error.reason) == (422, "Invalid")
     assert error.message.startswith(f'Node "{name}" is invalid: metadata.name: ')
     assert causes(error) == [(reason, "metadata.name")]
 
 
-async def test_a_version_may_not_be_given(place: Place) -> None:
-    error = await refused(
-        place.create(CONFIG_MAPS, {"metadata": {"name": "a", "resourceVersion": "7"}})
+async def test_create_with_resource_version_is_rejected(env: ApiEnv) -> None:
+    error = await expect_api_error(
+        env.create(CONFIG_MAPS, {"metadata": {"name": "a", "resourceVersion": "7"}})
     )
 
     assert error.code == 500
     assert error.message == "resourceVersion should not be set on objects to be created"
 
 
-async def test_another_kind_is_refused(place: Place) -> None:
+async def test_mismatched_kind_is_rejected(env: ApiEnv) -> None:
     body = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}}
-    error = await refused(place.api.create(place.ref(CONFIG_MAPS, "a"), body))
+    error = await expect_api_error(env.api.create(env.ref(CONFIG_MAPS, "a"), body))
 
     assert (error.code, error.reason) == (400, "BadRequest")
 
 
-async def test_another_namespace_is_refused(place: Place) -> None:
+async def test_mismatched_namespace_is_rejected(env: ApiEnv) -> None:
     body = {"metadata": {"name": "a", "namespace": "elsewhere"}}
-    error = await refused(place.create(CONFIG_MAPS, body))
+    error = await expect_api_error(env.create(CONFIG_MAPS, body))
 
     assert (error.code, error.reason) == (400, "BadRequest")
 
 
-async def test_nothing_is_created_where_there_is_no_namespace(place: Place) -> None:
+async def test_create_in_missing_namespace_is_not_found(env: ApiEnv) -> None:
     body = {"metadata": {"name": "a"}}
-    error = await refused(place.api.create(CONFIG_MAPS.ref("a", "nowhere"), body))
+    error = await expect_api_error(env.api.create(CONFIG_MAPS.ref("a", "nowhere"), body))
 
     assert (error.code, error.reason) == (404, "NotFound")
     assert error.message == 'namespaces "nowhere" not found'
 
 
-async def test_nothing_is_created_in_a_namespace_that_goes(place: Place) -> None:
-    going = await place.delete(NAMESPACES.ref(place.namespace))
-    error = await refused(place.config_map())
+async def test_create_in_terminating_namespace_is_forbidden(env: ApiEnv) -> None:
+    terminating = await env.delete(NAMESPACES.ref(env.namespace))
+    error = await expect_api_error(env.config_map())
 
-    assert going["status"]["phase"] == "Terminating"
+    assert terminating["status"]["phase"] == "Terminating"
     assert (error.code, error.reason) == (403, "Forbidden")
     assert causes(error) == [("NamespaceTerminating", "metadata.namespace")]
 
 
-async def test_the_namespaces_of_every_cluster_are_there(place: Place) -> None:
-    assert (await place.api.get(NAMESPACES.ref("default")))["status"]["phase"] == "Active"
-    assert await exists(place.api, NAMESPACES.ref("kube-system"))
+async def test_system_namespaces_exist(env: ApiEnv) -> None:
+    assert (await env.api.get(NAMESPACES.ref("default")))["status"]["phase"] == "Active"
+    assert await exists(env.api, NAMESPACES.ref("kube-system"))

@@ -1,4 +1,4 @@
-"""R28: what `validate` refuses the API server refuses, too, and nothing else (see crd_rules)."""
+"""The CRD rules reject exactly what `validate` rejects (R28)."""
 
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from tests.contract import rules
-from tests.contract.faces import Place
+from tests.contract.faces import ApiEnv
 from tests.contract.rules import Case
 from unmoor.model import crds, node_template, provisioner
 from unmoor.model.base import JSON
@@ -16,98 +16,110 @@ from unmoor.model.validation import FieldError
 from unmoor.runtime.ports import ApiError
 
 
-class Ruled(msgspec.Struct, frozen=True):
-    """A kind with rules: how it is judged, and its cases."""
+class ValidatedKind(msgspec.Struct, frozen=True):
+    """A kind with validation rules, and its test cases."""
 
     resource: Resource[Any]
-    least: JSON
-    right: list[Case]
-    wrong: list[Case]
+    minimal_spec: JSON
+    valid: list[Case]
+    invalid: list[Case]
     validate: Callable[[Any], tuple[FieldError, ...]]
-    definition: JSON
+    crd: JSON
 
     def spec(self, parts: JSON) -> JSON:
-        spec = {**self.least, **parts}
+        spec = {**self.minimal_spec, **parts}
         return {name: value for name, value in spec.items() if value is not None}
 
-    def judged(self, parts: JSON) -> tuple[FieldError, ...]:
-        """What our own code has against it."""
+    def local_errors(self, parts: JSON) -> tuple[FieldError, ...]:
+        """Return the errors from unmoor's own validation."""
         body = {"metadata": {"name": "a"}, "spec": self.spec(parts)}
         return self.validate(msgspec.convert(body, self.resource.type))
 
 
-RULED = [
-    Ruled(
+VALIDATED_KINDS = [
+    ValidatedKind(
         PROVISIONERS,
         rules.PROVISIONER,
-        [*rules.RIGHT_PROVISIONERS, *rules.T370_RIGHT],
-        [*rules.WRONG_PROVISIONERS, *rules.T370_WRONG],
+        [*rules.VALID_PROVISIONERS, *rules.T370_VALID],
+        [*rules.INVALID_PROVISIONERS, *rules.T370_INVALID],
         provisioner.validate,
-        crds.provisioner(),
+        crds.provisioner_crd(),
     ),
-    Ruled(
+    ValidatedKind(
         NODE_TEMPLATES,
         rules.TEMPLATE,
-        rules.RIGHT_TEMPLATES,
-        rules.WRONG_TEMPLATES,
+        rules.VALID_TEMPLATES,
+        rules.INVALID_TEMPLATES,
         node_template.validate,
-        crds.aws_node_template(),
+        crds.node_template_crd(),
     ),
 ]
-EACH = pytest.mark.parametrize("ruled", RULED, ids=["provisioner", "node template"])
+FOR_EACH_KIND = pytest.mark.parametrize(
+    "kind", VALIDATED_KINDS, ids=["provisioner", "node template"]
+)
 
 
-def messages(schema: Any) -> Iterator[str]:
-    """What each rule in CEL of a definition says."""
+def iter_rule_messages(schema: Any) -> Iterator[str]:
+    """Yield the message of each CEL rule in a CRD."""
     if isinstance(schema, dict):
         for rule in schema.get("x-kubernetes-validations", ()):
             yield rule["message"]
         schema = list(schema.values())
     if isinstance(schema, list):
-        for inner in schema:
-            yield from messages(inner)
+        for child in schema:
+            yield from iter_rule_messages(child)
 
 
-async def refusals(place: Place, ruled: Ruled, cases: list[Case]) -> dict[str, list[str]]:
-    """What the server has against each case, by the name of the case."""
-    found: dict[str, list[str]] = {}
+async def collect_server_errors(
+    env: ApiEnv, kind: ValidatedKind, cases: list[Case]
+) -> dict[str, list[str]]:
+    """Return the server's error messages, by case name."""
+    by_case: dict[str, list[str]] = {}
     for name, parts in cases:
-        body = {"metadata": {"name": place.name("ruled")}, "spec": ruled.spec(parts)}
+        body = {"metadata": {"name": env.name("ruled")}, "spec": kind.spec(parts)}
         try:
-            await place.create(ruled.resource, body, dry_run=True)
+            await env.create(kind.resource, body, dry_run=True)
         except ApiError as error:
-            found[name] = [one["message"] for one in error.status["details"].get("causes", ())]
-    return found
+            by_case[name] = [
+                cause["message"] for cause in error.status["details"].get("causes", ())
+            ]
+    return by_case
 
 
-@EACH
-async def test_the_server_and_our_code_take_the_same(place: Place, ruled: Ruled) -> None:
-    refused = await refusals(place, ruled, ruled.right)
+@FOR_EACH_KIND
+async def test_server_and_validate_accept_same_specs(env: ApiEnv, kind: ValidatedKind) -> None:
+    rejected = await collect_server_errors(env, kind, kind.valid)
 
-    assert {name: ruled.judged(parts) for name, parts in ruled.right if ruled.judged(parts)} == {}
-    assert refused == {}
-
-
-@EACH
-async def test_the_server_and_our_code_refuse_the_same(place: Place, ruled: Ruled) -> None:
-    refused = await refusals(place, ruled, ruled.wrong)
-
-    assert [name for name, parts in ruled.wrong if not ruled.judged(parts)] == []
-    assert [name for name, _ in ruled.wrong if name not in refused] == []
+    assert {
+        name: kind.local_errors(parts) for name, parts in kind.valid if kind.local_errors(parts)
+    } == {}
+    assert rejected == {}
 
 
-@EACH
-async def test_each_rule_refuses_something_with_the_remedy_that_our_code_gives(
-    place: Place, ruled: Ruled
+@FOR_EACH_KIND
+async def test_server_and_validate_reject_same_specs(env: ApiEnv, kind: ValidatedKind) -> None:
+    rejected = await collect_server_errors(env, kind, kind.invalid)
+
+    assert [name for name, parts in kind.invalid if not kind.local_errors(parts)] == []
+    assert [name for name, _ in kind.invalid if name not in rejected] == []
+
+
+@FOR_EACH_KIND
+async def test_every_cel_rule_fires_with_same_remedy_as_validate(
+    env: ApiEnv, kind: ValidatedKind
 ) -> None:
-    refused = await refusals(place, ruled, ruled.wrong)
-    wanted, met, unlike = set(messages(ruled.definition)), set[str](), []
-    for name, parts in ruled.wrong:
-        remedies = {error.remedy for error in ruled.judged(parts)}
-        for text in refused.get(name, ()):
-            said = {one for one in wanted if text.endswith(one)}
-            met |= said
-            unlike += [one for one in said if not any(one.endswith(r) for r in remedies)]
+    rejected = await collect_server_errors(env, kind, kind.invalid)
+    rule_messages, triggered, mismatched = set(iter_rule_messages(kind.crd)), set[str](), []
+    for name, parts in kind.invalid:
+        remedies = {error.remedy for error in kind.local_errors(parts)}
+        for text in rejected.get(name, ()):
+            matched = {message for message in rule_messages if text.endswith(message)}
+            triggered |= matched
+            mismatched += [
+                message
+                for message in matched
+                if not any(message.endswith(remedy) for remedy in remedies)
+            ]
 
-    assert wanted - met == set()
-    assert unlike == []
+    assert rule_messages - triggered == set()
+    assert mismatched == []

@@ -1,60 +1,62 @@
-"""Custom objects are held to the schema of their kind, on each face alike."""
+"""CRD schema defaulting and validation, on every backend."""
 
 import pytest
 
-from tests.contract.customs import FILLED, Custom
-from tests.contract.faces import Place
+from tests.contract.customs import DEFAULTED_SPEC, CustomKind
+from tests.contract.faces import ApiEnv
 from tests.contract.wire import fields
 from unmoor.model.base import JSON
 
 
 @pytest.fixture
-async def widgets(place: Place) -> Custom:
-    """A kind that all cases share, for those that leave its definition alone."""
-    custom = Custom(place, "Widget", "widgets")
-    await custom.define()
+async def widgets(env: ApiEnv) -> CustomKind:
+    """A shared kind, for tests that do not change its CRD."""
+    custom = CustomKind(env, "Widget", "widgets")
+    await custom.install()
     return custom
 
 
-async def test_defaults_are_filled_in(widgets: Custom) -> None:
-    answer = await widgets.create("a", {})
+async def test_defaults_are_applied(widgets: CustomKind) -> None:
+    response = await widgets.create("a", {})
 
-    assert answer.code == 201
-    assert answer.body["spec"] == FILLED
-    assert answer.body["metadata"]["generation"] == 1
+    assert response.code == 201
+    assert response.body["spec"] == DEFAULTED_SPEC
+    assert response.body["metadata"]["generation"] == 1
 
 
-async def test_nothing_is_filled_into_what_is_not_there(widgets: Custom) -> None:
+async def test_missing_parent_gets_no_defaults(widgets: CustomKind) -> None:
     assert "spec" not in (await widgets.create("a")).body
 
 
-async def test_nulls_give_way(widgets: Custom) -> None:
+async def test_non_nullable_nulls_are_pruned_and_defaulted(widgets: CustomKind) -> None:
     spec = {"size": None, "word": None, "maybe": None, "nest": {"deep": None}, "free": {"a": None}}
-    answer = await widgets.create("a", spec)
+    response = await widgets.create("a", spec)
 
-    assert answer.body["spec"] == {**FILLED, "maybe": None, "free": {"a": None}}
+    assert response.body["spec"] == {**DEFAULTED_SPEC, "maybe": None, "free": {"a": None}}
 
 
-async def test_a_removed_field_gets_its_default(widgets: Custom) -> None:
+async def test_removed_field_gets_default(widgets: CustomKind) -> None:
     await widgets.create("a", {"size": 5})
-    answer = await widgets.wire.patch(widgets.ref("a"), {"spec": {"size": None, "color": "blue"}})
+    response = await widgets.client.patch(
+        widgets.ref("a"), {"spec": {"size": None, "color": "blue"}}
+    )
 
-    assert answer.body["spec"] == {**FILLED, "color": "blue"}
+    assert response.body["spec"] == {**DEFAULTED_SPEC, "color": "blue"}
 
 
-async def test_the_creator_owns_defaults(widgets: Custom) -> None:
-    head = {"apiVersion": widgets.resource.api_version, "kind": "Widget"}
-    body = {**head, "metadata": {"name": "a"}, "spec": {}}
-    answer = await widgets.wire.create(
+async def test_creator_owns_defaulted_fields(widgets: CustomKind) -> None:
+    type_meta = {"apiVersion": widgets.resource.api_version, "kind": "Widget"}
+    body = {**type_meta, "metadata": {"name": "a"}, "spec": {}}
+    response = await widgets.client.create(
         widgets.resource, body, namespace=widgets.namespace, fieldManager="c"
     )
 
     nest: JSON = {".": {}, "f:deep": {}}
     owned: JSON = {".": {}, **fields("color", "size"), "f:nest": nest}
-    assert answer.owners == {("c", "Update"): {"f:spec": owned}}
+    assert response.managed_fields == {("c", "Update"): {"f:spec": owned}}
 
 
-WHERE = "spec."
+FIELD_PREFIX = "spec."
 
 
 @pytest.mark.parametrize(
@@ -148,27 +150,29 @@ WHERE = "spec."
         ),
     ],
 )
-async def test_what_a_schema_refuses(
-    widgets: Custom, spec: JSON, reason: str, field: str, message: str
+async def test_schema_violation_is_rejected(
+    widgets: CustomKind, spec: JSON, reason: str, field: str, message: str
 ) -> None:
-    answer = await widgets.create("a", spec)
+    response = await widgets.create("a", spec)
 
-    assert (answer.code, answer.reason) == (422, "Invalid")
-    assert (reason, message, WHERE + field) in answer.causes
+    assert (response.code, response.reason) == (422, "Invalid")
+    assert (reason, message, FIELD_PREFIX + field) in response.causes
 
 
 @pytest.mark.parametrize(
-    ("either", "found"), [({}, "none valid"), ({"a": "1", "b": "2"}, "2 valid alternatives")]
+    ("either", "detail"), [({}, "none valid"), ({"a": "1", "b": "2"}, "2 valid alternatives")]
 )
-async def test_one_of_several(widgets: Custom, either: JSON, found: str) -> None:
-    answer = await widgets.create("a", {"either": either})
-    text = f'"spec.either" must validate one and only one schema (oneOf). Found {found}'
+async def test_one_of_requires_exactly_one_match(
+    widgets: CustomKind, either: JSON, detail: str
+) -> None:
+    response = await widgets.create("a", {"either": either})
+    text = f'"spec.either" must validate one and only one schema (oneOf). Found {detail}'
 
-    assert answer.code == 422
-    assert ("FieldValueInvalid", f'Invalid value: "": {text}', "<nil>") in answer.causes
+    assert response.code == 422
+    assert ("FieldValueInvalid", f'Invalid value: "": {text}', "<nil>") in response.causes
 
 
-async def test_what_fits_a_schema(widgets: Custom) -> None:
+async def test_valid_object_is_accepted(widgets: CustomKind) -> None:
     spec = {
         "size": 9,
         "word": "abc",
@@ -180,29 +184,29 @@ async def test_what_fits_a_schema(widgets: Custom) -> None:
         "counts": {"a": 1},
         "parts": [{"name": "a"}, {"name": "b"}],
     }
-    answer = await widgets.create("a", {**spec, "color": "blue", "nest": {}})
+    response = await widgets.create("a", {**spec, "color": "blue", "nest": {}})
 
-    assert answer.code == 201
-    assert answer.body["spec"] == {**spec, "color": "blue", "nest": {"deep": "x"}}
-
-
-async def test_unknown_fields_of_a_defined_kind(widgets: Custom) -> None:
-    answer = await widgets.create("a", {"x": 1, "nest": {"y": 2}, "free": {"z": 3}})
-
-    assert answer.warnings == ('unknown field "spec.nest.y"', 'unknown field "spec.x"')
-    assert answer.body["spec"] == {**FILLED, "free": {"z": 3}}
+    assert response.code == 201
+    assert response.body["spec"] == {**spec, "color": "blue", "nest": {"deep": "x"}}
 
 
-async def test_lists_with_keys_are_merged(widgets: Custom) -> None:
+async def test_unknown_fields_are_pruned_with_warnings(widgets: CustomKind) -> None:
+    response = await widgets.create("a", {"x": 1, "nest": {"y": 2}, "free": {"z": 3}})
+
+    assert response.warnings == ('unknown field "spec.nest.y"', 'unknown field "spec.x"')
+    assert response.body["spec"] == {**DEFAULTED_SPEC, "free": {"z": 3}}
+
+
+async def test_keyed_lists_are_merged(widgets: CustomKind) -> None:
     ref = widgets.ref("a")
     first = {"tags": ["x"], "parts": [{"name": "a", "value": "1"}]}
     second = {"tags": ["y"], "parts": [{"name": "b", "value": "2"}]}
-    await widgets.wire.apply(ref, {"spec": first}, fieldManager="m")
-    answer = await widgets.wire.apply(ref, {"spec": second}, fieldManager="n")
+    await widgets.client.apply(ref, {"spec": first}, fieldManager="m")
+    response = await widgets.client.apply(ref, {"spec": second}, fieldManager="n")
 
-    assert answer.body["spec"]["tags"] == ["x", "y"]
-    assert [one["name"] for one in answer.body["spec"]["parts"]] == ["a", "b"]
+    assert response.body["spec"]["tags"] == ["x", "y"]
+    assert [item["name"] for item in response.body["spec"]["parts"]] == ["a", "b"]
     part = {".": {}, **fields("name", "value")}
-    assert answer.owners["n", "Apply"] == {
+    assert response.managed_fields["n", "Apply"] == {
         "f:spec": {"f:parts": {'k:{"name":"b"}': part}, "f:tags": {'v:"y"': {}}}
     }

@@ -1,4 +1,4 @@
-"""What becomes of objects of kinds that nobody acts on here: defaults, names, answers."""
+"""Defaults, names and responses of kinds that the simulator only stores."""
 
 from __future__ import annotations
 
@@ -7,27 +7,27 @@ from typing import Any
 
 import pytest
 
-from tests.contract.faces import Place
-from tests.contract.wire import Wire
+from tests.contract.faces import ApiEnv
+from tests.contract.wire import RawClient
 from unmoor.model.base import JSON
-from unmoor.sim.stored import STORED
+from unmoor.sim.stored import PASSIVE_KINDS
 
 RBAC = "rbac.authorization.k8s.io"
-GIVEN = "given out"
+ALLOCATED = "given out"
 WEB: JSON = {"selector": {"app": "web"}}
-ALWAYS: JSON = {
-    "clusterIP": GIVEN,
-    "clusterIPs": [GIVEN],
+SERVICE_DEFAULTS: JSON = {
+    "clusterIP": ALLOCATED,
+    "clusterIPs": [ALLOCATED],
     "internalTrafficPolicy": "Cluster",
     "ipFamilies": ["IPv4"],
     "ipFamilyPolicy": "SingleStack",
     "sessionAffinity": "None",
     "type": "ClusterIP",
 }
-HEADLESS: JSON = {**ALWAYS, "clusterIP": "None", "clusterIPs": ["None"]}
-OUTWARD: JSON = {**ALWAYS, "externalTrafficPolicy": "Cluster"}
+HEADLESS: JSON = {**SERVICE_DEFAULTS, "clusterIP": "None", "clusterIPs": ["None"]}
+EXTERNAL_DEFAULTS: JSON = {**SERVICE_DEFAULTS, "externalTrafficPolicy": "Cluster"}
 PORT: JSON = {"port": 80, "protocol": "TCP", "targetPort": 80}
-NO_BALANCER: JSON = {"status": {"loadBalancer": {}}}
+EMPTY_LB_STATUS: JSON = {"status": {"loadBalancer": {}}}
 ROLE: JSON = {"rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]}
 SUBJECTS: list[JSON] = [
     {"kind": "ServiceAccount", "name": "a", "namespace": "default"},
@@ -42,12 +42,15 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
     "service": (
         "Service",
         {"spec": {**WEB, "ports": [{"port": 80, "targetPort": "http"}]}},
-        {"spec": {**ALWAYS, **WEB, "ports": [{**PORT, "targetPort": "http"}]}, **NO_BALANCER},
+        {
+            "spec": {**SERVICE_DEFAULTS, **WEB, "ports": [{**PORT, "targetPort": "http"}]},
+            **EMPTY_LB_STATUS,
+        },
     ),
     "headless service": (
         "Service",
         {"spec": {**WEB, "clusterIP": "None", "ports": [{"port": 80}]}},
-        {"spec": {**HEADLESS, **WEB, "ports": [PORT]}, **NO_BALANCER},
+        {"spec": {**HEADLESS, **WEB, "ports": [PORT]}, **EMPTY_LB_STATUS},
     ),
     "headless service of nobody": (
         "Service",
@@ -59,15 +62,19 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
                 "ipFamilyPolicy": "RequireDualStack",
                 "ports": [PORT],
             },
-            **NO_BALANCER,
+            **EMPTY_LB_STATUS,
         },
     ),
     "node port": (
         "Service",
         {"spec": {"type": "NodePort", "ports": [{"port": 80}]}},
         {
-            "spec": {**OUTWARD, "type": "NodePort", "ports": [{**PORT, "nodePort": GIVEN}]},
-            **NO_BALANCER,
+            "spec": {
+                **EXTERNAL_DEFAULTS,
+                "type": "NodePort",
+                "ports": [{**PORT, "nodePort": ALLOCATED}],
+            },
+            **EMPTY_LB_STATUS,
         },
     ),
     "load balancer": (
@@ -75,12 +82,12 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
         {"spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}},
         {
             "spec": {
-                **OUTWARD,
+                **EXTERNAL_DEFAULTS,
                 "type": "LoadBalancer",
                 "allocateLoadBalancerNodePorts": True,
-                "ports": [{**PORT, "nodePort": GIVEN}],
+                "ports": [{**PORT, "nodePort": ALLOCATED}],
             },
-            **NO_BALANCER,
+            **EMPTY_LB_STATUS,
         },
     ),
     "external name": (
@@ -92,7 +99,7 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
                 "externalName": "example.com",
                 "sessionAffinity": "None",
             },
-            **NO_BALANCER,
+            **EMPTY_LB_STATUS,
         },
     ),
     "sticky service": (
@@ -100,12 +107,12 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
         {"spec": {"sessionAffinity": "ClientIP", "ports": [{"port": 80}]}},
         {
             "spec": {
-                **ALWAYS,
+                **SERVICE_DEFAULTS,
                 "sessionAffinity": "ClientIP",
                 "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 10800}},
                 "ports": [PORT],
             },
-            **NO_BALANCER,
+            **EMPTY_LB_STATUS,
         },
     ),
     "secret": (
@@ -160,7 +167,7 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
     "ingress": (
         "Ingress",
         {"spec": {"defaultBackend": BACKEND}},
-        {"spec": {"defaultBackend": BACKEND}, **NO_BALANCER},
+        {"spec": {"defaultBackend": BACKEND}, **EMPTY_LB_STATUS},
     ),
     "ingress class": (
         "IngressClass",
@@ -189,103 +196,107 @@ CASES: dict[str, tuple[str, JSON, JSON]] = {
         {"handler": "kata", "overhead": {"podFixed": {"cpu": "100m"}}},
     ),
 }
-"""What it is, its kind, what is created, and what is kept."""
-COUNTED = {"Ingress", "IngressClass", "NetworkPolicy"}
-RETURNED = {"Service", "ServiceAccount", "ResourceQuota"}
+"""Case name to kind, request body and expected stored body."""
+WITH_GENERATION = {"Ingress", "IngressClass", "NetworkPolicy"}
+RETURNED_ON_DELETE = {"Service", "ServiceAccount", "ResourceQuota"}
 
 
 @pytest.fixture
-def wire(place: Place) -> Wire:
-    return Wire.of(place)
+def client(env: ApiEnv) -> RawClient:
+    return RawClient.from_env(env)
 
 
-def shown(obj: JSON) -> JSON:
-    """Without metadata, and without what no two servers give out alike."""
+def normalize(obj: JSON) -> JSON:
+    """Drop metadata and mask allocated addresses and ports."""
     return {
-        name: _given(one)
-        for name, one in obj.items()
+        name: _mask_allocated(item)
+        for name, item in obj.items()
         if name not in {"apiVersion", "kind", "metadata"}
     }
 
 
-def _given(value: Any, name: str = "") -> Any:
+def _mask_allocated(value: Any, name: str = "") -> Any:
     if isinstance(value, dict):
-        return {key: _given(one, key) for key, one in value.items()}
+        return {key: _mask_allocated(item, key) for key, item in value.items()}
     if isinstance(value, list):
-        return [_given(one, name) for one in value]
-    return GIVEN if name in {"clusterIP", "clusterIPs", "nodePort"} and value != "None" else value
+        return [_mask_allocated(item, name) for item in value]
+    return (
+        ALLOCATED if name in {"clusterIP", "clusterIPs", "nodePort"} and value != "None" else value
+    )
 
 
 @pytest.mark.parametrize("case", CASES)
-async def test_what_is_kept_and_what_a_deletion_answers(
-    case: str, place: Place, wire: Wire
-) -> None:
-    kind, given, kept = CASES[case]
-    resource = STORED[kind]
-    ref = place.ref(resource, place.name("one"))
-    made = await wire.create(
-        resource, {"metadata": {"name": ref.name}, **given}, namespace=ref.namespace
+async def test_defaults_and_delete_response(case: str, env: ApiEnv, client: RawClient) -> None:
+    kind, sent, expected = CASES[case]
+    resource = PASSIVE_KINDS[kind]
+    ref = env.ref(resource, env.name("one"))
+    created = await client.create(
+        resource, {"metadata": {"name": ref.name}, **sent}, namespace=ref.namespace
     )
-    found = await wire.get(ref)
-    gone = await wire.delete(ref)
+    fetched = await client.get(ref)
+    deleted = await client.delete(ref)
 
-    assert made.code == 201, made
-    assert shown(made.body) == kept
-    assert shown(found.body) == kept
-    assert found.body["metadata"].get("generation") == (1 if kind in COUNTED else None)
-    assert gone.body["kind"] == (kind if kind in RETURNED else "Status")
-    assert (await wire.get(ref)).code == 404
+    assert created.code == 201, created
+    assert normalize(created.body) == expected
+    assert normalize(fetched.body) == expected
+    assert fetched.body["metadata"].get("generation") == (1 if kind in WITH_GENERATION else None)
+    assert deleted.body["kind"] == (kind if kind in RETURNED_ON_DELETE else "Status")
+    assert (await client.get(ref)).code == 404
 
 
 def service(*ports: JSON, **spec: Any) -> JSON:
     return {"metadata": {"name": "web"}, "spec": {"ports": list(ports), **spec}}
 
 
-async def test_a_service_keeps_its_address_and_its_ports(place: Place, wire: Wire) -> None:
-    ref = place.ref(STORED["Service"], "web")
+async def test_service_keeps_cluster_ip_and_node_ports(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(PASSIVE_KINDS["Service"], "web")
     body = service({"port": 80}, type="NodePort")
-    made = (await wire.create(STORED["Service"], body, namespace=ref.namespace)).body["spec"]
-    replaced = (await wire.replace(ref, body)).body["spec"]
-    narrower = (await wire.patch(ref, {"spec": {"type": "ClusterIP"}})).body["spec"]
-    wider = (await wire.patch(ref, {"spec": {"type": "NodePort"}})).body["spec"]
+    created = (await client.create(PASSIVE_KINDS["Service"], body, namespace=ref.namespace)).body[
+        "spec"
+    ]
+    replaced = (await client.replace(ref, body)).body["spec"]
+    as_cluster_ip = (await client.patch(ref, {"spec": {"type": "ClusterIP"}})).body["spec"]
+    as_node_port = (await client.patch(ref, {"spec": {"type": "NodePort"}})).body["spec"]
 
-    assert replaced == made
-    assert narrower["clusterIP"] == made["clusterIP"]
-    assert "nodePort" not in narrower["ports"][0]
-    assert 30_000 <= wider["ports"][0]["nodePort"] < 32_768
+    assert replaced == created
+    assert as_cluster_ip["clusterIP"] == created["clusterIP"]
+    assert "nodePort" not in as_cluster_ip["ports"][0]
+    assert 30_000 <= as_node_port["ports"][0]["nodePort"] < 32_768
 
 
-async def test_each_port_of_a_service_has_a_node_port_of_its_own(place: Place, wire: Wire) -> None:
+async def test_each_service_port_gets_distinct_node_port(env: ApiEnv, client: RawClient) -> None:
     body = service({"name": "a", "port": 80}, {"name": "b", "port": 81}, type="NodePort")
-    made = await wire.create(STORED["Service"], body, namespace=place.namespace)
+    created = await client.create(PASSIVE_KINDS["Service"], body, namespace=env.namespace)
 
-    assert len({one["nodePort"] for one in made.body["spec"]["ports"]}) == 2
+    assert len({item["nodePort"] for item in created.body["spec"]["ports"]}) == 2
 
 
-async def test_a_service_keeps_an_address_that_a_client_chose(place: Place, wire: Wire) -> None:
-    ref = place.ref(STORED["Service"], "web")
+async def test_service_keeps_client_chosen_cluster_ip(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(PASSIVE_KINDS["Service"], "web")
     body = service({"port": 80})
-    free = (await wire.create(STORED["Service"], body, namespace=ref.namespace)).body["spec"]
-    await wire.delete(ref)
-    chosen = service({"port": 80}, clusterIP=free["clusterIP"])
-    await wire.create(STORED["Service"], chosen, namespace=ref.namespace)
-    kept = (await wire.replace(ref, body)).body["spec"]
+    allocated = (await client.create(PASSIVE_KINDS["Service"], body, namespace=ref.namespace)).body[
+        "spec"
+    ]
+    await client.delete(ref)
+    chosen = service({"port": 80}, clusterIP=allocated["clusterIP"])
+    await client.create(PASSIVE_KINDS["Service"], chosen, namespace=ref.namespace)
+    updated = (await client.replace(ref, body)).body["spec"]
 
-    assert kept["clusterIP"] == free["clusterIP"]
+    assert updated["clusterIP"] == allocated["clusterIP"]
 
 
-async def test_ports_of_a_service_merge_by_number(place: Place, wire: Wire) -> None:
-    ref = place.ref(STORED["Service"], "web")
+async def test_service_ports_merge_by_port_number(env: ApiEnv, client: RawClient) -> None:
+    ref = env.ref(PASSIVE_KINDS["Service"], "web")
     body = service({"name": "a", "port": 80})
-    await wire.create(STORED["Service"], body, namespace=ref.namespace)
+    await client.create(PASSIVE_KINDS["Service"], body, namespace=ref.namespace)
     patch = {"spec": {"ports": [{"name": "b", "port": 81}]}}
-    found = await wire.patch(ref, patch, how="strategic")
+    fetched = await client.patch(ref, patch, patch_type="strategic")
 
-    assert sorted(one["port"] for one in found.body["spec"]["ports"]) == [80, 81]
+    assert sorted(item["port"] for item in fetched.body["spec"]["ports"]) == [80, 81]
 
 
 @pytest.mark.parametrize(
-    ("kind", "name", "is_taken"),
+    ("kind", "name", "is_valid"),
     [
         ("ClusterRole", "system:{}", True),
         ("Role", "Upper:{}", True),
@@ -294,21 +305,27 @@ async def test_ports_of_a_service_merge_by_number(place: Place, wire: Wire) -> N
         ("NetworkPolicy", "Upper{}", False),
     ],
 )
-async def test_names(kind: str, name: str, is_taken: bool, place: Place, wire: Wire) -> None:  # noqa: FBT001
-    ref = place.ref(STORED[kind], name.format(place.unique))
+async def test_name_validation(
+    kind: str, name: str, is_valid: bool, env: ApiEnv, client: RawClient
+) -> None:  # noqa: FBT001
+    ref = env.ref(PASSIVE_KINDS[kind], name.format(env.suffix))
     body = {"metadata": {"name": ref.name}, **ROLE}
     if kind == "NetworkPolicy":
         body = {"metadata": {"name": ref.name}, "spec": {"podSelector": {}}}
-    made = await wire.create(STORED[kind], body, namespace=ref.namespace, dryRun="All")
+    created = await client.create(PASSIVE_KINDS[kind], body, namespace=ref.namespace, dryRun="All")
 
-    assert made.code == (201 if is_taken else 422), made.message
+    assert created.code == (201 if is_valid else 422), created.message
 
 
-@pytest.mark.parametrize("kind", STORED)
-async def test_a_put_makes_some_that_are_not_there(kind: str, place: Place, wire: Wire) -> None:
-    given = next(one for found, one, _ in CASES.values() if found == kind)
-    ref = place.ref(STORED[kind], place.name("put"))
-    made = await wire.replace(ref, {"metadata": {"name": ref.name}, **given}, dryRun="All")
+@pytest.mark.parametrize("kind", PASSIVE_KINDS)
+async def test_put_creates_only_create_on_update_kinds(
+    kind: str, env: ApiEnv, client: RawClient
+) -> None:
+    sent = next(body for case_kind, body, _ in CASES.values() if case_kind == kind)
+    ref = env.ref(PASSIVE_KINDS[kind], env.name("put"))
+    created = await client.replace(ref, {"metadata": {"name": ref.name}, **sent}, dryRun="All")
 
-    is_made = kind in {"Service", "LimitRange", "RuntimeClass"} or STORED[kind].group == RBAC
-    assert made.code in ({200, 201} if is_made else {404}), made
+    creates_on_update = (
+        kind in {"Service", "LimitRange", "RuntimeClass"} or PASSIVE_KINDS[kind].group == RBAC
+    )
+    assert created.code in ({200, 201} if creates_on_update else {404}), created

@@ -1,17 +1,17 @@
-"""Rules in CEL of anybody's kind: when they are asked, what is said, and which are no rules."""
+"""CEL validation rules in CRDs: evaluation, messages and invalid rules."""
 
 from typing import Any
 
 import pytest
 
-from tests.contract.customs import DOORS, Custom, own
-from tests.contract.faces import Place
-from tests.contract.wire import DEFINITIONS, Answer
+from tests.contract.customs import SUBRESOURCES, CustomKind, unique_kind
+from tests.contract.faces import ApiEnv
+from tests.contract.wire import CRDS, RawResponse
 from unmoor.model.base import JSON
 
 TEXT: JSON = {"type": "string", "maxLength": 9}
 NUMBER: JSON = {"type": "integer"}
-NOT_ASKED = (
+RULES_SKIPPED = (
     "Invalid value: null: some validation rules were not checked because the object was invalid; "
     "correct the existing errors to complete validation"
 )
@@ -23,34 +23,36 @@ QUANTITIES = (
 UNCORRELATED = "oldSelf cannot be used on the uncorrelatable portion of the schema within"
 
 
-def ruled(schema: JSON, rule: str, **parts: Any) -> JSON:
+def with_rule(schema: JSON, rule: str, **parts: Any) -> JSON:
     return {**schema, "x-kubernetes-validations": [{"rule": rule, **parts}]}
 
 
-def listed(items: JSON, **parts: Any) -> JSON:
+def array_schema(items: JSON, **parts: Any) -> JSON:
     return {"type": "array", "maxItems": 5, "items": items, **parts}
 
 
-def record(**fields: JSON) -> JSON:
+def object_schema(**fields: JSON) -> JSON:
     return {"type": "object", "properties": fields}
 
 
-SPEC: JSON = record(
+SPEC: JSON = object_schema(
     a=NUMBER,
     b=NUMBER,
     choice={"type": "string", "enum": ["x", "y"]},
     pattern={"type": "string", "pattern": "^a"},
-    word=ruled(TEXT, "self != 'bad'", message="it is bad"),
-    plain=ruled(NUMBER, "self < 5"),
-    flag=ruled({"type": "boolean"}, "self", message="it must be"),
-    told=ruled(TEXT, "self != 'bad'", messageExpression="'it is ' + self"),
-    mute=ruled(listed(TEXT), "self.size() > 2", messageExpression="self[1]", message="too few"),
-    forbidden=ruled(NUMBER, "self < 5", message="no", reason="FieldValueForbidden"),
-    required=ruled(NUMBER, "self < 5", message="no", reason="FieldValueRequired"),
-    duplicate=ruled(NUMBER, "self < 5", message="no", reason="FieldValueDuplicate"),
-    items=listed(
-        ruled(
-            record(key={"type": "string", "maxLength": 3}, value=NUMBER),
+    word=with_rule(TEXT, "self != 'bad'", message="it is bad"),
+    plain=with_rule(NUMBER, "self < 5"),
+    flag=with_rule({"type": "boolean"}, "self", message="it must be"),
+    told=with_rule(TEXT, "self != 'bad'", messageExpression="'it is ' + self"),
+    mute=with_rule(
+        array_schema(TEXT), "self.size() > 2", messageExpression="self[1]", message="too few"
+    ),
+    forbidden=with_rule(NUMBER, "self < 5", message="no", reason="FieldValueForbidden"),
+    required=with_rule(NUMBER, "self < 5", message="no", reason="FieldValueRequired"),
+    duplicate=with_rule(NUMBER, "self < 5", message="no", reason="FieldValueDuplicate"),
+    items=array_schema(
+        with_rule(
+            object_schema(key={"type": "string", "maxLength": 3}, value=NUMBER),
             "self.value < 5",
             message="too much",
             fieldPath=".value",
@@ -59,17 +61,19 @@ SPEC: JSON = record(
     counts={
         "type": "object",
         "maxProperties": 5,
-        "additionalProperties": ruled(NUMBER, "self < 5", message="too much"),
+        "additionalProperties": with_rule(NUMBER, "self < 5", message="too much"),
     },
-    amount=ruled(
+    amount=with_rule(
         {"x-kubernetes-int-or-string": True},
         "!quantity(string(self)).isLessThan(quantity('0'))",
         message="below zero",
     ),
-    rising=ruled(NUMBER, "self >= oldSelf", message="it may only rise"),
-    named=listed(
+    rising=with_rule(NUMBER, "self >= oldSelf", message="it may only rise"),
+    named=array_schema(
         {
-            **record(key=TEXT, value=ruled(NUMBER, "self >= oldSelf", message="only up")),
+            **object_schema(
+                key=TEXT, value=with_rule(NUMBER, "self >= oldSelf", message="only up")
+            ),
             "required": ["key"],
         },
         **{"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["key"]},
@@ -83,21 +87,24 @@ SPEC: JSON = record(
 
 
 def version(spec: JSON) -> JSON:
-    status = record(replicas=NUMBER, selector={"type": "string"})
-    return {"schema": {"openAPIV3Schema": record(spec=spec, status=status)}, "subresources": DOORS}
+    status = object_schema(replicas=NUMBER, selector={"type": "string"})
+    return {
+        "schema": {"openAPIV3Schema": object_schema(spec=spec, status=status)},
+        "subresources": SUBRESOURCES,
+    }
 
 
 @pytest.fixture
-async def gauges(place: Place) -> Custom:
-    """A kind with rules that all cases share."""
-    custom = Custom(place, "Gauge", "gauges")
-    await custom.define(**version(SPEC))
+async def gauges(env: ApiEnv) -> CustomKind:
+    """A shared kind with CEL rules."""
+    custom = CustomKind(env, "Gauge", "gauges")
+    await custom.install(**version(SPEC))
     return custom
 
 
-def said(answer: Answer) -> list[tuple[str, str, str]]:
-    """Reason, field and message of each cause."""
-    return [(reason, field, message) for reason, message, field in answer.causes]
+def sorted_causes(response: RawResponse) -> list[tuple[str, str, str]]:
+    """Return the reason, field and message of each cause."""
+    return [(reason, field, message) for reason, message, field in response.causes]
 
 
 INVALID = "FieldValueInvalid"
@@ -140,15 +147,17 @@ INVALID = "FieldValueInvalid"
     ],
     ids=str,
 )
-async def test_what_a_rule_says(gauges: Custom, spec: JSON, cause: tuple[str, str, str]) -> None:
+async def test_failed_rule_message(
+    gauges: CustomKind, spec: JSON, cause: tuple[str, str, str]
+) -> None:
     reason, field, message = cause
 
-    answer = await gauges.create("a", spec)
+    response = await gauges.create("a", spec)
 
-    assert said(answer) == [(reason, f"spec.{field}".removesuffix("."), message)]
+    assert sorted_causes(response) == [(reason, f"spec.{field}".removesuffix("."), message)]
 
 
-async def test_what_keeps_the_rules_is_taken(gauges: Custom) -> None:
+async def test_valid_object_is_accepted(gauges: CustomKind) -> None:
     spec = {"a": 1, "word": "good", "amount": "1Mi", "counts": {"x": 1}, "flag": True, "rising": 1}
 
     assert (await gauges.create("a", spec)).body["spec"] == spec
@@ -165,50 +174,61 @@ async def test_what_keeps_the_rules_is_taken(gauges: Custom) -> None:
     ],
     ids=str,
 )
-async def test_no_rule_is_asked_about_what_is_not_whole(
-    gauges: Custom, spec: JSON, reason: str, field: str
+async def test_rules_are_skipped_after_blocking_schema_error(
+    gauges: CustomKind, spec: JSON, reason: str, field: str
 ) -> None:
-    answer = await gauges.create("a", {"word": "bad", **spec})
+    response = await gauges.create("a", {"word": "bad", **spec})
 
-    assert [one[:2] for one in said(answer)] == sorted([(reason, field), (INVALID, "<nil>")])
-    assert NOT_ASKED in {message for _, _, message in said(answer)}
-
-
-async def test_rules_are_asked_beside_other_complaints(gauges: Custom) -> None:
-    answer = await gauges.create("a", {"word": "bad", "pattern": "b"})
-
-    assert [field for _, field, _ in said(answer)] == ["spec.pattern", "spec.word"]
+    assert [cause[:2] for cause in sorted_causes(response)] == sorted(
+        [(reason, field), (INVALID, "<nil>")]
+    )
+    assert RULES_SKIPPED in {message for _, _, message in sorted_causes(response)}
 
 
-async def change(custom: Custom, spec: JSON) -> Answer:
-    return await custom.wire.patch(custom.ref("a"), {"spec": spec})
+async def test_rules_run_alongside_non_blocking_errors(gauges: CustomKind) -> None:
+    response = await gauges.create("a", {"word": "bad", "pattern": "b"})
+
+    assert [field for _, field, _ in sorted_causes(response)] == ["spec.pattern", "spec.word"]
 
 
-async def test_a_rule_about_a_change(gauges: Custom) -> None:
+async def patch_spec(custom: CustomKind, spec: JSON) -> RawResponse:
+    return await custom.client.patch(custom.ref("a"), {"spec": spec})
+
+
+async def test_transition_rule(gauges: CustomKind) -> None:
     await gauges.create("a", {"rising": 3})
 
-    fallen, risen = await change(gauges, {"rising": 2}), await change(gauges, {"rising": 4})
+    decreased, increased = (
+        await patch_spec(gauges, {"rising": 2}),
+        await patch_spec(gauges, {"rising": 4}),
+    )
 
-    assert said(fallen) == [(INVALID, "spec.rising", "Invalid value: 2: it may only rise")]
-    assert risen.code == 200
+    assert sorted_causes(decreased) == [
+        (INVALID, "spec.rising", "Invalid value: 2: it may only rise")
+    ]
+    assert increased.code == 200
 
 
-async def test_a_rule_about_a_change_finds_the_entry_by_its_key(gauges: Custom) -> None:
+async def test_transition_rule_correlates_list_items_by_key(gauges: CustomKind) -> None:
     await gauges.create("a", {"named": [{"key": "x", "value": 1}, {"key": "y", "value": 5}]})
 
-    fallen = await change(gauges, {"named": [{"key": "y", "value": 4}, {"key": "x", "value": 1}]})
-    swapped = await change(gauges, {"named": [{"key": "y", "value": 5}, {"key": "x", "value": 1}]})
+    decreased = await patch_spec(
+        gauges, {"named": [{"key": "y", "value": 4}, {"key": "x", "value": 1}]}
+    )
+    swapped = await patch_spec(
+        gauges, {"named": [{"key": "y", "value": 5}, {"key": "x", "value": 1}]}
+    )
 
-    assert [field for _, field, _ in said(fallen)] == ["spec.named[0].value"]
+    assert [field for _, field, _ in sorted_causes(decreased)] == ["spec.named[0].value"]
     assert swapped.code == 200
 
 
-OLD: JSON = record(
+OLD: JSON = object_schema(
     x=NUMBER,
     y=NUMBER,
-    list=listed(record(x=NUMBER)),
+    list=array_schema(object_schema(x=NUMBER)),
     map={"type": "object", "maxProperties": 5, "additionalProperties": NUMBER},
-    both=record(x=NUMBER, y=NUMBER),
+    both=object_schema(x=NUMBER, y=NUMBER),
 )
 BAD: JSON = {
     "x": -1,
@@ -220,41 +240,39 @@ BAD: JSON = {
 
 
 def stricter(number: JSON) -> JSON:
-    return record(
+    return object_schema(
         x=number,
         y=number,
-        list=listed(record(x=number)),
+        list=array_schema(object_schema(x=number)),
         map={"type": "object", "maxProperties": 5, "additionalProperties": number},
-        both=record(x=number, y=NUMBER),
+        both=object_schema(x=number, y=NUMBER),
     )
 
 
 @pytest.mark.parametrize(
     "number",
-    [{**NUMBER, "minimum": 0}, ruled(NUMBER, "self >= 0", message="below zero")],
+    [{**NUMBER, "minimum": 0}, with_rule(NUMBER, "self >= 0", message="below zero")],
     ids=["bound", "rule"],
 )
-async def test_what_was_there_before_the_rule_may_stay_and_may_not_become_worse(
-    place: Place, number: JSON
-) -> None:
-    custom = own(place, "gauge")
-    await custom.define(**version(OLD))
+async def test_ratcheting_allows_only_unchanged_invalid_values(env: ApiEnv, number: JSON) -> None:
+    custom = unique_kind(env, "gauge")
+    await custom.install(**version(OLD))
     await custom.create("a", BAD)
-    definition = version(stricter(number))["schema"]
-    one = {"name": "v1", "served": True, "storage": True, "schema": definition}
-    changed = {"spec": {"versions": [{**one, "subresources": DOORS}]}}
-    assert (await custom.wire.patch(custom.definition, changed)).code == 200
-    await custom.until_refused({"x": -1})
+    schema = version(stricter(number))["schema"]
+    crd_version = {"name": "v1", "served": True, "storage": True, "schema": schema}
+    changed = {"spec": {"versions": [{**crd_version, "subresources": SUBRESOURCES}]}}
+    assert (await custom.client.patch(custom.crd_ref, changed)).code == 200
+    await custom.wait_until_rejected({"x": -1})
 
     codes = {
         "labels": (
-            await custom.wire.patch(custom.ref("a"), {"metadata": {"labels": {"a": "b"}}})
+            await custom.client.patch(custom.ref("a"), {"metadata": {"labels": {"a": "b"}}})
         ).code,
-        "one mended": (await change(custom, {"y": 1})).code,
-        "one still wrong": (await change(custom, {"x": -2})).code,
-        "its list touched": (await change(custom, {"list": [{"x": -1}, {"x": 2}]})).code,
-        "its map touched": (await change(custom, {"map": {"q": 2}})).code,
-        "its neighbour touched": (await change(custom, {"both": {"y": 2}})).code,
+        "one mended": (await patch_spec(custom, {"y": 1})).code,
+        "one still wrong": (await patch_spec(custom, {"x": -2})).code,
+        "its list touched": (await patch_spec(custom, {"list": [{"x": -1}, {"x": 2}]})).code,
+        "its map touched": (await patch_spec(custom, {"map": {"q": 2}})).code,
+        "its neighbour touched": (await patch_spec(custom, {"both": {"y": 2}})).code,
     }
 
     assert codes == {
@@ -267,36 +285,46 @@ async def test_what_was_there_before_the_rule_may_stay_and_may_not_become_worse(
     }
 
 
-RULE = "spec.validation.openAPIV3Schema.properties[spec].properties[x]"
+SCHEMA_PATH = "spec.validation.openAPIV3Schema.properties[spec].properties[x]"
 
 
 @pytest.mark.parametrize(
     ("schema", "reason", "field", "text"),
     [
-        (ruled(TEXT, "self =="), INVALID, ".rule", "compilation failed: ERROR: <input>:1:8: Syn"),
-        (ruled(TEXT, "other == 'a'"), INVALID, ".rule", "undeclared reference to 'other'"),
-        (ruled(TEXT, "boom(self)"), INVALID, ".rule", "undeclared reference to 'boom'"),
-        (ruled(TEXT, " "), "FieldValueRequired", ".rule", "Required value: rule is not specified"),
         (
-            ruled(TEXT, "self == ''", reason="No"),
+            with_rule(TEXT, "self =="),
+            INVALID,
+            ".rule",
+            "compilation failed: ERROR: <input>:1:8: Syn",
+        ),
+        (with_rule(TEXT, "other == 'a'"), INVALID, ".rule", "undeclared reference to 'other'"),
+        (with_rule(TEXT, "boom(self)"), INVALID, ".rule", "undeclared reference to 'boom'"),
+        (
+            with_rule(TEXT, " "),
+            "FieldValueRequired",
+            ".rule",
+            "Required value: rule is not specified",
+        ),
+        (
+            with_rule(TEXT, "self == ''", reason="No"),
             "FieldValueNotSupported",
             ".reason",
             'Unsupported value: "No": supported values: "FieldValueDuplicate", "FieldValueForb',
         ),
         (
-            ruled(record(a=NUMBER), "self.a == 1", fieldPath=".b"),
+            with_rule(object_schema(a=NUMBER), "self.a == 1", fieldPath=".b"),
             INVALID,
             ".fieldPath",
             'Invalid value: ".b": must be a valid path',
         ),
         (
-            ruled(TEXT, "self == ''", messageExpression="self +"),
+            with_rule(TEXT, "self == ''", messageExpression="self +"),
             INVALID,
             ".messageExpression",
             "messageExpression compilation failed: ERROR: <input>:1:7: Syntax error",
         ),
         (
-            ruled(TEXT, "self == ''", message="a\nb"),
+            with_rule(TEXT, "self == ''", message="a\nb"),
             INVALID,
             ".message",
             r'Invalid value: "a\nb": must not contain line breaks',
@@ -304,32 +332,32 @@ RULE = "spec.validation.openAPIV3Schema.properties[spec].properties[x]"
     ],
     ids=str,
 )
-async def test_what_is_no_rule_is_refused_with_its_definition(
-    place: Place, schema: JSON, reason: str, field: str, text: str
+async def test_crd_with_invalid_rule_is_rejected(
+    env: ApiEnv, schema: JSON, reason: str, field: str, text: str
 ) -> None:
-    answer = await refused_definition(place, schema)
+    response = await create_invalid_crd(env, schema)
 
-    assert [one[:2] for one in said(answer)] == [
-        (reason, f"{RULE}.x-kubernetes-validations[0]{field}")
+    assert [cause[:2] for cause in sorted_causes(response)] == [
+        (reason, f"{SCHEMA_PATH}.x-kubernetes-validations[0]{field}")
     ]
-    assert text in said(answer)[0][2]
+    assert text in sorted_causes(response)[0][2]
 
 
-async def test_a_rule_about_a_change_wants_to_know_the_entry(place: Place) -> None:
-    answer = await refused_definition(place, listed(ruled(TEXT, "self == oldSelf")))
+async def test_transition_rule_requires_correlatable_list(env: ApiEnv) -> None:
+    response = await create_invalid_crd(env, array_schema(with_rule(TEXT, "self == oldSelf")))
 
-    assert said(answer) == [
+    assert sorted_causes(response) == [
         (
             INVALID,
-            f"{RULE}.items.x-kubernetes-validations[0].rule",
-            f'Invalid value: "self == oldSelf": {UNCORRELATED} {RULE}',
+            f"{SCHEMA_PATH}.items.x-kubernetes-validations[0].rule",
+            f'Invalid value: "self == oldSelf": {UNCORRELATED} {SCHEMA_PATH}',
         )
     ]
 
 
-async def refused_definition(place: Place, schema: JSON) -> Answer:
-    custom = own(place, "gauge")
-    body = custom.body(**version(record(x=schema)))
-    answer = await custom.wire.create(DEFINITIONS, body)
-    assert answer.code == 422, answer.message
-    return answer
+async def create_invalid_crd(env: ApiEnv, schema: JSON) -> RawResponse:
+    custom = unique_kind(env, "gauge")
+    body = custom.crd(**version(object_schema(x=schema)))
+    response = await custom.client.create(CRDS, body)
+    assert response.code == 422, response.message
+    return response

@@ -1,7 +1,7 @@
-"""Each cloud does what the port promises: the cases of ``cloud_port`` on every provider.
+"""The cloud provider contract on the simulated cloud.
 
-The simulated cloud plays them in virtual time on the embedded server and, as an end-to-end test, in
-real time on a real control plane. ``tests/aws/test_contract.py`` runs them on the AWS provider.
+It runs in virtual time on the embedded server, and as an e2e test on a real control plane.
+``tests/cloud/aws`` runs the same cases on the AWS provider.
 """
 
 from __future__ import annotations
@@ -15,32 +15,36 @@ import pytest
 
 from tests import controlplane
 from tests.contract import cloud_launching, cloud_living  # noqa: F401 - for their cases
-from tests.contract.cloud_port import CASES, Ground
+from tests.contract.cloud_port import CASES, CloudEnv
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.kube import config
 from unmoor.kube.client import KubeApi
 from unmoor.model.base import JSON
-from unmoor.model.cluster import SIMULATED_SHELF, UNAVAILABLE
+from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
 from unmoor.model.crds import all_crds
 from unmoor.model.kinds import INSTANCES
 from unmoor.model.node_class import NodeClass
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Cloud
 from unmoor.sim import virtual
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.machines import MachineDelays, Machines
-from unmoor.sim.apiserver import Server
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.machines import InstanceController, InstanceDelays
+from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.direct import DirectApi
 
-CLOSING_S = 0.1
-QUICK = MachineDelays(launch_s=(0.2, 0.5), shut_down_s=(0.2, 0.5), stop_s=(0.2, 0.5))
+CLOSE_WAIT_S = 0.1
+SHORT_DELAYS = InstanceDelays(launch_s=(0.2, 0.5), shut_down_s=(0.2, 0.5), stop_s=(0.2, 0.5))
 
 
-class SimulatedGround:
-    """The simulated cloud over any API, with its machines playing."""
+class SimulatedCloudEnv:
+    """The simulated cloud on any API, with its instance controller running."""
 
-    zones = tuple(sorted({one.zone for kind in ec2_types() for one in kind.offerings}))
+    zones = tuple(
+        sorted(
+            {offering.zone for instance_type in ec2_types() for offering in instance_type.offerings}
+        )
+    )
     node_class = NodeClass()
 
     def __init__(self, api: Api, clock: Clock, cluster: str) -> None:
@@ -49,22 +53,22 @@ class SimulatedGround:
         self.cluster = cluster
         self.api = api
 
-    async def sell_out(self, instance_type: str, zone: str, capacity_type: str) -> None:
+    async def make_unavailable(self, instance_type: str, zone: str, capacity_type: str) -> None:
         line = f"{instance_type} {zone} {capacity_type}"
-        await self._stock({UNAVAILABLE: line})
+        await self._write_capacity_config({UNAVAILABLE: line})
 
-    async def restock(self) -> None:
-        await self._stock({UNAVAILABLE: ""})
+    async def restore_capacity(self) -> None:
+        await self._write_capacity_config({UNAVAILABLE: ""})
 
     async def set_power(self, provider_id: str, *, is_on: bool) -> None:
         ref = INSTANCES.ref(provider_id.rpartition("/")[2])
         await self.api.patch(ref, {"spec": {"poweredOff": not is_on}})
 
-    async def pull_the_plug(self, provider_id: str) -> None:
+    async def kill_instance(self, provider_id: str) -> None:
         await self.api.delete(INSTANCES.ref(provider_id.rpartition("/")[2]))
 
-    async def _stock(self, data: JSON) -> None:
-        ref = SIMULATED_SHELF
+    async def _write_capacity_config(self, data: JSON) -> None:
+        ref = SIMULATED_CLOUD_CONFIG
         meta = {"name": ref.name, "namespace": ref.namespace}
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data}
         try:
@@ -76,49 +80,49 @@ class SimulatedGround:
 
 
 @asynccontextmanager
-async def simulated_over(api: Api, clock: Clock, cluster: str) -> AsyncIterator[Ground]:
-    stage = Stage(api, clock, Random(0))
-    playing = asyncio.create_task(stage.run([Machines(stage, QUICK)]))
+async def simulated_env(api: Api, clock: Clock, cluster: str) -> AsyncIterator[CloudEnv]:
+    controller_ctx = ControllerContext(api, clock, Random(0))
+    controller_task = asyncio.create_task(
+        controller_ctx.run([InstanceController(controller_ctx, SHORT_DELAYS)])
+    )
     try:
-        yield SimulatedGround(api, clock, cluster)
+        yield SimulatedCloudEnv(api, clock, cluster)
     finally:
-        playing.cancel()
-        await asyncio.gather(playing, return_exceptions=True)
+        controller_task.cancel()
+        await asyncio.gather(controller_task, return_exceptions=True)
 
 
 @pytest.mark.parametrize("name", CASES)
 def test_simulated(name: str) -> None:
-    async def play() -> None:
+    async def run() -> None:
         clock = virtual.VirtualClock()
-        api = DirectApi(Server(clock=clock.wall, seed=0))
-        async with simulated_over(api, clock, "harbour") as ground:
-            await CASES[name](ground)
+        api = DirectApi(ApiServer(clock=clock.wall, seed=0))
+        async with simulated_env(api, clock, "harbour") as env:
+            await CASES[name](env)
 
-    virtual.run(play())
+    virtual.run(run())
 
 
 @pytest.fixture(scope="module")
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.ControlPlane]:
     directory = tmp_path_factory.mktemp("plane")
-    with controlplane.ControlPlane(directory=directory, components=()) as up:
-        up.create(*all_crds())
+    with controlplane.ControlPlane(directory=directory, components=()) as control_plane:
+        control_plane.create(*all_crds())
         crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        up.kubectl("wait", "--for=condition=Established", *crds)
-        yield up
+        control_plane.kubectl("wait", "--for=condition=Established", *crds)
+        yield control_plane
 
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("name", CASES)
-async def test_simulated_on_a_real_control_plane(
-    name: str, plane: controlplane.ControlPlane
-) -> None:
+async def test_simulated_on_real_control_plane(name: str, plane: controlplane.ControlPlane) -> None:
     clock = SystemClock()
-    chosen = config.load(path=str(plane.kubeconfig))
+    rest_config = config.load(path=str(plane.kubeconfig))
     async with (
-        KubeApi(chosen, clock=clock, random=Random(0)) as api,
-        simulated_over(api, clock, f"harbour-{name}") as ground,
+        KubeApi(rest_config, clock=clock, random=Random(0)) as api,
+        simulated_env(api, clock, f"harbour-{name}") as env,
     ):
-        await ground.restock()
-        await CASES[name](ground)
+        await env.restore_capacity()
+        await CASES[name](env)
     # A cancelled watch closes its TLS connection in the background; the loop must outlive that.
-    await clock.sleep(CLOSING_S)
+    await clock.sleep(CLOSE_WAIT_S)

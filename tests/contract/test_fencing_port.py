@@ -1,4 +1,4 @@
-"""Each kind of fencing plug-in keeps the port's promises, also when its own code does not."""
+"""Every kind of fencing plug-in meets the port's contract, even if it misbehaves."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ UNBLOCK = threading.Event()
 
 
 class FromFile:
-    """As the program does, it reports what the file named by the provider id holds."""
+    """Like the program, reports the contents of the file named by the provider ID."""
 
     async def power_state(self, target: FencingTarget) -> str:
         if target.name == "hangs":
@@ -53,7 +53,7 @@ def plugin(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
     return "bmc"
 
 
-async def test_it_reports_the_state_of_the_moment(plugin: str, tmp_path: Path) -> None:
+async def test_reports_current_power_state(plugin: str, tmp_path: Path) -> None:
     port, file = fencing.load(plugin), tmp_path / "state"
     for state in PowerState:
         file.write_text(state)
@@ -62,16 +62,18 @@ async def test_it_reports_the_state_of_the_moment(plugin: str, tmp_path: Path) -
 
 
 @pytest.mark.parametrize(
-    ("node", "says"), [("fails", "off"), ("exits", "off"), ("a", ""), ("a", "not off")]
+    ("node", "output"), [("fails", "off"), ("exits", "off"), ("a", ""), ("a", "not off")]
 )
-async def test_a_failure_is_never_off(plugin: str, tmp_path: Path, node: str, says: str) -> None:
-    (tmp_path / "state").write_text(says)
+async def test_failure_is_never_reported_as_off(
+    plugin: str, tmp_path: Path, node: str, output: str
+) -> None:
+    (tmp_path / "state").write_text(output)
 
     with pytest.raises(CloudError):
         await fencing.load(plugin).power_state(FencingTarget(node, "1", f"{tmp_path}/state"))
 
 
-async def test_one_that_hangs_is_given_up(plugin: str) -> None:
+async def test_hanging_plugin_times_out(plugin: str) -> None:
     with pytest.raises(Unreachable):
         await fencing.load(plugin, timeout_s=0.1).power_state(FencingTarget("hangs", "1", ""))
 
@@ -79,12 +81,12 @@ async def test_one_that_hangs_is_given_up(plugin: str) -> None:
 @pytest.mark.parametrize(
     "name", ["nobody", "exec:/nowhere", "no.such:thing", "builtins:object", "sys:exit"]
 )
-def test_what_is_no_plugin_is_refused_by_name(name: str) -> None:
+def test_invalid_plugin_error_names_it(name: str) -> None:
     with pytest.raises(fencing.PluginError, match=name.removeprefix("exec:")):
         fencing.load(name)
 
 
-async def test_one_that_blocks_holds_up_only_its_own_node(tmp_path: Path) -> None:
+async def test_blocking_plugin_affects_only_its_node(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("off")
     port = fencing.load(f"{__name__}:FromFile")
     stuck, other = (FencingTarget(name, name, f"{tmp_path}/state") for name in ("blocks", "a"))
@@ -100,6 +102,6 @@ async def test_one_that_blocks_holds_up_only_its_own_node(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("plugin", ["program"], indirect=True)
 @pytest.mark.parametrize("stream", ["1", "2"])
-async def test_a_program_that_prints_without_end_is_killed(plugin: str, stream: str) -> None:
+async def test_program_with_endless_output_is_killed(plugin: str, stream: str) -> None:
     with pytest.raises(CloudError, match="printed over"):
         await fencing.load(plugin).power_state(FencingTarget("floods", "1", stream))

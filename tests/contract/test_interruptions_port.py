@@ -1,10 +1,10 @@
-"""The interruptions contract on the simulated cloud. ``tests/aws`` runs it on SQS."""
+"""The interruptions contract on the simulated cloud. ``tests/cloud/aws`` runs it on SQS."""
 
 from itertools import count
 
 import pytest
 
-from tests.contract.interruptions_port import QUEUE, RULES, Sender
+from tests.contract.interruptions_port import CASES, QUEUE, Sender
 from tests.sim.actors.cluster import TYPES_BY_NAME, in_virtual_time
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.cloud.simulated_interruptions import NOTICE_LABELS
@@ -13,68 +13,67 @@ from unmoor.model.instance import InstanceState, LaunchRequest
 from unmoor.model.interruption import InterruptionKind as Kind
 from unmoor.model.interruption import instance_id
 from unmoor.model.kinds import INSTANCES
-from unmoor.sim.world import World
+from unmoor.sim.world import Environment
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
 LABELS = {kind: label for label, kind in NOTICE_LABELS.items()}
 
 
-def new_world():
-    return World(0, cloud=lambda api: SimulatedCloud(api, TYPES), types=TYPES_BY_NAME)
+def new_environment():
+    return Environment(0, cloud=lambda api: SimulatedCloud(api, TYPES), types=TYPES_BY_NAME)
 
 
-async def elapse(world, seconds):
-    """Let virtual time pass."""
-    await world.clock.sleep(seconds)
+async def elapse(env, seconds):
+    await env.clock.sleep(seconds)
 
 
-async def launch(world, token):
-    instance = await world.cloud.create(LaunchRequest(token=token, cluster="c", machine=token))
-    await elapse(world, 20)
+async def launch(env, token):
+    instance = await env.cloud.create(LaunchRequest(token=token, cluster="c", machine=token))
+    await elapse(env, 20)
     return instance.provider_id
 
 
-@pytest.mark.parametrize("rule", RULES)
+@pytest.mark.parametrize("case", CASES)
 @in_virtual_time
-async def test_the_simulated_cloud_keeps_the_contract(rule):
-    async with new_world() as world:
+async def test_simulated_cloud_meets_contract(case):
+    async with new_environment() as env:
         tokens = count()
 
         async def send(kind):
-            name = instance_id(await launch(world, f"t{next(tokens)}"))
+            name = instance_id(await launch(env, f"t{next(tokens)}"))
             if kind in LABELS:
-                await world.machines.announce(name, LABELS[kind])
+                await env.machines.send_notice(name, LABELS[kind])
             elif kind is Kind.STOPPING:
-                await world.machines.power_off(name)
+                await env.machines.power_off(name)
             else:
-                await world.machines.kill(name)
-            await elapse(world, 0.1)
+                await env.machines.kill(name)
+            await elapse(env, 0.1)
             return name
 
-        await rule(Sender(world.cloud.interruptions(world.clock), send))
+        await case(Sender(env.cloud.interruptions(env.clock), send))
 
 
 @pytest.mark.parametrize("value", [None, "soon", "9" * 40])
 @in_virtual_time
-async def test_an_instance_is_reclaimed_two_minutes_after_a_spot_warning(value):
-    async with new_world() as world:
-        provider_id = await launch(world, "t")
-        value = value or str(int(world.clock.now().wall.timestamp()))
+async def test_instance_is_reclaimed_two_minutes_after_spot_warning(value):
+    async with new_environment() as env:
+        provider_id = await launch(env, "t")
+        value = value or str(int(env.clock.now().wall.timestamp()))
         labels = {"metadata": {"labels": {SPOT_WARNING: value}}}
-        await world.api.patch(INSTANCES.ref(instance_id(provider_id)), labels)
+        await env.api.patch(INSTANCES.ref(instance_id(provider_id)), labels)
 
-        await elapse(world, 118)
-        assert (await world.cloud.get(provider_id)).state is InstanceState.RUNNING
-        await elapse(world, 3)
-        assert (await world.cloud.get(provider_id)).state is InstanceState.TERMINATED
+        await elapse(env, 118)
+        assert (await env.cloud.get(provider_id)).state is InstanceState.RUNNING
+        await elapse(env, 3)
+        assert (await env.cloud.get(provider_id)).state is InstanceState.TERMINATED
 
 
 @in_virtual_time
-async def test_no_notice_is_lost_when_the_watch_history_is():
-    async with new_world() as world:
-        port = world.cloud.interruptions(world.clock)
+async def test_notice_survives_watch_history_compaction():
+    async with new_environment() as env:
+        port = env.cloud.interruptions(env.clock)
         assert await port.receive(QUEUE, wait_s=1, visibility_s=30) == ()
-        await world.machines.announce(instance_id(await launch(world, "t")), SPOT_WARNING)
-        world.server.compact()
+        await env.machines.send_notice(instance_id(await launch(env, "t")), SPOT_WARNING)
+        env.server.compact()
 
         assert len(await port.receive(QUEUE, wait_s=1, visibility_s=30)) == 1

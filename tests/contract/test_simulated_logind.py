@@ -1,4 +1,4 @@
-"""The simulated logind keeps the contract."""
+"""The logind contract on the simulated logind."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class SimulatedHost:
     async def request_reboot(self) -> None:
         self.logind.request_shutdown()
 
-    async def is_going_down(self) -> bool:
+    async def is_shutting_down(self) -> bool:
         return self.logind.going_down.is_set()
 
     async def cancel(self) -> None:
@@ -35,5 +35,7 @@ class SimulatedHost:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_the_simulated_logind(case: Callable[[Host], Coroutine[None, None, None]]) -> None:
+def test_simulated_logind_meets_contract(
+    case: Callable[[Host], Coroutine[None, None, None]],
+) -> None:
     virtual.run(case(SimulatedHost()))

@@ -1,24 +1,23 @@
-"""What a case says to an API server where our port has no word for it: managers, options, warnings.
+"""A raw API client for what the ``Api`` port hides: managers, options and warnings.
 
-The embedded server is asked as its HTTP face would ask it, the others over HTTP. Which one it is
-shows here and in no case.
+The in-process backend is called as the HTTP handlers would call it; others are called over HTTP.
 """
 
 import json
 from typing import Any, NamedTuple, Self
 
-from tests.contract.faces import PATIENCE_S, Place
+from tests.contract.faces import TIMEOUT_S, ApiEnv
 from unmoor.kube.client import KubeApi
-from unmoor.kube.request import PATCH_TYPES, Request
+from unmoor.kube.request import PATCH_TYPES, ApiRequest
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import DEPLOYMENTS, Resource
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, PatchType
-from unmoor.sim.apiserver import Server, Terms
+from unmoor.sim.apiserver import ApiServer, RequestOptions
 from unmoor.sim.apiserver.fields import problems
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.stored import SERVED
+from unmoor.sim.stored import SERVED_KINDS
 
-DEFINITIONS: Resource[JSON] = Resource(
+CRDS: Resource[JSON] = Resource(
     "CustomResourceDefinition",
     "customresourcedefinitions",
     "apiextensions.k8s.io",
@@ -28,8 +27,8 @@ DEFINITIONS: Resource[JSON] = Resource(
 )
 
 
-class Answer(NamedTuple):
-    """What came back, whatever it was."""
+class RawResponse(NamedTuple):
+    """A response of any status."""
 
     code: int
     body: JSON
@@ -45,29 +44,31 @@ class Answer(NamedTuple):
 
     @property
     def causes(self) -> list[tuple[str, str, str]]:
-        found = (self.body.get("details") or {}).get("causes") or []
-        return sorted((one["reason"], one["message"], one.get("field", "")) for one in found)
+        entries = (self.body.get("details") or {}).get("causes") or []
+        return sorted(
+            (cause["reason"], cause["message"], cause.get("field", "")) for cause in entries
+        )
 
     @property
-    def owners(self) -> dict[tuple[str, ...], JSON]:
-        """The fields that each manager owns, by manager, operation and subresource if any."""
+    def managed_fields(self) -> dict[tuple[str, ...], JSON]:
+        """Each manager's fields, keyed by manager, operation and subresource if any."""
         entries = self.body.get("metadata", {}).get("managedFields", [])
         return {
-            tuple(filter(None, (one["manager"], one["operation"], one.get("subresource")))): one[
-                "fieldsV1"
-            ]
-            for one in entries
+            tuple(
+                filter(None, (entry["manager"], entry["operation"], entry.get("subresource")))
+            ): entry["fieldsV1"]
+            for entry in entries
         }
 
 
-class Call(NamedTuple):
-    """One write. ``body`` may be text, for what JSON's own writers would not write."""
+class RawRequest(NamedTuple):
+    """One request. ``body`` may be a string, for JSON that an encoder would not produce."""
 
     ref: Ref
     resource: Resource[Any]
     body: Any
     subresource: str = ""
-    how: PatchType | None = None
+    patch_type: PatchType | None = None
     options: tuple[tuple[str, str], ...] = ()
 
     @property
@@ -75,140 +76,165 @@ class Call(NamedTuple):
         return self.body if isinstance(self.body, str) else json.dumps(self.body)
 
 
-class Wire:
-    """Every verb, with options by their names in a query."""
+class RawClient:
+    """All verbs, with options named as their query parameters."""
 
     def __init__(self, api: Api) -> None:
         self._api = api
 
     @classmethod
-    def of(cls, place: Place) -> Self:
-        return cls(place.api)
+    def from_env(cls, env: ApiEnv) -> Self:
+        return cls(env.api)
 
     async def create(
         self, resource: Resource[Any], body: Any, *, namespace: str = "", **options: str
-    ) -> Answer:
+    ) -> RawResponse:
         ref = resource.ref("", namespace)
-        return await self._send("POST", Call(ref, resource, body, options=_sorted(options)))
+        return await self._send("POST", RawRequest(ref, resource, body, options=_sorted(options)))
 
-    async def replace(self, ref: Ref, body: Any, *, door: str = "", **options: str) -> Answer:
-        call = Call(ref, resource_of(ref), body, door, options=_sorted(options))
-        return await self._send("PUT", call)
+    async def replace(
+        self, ref: Ref, body: Any, *, subresource: str = "", **options: str
+    ) -> RawResponse:
+        raw_request = RawRequest(
+            ref, resolve_resource(ref), body, subresource, options=_sorted(options)
+        )
+        return await self._send("PUT", raw_request)
 
     async def patch(
-        self, ref: Ref, body: Any, *, how: PatchType = "merge", door: str = "", **options: str
-    ) -> Answer:
-        call = Call(ref, resource_of(ref), body, door, how, _sorted(options))
-        return await self._send("PATCH", call)
+        self,
+        ref: Ref,
+        body: Any,
+        *,
+        patch_type: PatchType = "merge",
+        subresource: str = "",
+        **options: str,
+    ) -> RawResponse:
+        raw_request = RawRequest(
+            ref, resolve_resource(ref), body, subresource, patch_type, _sorted(options)
+        )
+        return await self._send("PATCH", raw_request)
 
-    async def apply(self, ref: Ref, body: Any, *, door: str = "", **options: str) -> Answer:
-        """Names the object and its kind, unless the body does."""
+    async def apply(
+        self, ref: Ref, body: Any, *, subresource: str = "", **options: str
+    ) -> RawResponse:
+        """Server-side apply, filling in name, kind and apiVersion if they are missing."""
         if isinstance(body, dict):
-            resource = resource_of(ref)
+            resource = resolve_resource(ref)
             meta = {"name": ref.name, **body.get("metadata", {})}
-            head = {"apiVersion": resource.api_version, "kind": resource.kind}
-            body = {**head, **body, "metadata": meta}
-        return await self.patch(ref, body, how="apply", door=door, **options)
+            type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
+            body = {**type_meta, **body, "metadata": meta}
+        return await self.patch(ref, body, patch_type="apply", subresource=subresource, **options)
 
-    async def get(self, ref: Ref, door: str = "") -> Answer:
-        return await self._send("GET", Call(ref, resource_of(ref), None, door))
+    async def get(self, ref: Ref, subresource: str = "") -> RawResponse:
+        return await self._send("GET", RawRequest(ref, resolve_resource(ref), None, subresource))
 
-    async def delete(self, ref: Ref) -> Answer:
-        return await self._send("DELETE", Call(ref, resource_of(ref), None))
+    async def delete(self, ref: Ref) -> RawResponse:
+        return await self._send("DELETE", RawRequest(ref, resolve_resource(ref), None))
 
     async def is_served(self, resource: Resource[Any]) -> bool:
-        """Whether there is a collection of this kind."""
+        """Check whether the server serves this kind."""
         if isinstance(self._api, DirectApi):
             return resource.kind in self._api._server.store.tables
-        return (await self._send("GET", Call(resource.ref(""), resource, None))).code == 200
+        return (await self._send("GET", RawRequest(resource.ref(""), resource, None))).code == 200
 
-    async def _send(self, method: str, call: Call) -> Answer:
+    async def _send(self, method: str, raw_request: RawRequest) -> RawResponse:
         if isinstance(self._api, DirectApi):
-            return _directly(self._api._server, method, call)
+            return _send_direct(self._api._server, method, raw_request)
         assert isinstance(self._api, KubeApi)
-        return await _over_http(self._api, method, call)
+        return await _send_http(self._api, method, raw_request)
 
 
-def resource_of(ref: Ref) -> Resource[Any]:
-    if ref.kind == DEFINITIONS.kind:
-        return DEFINITIONS
-    return DYNAMIC.get(ref.kind) or SERVED[ref.kind]
+def resolve_resource(ref: Ref) -> Resource[Any]:
+    if ref.kind == CRDS.kind:
+        return CRDS
+    return DYNAMIC_KINDS.get(ref.kind) or SERVED_KINDS[ref.kind]
 
 
-DYNAMIC: dict[str, Resource[Any]] = {}
-"""Kinds that cases define."""
+DYNAMIC_KINDS: dict[str, Resource[Any]] = {}
+"""Kinds that tests define with CRDs."""
 
 
 def _sorted(options: dict[str, str]) -> tuple[tuple[str, str], ...]:
     return tuple(sorted(options.items()))
 
 
-async def _over_http(api: KubeApi, method: str, call: Call) -> Answer:
-    request = Request(
+async def _send_http(api: KubeApi, method: str, raw_request: RawRequest) -> RawResponse:
+    request = ApiRequest(
         method=method,
-        path=call.resource.path(call.ref.namespace, call.ref.name, call.subresource),
-        query=dict(call.options),
-        body=None if call.body is None else call.text.encode(),
-        content_type=PATCH_TYPES[call.how] if call.how else "application/json",
+        path=raw_request.resource.path(
+            raw_request.ref.namespace, raw_request.ref.name, raw_request.subresource
+        ),
+        query=dict(raw_request.options),
+        body=None if raw_request.body is None else raw_request.text.encode(),
+        content_type=PATCH_TYPES[raw_request.patch_type]
+        if raw_request.patch_type
+        else "application/json",
     )
-    response, _ = await api._start(request, await api._proof(request), PATIENCE_S)
+    response, _ = await api._send(request, await api._get_credentials(request), TIMEOUT_S)
     async with response:
         warnings = tuple(
-            json.loads(one.removeprefix("299 - ")) for one in response.headers.getall("Warning", ())
+            json.loads(header.removeprefix("299 - "))
+            for header in response.headers.getall("Warning", ())
         )
         is_text = response.content_type != "application/json"
-        return Answer(response.status, {} if is_text else await response.json(), warnings)
+        return RawResponse(response.status, {} if is_text else await response.json(), warnings)
 
 
-def _directly(server: Server, method: str, call: Call) -> Answer:
+def _send_direct(server: ApiServer, method: str, raw_request: RawRequest) -> RawResponse:
     warnings: list[str] = []
-    options = dict(call.options)
-    ref, door = call.ref, call.subresource
+    options = dict(raw_request.options)
+    ref, subresource = raw_request.ref, raw_request.subresource
     body: Any = None
-    doubled: tuple[str, ...] = ()
-    if call.body is not None:
-        body, doubled = problems.read(call.text)
+    duplicates: tuple[str, ...] = ()
+    if raw_request.body is not None:
+        body, duplicates = problems.parse_with_duplicates(raw_request.text)
     force = options.get("force")
-    terms = Terms(
+    request_options = RequestOptions(
         manager=options.get("fieldManager", ""),
         force=None if force is None else force == "true",
         validation=options.get("fieldValidation", "Warn"),  # type: ignore[arg-type]
-        doubled=doubled,
+        duplicate_fields=duplicates,
         warn=warnings.append,
     )
     dry_run = "dryRun" in options
     try:
         match method:
             case "GET":
-                return Answer(200, server.get(ref, door))
+                return RawResponse(200, server.get(ref, subresource))
             case "DELETE":
-                return Answer(200, server.delete(ref, DeleteOptions()))
+                return RawResponse(200, server.delete(ref, DeleteOptions()))
             case "POST":
-                found = server.create(ref, body, subresource=door, dry_run=dry_run, terms=terms)
-                return Answer(201, found, tuple(warnings))
+                obj = server.create(
+                    ref, body, subresource=subresource, dry_run=dry_run, options=request_options
+                )
+                return RawResponse(201, obj, tuple(warnings))
             case "PUT":
-                found = server.replace(ref, body, subresource=door, dry_run=dry_run, terms=terms)
-                return Answer(200, found, tuple(warnings))
+                obj = server.replace(
+                    ref, body, subresource=subresource, dry_run=dry_run, options=request_options
+                )
+                return RawResponse(200, obj, tuple(warnings))
             case _:
                 is_new = not server.has(ref)
-                found = server.patch(
+                obj = server.patch(
                     ref,
                     body,
-                    how=call.how or "merge",
-                    subresource=door,
+                    patch_type=raw_request.patch_type or "merge",
+                    subresource=subresource,
                     dry_run=dry_run,
-                    terms=terms,
+                    options=request_options,
                 )
-                return Answer(201 if is_new else 200, found, tuple(warnings))
+                return RawResponse(201 if is_new else 200, obj, tuple(warnings))
     except ApiError as error:
-        return Answer(error.code, error.status, tuple(warnings))
+        return RawResponse(error.code, error.status, tuple(warnings))
 
 
-# -------------------------------------------------------------------------------- what cases share
+# Shared helpers
 
 
-async def applied(wire: Wire, ref: Ref, manager: str, body: JSON, **options: str) -> Answer:
-    return await wire.apply(ref, body, fieldManager=manager, **options)
+async def apply_as(
+    client: RawClient, ref: Ref, manager: str, body: JSON, **options: str
+) -> RawResponse:
+    return await client.apply(ref, body, fieldManager=manager, **options)
 
 
 def data(**values: str) -> JSON:
@@ -230,10 +256,10 @@ CONTAINERS: list[JSON] = [
 ]
 
 
-async def deployed(place: Place, wire: Wire, manager: str, **spec: object) -> Ref:
-    ref = place.ref(DEPLOYMENTS, "web")
+async def apply_deployment(env: ApiEnv, client: RawClient, manager: str, **spec: object) -> Ref:
+    ref = env.ref(DEPLOYMENTS, "web")
     template = {"metadata": {"labels": {"app": "w"}}, "spec": {"containers": CONTAINERS}}
     body = {"spec": {"selector": {"matchLabels": {"app": "w"}}, "template": template, **spec}}
-    answer = await applied(wire, ref, manager, body)
-    assert answer.code == 201, answer.message
+    response = await apply_as(client, ref, manager, body)
+    assert response.code == 201, response.message
     return ref

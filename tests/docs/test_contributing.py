@@ -1,4 +1,4 @@
-"""CONTRIBUTING names files and numbers: the files are there, the numbers are those that hold."""
+"""The files and limits that CONTRIBUTING.md names are real."""
 
 import re
 from itertools import chain
@@ -10,14 +10,14 @@ from unmoor.policy.methods import METHODS
 from unmoor.policy.verdict import Method
 
 PAGE = tree.ROOT / "CONTRIBUTING.md"
-LINES_MOST = 100
+MAX_LINES = 100
 PATH = re.compile(r"`([\w.<>/-]+/[\w.<>/-]*|[\w<>-]+\.(?:py|toml|md))`")
 EXAMPLES = {"<method>": "emptiness", "<actor>": "budgets"}
-"""What the placeholders stand for in a file that exists."""
-LIST = "## A new disruption method touches"
+"""An existing example for each placeholder."""
+METHOD_CHECKLIST = "## A new disruption method touches"
 
 
-def named(text: str) -> list[str]:
+def find_paths(text: str) -> list[str]:
     return PATH.findall(text)
 
 
@@ -25,52 +25,62 @@ def section(title: str) -> str:
     return PAGE.read_text().partition(title)[2].partition("\n## ")[0]
 
 
-def resolved(path: str, **instead: str) -> str:
+def resolve_placeholders(path: str, **overrides: str) -> str:
     for placeholder, example in EXAMPLES.items():
-        path = path.replace(placeholder, instead.get(placeholder.strip("<>"), example))
+        path = path.replace(placeholder, overrides.get(placeholder.strip("<>"), example))
     return path
 
 
-@pytest.mark.parametrize("path", named(PAGE.read_text()))
+@pytest.mark.parametrize("path", find_paths(PAGE.read_text()))
 def test_each_named_file_exists(path: str) -> None:
-    places = [tree.ROOT / resolved(path), tree.ROOT / "src/unmoor" / resolved(path)]
+    candidates = [
+        tree.ROOT / resolve_placeholders(path),
+        tree.ROOT / "src/unmoor" / resolve_placeholders(path),
+    ]
 
-    assert [place for place in places if place.exists()] != [], f"{path} is not there"
+    assert [candidate for candidate in candidates if candidate.exists()] != [], (
+        f"{path} is not there"
+    )
 
 
 def test_each_placeholder_has_an_example_that_is_used() -> None:
-    used = set(chain.from_iterable(re.findall("<[^>]*>", path) for path in named(PAGE.read_text())))
+    used = set(
+        chain.from_iterable(re.findall("<[^>]*>", path) for path in find_paths(PAGE.read_text()))
+    )
 
     assert used == set(EXAMPLES), "name in EXAMPLES what each placeholder may stand for"
 
 
-@pytest.mark.parametrize("method", [row.method for row in METHODS])
-def test_every_module_that_names_a_method_is_on_the_list(method: Method) -> None:
+@pytest.mark.parametrize("method", [spec.method for spec in METHODS])
+def test_checklist_covers_every_module_that_names_a_method(method: Method) -> None:
     module = str(method).replace("-", "_")
-    listed = {f"src/unmoor/{resolved(path, method=module)}" for path in named(section(LIST))}
-    # As a key with more in it, or a field of a row, it is the Provisioner's of the same name.
+    listed = {
+        f"src/unmoor/{resolve_placeholders(path, method=module)}"
+        for path in find_paths(section(METHOD_CHECKLIST))
+    }
+    # As a dict key or table field, the same word means the Provisioner's field.
     word = rf"(?<!PROVISIONER, )\"{method}\"(?!: {{)"
-    says = re.compile(rf"\bMethod\.{method.name}\b|{word}|\bimport .*\b{module}\b")
-    naming = {
+    pattern = re.compile(rf"\bMethod\.{method.name}\b|{word}|\bimport .*\b{module}\b")
+    mentioning = {
         source.path
         for source in tree.sources()
-        if source.path.startswith("src/") and says.search(source.text)
+        if source.path.startswith("src/") and pattern.search(source.text)
     }
 
-    assert {f"src/unmoor/policy/{module}.py", "src/unmoor/policy/methods.py"} <= naming
-    assert naming - listed == set(), "a new method would have to touch them, too"
+    assert {f"src/unmoor/policy/{module}.py", "src/unmoor/policy/methods.py"} <= mentioning
+    assert mentioning - listed == set(), "a new method would have to touch them, too"
 
 
-def test_the_numbers_of_the_house_rules_are_those_that_are_held() -> None:
+def test_documented_limits_match_enforced_limits() -> None:
     numbers = [int(word) for word in re.findall(r"\d+", section("## House rules"))]
-    words = section("## House rules")
+    text = section("## House rules")
 
-    assert numbers == [rules.FUNCTION_LINES], "see tests/tidy/rules.py"
-    assert rules.PARAMETERS == 6
-    assert "six parameters" in words
+    assert numbers == [rules.MAX_FUNCTION_LINES], "see tests/tidy/rules.py"
+    assert rules.MAX_PARAMETERS == 6
+    assert "six parameters" in text
 
 
-def test_it_stays_short() -> None:
+def test_page_stays_short() -> None:
     lines = PAGE.read_text().count("\n")
 
-    assert lines <= LINES_MOST, f"at most {LINES_MOST} lines: say it shorter, or elsewhere"
+    assert lines <= MAX_LINES, f"at most {MAX_LINES} lines: say it shorter, or elsewhere"

@@ -1,4 +1,4 @@
-"""What docs/deprovisioning.md shows is taken, and means what the page says."""
+"""The examples in docs/deprovisioning.md are valid and behave as described."""
 
 import re
 from collections.abc import Iterator
@@ -10,8 +10,17 @@ import yaml
 
 from tests.builders import moment
 from tests.docs.test_docs import FENCE
-from tests.policy.test_graceful import PROPOSE, due
-from tests.policy.underused import LARGE, MEDIUM, SMALL, consolidated, look, node, pod, proposed
+from tests.policy.test_graceful import PROPOSE, due_node
+from tests.policy.underused import (
+    LARGE,
+    MEDIUM,
+    SMALL,
+    consolidate,
+    consolidating_pool,
+    make_context,
+    node,
+    pod,
+)
 from tests.tidy import tree
 from unmoor.lifecycle import commitment
 from unmoor.model import names, settings
@@ -31,75 +40,75 @@ PROVISIONERS = {
     for body in BODIES
     if body["kind"] == "Provisioner"
 }
-TYPES = {one.name: one for one in (SMALL, MEDIUM, LARGE)}
+TYPES = {instance_type.name: instance_type for instance_type in (SMALL, MEDIUM, LARGE)}
 NODE = re.compile(r"node (\w+) (\w+)( spot| expired| drifted)?:(.*)")
 DUE = {"expired": Method.EXPIRATION, "drifted": Method.DRIFT}
 
 
-def objects_of(example: str) -> Iterator[Any]:
+def parse_objects(example: str) -> Iterator[Any]:
     for line in example.splitlines():
-        if found := NODE.fullmatch(line):
-            name, of, mark, pods = found.groups()
-            if mark and mark.strip() in DUE:
-                yield due(name, DUE[mark.strip()], of=TYPES[of])
+        if match := NODE.fullmatch(line):
+            name, type_name, modifier, pods = match.groups()
+            if modifier and modifier.strip() in DUE:
+                yield due_node(name, DUE[modifier.strip()], of=TYPES[type_name])
             else:
-                yield node(name, TYPES[of], kind=names.SPOT if mark else names.ON_DEMAND)
-            for each in filter(None, pods.split(",")):
-                called, cpu = each.split()
-                yield pod(called, name, cpu)
+                yield node(name, TYPES[type_name], kind=names.SPOT if modifier else names.ON_DEMAND)
+            for entry in filter(None, pods.split(",")):
+                pod_name, cpu = entry.split()
+                yield pod(pod_name, name, cpu)
 
 
-def proposal_of(example: str) -> Proposal:
-    """By the method that the example is of."""
-    objects = tuple(objects_of(example))
-    for word, of in DUE.items():
-        if f" {word}:" in example:
+def propose_for(example: str) -> Proposal:
+    """Run the method that the example is about."""
+    objects = tuple(parse_objects(example))
+    for keyword, method in DUE.items():
+        if f" {keyword}:" in example:
             ttl_s = PROVISIONERS["renewing"].spec.ttl_seconds_until_expired
-            owner = consolidated(consolidation=None, ttlSecondsUntilExpired=ttl_s)
-            return PROPOSE[of](look(owner, *objects))
-    return proposed(*objects)
+            owner = consolidating_pool(consolidation=None, ttlSecondsUntilExpired=ttl_s)
+            return PROPOSE[method](make_context(owner, *objects))
+    return consolidate(*objects)
 
 
-def told(proposal: Proposal) -> list[str]:
-    """As the log says a command, and each refusal, in a line."""
+def render_lines(proposal: Proposal) -> list[str]:
+    """Render the command, or each verdict, as the log does."""
     if proposal.command is not None:
-        return [_said(proposal.command)]
-    return [f"{one.subject.name} stays: {one.message}" for one in proposal.verdicts]
+        return [_describe(proposal.command)]
+    return [f"{verdict.subject.name} stays: {verdict.message}" for verdict in proposal.verdicts]
 
 
-def _said(command: Command) -> str:
-    return commitment.commit(View(), command, moment()).why
+def _describe(command: Command) -> str:
+    return commitment.commit(View(), command, moment()).cause
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
-def test_each_example_comes_out_as_it_is_shown(example: str) -> None:
-    shown = [line for line in example.splitlines() if not NODE.fullmatch(line)]
+def test_example_output_matches_page(example: str) -> None:
+    expected = [line for line in example.splitlines() if not NODE.fullmatch(line)]
 
-    assert told(proposal_of(example)) == shown
+    assert render_lines(propose_for(example)) == expected
 
 
-def test_each_search_has_its_example() -> None:
+def test_every_search_has_an_example() -> None:
     assert len(EXAMPLES) == 8
-    assert all(any(isinstance(one, tuple) for one in objects_of(each)) for each in EXAMPLES)
+    assert all(any(isinstance(item, tuple) for item in parse_objects(entry)) for entry in EXAMPLES)
 
 
 @pytest.mark.parametrize("name", sorted(PROVISIONERS))
-def test_each_provisioner_is_in_order(name: str) -> None:
+def test_example_provisioner_is_valid(name: str) -> None:
     assert validate(PROVISIONERS[name]) == ()
 
 
-def test_the_careful_one_has_what_the_page_says() -> None:
+def test_careful_provisioner_matches_page() -> None:
     careful = PROVISIONERS["careful"]
-    found, errors = budgets.budgets_of(careful)
-    said = pause.read(careful.metadata.annotations[names.PAUSED])
+    parsed, errors = budgets.parse_budgets(careful)
+    paused = pause.parse_pause(careful.metadata.annotations[names.PAUSED])
 
     assert errors == ()
-    assert [one.nodes for one in found] == ["10%", "0"]
-    assert str(said) == "paused by anna until 2026-12-01T18:00:00Z: the database moves"
-    assert observing.why(View(), Method.CONSOLIDATION, careful)
+    assert [budget.nodes for budget in parsed] == ["10%", "0"]
+    assert str(paused) == "paused by anna until 2026-12-01T18:00:00Z: the database moves"
+    assert observing.get_observe_reason(View(), Method.CONSOLIDATION, careful)
 
 
-def test_the_settings_can_be_used() -> None:
+def test_example_settings_are_valid() -> None:
     [config] = [body for body in BODIES if body["kind"] == "ConfigMap"]
     read, errors = settings.read(config["data"])
 
@@ -107,35 +116,45 @@ def test_the_settings_can_be_used() -> None:
     assert (read.observe, read.least_saving) == (("consolidation",), 0.2)
     assert config["metadata"]["name"] == settings.CONFIG_MAP_NAME
     named = set(re.findall(r"`(unmoor\.[a-z]\w+)[`:]", TEXT)) - {"unmoor.dev"}
-    assert named <= {one.key for one in settings.SETTINGS}
+    assert named <= {setting.key for setting in settings.SETTINGS}
 
 
-def test_each_event_and_reason_of_the_tables_exists() -> None:
+def test_documented_events_and_reasons_exist() -> None:
     events, reasons = TEXT.partition("## What is said")[2].split("| reason |")
-    source = "".join(one.text for one in tree.sources() if one.path.startswith("src/unmoor/"))
+    source = "".join(item.text for item in tree.sources() if item.path.startswith("src/unmoor/"))
 
     first = re.compile(r"^\| (`.*?) \|", re.MULTILINE)
-    said = {name for row in first.findall(events) for name in re.findall(r"`(\w+)`", row)}
-    why = {name for row in first.findall(reasons) for name in re.findall(r"`([a-z-]+)`", row)}
-    assert min(len(said), len(why)) >= 10
-    assert {name for name in said if f'"{name}"' not in source} == set()
-    assert why <= {str(one) for one in Reason}
+    event_names = {name for row in first.findall(events) for name in re.findall(r"`(\w+)`", row)}
+    reason_names = {
+        name for row in first.findall(reasons) for name in re.findall(r"`([a-z-]+)`", row)
+    }
+    assert min(len(event_names), len(reason_names)) >= 10
+    assert {name for name in event_names if f'"{name}"' not in source} == set()
+    assert reason_names <= {str(item) for item in Reason}
 
 
-def test_the_table_has_the_methods_in_their_order() -> None:
+def test_method_table_is_in_priority_order() -> None:
     rows = re.findall(r"^\| \[(\w+)\]\(#\1\) \|", TEXT, re.MULTILINE)
 
     assert rows == [str(row.method) for row in methods.METHODS]
 
 
-def test_only_what_a_provisioner_asks_for_is_done() -> None:
-    kept: list[Object] = [PROVISIONERS["emptying"], PROVISIONERS["consolidating"]]
+def test_example_provisioners_enable_only_their_method() -> None:
+    provisioners: list[Object] = [PROVISIONERS["emptying"], PROVISIONERS["consolidating"]]
 
-    assert [bool(one.ttl_after_empty_s) for one in kept if isinstance(one, Provisioner)] == [
+    assert [
+        bool(provisioner.ttl_after_empty_s)
+        for provisioner in provisioners
+        if isinstance(provisioner, Provisioner)
+    ] == [
         True,
         False,
     ]
-    assert [one.is_consolidation_enabled for one in kept if isinstance(one, Provisioner)] == [
+    assert [
+        provisioner.is_consolidation_enabled
+        for provisioner in provisioners
+        if isinstance(provisioner, Provisioner)
+    ] == [
         False,
         True,
     ]

@@ -1,4 +1,4 @@
-"""The documentation is true where a machine can tell: pages fresh, commands real, rulings found."""
+"""Checks the docs: generated pages are fresh, and commands and cited rulings exist."""
 
 import re
 from collections.abc import Iterator
@@ -20,12 +20,12 @@ REPORT = re.compile(r"\b[CENT][0-9]{2}\b")
 
 
 def hand_written() -> list[Path]:
-    made = {page.path for page in docs.PAGES if page.path.startswith("docs/")}
-    return [f for f in tree.files() if f.suffix == ".md" and tree.relative(f) not in made]
+    generated = {page.path for page in docs.PAGES if page.path.startswith("docs/")}
+    return [f for f in tree.files() if f.suffix == ".md" and tree.relative(f) not in generated]
 
 
-def commands_on(page: Path) -> Iterator[str]:
-    """What a reader could type: the lines of shell blocks, and what stands between backticks."""
+def extract_commands(page: Path) -> Iterator[str]:
+    """Yield the lines of shell blocks and all inline code."""
     text = page.read_text()
     for language, block in FENCE.findall(text):
         if language in SHELL:
@@ -33,68 +33,72 @@ def commands_on(page: Path) -> Iterator[str]:
     yield from INLINE.findall(FENCE.sub("", text))
 
 
-def called(program: str) -> list[tuple[str, str]]:
-    """(page, first word after the program) for each time that hand-written pages call it."""
-    found = []
+def find_calls(program: str) -> list[tuple[str, str]]:
+    """Return (page, subcommand) for each call of the program in hand-written pages."""
+    calls = []
     for page in hand_written():
-        for line in commands_on(page):
+        for line in extract_commands(page):
             match = re.search(rf"(?:^|[|&;] *){program} +([a-z][\w-]*)", line)
             if match:
-                found.append((tree.relative(page), match[1]))
-    return found
+                calls.append((tree.relative(page), match[1]))
+    return calls
 
 
 @pytest.mark.parametrize("page", docs.PAGES, ids=lambda page: page.path)
-def test_a_generated_page_is_fresh(page: Page) -> None:
-    assert [found.path for found, _, _ in docs.stale([page])] == [], "run `make docs`"
+def test_generated_page_is_fresh(page: Page) -> None:
+    assert [stale_page.path for stale_page, _, _ in docs.find_stale_pages([page])] == [], (
+        "run `make docs`"
+    )
 
 
-def test_a_stale_page_is_found() -> None:
+def test_stale_page_is_detected() -> None:
     page = Page("docs/no-such-page.md", lambda: "text\n")
 
-    assert [found for found, _, _ in docs.stale([page])] == [page]
+    assert [stale_page for stale_page, _, _ in docs.find_stale_pages([page])] == [page]
 
 
-def test_no_reference_page_is_left_over() -> None:
-    there = {tree.relative(f) for f in tree.files() if f.parent.name == "reference"}
+def test_every_reference_page_has_a_generator() -> None:
+    on_disk = {tree.relative(f) for f in tree.files() if f.parent.name == "reference"}
 
-    made = {page.path for page in docs.PAGES if "/reference/" in page.path}
-    assert there == made, "nothing makes it: delete it, or add a Page to hack/docs.py"
+    generated = {page.path for page in docs.PAGES if "/reference/" in page.path}
+    assert on_disk == generated, "nothing makes it: delete it, or add a Page to hack/docs.py"
 
 
-def test_every_reason_that_is_given_has_words() -> None:
-    rows = [row for _, rows in reasons.sections() for row in rows]
+def test_every_used_reason_has_a_message() -> None:
+    rows = [row for _, rows in reasons.list_sections() for row in rows]
 
-    silent = [row.reason for row in rows if row.modules and not any(row.words)]
-    assert silent == [], "its sentence stands in pieces: say in policy/verdict.py what it means"
+    without_message = [row.reason for row in rows if row.modules and not any(row.messages)]
+    assert without_message == [], (
+        "its sentence stands in pieces: say in policy/verdict.py what it means"
+    )
 
 
 def test_make_targets_exist() -> None:
     targets = set(TARGET.findall((tree.ROOT / "Makefile").read_text()))
 
-    lost = [call for call in called("make") if call[1] not in targets]
-    assert lost == [], "the Makefile has no such target"
+    missing = [call for call in find_calls("make") if call[1] not in targets]
+    assert missing == [], "the Makefile has no such target"
 
 
 def test_commands_exist() -> None:
-    lost = [call for call in called("unmoor") if call[1] not in COMMANDS]
-    assert lost == [], "unmoor has no such command"
+    missing = [call for call in find_calls("unmoor") if call[1] not in COMMANDS]
+    assert missing == [], "unmoor has no such command"
 
 
 def test_calls_are_found() -> None:
-    assert ("CONTRIBUTING.md", "check") in called("make")
-    assert ("README.md", "drain") in called("unmoor")
+    assert ("CONTRIBUTING.md", "check") in find_calls("make")
+    assert ("README.md", "drain") in find_calls("unmoor")
 
 
 @pytest.mark.parametrize("pattern", [RULING, REPORT], ids=["rulings", "bug reports"])
-def test_what_is_cited_can_be_looked_up(pattern: re.Pattern[str]) -> None:
+def test_cited_numbers_are_documented(pattern: re.Pattern[str]) -> None:
     pages = [(tree.ROOT / "docs" / name).read_text() for name in ("rulings.md", "cases.md")]
     listed = set(re.findall(r"^\| ([A-Z][0-9]{1,2}) \|", "\n".join(pages), re.MULTILINE))
     cited = {
         number: source.path for source in tree.sources() for number in pattern.findall(source.text)
     }
 
-    lost = {number: path for number, path in cited.items() if number not in listed}
-    assert lost == {}, (
+    missing = {number: path for number, path in cited.items() if number not in listed}
+    assert missing == {}, (
         "docs/rulings.md and tests/reports.toml have no such row: add it, or cite another"
     )

@@ -1,4 +1,4 @@
-"""What docs/drift.md shows is taken, and means what the page says."""
+"""The examples in docs/drift.md are valid and behave as described."""
 
 import re
 from datetime import UTC, datetime
@@ -8,12 +8,12 @@ import pytest
 import yaml
 
 from tests.docs.test_docs import FENCE
-from tests.policy.test_drift_examples import finding
+from tests.policy.test_drift_examples import detect
 from tests.tidy import tree
 from unmoor.model import settings
-from unmoor.model.drift_fields import NODE_TEMPLATE, PROVISIONER, Reason
+from unmoor.model.drift_fields import NODE_TEMPLATE, PROVISIONER, DriftReason
 from unmoor.model.provisioner import Provisioner, validate
-from unmoor.model.static_hash import DIGITS, SHOWN_CHARS_MAX
+from unmoor.model.static_hash import DIGITS, MAX_SHOWN_CHARS
 from unmoor.policy import budgets
 
 TEXT = (tree.ROOT / "docs/drift.md").read_text()
@@ -29,63 +29,63 @@ FIELD = re.compile(rf"({PROVISIONER}|{NODE_TEMPLATE}) (\w+): (.*)")
 LABEL = re.compile(r"label (.+)=(.+) on the node")
 
 
-def told(example: str) -> str:
-    """What its Machine says in the end."""
+def run_example(example: str) -> str:
+    """Return the drift condition that the example's Machine ends up with."""
     before: dict[tuple[str, str], str] = {}
     now: dict[tuple[str, str], str] = {}
     labels, image = {}, ""
     for line in example.splitlines():
-        when, _, what = line.partition(": ")
-        if found := FIELD.fullmatch(what):
-            kind, field, value = found.groups()
+        when, _, change = line.partition(": ")
+        if match := FIELD.fullmatch(change):
+            kind, field, value = match.groups()
             (before if when == "before" else now)[kind, field] = value
-        elif found := LABEL.fullmatch(what):
-            labels[found[1]] = found[2]
-        elif what.startswith("image "):
-            image = what.removeprefix("image ")
+        elif match := LABEL.fullmatch(change):
+            labels[match[1]] = match[2]
+        elif change.startswith("image "):
+            image = change.removeprefix("image ")
         else:
             assert when == "told"
-    said = finding(before, now, image, labels)
-    assert said.unknown == {}
-    return f"{said.differences[0].reason}: {said.message}" if said.differences else "nothing"
+    result = detect(before, now, image, labels)
+    assert result.unknown == {}
+    return f"{result.differences[0].reason}: {result.message}" if result.differences else "nothing"
 
 
 @pytest.mark.parametrize("example", EXAMPLES)
-def test_each_example_comes_out_as_it_is_shown(example: str) -> None:
+def test_example_output_matches_page(example: str) -> None:
     *_, last = example.splitlines()
 
-    assert f"told: {told(example)}" == last
+    assert f"told: {run_example(example)}" == last
 
 
-def test_there_are_examples_of_what_is_drift_and_what_is_not() -> None:
+def test_examples_cover_drift_and_no_drift() -> None:
     shown = [example.splitlines()[-1] for example in EXAMPLES]
 
     assert len(shown) == 7
     assert shown.count("told: nothing") == 2
 
 
-def test_the_table_has_each_reason_in_its_order() -> None:
+def test_reason_table_is_complete_and_ordered() -> None:
     rows = re.findall(r"^\| `(\w+)` \|", TEXT, re.MULTILINE)
 
-    assert rows == [str(one) for one in Reason]
+    assert rows == [str(reason) for reason in DriftReason]
 
 
-def test_what_is_not_shown_is_as_long_as_the_page_says() -> None:
-    assert f"more than {SHOWN_CHARS_MAX} characters" in TEXT
+def test_documented_truncation_limits_match_code() -> None:
+    assert f"more than {MAX_SHOWN_CHARS} characters" in TEXT
     assert f"`#` and {DIGITS} digits" in TEXT
 
 
-def test_the_settings_can_be_used() -> None:
+def test_example_settings_are_valid() -> None:
     read, errors = settings.read(BODIES[settings.CONFIG_MAP_NAME]["data"])
 
     assert errors == ()
     assert (read.observe, read.drift_share_most) == (("drift",), 0.5)
     named = set(re.findall(r"`((?:unmoor|featureGates|cadence)\.[a-z]\w+)[`:]", TEXT))
-    assert named - {"unmoor.dev"} <= {one.key for one in settings.SETTINGS}
+    assert named - {"unmoor.dev"} <= {setting.key for setting in settings.SETTINGS}
 
 
 @pytest.mark.parametrize(
-    ("at", "most"),
+    ("timestamp", "expected"),
     [
         ("2026-11-27T09:01", 2),  # a Friday
         ("2026-11-27T16:59", 2),
@@ -95,12 +95,12 @@ def test_the_settings_can_be_used() -> None:
         ("2026-11-30T09:01", 2),
     ],
 )
-def test_the_provisioner_drifts_by_day(at: str, most: int) -> None:
+def test_example_budget_allows_drift_in_working_hours(timestamp: str, expected: int) -> None:
     by_day = msgspec.convert(BODIES["by-day"], Provisioner)
-    moment = datetime.fromisoformat(at).replace(tzinfo=UTC)
-    found, errors = budgets.budgets_of(by_day)
+    moment = datetime.fromisoformat(timestamp).replace(tzinfo=UTC)
+    parsed, errors = budgets.parse_budgets(by_day)
 
     assert validate(by_day) == ()
-    assert (len(found), errors) == (3, ())
-    assert budgets.allowed(by_day, budgets.DRIFTED, 100, moment).most == most
-    assert budgets.allowed(by_day, budgets.EMPTY, 100, moment).most is None
+    assert (len(parsed), errors) == (3, ())
+    assert budgets.get_allowed(by_day, budgets.DRIFTED, 100, moment).max_nodes == expected
+    assert budgets.get_allowed(by_day, budgets.EMPTY, 100, moment).max_nodes is None

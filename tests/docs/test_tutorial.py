@@ -1,4 +1,4 @@
-"""The script that does what the tutorial says: what it takes for a block, and what it notices."""
+"""The tutorial runner: block parsing and failure detection."""
 
 from __future__ import annotations
 
@@ -8,7 +8,14 @@ from pathlib import Path
 import pytest
 
 from hack import tutorial
-from hack.tutorial import Block, Failed, blocks, missing, play, section
+from hack.tutorial import (
+    Block,
+    TutorialError,
+    extract_section,
+    find_missing_line,
+    parse_blocks,
+    run_blocks,
+)
 from tests.tidy import tree
 
 PAGE = """# A page
@@ -52,14 +59,14 @@ def block(commands: str, *expected: str) -> Block:
     return Block("", commands, expected)
 
 
-def failure(*found: Block, limit_s: float = QUICK_S) -> str:
-    with pytest.raises(Failed) as caught:
-        play(list(found), os.environ, limit_s)
+def failure(*parsed: Block, timeout_s: float = QUICK_S) -> str:
+    with pytest.raises(TutorialError) as caught:
+        run_blocks(list(parsed), os.environ, timeout_s)
     return str(caught.value)
 
 
-def test_the_blocks_of_one_section_are_found_with_what_shall_come_of_them() -> None:
-    assert blocks(section(PAGE)) == [
+def test_section_blocks_are_parsed_with_expected_output() -> None:
+    assert parse_blocks(extract_section(PAGE)) == [
         Block(
             "Say hello to everybody.", 'name=world\necho "hello $name" & wait\n', ("hello world",)
         ),
@@ -67,15 +74,15 @@ def test_the_blocks_of_one_section_are_found_with_what_shall_come_of_them() -> N
     ]
 
 
-def test_a_block_that_nobody_would_run_or_compare_is_an_error() -> None:
-    with pytest.raises(Failed, match="what is this block for"):
-        blocks("```yaml\na: 1\n```\n")
-    with pytest.raises(Failed, match="no section"):
-        section("# A page\n")
+def test_unused_block_or_missing_section_is_an_error() -> None:
+    with pytest.raises(TutorialError, match="what is this block for"):
+        parse_blocks("```yaml\na: 1\n```\n")
+    with pytest.raises(TutorialError, match="no section"):
+        extract_section("# A page\n")
 
 
 def test_blocks_run_in_one_shell(capsys: pytest.CaptureFixture[str]) -> None:
-    play(blocks(section(PAGE)), os.environ, QUICK_S)
+    run_blocks(parse_blocks(extract_section(PAGE)), os.environ, QUICK_S)
 
     printed = capsys.readouterr().out
     assert "[1/2] Say hello to everybody.\n  $ name=world\n" in printed
@@ -83,41 +90,47 @@ def test_blocks_run_in_one_shell(capsys: pytest.CaptureFixture[str]) -> None:
     assert "    bye world\n" in printed
 
 
-def test_a_command_that_fails_ends_it() -> None:
+def test_failing_command_stops_the_run() -> None:
     assert "a command failed: 3" in failure(block("(exit 3)\necho never"))
-    # Something in the background holds the output open.
+    # A background process keeps the output open.
     assert "a command failed: 1" in failure(block("sleep 60 &\nfalse\n"))
 
 
-def test_a_block_that_does_not_end_is_given_up() -> None:
-    assert "did not end within 0.3 s" in failure(block("sleep 60"), limit_s=0.3)
+def test_block_times_out() -> None:
+    assert "did not end within 0.3 s" in failure(block("sleep 60"), timeout_s=0.3)
 
 
-def test_a_line_that_is_shown_must_come_and_in_its_place() -> None:
+def test_expected_lines_must_appear_in_order() -> None:
     assert "not in its place: b" in failure(block("echo a; echo c", "a", "...", "b"))
     assert "not in its place: a" in failure(block("echo a; echo b", "b", "a"))
 
 
-def test_what_varies_from_run_to_run_is_not_compared() -> None:
-    shown = ("NAME   AGE", "i-0123456789abcdef0   2m15s   10.0.0.1", "  0:05.4  cart-0123456789-0")
-    came = ("NAME                  AGE", "i-fedcba98765432100   81s     10.9.8.7", "more")
+def test_varying_parts_are_normalized() -> None:
+    expected = (
+        "NAME   AGE",
+        "i-0123456789abcdef0   2m15s   10.0.0.1",
+        "  0:05.4  cart-0123456789-0",
+    )
+    printed = ("NAME                  AGE", "i-fedcba98765432100   81s     10.9.8.7", "more")
 
-    assert missing(shown[:2], came) == ""
-    assert missing(shown, came) == shown[2]
-    assert missing(["node/i-0123456789abcdef0 drained: 2 pods in 11.7 s"], ["drained"]) != ""
+    assert find_missing_line(expected[:2], printed) == ""
+    assert find_missing_line(expected, printed) == expected[2]
+    assert (
+        find_missing_line(["node/i-0123456789abcdef0 drained: 2 pods in 11.7 s"], ["drained"]) != ""
+    )
 
 
-def test_the_readme_has_a_tutorial_whose_files_are_there() -> None:
-    found = blocks(section(tutorial.README.read_text()))
+def test_readme_tutorial_files_exist() -> None:
+    parsed = parse_blocks(extract_section(tutorial.README.read_text()))
     named = [
         word
-        for one in found
-        for line in one.commands.splitlines()
+        for entry in parsed
+        for line in entry.commands.splitlines()
         for before, word in zip(line.split(), line.split()[1:], strict=False)
         if before == "-f"
     ]
 
-    assert [one for one in found if not one.about] == []
-    assert [one for one in found if one.expected] != []
+    assert [entry for entry in parsed if not entry.description] == []
+    assert [entry for entry in parsed if entry.expected] != []
     assert named != []
     assert [name for name in named if not (tree.ROOT / Path(name)).exists()] == []

@@ -1,6 +1,6 @@
-"""The two clusters before which kubectl is put: the embedded one, by its HTTP face, and a real one.
+"""The two clusters that kubectl is compared on: the simulated one over HTTP, and a real one.
 
-On both, hollow kubelets run the pods; on the embedded one a cast stands in for the controllers.
+Both use hollow kubelets. The simulated one also runs simulated controllers.
 """
 
 from __future__ import annotations
@@ -16,88 +16,94 @@ from typing import Any
 
 from tests import controlplane
 from tests.controlplane import ControlPlane
-from tests.e2e.kubectl import Kubectl, Said
+from tests.e2e.kubectl import Kubectl, KubectlResult
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.kube import config
 from unmoor.kube.client import KubeApi
 from unmoor.runtime.clock import SystemClock
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.cast import controllers
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.cast import control_plane_controllers
 from unmoor.sim.actors.garbage import GarbageCollector
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
-from unmoor.sim.apiserver import FAITHFUL, Server
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.http import HttpFace
+from unmoor.sim.http import HttpApiServer
 
 CLOSING_S = 0.1
-QUICK = KubeletDelays(
+FAST_KUBELET_DELAYS = KubeletDelays(
     boot_s=(0.1, 0.1), ready_s=(0.1, 0.1), start_s=(0.05, 0.1), stop_s=(0.05, 0.1)
 )
 Script = Callable[[Kubectl], Awaitable[None]]
 
 
-def _kubelets(stage: Stage) -> HollowKubelets:
-    return HollowKubelets(stage, {one.name: one for one in ec2_types()}, QUICK)
+def _kubelets(context: ControllerContext) -> HollowKubelets:
+    return HollowKubelets(
+        context,
+        {instance_type.name: instance_type for instance_type in ec2_types()},
+        FAST_KUBELET_DELAYS,
+    )
 
 
 @contextlib.asynccontextmanager
-async def _played(*tasks: Any) -> AsyncIterator[None]:
-    playing = [asyncio.ensure_future(one) for one in tasks]
+async def _running(*tasks: Any) -> AsyncIterator[None]:
+    futures = [asyncio.ensure_future(task) for task in tasks]
     try:
         yield
     finally:
-        for one in playing:
-            one.cancel()
-        await asyncio.gather(*playing, return_exceptions=True)
+        for task in futures:
+            task.cancel()
+        await asyncio.gather(*futures, return_exceptions=True)
 
 
 @contextlib.asynccontextmanager
-async def embedded(directory: Path, namespace: str) -> AsyncIterator[Kubectl]:
-    """Our cluster, with a cast that does what a real one's controllers do."""
+async def embedded_cluster(directory: Path, namespace: str) -> AsyncIterator[Kubectl]:
+    """Yield kubectl for the simulated cluster."""
     clock = SystemClock()
-    server = Server(lambda: clock.now().wall, seed=1, manners=FAITHFUL)
+    server = ApiServer(lambda: clock.now().wall, seed=1, features=CONFORMANT)
     api = DirectApi(server)
-    stage = Stage(api, clock, Random(0))
-    async with HttpFace(server) as face:
+    context = ControllerContext(api, clock, Random(0))
+    async with HttpApiServer(server) as http_server:
         kubeconfig = directory / "embedded" / "kubeconfig"
         kubeconfig.parent.mkdir()
-        kubeconfig.write_text(json.dumps(face.kubeconfig()))
+        kubeconfig.write_text(json.dumps(http_server.kubeconfig()))
         kubectl = Kubectl(controlplane.binaries_or_skip() / "kubectl", kubeconfig, namespace)
-        cast = [_kubelets(stage), *controllers(stage, server.resources)]
-        async with _played(
-            stage.run(cast), GarbageCollector(api, clock, resources=server.kinds).run()
+        components = [_kubelets(context), *control_plane_controllers(context, server.resources)]
+        async with _running(
+            context.run(components), GarbageCollector(api, clock, resources=server.kinds).run()
         ):
-            made = await kubectl.quietly(f"create namespace {namespace}")
-            assert made.code == 0, made
+            result = await kubectl.run(f"create namespace {namespace}")
+            assert result.code == 0, result
             yield kubectl
 
 
 @contextlib.asynccontextmanager
-async def real(plane: ControlPlane, directory: Path, namespace: str) -> AsyncIterator[Kubectl]:
-    """A real cluster, with hollow kubelets only."""
+async def real_cluster(
+    plane: ControlPlane, directory: Path, namespace: str
+) -> AsyncIterator[Kubectl]:
+    """Yield kubectl for a real cluster with hollow kubelets."""
     clock = SystemClock()
     kubeconfig = directory / "real" / "kubeconfig"
     kubeconfig.parent.mkdir()
     kubeconfig.write_text(plane.kubeconfig.read_text())
     kubectl = Kubectl(plane.binaries / "kubectl", kubeconfig, namespace)
-    access = config.load(path=str(plane.kubeconfig))
-    async with KubeApi(access, clock=clock, random=Random(0)) as api:
-        stage = Stage(api, clock, Random(0), at_once=16)
-        async with _played(stage.run([_kubelets(stage)])):
-            made = await kubectl.quietly(f"create namespace {namespace}")
-            assert made.code == 0, made
-            await kubectl.until("default", "get serviceaccounts")
+    rest_config = config.load(path=str(plane.kubeconfig))
+    async with KubeApi(rest_config, clock=clock, random=Random(0)) as api:
+        context = ControllerContext(api, clock, Random(0), workers=16)
+        async with _running(context.run([_kubelets(context)])):
+            result = await kubectl.run(f"create namespace {namespace}")
+            assert result.code == 0, result
+            await kubectl.wait_for_output("default", "get serviceaccounts")
             try:
                 yield kubectl
-            finally:  # The next script finds none of this.
-                await kubectl.quietly(f"delete namespace {namespace} --wait=false")
-                await kubectl.quietly("delete nodes,machines,disruptions,provisioners --all")
+            finally:  # Clean up for the next script.
+                await kubectl.run(f"delete namespace {namespace} --wait=false")
+                await kubectl.run("delete nodes,machines,disruptions,provisioners --all")
     # A cancelled watch closes its TLS connection in the background; the loop must outlive that.
     await clock.sleep(CLOSING_S)
 
 
-async def told(cluster: Opened[Kubectl], script: Script) -> list[Said]:
-    """What kubectl says on a cluster when it runs a script."""
+async def run_script(cluster: Opened[Kubectl], script: Script) -> list[KubectlResult]:
+    """Run a script on a cluster and return kubectl's recorded results."""
     async with cluster as kubectl:
         await script(kubectl)
-        return kubectl.said
+        return kubectl.results

@@ -1,7 +1,7 @@
-"""What several end-to-end modules stand on: a control plane whose kube-scheduler is asked.
+"""Shared end-to-end fixtures: a control plane for scheduler checks, and the non-graceful run.
 
-Also the run of ``non_graceful``, which takes eight minutes of mostly waiting: its tests come
-first, so that one worker waits for it while the others run the rest.
+That run takes eight minutes, mostly waiting. Its tests are sorted first, so that one worker waits
+while the others run the rest.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ import pytest_asyncio
 
 from tests.controlplane import ControlPlane, binaries_or_skip
 from tests.e2e import vouching
-from tests.e2e.vouching import Court
+from tests.e2e.vouching import SchedulerHarness
 from unmoor.model.base import JSON
 
-_RUN_LIMIT_S = 900
+_RUN_TIMEOUT_S = 900
 
 
 @pytest.hookimpl(trylast=True)
@@ -31,7 +31,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def non_graceful_runs(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> list[JSON]:
-    """What happened in the embedded cluster, and on the real control plane."""
+    """The results from the simulated cluster and from the real control plane."""
     binaries_or_skip()
     directory = tmp_path_factory.mktemp("non-graceful")
     command = [sys.executable, "-m", "tests.e2e.non_graceful", str(directory)]
@@ -42,7 +42,7 @@ def non_graceful_runs(
         ) as process,
     ):
         try:
-            assert process.wait(_RUN_LIMIT_S) == 0, (directory / "run.log").read_text()
+            assert process.wait(_RUN_TIMEOUT_S) == 0, (directory / "run.log").read_text()
         finally:
             process.kill()
     return [json.loads((directory / f"{side}.json").read_text()) for side in ("embedded", "real")]
@@ -55,6 +55,6 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
-async def court(plane: ControlPlane) -> AsyncIterator[Court]:
-    async with vouching.opened(plane) as opened:
-        yield opened
+async def scheduler_harness(plane: ControlPlane) -> AsyncIterator[SchedulerHarness]:
+    async with vouching.open_harness(plane) as harness:
+        yield harness

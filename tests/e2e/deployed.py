@@ -1,4 +1,4 @@
-"""The installed command, and the ServiceAccount that deploy/ gives it."""
+"""The installed ``unmoor`` command, and the ServiceAccount that deploy/ defines for it."""
 
 import json
 import sys
@@ -10,8 +10,8 @@ UNMOOR = Path(sys.executable).with_name("unmoor")
 DEPLOY = Path(__file__).parents[2] / "deploy"
 
 
-def kubeconfig_of_service_account(plane: ControlPlane) -> Path:
-    """The kubeconfig of the account that deploy/ gives to the controller."""
+def service_account_kubeconfig(plane: ControlPlane) -> Path:
+    """Write a kubeconfig for the controller's ServiceAccount."""
     token = plane.kubectl("create", "token", "unmoor", "--namespace=karpenter").stdout.strip()
     config = json.loads(plane.kubeconfig.read_text())
     cluster = config["clusters"][0]["name"]

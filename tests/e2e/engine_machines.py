@@ -1,11 +1,10 @@
-"""What the engine promises when nodes go and machines come, as a trial.
+"""Builds a kube-scheduler trial from the engine's plan for removed nodes and new machines.
 
-Some nodes are taken away. Their pods, and those that wait, go to nodes that stay, to machines that
-are on their way, and to new ones. Then every machine is there as a node: of one of the types, and
-in one of the places, that it may come to. kube-scheduler must put each pod where it was promised.
+Some nodes are removed. Their pods and the pending ones go to remaining nodes, in-flight machines
+and new machines. Each machine then becomes a node of a random allowed type and offering, and
+kube-scheduler must bind each pod where it was nominated.
 
-What fits nowhere is not asked: a machine that has come is one of those that it could have been, and
-mostly roomier than the smallest.
+Unschedulable pods are not checked, since the actual type is usually larger than the smallest.
 """
 
 from __future__ import annotations
@@ -17,14 +16,14 @@ import msgspec
 
 from tests.e2e import engine_promises
 from tests.e2e.engine_promises import Objects
-from tests.e2e.vouching import Promise, Trial
+from tests.e2e.vouching import Prediction, SchedulingCase
 from tests.facts import reading
 from unmoor.cloud import choice
 from unmoor.engine import solving
-from unmoor.engine.plan import NewMachine, Plan
-from unmoor.engine.scene import Place
-from unmoor.engine.scenery import scene_of
-from unmoor.engine.sites import offerings_of
+from unmoor.engine.plan import NewMachine, SchedulingResult
+from unmoor.engine.scene import StateNode
+from unmoor.engine.scenery import build_cluster_state
+from unmoor.engine.sites import available_offerings
 from unmoor.lifecycle import new_machine
 from unmoor.model import names, resources
 from unmoor.model.base import JSON
@@ -33,39 +32,42 @@ from unmoor.model.kinds import CLAIMS, NODES, PODS, VOLUMES
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
-GOING = 3
-"""One node in so many is taken away."""
+REMOVE_ONE_IN = 3
 
 
-def asked(objects: Objects, types: Sequence[InstanceType], dice: Random) -> tuple[Trial, Plan]:
-    """Take nodes away and ask the engine where everybody goes; answer as a trial."""
-    view = reading.view_of(objects)
+def build_trial(
+    objects: Objects, types: Sequence[InstanceType], rng: Random
+) -> tuple[SchedulingCase, SchedulingResult]:
+    """Remove nodes, solve, and return the result as a trial."""
+    view = reading.build_view(objects)
     nodes = [node.name for node in view.sorted(NODES)]
-    gone = frozenset(dice.sample(nodes, max(len(nodes) // GOING, 1)))
-    scene = msgspec.structs.replace(scene_of(view, types, without=gone), started=())
-    moving = {pod.key: pod for pod in view.sorted(PODS) if _is_moving(pod, gone)}
-    plan = solving.solve(scene, moving.values())
-    by_name = {one.name: one for one in types}
+    removed = frozenset(rng.sample(nodes, max(len(nodes) // REMOVE_ONE_IN, 1)))
+    state = msgspec.structs.replace(build_cluster_state(view, types, without=removed), in_flight=())
+    moving = {pod.key: pod for pod in view.sorted(PODS) if _needs_placement(pod, removed)}
+    plan = solving.solve(state, moving.values())
+    by_name = {instance_type.name: instance_type for instance_type in types}
     # A plan's machines are called as no node can be.
-    called = {one.name: f"made-{at}" for at, one in enumerate(plan.machines)}
-    made = [
-        _place_of(msgspec.structs.replace(one, name=called[one.name]), by_name, view, dice)
-        for one in plan.machines
+    node_names = {machine.name: f"made-{index}" for index, machine in enumerate(plan.machines)}
+    new_nodes = [
+        _launch(msgspec.structs.replace(machine, name=node_names[machine.name]), by_name, view, rng)
+        for machine in plan.machines
     ]
-    made += [place for place in scene.places if not place.is_node]
+    new_nodes += [state_node for state_node in state.nodes if not state_node.is_node]
     order = [
-        Promise(_pending(one), called.get(where, where))
-        for key, where in plan.placements.items()
-        for one in objects
-        if one["kind"] == PODS.kind and _key(one) == key
+        Prediction(_pending(body), node_names.get(target, target))
+        for key, target in plan.placements.items()
+        for body in objects
+        if body["kind"] == PODS.kind and _key(body) == key
     ]
-    order += engine_promises.daemons_to_come(objects, view, made)
-    shown = engine_promises.shown(_with_new_volumes(objects, view, moving.values()), gone)
-    return Trial([*shown, *map(_node, made)], order), plan
+    order += engine_promises.missing_daemon_pods(objects, view, new_nodes)
+    visible = engine_promises.visible_objects(
+        _with_new_volumes(objects, view, moving.values()), removed
+    )
+    return SchedulingCase([*visible, *map(_node, new_nodes)], order), plan
 
 
 def _with_new_volumes(objects: Objects, view: View, moving: Collection[Pod]) -> Objects:
-    """A successor's ephemeral volume is made where it lands; one without a zone stands for that."""
+    """Drop the zone of ephemeral volumes, since they are recreated where the pod lands."""
     claims = (
         view.get(CLAIMS, f"{pod.name}-{volume.name}", pod.namespace)
         for pod in moving
@@ -74,20 +76,20 @@ def _with_new_volumes(objects: Objects, view: View, moving: Collection[Pod]) -> 
     )
     old = {claim.spec.volume_name for claim in claims if claim}
     return [
-        {**one, "spec": {k: v for k, v in one["spec"].items() if k != "nodeAffinity"}}
-        if one["kind"] == VOLUMES.kind and one["metadata"]["name"] in old
-        else one
-        for one in objects
+        {**body, "spec": {k: v for k, v in body["spec"].items() if k != "nodeAffinity"}}
+        if body["kind"] == VOLUMES.kind and body["metadata"]["name"] in old
+        else body
+        for body in objects
     ]
 
 
-def _is_moving(pod: Pod, gone: Collection[str]) -> bool:
+def _needs_placement(pod: Pod, removed: Collection[str]) -> bool:
     if pod.is_terminal or pod.is_deleting:
         return False
     owner = pod.metadata.controller
     if owner is not None and owner.kind == "DaemonSet":
         return False
-    return not pod.node_name or pod.node_name in gone
+    return not pod.node_name or pod.node_name in removed
 
 
 def _key(body: JSON) -> tuple[str, str]:
@@ -95,26 +97,26 @@ def _key(body: JSON) -> tuple[str, str]:
 
 
 def _pending(body: JSON) -> JSON:
-    spec = {word: body["spec"][word] for word in body["spec"] if word != "nodeName"}
+    spec = {field: body["spec"][field] for field in body["spec"] if field != "nodeName"}
     return {**body, "spec": spec}
 
 
-def _place_of(
-    planned: NewMachine, types: Mapping[str, InstanceType], view: View, dice: Random
-) -> Place:
-    """The node that comes of a machine, of a type and in a place that it may get."""
-    kind = types[dice.choice(planned.instance_types)]
-    offering = dice.choice(offerings_of(kind, planned.requirements))
+def _launch(
+    planned: NewMachine, types: Mapping[str, InstanceType], view: View, rng: Random
+) -> StateNode:
+    """Return the machine's node, with a random allowed type and offering."""
+    kind = types[rng.choice(planned.instance_types)]
+    offering = rng.choice(available_offerings(kind, planned.requirements))
     provisioner = view.provisioner(planned.provisioner)
     assert provisioner is not None
     machine = new_machine.create(view, provisioner, planned, planned.name, types).body
-    labels = choice.labels_of(
+    labels = choice.build_labels(
         kind,
         zone=offering.zone,
         capacity_type=offering.capacity_type,
         extra=machine["metadata"]["labels"],
     )
-    return Place(
+    return StateNode(
         name=planned.name,
         labels={**labels, names.HOSTNAME: planned.name},
         taints=provisioner.spec.taints,
@@ -123,10 +125,10 @@ def _place_of(
     )
 
 
-def _node(place: Place) -> JSON:
+def _node(state_node: StateNode) -> JSON:
     return {
         "kind": NODES.kind,
-        "metadata": {"name": place.name, "labels": place.labels},
-        "spec": {"taints": [msgspec.to_builtins(one) for one in place.taints]},
-        "status": {"allocatable": resources.render(place.allocatable)},
+        "metadata": {"name": state_node.name, "labels": state_node.labels},
+        "spec": {"taints": [msgspec.to_builtins(taint) for taint in state_node.taints]},
+        "status": {"allocatable": resources.render(state_node.allocatable)},
     }

@@ -1,9 +1,7 @@
-"""Mistakes that the engine could make, each as a cluster in which it is right to say what it says.
+"""Simulates engine bugs by altering the cluster that the engine sees.
 
-A limit that is off by one is one of volumes here: kube-scheduler knows nothing of the limits of a
-Provisioner, which tests/engine plants besides (``planted``).
-
-Who forgets a constraint says what would be right if nobody had it.
+An engine that ignores a constraint behaves as if no object had it. The off-by-one limit here is the
+volume limit, since kube-scheduler does not know Provisioner limits.
 """
 
 from __future__ import annotations
@@ -15,73 +13,82 @@ from tests.e2e.engine_promises import Objects
 from unmoor.model.base import JSON
 
 
-def spreads_off_by_one(objects: Objects) -> Objects:
+def max_skew_off_by_one(objects: Objects) -> Objects:
     """One pod more in a domain than maxSkew allows."""
 
-    def laxer(spec: JSON) -> JSON:
+    def raise_skew(spec: JSON) -> JSON:
         constraints = spec.get("topologySpreadConstraints", ())
-        more = [{**one, "maxSkew": one["maxSkew"] + 1} for one in constraints]
-        return {**spec, "topologySpreadConstraints": more}
+        raised = [
+            {**constraint, "maxSkew": constraint["maxSkew"] + 1} for constraint in constraints
+        ]
+        return {**spec, "topologySpreadConstraints": raised}
 
-    return _specs(objects, laxer, _waits)
+    return _map_pod_specs(objects, raise_skew, _is_pending)
 
 
-def forgets_that_anti_affinity_is_symmetric(objects: Objects) -> Objects:
-    """Who runs keeps nobody away."""
+def ignores_existing_anti_affinity(objects: Objects) -> Objects:
+    """Bound pods lose their anti-affinity."""
 
-    def alone(spec: JSON) -> JSON:
+    def strip(spec: JSON) -> JSON:
         affinity = spec.get("affinity", {})
-        kept = {word: affinity[word] for word in affinity if word != "podAntiAffinity"}
+        kept = {field: affinity[field] for field in affinity if field != "podAntiAffinity"}
         return {**spec, "affinity": kept}
 
-    return _specs(objects, alone, lambda spec: not _waits(spec))
+    return _map_pod_specs(objects, strip, lambda spec: not _is_pending(spec))
 
 
-def forgets_daemon_sets(objects: Objects) -> Objects:
-    """No room is kept for their pods."""
-    return [one for one in objects if one["kind"] != "DaemonSet"]
+def ignores_daemon_sets(objects: Objects) -> Objects:
+    """No DaemonSet overhead is reserved."""
+    return [body for body in objects if body["kind"] != "DaemonSet"]
 
 
 def ignores_host_ports(objects: Objects) -> Objects:
-    """Of who waits."""
+    """Pending pods lose their host ports."""
 
     def without_ports(spec: JSON) -> JSON:
         containers = spec["containers"]
-        return {**spec, "containers": [{**one, "ports": []} for one in containers]}
+        return {**spec, "containers": [{**container, "ports": []} for container in containers]}
 
-    return _specs(objects, without_ports, _waits)
-
-
-def attaches_one_volume_too_many(objects: Objects) -> Objects:
-    """A limit off by one, on each node that takes only so many."""
-    return [_roomier(one) if one["kind"] == "CSINode" else one for one in objects]
+    return _map_pod_specs(objects, without_ports, _is_pending)
 
 
-def reads_no_taints_of_nodes(objects: Objects) -> Objects:
-    """What is made of a node is wrong from the start."""
-    return [_untainted(one) if one["kind"] == "Node" else one for one in objects]
+def volume_limit_off_by_one(objects: Objects) -> Objects:
+    """Each CSINode limit is one higher."""
+    return [_raise_volume_limits(body) if body["kind"] == "CSINode" else body for body in objects]
+
+
+def ignores_node_taints(objects: Objects) -> Objects:
+    """Nodes lose their taints."""
+    return [_untainted(body) if body["kind"] == "Node" else body for body in objects]
 
 
 def _untainted(node: JSON) -> JSON:
-    return {**node, "spec": {word: node["spec"][word] for word in node["spec"] if word != "taints"}}
+    return {
+        **node,
+        "spec": {field: node["spec"][field] for field in node["spec"] if field != "taints"},
+    }
 
 
-def _roomier(node: JSON) -> JSON:
+def _raise_volume_limits(node: JSON) -> JSON:
     drivers = [
-        {**one, "allocatable": {"count": one["allocatable"]["count"] + 1}}
-        if "count" in one.get("allocatable", {})
-        else one
-        for one in node["spec"]["drivers"]
+        {**driver, "allocatable": {"count": driver["allocatable"]["count"] + 1}}
+        if "count" in driver.get("allocatable", {})
+        else driver
+        for driver in node["spec"]["drivers"]
     ]
     return {**node, "spec": {"drivers": drivers}}
 
 
-def _waits(spec: JSON) -> bool:
+def _is_pending(spec: JSON) -> bool:
     return not spec.get("nodeName")
 
 
-def _specs(objects: Objects, change: Callable[[JSON], JSON], of: Callable[[Any], bool]) -> Objects:
+def _map_pod_specs(
+    objects: Objects, change: Callable[[JSON], JSON], predicate: Callable[[Any], bool]
+) -> Objects:
     return [
-        {**one, "spec": change(one["spec"])} if one["kind"] == "Pod" and of(one["spec"]) else one
-        for one in objects
+        {**body, "spec": change(body["spec"])}
+        if body["kind"] == "Pod" and predicate(body["spec"])
+        else body
+        for body in objects
     ]

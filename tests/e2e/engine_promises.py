@@ -1,13 +1,11 @@
-"""What the engine promises on the nodes of a cluster, as a trial; where kube-scheduler differs.
+"""Builds a kube-scheduler trial from the engine's placements on existing nodes, and compares.
 
-More is compared than where pods end: of each pod, when its turn comes, which nodes would take it.
-kube-scheduler must take it wherever the oracle, who judges the engine, would, and nowhere else but
-where a rule of ours is stricter (tests/facts/exceptions.py).
+For each pod in order, the feasible nodes are compared, not only the final placement. kube-scheduler
+must accept every node that the reference scheduler accepts, and others only where a known
+difference applies.
 
-Nodes that are there are promised; machines to come are in ``engine_machines``. A node on its way up
-is shown to kube-scheduler without the taints that pass, every other one exactly as it is. Pods of
-DaemonSets that are still to come do come, after all that was promised, and must find the room kept
-for them.
+A starting node is shown to kube-scheduler without its temporary taints. Missing DaemonSet pods are
+created after all other placements, and must fit the reserved capacity.
 """
 
 from __future__ import annotations
@@ -19,16 +17,16 @@ from typing import TypeAlias
 import msgspec
 
 from tests.e2e import hollow
-from tests.e2e.vouching import Outcome, Promise, Trial
+from tests.e2e.vouching import Prediction, PredictionResult, SchedulingCase
 from tests.facts import reading
-from tests.facts.exceptions import Rule
+from tests.facts.exceptions import KnownDifference
 from unmoor.engine import company, judge, oracle, solving
-from unmoor.engine.plan import Plan
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.scene import Place, Scene
-from unmoor.engine.scenery import scene_of
-from unmoor.engine.sites import Standing
-from unmoor.engine.wish import Wish, levels_of, wish_of
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.scene import ClusterState, StateNode
+from unmoor.engine.scenery import build_cluster_state
+from unmoor.engine.sites import ExistingNode
+from unmoor.engine.wish import PodInfo, build_pod_info, max_relaxation
 from unmoor.model import resources
 from unmoor.model.base import JSON, Key
 from unmoor.model.kinds import PODS
@@ -38,179 +36,201 @@ from unmoor.sim.clusters import daemons
 
 Objects: TypeAlias = Sequence[JSON]
 UNCLAIMED = ("node.cloudprovider.kubernetes.io/uninitialized", "NoSchedule")
-GOING_BY_THEMSELVES = frozenset(
+EPHEMERAL_TAINTS = frozenset(
     (
         UNCLAIMED,
         ("node.kubernetes.io/not-ready", "NoSchedule"),
         ("node.kubernetes.io/unreachable", "NoSchedule"),
     )
 )
-"""Taints that Kubernetes takes away when a node is ready: key and effect."""
+"""Key and effect of the taints that Kubernetes removes when a node is ready."""
 
 
-def as_it_is(objects: Objects) -> Objects:
-    """The engine overlooks nothing."""
+def unchanged(objects: Objects) -> Objects:
+    """Inject no bug."""
     return objects
 
 
 @dataclass(frozen=True)
-class Turn:
-    """A pod when its turn comes. ``takes``: the nodes that the oracle would put it on.
+class PodCheck:
+    """One pod's expected outcome. ``feasible``: the nodes that the reference accepts.
 
-    ``excused``: those that it would not, for a rule of ours.
+    ``excused``: the nodes that it rejects because of a known difference.
     """
 
-    promise: Promise
-    takes: frozenset[str]
-    excused: dict[str, Rule] = field(default_factory=dict)
+    nomination: Prediction
+    feasible: frozenset[str]
+    excused: dict[str, KnownDifference] = field(default_factory=dict)
 
 
-def asked(
-    objects: Objects, overlooking: Callable[[Objects], Objects] = as_it_is
-) -> tuple[Trial, list[Turn]]:
-    """Ask the engine where the waiting pods go; answer as a trial, and pod by pod.
+def build_trial(
+    objects: Objects, mutate: Callable[[Objects], Objects] = unchanged
+) -> tuple[SchedulingCase, list[PodCheck]]:
+    """Solve for the pending pods, and return the trial and a check per pod.
 
-    ``overlooking``: what the engine is shown in place of the cluster, to see whether a mistake of
-    its own would be found. kube-scheduler always gets the cluster.
+    ``mutate`` alters the cluster for the engine only, to test that a bug would be detected.
     """
-    view = reading.view_of(overlooking(objects))
-    scene = _standing_only(scene_of(view, ()))
-    waiting = {pod.key: pod for pod in view.sorted(PODS) if _is_waiting(pod)}
-    plan = solving.solve(scene, waiting.values())
+    view = reading.build_view(mutate(objects))
+    state = _existing_nodes_only(build_cluster_state(view, ()))
+    pending = {pod.key: pod for pod in view.sorted(PODS) if _is_pending(pod)}
+    plan = solving.solve(state, pending.values())
     bodies = {
-        (one["metadata"]["namespace"], one["metadata"]["name"]): one
-        for one in objects
-        if one["kind"] == PODS.kind
+        (body["metadata"]["namespace"], body["metadata"]["name"]): body
+        for body in objects
+        if body["kind"] == PODS.kind
     }
-    turns = list(_turns(scene, waiting, bodies, plan))
-    to_come = [
-        Turn(promise, frozenset((promise.node or "",)))
-        for promise in daemons_to_come(objects, scene.view, scene.places)
+    checks = list(_build_checks(state, pending, bodies, plan))
+    daemon_checks = [
+        PodCheck(nomination, frozenset((nomination.node or "",)))
+        for nomination in missing_daemon_pods(objects, state.view, state.nodes)
     ]
-    turns[len(plan.placements) : len(plan.placements)] = to_come
-    return Trial(list(shown(objects)), [turn.promise for turn in turns]), turns
+    checks[len(plan.placements) : len(plan.placements)] = daemon_checks
+    return SchedulingCase(
+        list(visible_objects(objects)), [check.nomination for check in checks]
+    ), checks
 
 
-def differences(turns: Iterable[Turn], outcomes: Iterable[Outcome]) -> Iterator[str]:
-    """Everything in which kube-scheduler does not agree, in words."""
-    found = {one.pod: one for one in outcomes}
-    for turn in turns:
-        outcome = found[hollow.key(turn.promise.pod)]
-        if not outcome.is_kept:
+def find_differences(
+    checks: Iterable[PodCheck], outcomes: Iterable[PredictionResult]
+) -> Iterator[str]:
+    """Describe each disagreement with kube-scheduler."""
+    by_pod = {entry.pod: entry for entry in outcomes}
+    for check in checks:
+        outcome = by_pod[hollow.key(check.nomination.pod)]
+        if not outcome.is_correct:
             yield str(outcome)
-        if turn.promise.excuse is not None:
-            continue  # another one with an excuse may have come before it, and been bound
-        if too_much := sorted(turn.takes - outcome.fits):
-            yield f"{outcome.pod}: we take {too_much}, it does not: {outcome.message}"
-        if too_little := sorted(outcome.fits - turn.takes - turn.excused.keys()):
-            yield f"{outcome.pod}: it takes {too_little}, we do not, and no rule says why"
+        if check.nomination.stricter_rule is not None:
+            continue  # An earlier excused pod may have been bound.
+        if only_engine := sorted(check.feasible - outcome.feasible):
+            yield f"{outcome.pod}: we take {only_engine}, it does not: {outcome.message}"
+        if only_scheduler := sorted(outcome.feasible - check.feasible - check.excused.keys()):
+            yield f"{outcome.pod}: it takes {only_scheduler}, we do not, and no rule says why"
 
 
-# --------------------------------------------------------------------------------- what is promised
+# The engine's placements
 
 
-def _is_waiting(pod: Pod) -> bool:
+def _is_pending(pod: Pod) -> bool:
     return not pod.node_name and not pod.is_terminal and not pod.is_deleting
 
 
-def _standing_only(scene: Scene) -> Scene:
-    places = tuple(place for place in scene.places if place.is_node)
-    return msgspec.structs.replace(scene, places=places, started=(), templates=())
+def _existing_nodes_only(state: ClusterState) -> ClusterState:
+    state_nodes = tuple(state_node for state_node in state.nodes if state_node.is_node)
+    return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), templates=())
 
 
-def _turns(
-    scene: Scene, waiting: Mapping[Key, Pod], bodies: Mapping[Key, JSON], plan: Plan
-) -> Iterator[Turn]:
-    """Promised pods in their order, then those that fit nowhere."""
-    sites = [Standing(place, scene.view) for place in scene.places]
-    for key in (*plan.placements, *plan.refused):
+def _build_checks(
+    state: ClusterState,
+    pending: Mapping[Key, Pod],
+    bodies: Mapping[Key, JSON],
+    plan: SchedulingResult,
+) -> Iterator[PodCheck]:
+    """Yield the placed pods in order, then the unschedulable ones."""
+    node_infos = [ExistingNode(state_node, state.view) for state_node in state.nodes]
+    for key in (*plan.placements, *plan.unschedulable):
         node = plan.placements.get(key)
-        wish = _plainest(waiting[key], scene.view)
-        against = dict(_against(wish, sites, scene.view))
-        takes = frozenset(name for name, refusals in against.items() if not refusals)
-        rules = {site.name: _rule(wish, site, against[site.name]) for site in sites}
+        pod_info = _required_info(pending[key], state.view)
+        by_node = dict(_filter_nodes(pod_info, node_infos, state.view))
+        feasible = frozenset(name for name, failures in by_node.items() if not failures)
+        rules = {
+            node_info.name: _known_difference(pod_info, node_info, by_node[node_info.name])
+            for node_info in node_infos
+        }
         excused = {name: rule for name, rule in rules.items() if rule is not None}
         excuse = next(iter(excused.values()), None) if node is None else None
-        yield Turn(Promise(bodies[key], node, excuse), takes, excused)
-        for site in sites:
-            if site.name == node:
-                site.put(wish)
+        yield PodCheck(Prediction(bodies[key], node, excuse), feasible, excused)
+        for node_info in node_infos:
+            if node_info.name == node:
+                node_info.add_pod(pod_info)
 
 
-def _plainest(pod: Pod, view: View) -> Wish:
-    """What a pod wants when it has given up whatever it only prefers."""
-    return wish_of(pod, view, levels_of(pod, has_soft_taints=True), has_soft_taints=True)
+def _required_info(pod: Pod, view: View) -> PodInfo:
+    """Return the PodInfo with all preferences dropped."""
+    return build_pod_info(
+        pod, view, max_relaxation(pod, has_soft_taints=True), has_soft_taints=True
+    )
 
 
-def _against(
-    wish: Wish, sites: Sequence[Standing], view: View
-) -> Iterator[tuple[str, tuple[Refusal, ...]]]:
-    others = company.company_of(wish, view, sites, {})
-    own = judge.own_refusals(wish)
-    for site in sites:
-        yield site.name, (*own, *oracle.standing_refusals(wish, others, site))
+def _filter_nodes(
+    pod_info: PodInfo, node_infos: Sequence[ExistingNode], view: View
+) -> Iterator[tuple[str, tuple[FilterFailure, ...]]]:
+    topology = company.build_topology(pod_info, view, node_infos, {})
+    pod_failures = judge.prefilter_pod(pod_info)
+    for node_info in node_infos:
+        yield (
+            node_info.name,
+            (*pod_failures, *oracle.filter_existing_node(pod_info, topology, node_info)),
+        )
 
 
-def _rule(wish: Wish, site: Standing, refusals: tuple[Refusal, ...]) -> Rule | None:
-    """The rule by which we refuse, when nothing else speaks against it."""
-    if {one.constraint for one in refusals} != {Constraint.RESOURCES}:
+def _known_difference(
+    pod_info: PodInfo, node_info: ExistingNode, failures: tuple[FilterFailure, ...]
+) -> KnownDifference | None:
+    """Return the known difference that explains the rejection, if it is the only cause."""
+    if {failure.constraint for failure in failures} != {Constraint.RESOURCES}:
         return None
-    if any(amount < 0 for amount in site.free.values()):
-        return Rule.OVERCOMMITTED
-    all_of_it = resources.add(site.free, site.place.reserved)
-    return None if judge.room_refusals(wish.requests, all_of_it) else Rule.DAEMONS
+    if any(amount < 0 for amount in node_info.free.values()):
+        return KnownDifference.OVERCOMMITTED
+    with_reserved = resources.add(node_info.free, node_info.state_node.daemon_reserved)
+    return (
+        None
+        if judge.filter_resources(pod_info.requests, with_reserved)
+        else KnownDifference.DAEMONS
+    )
 
 
-def daemons_to_come(objects: Objects, view: View, places: Iterable[Place]) -> Iterator[Promise]:
-    """Pods of DaemonSets that are still to come, wherever there is room for them at first."""
-    owners = [one for one in objects if one["kind"] == "DaemonSet"]
-    there = {hollow.key(one) for one in objects if one["kind"] == PODS.kind}
-    for place in places:
-        is_full = any(amount < 0 for amount in Standing(place, view).free.values())
-        for _, body in (daemons.pod_on(owner, place.name) for owner in owners):
+def missing_daemon_pods(
+    objects: Objects, view: View, state_nodes: Iterable[StateNode]
+) -> Iterator[Prediction]:
+    """Nominate the missing DaemonSet pods on each node that is not overcommitted."""
+    owners = [body for body in objects if body["kind"] == "DaemonSet"]
+    existing = {hollow.key(body) for body in objects if body["kind"] == PODS.kind}
+    for state_node in state_nodes:
+        is_full = any(amount < 0 for amount in ExistingNode(state_node, view).free.values())
+        for _, body in (daemons.build_pod(owner, state_node.name) for owner in owners):
             pod = reading.read_pod(body)
-            wish = _plainest(pod, view)
+            pod_info = _required_info(pod, view)
             if (
-                hollow.key(body) not in there
+                hollow.key(body) not in existing
                 and not is_full
-                and not judge.node_refusals(wish, place)
+                and not judge.filter_node(pod_info, state_node)
             ):
-                spec = {word: body["spec"][word] for word in body["spec"] if word != "nodeName"}
-                yield Promise({**body, "spec": spec}, place.name)
+                spec = {field: body["spec"][field] for field in body["spec"] if field != "nodeName"}
+                yield Prediction({**body, "spec": spec}, state_node.name)
 
 
-# -------------------------------------------------------------------------------------- the cluster
+# The cluster as kube-scheduler sees it
 
 
-def shown(objects: Objects, gone: Collection[str] = ()) -> Iterator[JSON]:
-    """The cluster without what waits and without these nodes, the others as they will be.
+def visible_objects(objects: Objects, removed: Collection[str] = ()) -> Iterator[JSON]:
+    """Yield the objects without pending pods and removed nodes.
 
-    From the API's objects alone: what the engine makes of a node is what is to be judged.
+    Only API objects are used, since the engine's view of a node is under test.
     """
-    nodes = {_name(one) for one in objects if one["kind"] == "Node" and not _is_unclaimed(one)}
-    nodes -= {*gone}
+    nodes = {_name(body) for body in objects if body["kind"] == "Node" and not _is_unclaimed(body)}
+    nodes -= {*removed}
     starting = {
-        one["status"]["providerID"]: one["spec"].get("startupTaints", [])
-        for one in objects
-        if one["kind"] == "Machine" and one.get("status", {}).get("providerID")
+        body["status"]["providerID"]: body["spec"].get("startupTaints", [])
+        for body in objects
+        if body["kind"] == "Machine" and body.get("status", {}).get("providerID")
     }
     for body in objects:
         match body["kind"]:
             case "Node":
                 if _name(body) in nodes:
-                    mine = starting.get(body["spec"].get("providerID", ""), [])
-                    yield _as_it_will_be(body, mine)
+                    startup_taints = starting.get(body["spec"].get("providerID", ""), [])
+                    yield _without_temporary_taints(body, startup_taints)
             case "Pod":
                 if body["spec"].get("nodeName") in nodes:
                     yield body
             case "ReplicaSet" | "StatefulSet":
-                pass  # kube-scheduler has whoever comes from them on the nodes that it likes best
+                pass  # kube-scheduler would apply default spreading to their pods.
             case _:
                 yield body
 
 
 def _is_unclaimed(node: JSON) -> bool:
-    """Its cloud has not said yet which machine it is: nothing is promised on it (spec 2.1)."""
+    """The node has no provider ID yet, so the engine places nothing on it."""
     taints = map(_identity, node["spec"].get("taints", []))
     return not node["spec"].get("providerID") and UNCLAIMED in taints
 
@@ -220,16 +240,13 @@ def _name(body: JSON) -> str:
     return name
 
 
-def _as_it_will_be(node: JSON, starting: Sequence[JSON]) -> JSON:
-    """As it is, but for taints that go before anybody comes.
-
-    ``starting``: those that its Machine says it starts with; once it is initialized they stay.
-    """
+def _without_temporary_taints(node: JSON, starting: Sequence[JSON]) -> JSON:
+    """Drop ephemeral taints, and the Machine's startup taints until the node is initialized."""
     is_up = node["metadata"]["labels"].get("karpenter.sh/initialized") == "true"
     taints = node["spec"].get("taints", [])
-    passing = {*GOING_BY_THEMSELVES, *([] if is_up else map(_identity, starting))}
-    left = [one for one in taints if _identity(one) not in passing]
-    return node if left == taints else {**node, "spec": {**node["spec"], "taints": left}}
+    temporary = {*EPHEMERAL_TAINTS, *([] if is_up else map(_identity, starting))}
+    remaining = [taint for taint in taints if _identity(taint) not in temporary]
+    return node if remaining == taints else {**node, "spec": {**node["spec"], "taints": remaining}}
 
 
 def _identity(taint: JSON) -> tuple[str, str]:

@@ -1,7 +1,7 @@
-"""What kube-scheduler is allowed to choose: of the nodes that it would take, the promised one only.
+"""A scheduler extender that restricts each pod to its nominated node.
 
-A scheduler extender. kube-scheduler asks it after all of its own filters, so it also hears which
-nodes kube-scheduler itself would take. A pod that nobody has promised anything passes unfiltered.
+kube-scheduler calls it after its own filters, so it also records the feasible nodes. Pods without a
+nomination pass unfiltered.
 """
 
 from __future__ import annotations
@@ -17,26 +17,26 @@ from tests import ports
 from unmoor.model.base import JSON
 
 PROFILE: Final = "promised"
-"""The scheduler name of pods that are held to promises; all others are nobody's."""
+"""The scheduler name of the pods under test; no scheduler handles the others."""
 FLAGS: Final = (
-    # A hint from an equal pod would have one node looked at, and we want to hear about all.
+    # Batching would evaluate one hinted node, and the test needs all.
     "--feature-gates=OpportunisticBatching=false",
-    "--vmodule=schedule_one=10",  # how it scores the nodes is in its log only
+    "--vmodule=schedule_one=10",  # Scores appear only in the log.
 )
-LEFT_OUT: Final = "fits, but is not the promised node"
+NOT_NOMINATED: Final = "fits, but is not the promised node"
 
 
 @dataclass
-class Promises:
-    """The extender: the promised node by ``namespace/name``, and what it has heard.
+class NominationExtender:
+    """The extender, an async context manager. ``nominations`` is keyed by ``namespace/name``.
 
-    By uid of the pod, as of the last try: ``fits``, the nodes that kube-scheduler would take, and
-    ``left``, those of them that it may. It does not ask when no node fits. Enter it as a context.
+    By pod UID, as of the last attempt: ``feasible`` are the nodes that passed kube-scheduler's
+    filters, and ``allowed`` those that passed this one. It is not called if no node is feasible.
     """
 
-    promised: dict[str, str] = field(default_factory=dict)
-    fits: dict[str, list[str]] = field(default_factory=dict)
-    left: dict[str, list[str]] = field(default_factory=dict)
+    nominations: dict[str, str] = field(default_factory=dict)
+    feasible: dict[str, list[str]] = field(default_factory=dict)
+    allowed: dict[str, list[str]] = field(default_factory=dict)
     port: int = field(default_factory=ports.free)
 
     async def __aenter__(self) -> Self:
@@ -51,7 +51,7 @@ class Promises:
         await self._runner.cleanup()
 
     def configuration(self, kubeconfig: Path) -> JSON:
-        """A KubeSchedulerConfiguration: this extender, no preemption, every node looked at."""
+        """Return a KubeSchedulerConfiguration: this extender, no preemption, all nodes scored."""
         return {
             "apiVersion": "kubescheduler.config.k8s.io/v1",
             "kind": "KubeSchedulerConfiguration",
@@ -79,17 +79,17 @@ class Promises:
         }
 
     async def _filter(self, request: web.Request) -> web.Response:
-        asked = await request.json()
-        metadata: Mapping[str, str] = asked["Pod"]["metadata"]
-        nodes: list[str] = asked["NodeNames"]
-        only = self.promised.get(f"{metadata['namespace']}/{metadata['name']}")
-        left = [name for name in nodes if only in {None, name}]
-        self.fits[metadata["uid"]], self.left[metadata["uid"]] = nodes, left
-        out = {name: LEFT_OUT for name in nodes if name not in left}
-        return web.json_response({"NodeNames": left, "FailedNodes": out})
+        body = await request.json()
+        metadata: Mapping[str, str] = body["Pod"]["metadata"]
+        nodes: list[str] = body["NodeNames"]
+        nominee = self.nominations.get(f"{metadata['namespace']}/{metadata['name']}")
+        allowed = [name for name in nodes if nominee in {None, name}]
+        self.feasible[metadata["uid"]], self.allowed[metadata["uid"]] = nodes, allowed
+        rejected = {name: NOT_NOMINATED for name in nodes if name not in allowed}
+        return web.json_response({"NodeNames": allowed, "FailedNodes": rejected})
 
-    def promise(self, promised: Mapping[str, str]) -> None:
-        """From now on these, and nothing heard yet."""
-        self.promised = dict(promised)
-        self.fits.clear()
-        self.left.clear()
+    def reset(self, nominations: Mapping[str, str]) -> None:
+        """Set the nominations and clear the recorded calls."""
+        self.nominations = dict(nominations)
+        self.feasible.clear()
+        self.allowed.clear()

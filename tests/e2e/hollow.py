@@ -1,9 +1,7 @@
-"""A cluster of hollow nodes on a real API server: made of plain objects, and cleared away again.
+"""Creates and deletes a cluster of hollow nodes on a real API server without controllers.
 
-Nothing runs on it and no controller looks after it. What kube-scheduler does not look at is left
-out: kinds that it does not read, finalizers that nobody would remove, what the server itself
-writes. One controller is played, as its work needs the uids of pods: it makes the claims of
-ephemeral volumes.
+Whatever kube-scheduler ignores is omitted: other kinds, finalizers and server-set fields. Only the
+ephemeral volume controller is emulated, since its PVCs need the pods' UIDs.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from collections.abc import Awaitable, Iterable, Iterator, Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
-from tests.e2e.rest import Refused, Rest
+from tests.e2e.rest import RawClient, RequestError
 from tests.facts import reading
 from unmoor.model.base import JSON
 
@@ -40,12 +38,12 @@ NAMESPACED: Final = {
     "ReplicaSet": (APPS, "replicasets"),
     "StatefulSet": (APPS, "statefulsets"),
 }
-KEPT: Final = ("name", "labels", "annotations", "ownerReferences")
-"""What of an object's metadata is its maker's to say."""
-TOLD_LATER: Final = {"Pod", "PersistentVolume"}
-"""Their status matters, and the server takes it only when they are there."""
-ENDING_GRACE_S: Final = 3600
-"""A pod that is to be seen terminating gets this long, and nobody ends it."""
+CLIENT_METADATA: Final = ("name", "labels", "annotations", "ownerReferences")
+"""The metadata fields that a client may set."""
+KINDS_WITH_STATUS: Final = {"Pod", "PersistentVolume"}
+"""The API server accepts their status only after creation."""
+TERMINATING_GRACE_S: Final = 3600
+"""Keeps a deleted pod terminating for the whole test."""
 
 
 def key(body: Mapping[str, Any]) -> str:
@@ -53,7 +51,7 @@ def key(body: Mapping[str, Any]) -> str:
     return f"{_namespace(body)}/{body['metadata']['name']}"
 
 
-def place(kind: str, namespace: str = "") -> str:
+def collection_path(kind: str, namespace: str = "") -> str:
     """The path of a collection."""
     if kind in CLUSTER_WIDE:
         return CLUSTER_WIDE[kind]
@@ -61,26 +59,26 @@ def place(kind: str, namespace: str = "") -> str:
     return f"{group}/namespaces/{namespace}/{plural}"
 
 
-def own_claims(pod: JSON) -> Iterator[tuple[str, JSON]]:
-    """The claims of a pod's ephemeral volumes: their names, and what they are made after."""
+def ephemeral_claims(pod: JSON) -> Iterator[tuple[str, JSON]]:
+    """Yield the name and template of each of a pod's ephemeral volume claims."""
     for volume in pod["spec"].get("volumes", ()):
         if "ephemeral" in volume:
             template = volume["ephemeral"]["volumeClaimTemplate"]
             yield f"{pod['metadata']['name']}-{volume['name']}", template
 
 
-def wanted(body: JSON) -> JSON:
-    """The object as one would create it."""
+def create_request(body: JSON) -> JSON:
+    """Return the object as it would be sent in a create request."""
     metadata = body["metadata"]
-    kept = {word: metadata[word] for word in KEPT if word in metadata}
+    kept = {field: metadata[field] for field in CLIENT_METADATA if field in metadata}
     if body["kind"] in NAMESPACED:
         kept["namespace"] = _namespace(body)
-    told = {word: body[word] for word in body if word not in {"metadata", "status"}}
+    fields = {field: body[field] for field in body if field not in {"metadata", "status"}}
     if body["kind"] == "Node":
-        told["status"] = body.get("status", {})
+        fields["status"] = body.get("status", {})
     if body["kind"] == "Pod":
-        told["spec"] = _pod_spec(body["spec"])
-    return {"apiVersion": "v1", **told, "metadata": kept}
+        fields["spec"] = _pod_spec(body["spec"])
+    return {"apiVersion": "v1", **fields, "metadata": kept}
 
 
 def _namespace(body: Mapping[str, Any]) -> str:
@@ -89,110 +87,124 @@ def _namespace(body: Mapping[str, Any]) -> str:
 
 
 def _pod_spec(spec: JSON) -> JSON:
-    """Names, images and container ports are demanded, and nobody looks at them."""
+    """Fill in the required names, images and container ports."""
     filled = {"containers": [{}], **spec}
     for field in ("initContainers", "containers"):
         if field in filled:
-            filled[field] = [_container(f"{field[0]}{at}", c) for at, c in enumerate(filled[field])]
+            filled[field] = [
+                _container(f"{field[0]}{index}", c) for index, c in enumerate(filled[field])
+            ]
     return filled
 
 
-def _container(name: str, given: JSON) -> JSON:
-    ports = [{"containerPort": one.get("hostPort", 1), **one} for one in given.get("ports", ())]
-    return {"image": "none", **given, "name": given.get("name") or name, "ports": ports}
+def _container(name: str, container: JSON) -> JSON:
+    ports = [
+        {"containerPort": port.get("hostPort", 1), **port} for port in container.get("ports", ())
+    ]
+    return {"image": "none", **container, "name": container.get("name") or name, "ports": ports}
 
 
 class HollowCluster:
-    """What is on the API server for one trial."""
+    """The objects on the API server for one test case."""
 
-    def __init__(self, rest: Rest) -> None:
+    def __init__(self, rest: RawClient) -> None:
         self._rest = rest
-        self._used: set[str] = set()
-        self._claims: dict[str, JSON] = {}
-        self._taken: set[str] = set()
+        self._collections: set[str] = set()
+        self._deferred_claims: dict[str, JSON] = {}
+        self._conflicting_claims: set[str] = set()
 
-    async def furnish(self, objects: Iterable[JSON], coming: Iterable[JSON] = ()) -> None:
-        """Create them all, in no order, but namespaces first; these need not be told.
+    async def populate(self, objects: Iterable[JSON], incoming: Iterable[JSON] = ()) -> None:
+        """Create the objects, namespaces first; missing namespaces are added.
 
-        Claims of the volumes of a pod's own are kept until it comes; what is only called like one
-        is there before.
+        A pod's ephemeral PVC is deferred until the pod is created. An unrelated PVC of the same
+        name is created up front.
         """
-        known = [body for body in objects if body["kind"] in {*CLUSTER_WIDE, *NAMESPACED}]
-        spaces = {body["metadata"]["name"]: body for body in known if body["kind"] == "Namespace"}
-        coming = tuple(coming)
-        inside = [*(body for body in known if body["kind"] in NAMESPACED), *coming]
-        for name in sorted({_namespace(body) for body in inside}):
-            spaces.setdefault(name, {"kind": "Namespace", "metadata": {"name": name}})
-        await _all(self._space(body) for body in spaces.values())
-        pods = [*(body for body in known if body["kind"] == "Pod"), *coming]
-        claims = {key(body): body for body in known if body["kind"] == "PersistentVolumeClaim"}
-        called = [
+        supported = [body for body in objects if body["kind"] in {*CLUSTER_WIDE, *NAMESPACED}]
+        namespaces = {
+            body["metadata"]["name"]: body for body in supported if body["kind"] == "Namespace"
+        }
+        incoming = tuple(incoming)
+        namespaced = [*(body for body in supported if body["kind"] in NAMESPACED), *incoming]
+        for name in sorted({_namespace(body) for body in namespaced}):
+            namespaces.setdefault(name, {"kind": "Namespace", "metadata": {"name": name}})
+        await _gather_all(self._ensure_namespace(body) for body in namespaces.values())
+        pods = [*(body for body in supported if body["kind"] == "Pod"), *incoming]
+        claims = {key(body): body for body in supported if body["kind"] == "PersistentVolumeClaim"}
+        name_matches = [
             (name, pod)
             for pod in pods
-            for own, _ in own_claims(pod)
-            if (name := f"{_namespace(pod)}/{own}") in claims
+            for claim_name, _ in ephemeral_claims(pod)
+            if (name := f"{_namespace(pod)}/{claim_name}") in claims
         ]
-        self._claims = {
-            name: claims[name] for name, pod in called if reading.is_made_for(claims[name], pod)
+        self._deferred_claims = {
+            name: claims[name]
+            for name, pod in name_matches
+            if reading.is_controlled_by(claims[name], pod)
         }
-        self._taken = {name for name, _ in called} - self._claims.keys()
-        await _all(
+        self._conflicting_claims = {name for name, _ in name_matches} - self._deferred_claims.keys()
+        await _gather_all(
             self.create(body)
-            for body in known
+            for body in supported
             if body["kind"] != "Namespace"
-            and not (body["kind"] == "PersistentVolumeClaim" and key(body) in self._claims)
+            and not (body["kind"] == "PersistentVolumeClaim" and key(body) in self._deferred_claims)
         )
 
     async def create(self, body: JSON, owner: JSON | None = None) -> JSON:
-        """Create one, its status and, for a pod, its own claims with it; the answer has its uid."""
+        """Create an object with its status and ephemeral PVCs; return the server's copy."""
         kind, namespace = body["kind"], _namespace(body)
-        collection = place(kind, namespace)
-        self._used.add(collection)
-        asked = wanted(body)
+        collection = collection_path(kind, namespace)
+        self._collections.add(collection)
+        request = create_request(body)
         if owner is not None:
-            asked["metadata"]["ownerReferences"] = [owner]
-        made = await self._rest.post(collection, asked)
-        here = f"{collection}/{body['metadata']['name']}"
-        if kind in TOLD_LATER and body.get("status"):
-            made = await self._rest.patch(f"{here}/status", {"status": body["status"]})
+            request["metadata"]["ownerReferences"] = [owner]
+        created = await self._rest.post(collection, request)
+        path = f"{collection}/{body['metadata']['name']}"
+        if kind in KINDS_WITH_STATUS and body.get("status"):
+            created = await self._rest.patch(f"{path}/status", {"status": body["status"]})
         if kind == "Pod":
-            await self._make_own_claims(body, made["metadata"]["uid"])
+            await self._create_ephemeral_claims(body, created["metadata"]["uid"])
         if body["metadata"].get("deletionTimestamp"):
-            await self._rest.delete(here, grace_s=ENDING_GRACE_S)
-        return made
+            await self._rest.delete(path, grace_s=TERMINATING_GRACE_S)
+        return created
 
     async def remove(self, body: JSON) -> None:
-        """Delete one, at once."""
-        collection = place(body["kind"], _namespace(body))
+        """Delete one object immediately."""
+        collection = collection_path(body["kind"], _namespace(body))
         await self._rest.delete(f"{collection}/{body['metadata']['name']}")
 
     async def clear(self) -> None:
-        """Delete everything, at once and in no order: nobody is looking."""
-        await _all(self._rest.delete(collection) for collection in sorted(self._used))
-        self._used.clear()
+        """Delete all objects immediately."""
+        await _gather_all(self._rest.delete(collection) for collection in sorted(self._collections))
+        self._collections.clear()
 
-    async def _space(self, body: JSON) -> None:
-        """Namespaces stay behind, empty, as their end takes a controller; only labels change."""
+    async def _ensure_namespace(self, body: JSON) -> None:
+        """Create or relabel a namespace. Namespaces are reused, since no controller finalizes
+        them.
+        """
         try:
-            await self._rest.post(place("Namespace"), wanted(body))
-        except Refused as refused:
-            if refused.status != HTTPStatus.CONFLICT:
+            await self._rest.post(collection_path("Namespace"), create_request(body))
+        except RequestError as error:
+            if error.status != HTTPStatus.CONFLICT:
                 raise
             name = body["metadata"]["name"]
-            await self._rest.put(f"{place('Namespace')}/{name}", wanted(body))
+            await self._rest.put(f"{collection_path('Namespace')}/{name}", create_request(body))
 
-    async def _make_own_claims(self, pod: JSON, uid: str) -> None:
+    async def _create_ephemeral_claims(self, pod: JSON, uid: str) -> None:
         owner = {"apiVersion": "v1", "kind": "Pod", "name": pod["metadata"]["name"], "uid": uid}
-        for name, template in own_claims(pod):
+        for name, template in ephemeral_claims(pod):
             metadata = {"name": name, "namespace": _namespace(pod)}
-            made = {"kind": "PersistentVolumeClaim", "metadata": metadata, "spec": template["spec"]}
-            if key(made) not in self._taken:
-                claim = self._claims.get(key(made), made)
+            default_claim = {
+                "kind": "PersistentVolumeClaim",
+                "metadata": metadata,
+                "spec": template["spec"],
+            }
+            if key(default_claim) not in self._conflicting_claims:
+                claim = self._deferred_claims.get(key(default_claim), default_claim)
                 await self.create(claim, {**owner, "controller": True})
 
 
-async def _all(requests: Iterable[Awaitable[object]]) -> None:
-    """When this returns, none of them is still under way."""
-    for answer in await asyncio.gather(*requests, return_exceptions=True):
-        if isinstance(answer, BaseException):
-            raise answer
+async def _gather_all(requests: Iterable[Awaitable[object]]) -> None:
+    """Wait for all requests, then raise the first error."""
+    for result in await asyncio.gather(*requests, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result

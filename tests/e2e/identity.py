@@ -1,4 +1,4 @@
-"""A client with a kubeconfig of its own, and whom the API server takes it for."""
+"""Builds a client from a kubeconfig, and queries the identity that the server sees."""
 
 import json
 import random
@@ -10,14 +10,14 @@ from typing import Any
 from tests.controlplane import ControlPlane
 from unmoor.kube import config
 from unmoor.kube.client import KubeApi
-from unmoor.kube.request import Request
+from unmoor.kube.request import ApiRequest
 from unmoor.model.moment import Moment
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Clock
 
 
-class LaterClock(SystemClock):
-    """Ours, and ahead by as much as a test says."""
+class OffsetClock(SystemClock):
+    """The system clock, ahead by ``ahead_s``."""
 
     ahead_s = 0.0
 
@@ -27,7 +27,7 @@ class LaterClock(SystemClock):
         return Moment(wall=now.wall + ahead, mono=now.mono + self.ahead_s)
 
 
-def client_of(
+def make_client(
     plane: ControlPlane,
     file: Path,
     user: Mapping[str, Any],
@@ -35,30 +35,30 @@ def client_of(
     environ: Mapping[str, str] = {},
     **cluster: Any,
 ) -> KubeApi:
-    where = {"server": plane.url, "certificate-authority": str(plane.ca_file)} | cluster
+    cluster_entry = {"server": plane.url, "certificate-authority": str(plane.ca_file)} | cluster
     content = {
-        "clusters": [{"name": "real", "cluster": where}],
+        "clusters": [{"name": "real", "cluster": cluster_entry}],
         "users": [{"name": "us", "user": dict(user)}],
         "contexts": [{"name": "real", "context": {"cluster": "real", "user": "us"}}],
         "current-context": "real",
     }
     file.write_text(json.dumps(content))
-    found = config.load(path=str(file), environ=environ)
-    return KubeApi(found, clock=clock, random=random.Random(1))
+    rest_config = config.load(path=str(file), environ=environ)
+    return KubeApi(rest_config, clock=clock, random=random.Random(1))
 
 
-async def who(api: KubeApi) -> dict[str, Any]:
-    """Whom the server takes us for."""
+async def get_user_info(api: KubeApi) -> dict[str, Any]:
+    """Return the user info of a SelfSubjectReview."""
     review = {"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}
-    request = Request(
+    request = ApiRequest(
         method="POST",
         path="/apis/authentication.k8s.io/v1/selfsubjectreviews",
         body=json.dumps(review).encode(),
     )
-    answer: dict[str, Any] = (await api._json(request))["status"]["userInfo"]
-    return answer
+    user_info: dict[str, Any] = (await api._request_json(request))["status"]["userInfo"]
+    return user_info
 
 
-async def name(api: KubeApi) -> str:
-    username: str = (await who(api))["username"]
+async def get_username(api: KubeApi) -> str:
+    username: str = (await get_user_info(api))["username"]
     return username

@@ -1,7 +1,7 @@
-"""The real kubectl, run line by line, and what of its answers two clusters must have in common.
+"""Runs the real kubectl line by line, and normalizes its output for comparison.
 
-A script says what to run; what was answered is kept without what may differ: names that were drawn,
-times, ages, versions, addresses, and what the embedded cluster says that it does not have.
+Generated names, times, ages, versions, addresses and features that the simulated cluster lacks are
+masked.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, NamedTuple
 
-PATIENCE_S = 30.0
-LOOK_AGAIN_S = 0.1
+TIMEOUT_S = 30.0
+POLL_INTERVAL_S = 0.1
 EDITOR = "sed -i s/before/after/"
-_DRAWN = "[bcdfghjklmnpqrstvwxz2456789]"
-_SET = rf"(?:[0-9a-f]{{10}}|{_DRAWN}{{7,10}})"
-_MAY_DIFFER: tuple[tuple[str, str], ...] = (
-    # There are no service accounts.
+_RANDOM_CHAR = "[bcdfghjklmnpqrstvwxz2456789]"
+_TEMPLATE_HASH = rf"(?:[0-9a-f]{{10}}|{_RANDOM_CHAR}{{7,10}})"
+_MASKS: tuple[tuple[str, str], ...] = (
+    # The simulated cluster has no service accounts.
     (r"^ *serviceAccount(Name)?: default\n", ""),
     (r"^Service Account: .*\n", ""),
-    # Nobody tells kubelets how long to remember secrets.
+    # It has no TTL controller.
     (r"^ *node\.alpha\.kubernetes\.io/ttl: .*\n", ""),
-    # A client says this when it ends a watch that it has just begun, or could not begin in time.
+    # client-go logs these for a watch that ends just after it starts, or starts too late.
     (r"^I\d{4} .*very short watch.*\n", ""),
     (r"^E\d{4} .*Failed to watch.*context deadline exceeded.*\n", ""),
     (r"^W\d{4} \S+ +\d+ ", "LOGGED "),
@@ -43,37 +43,37 @@ _MAY_DIFFER: tuple[tuple[str, str], ...] = (
     (r"--port=\d+", "--port=PORT"),
     (r"/tmp/(LIVE|MERGED)-\d+", r"/tmp/\1"),
     (r"kubectl-edit-\d+", "kubectl-edit"),
-    (rf"\b([a-z]+)-{_SET}-(?:\d+|{_DRAWN}{{5}})\b", r"\1-SET-POD"),
-    (rf"\b([a-z]+)-{_SET}\b", r"\1-SET"),
-    (rf"\bagent-(?:[a-z]+-\w+|{_DRAWN}{{5}})\b", "agent-POD"),
-    (rf"\b(sum|orphan|made)-(?:\d|{_DRAWN}{{5}})\b", r"\1-POD"),
-    (rf"pod-template-hash([=:] ?){_SET}", r"pod-template-hash\1SET"),
+    (rf"\b([a-z]+)-{_TEMPLATE_HASH}-(?:\d+|{_RANDOM_CHAR}{{5}})\b", r"\1-SET-POD"),
+    (rf"\b([a-z]+)-{_TEMPLATE_HASH}\b", r"\1-SET"),
+    (rf"\bagent-(?:[a-z]+-\w+|{_RANDOM_CHAR}{{5}})\b", "agent-POD"),
+    (rf"\b(sum|orphan|made)-(?:\d|{_RANDOM_CHAR}{{5}})\b", r"\1-POD"),
+    (rf"pod-template-hash([=:] ?){_TEMPLATE_HASH}", r"pod-template-hash\1SET"),
     (r"Resource Version:\s+\d+", "Resource Version: VERSION"),
     (r'("?resourceVersion"?: ")\d+"', r'\1VERSION"'),
     (r"(?<![\w.:-])(\d+[smhd]){1,2}(?![\w.:-])", "AGE"),
     (r"(?<=\S)[ \t]{2,}", "  "),
-    (r"^[ \t]{9,}", " " * 9),  # Columns are as wide as what stands in them.
+    (r"^[ \t]{9,}", " " * 9),  # Column widths depend on the content.
     (r"[ \t]+$", ""),
 )
 
 
-class Said(NamedTuple):
-    """What one command answered. ``is_part``: the real cluster may have more lines."""
+class KubectlResult(NamedTuple):
+    """The result of one command. With ``is_subset``, the real cluster may have more lines."""
 
     command: str
     code: int
     out: str
     err: str
-    is_part: bool = False
+    is_subset: bool = False
 
     @property
     def verb(self) -> str:
-        """The first word."""
+        """The kubectl subcommand."""
         return self.command.split()[0]
 
 
 class Kubectl:
-    """Runs commands in one namespace and keeps what they said."""
+    """Runs commands in one namespace and records their results."""
 
     def __init__(self, binary: Path, kubeconfig: Path, namespace: str) -> None:
         self._binary, self._namespace = binary, namespace
@@ -83,94 +83,98 @@ class Kubectl:
             "HOME": str(self._directory),
             "PATH": os.defpath,
         }
-        self.said: list[Said] = []
+        self.results: list[KubectlResult] = []
 
     def write(self, name: str, content: str) -> None:
-        """A file where the commands run."""
+        """Write a file in kubectl's working directory."""
         (self._directory / name).write_text(content)
 
     async def __call__(
         self,
         lines: str,
         *,
-        given: str = "",
-        shuffled: bool = False,
-        is_part: bool = False,
+        stdin: str = "",
+        unordered: bool = False,
+        is_subset: bool = False,
         only: str = "",
-        but: str = "",
+        exclude: str = "",
     ) -> None:
-        """Run each line and keep what it said. ``given``: standard input.
+        """Run each line and record its result.
 
-        ``shuffled``: the same lines in any order, however often, and so what each of them lists.
-        ``only`` and ``but``: which lines are kept, and which are not.
+        ``unordered`` ignores the order and repetition of lines, and the order within lists.
+        ``only`` and ``exclude`` are patterns that select the lines to keep.
         """
         for line in lines.strip().splitlines():
-            found = await self.quietly(line.strip(), given=given)
-            out, err = plain(found.out), plain(found.err)
-            if shuffled:
-                out, err = _in_order(out), _in_order(err)
+            result = await self.run(line.strip(), stdin=stdin)
+            out, err = normalize(result.out), normalize(result.err)
+            if unordered:
+                out, err = _sort_output(out), _sort_output(err)
             kept = [
-                one
-                for one in out.splitlines()
-                if re.search(only, one) and not (but and re.search(but, one))
+                entry
+                for entry in out.splitlines()
+                if re.search(only, entry) and not (exclude and re.search(exclude, entry))
             ]
             out = "\n".join(kept)
-            self.said.append(Said(found.command, found.code, out, err, is_part))
+            self.results.append(KubectlResult(result.command, result.code, out, err, is_subset))
 
-    async def quietly(self, line: str, *, given: str = "", editor: str = EDITOR) -> Said:
-        """Run without keeping anything."""
+    async def run(self, line: str, *, stdin: str = "", editor: str = EDITOR) -> KubectlResult:
+        """Run a command without recording it."""
         async with self._running(line, stdin=PIPE, stderr=PIPE, editor=editor) as process:
-            out, err = await process.communicate(given.encode())
-        return Said(line, process.returncode or 0, out.decode(), err.decode())
+            out, err = await process.communicate(stdin.encode())
+        return KubectlResult(line, process.returncode or 0, out.decode(), err.decode())
 
-    async def during(self, line: str, sign: str, then: str) -> None:
-        """Run a command that waits; once it has asked for this, run another; keep the first."""
+    async def record_while(self, line: str, request: str, action: str) -> None:
+        """Record a blocking command, running ``action`` once it has sent ``request``."""
         async with self._running(f"{line} -v=6", stderr=PIPE) as process:
             assert process.stderr is not None
-            while sign not in (read := (await process.stderr.readline()).decode()):
-                assert read, f"{line} never asked for {sign}"
-            await self.quietly(then)
+            while request not in (output_line := (await process.stderr.readline()).decode()):
+                assert output_line, f"{line} never asked for {request}"
+            await self.run(action)
             out, _ = await process.communicate()
-        self.said.append(Said(line, process.returncode or 0, plain(out.decode()), ""))
+        self.results.append(
+            KubectlResult(line, process.returncode or 0, normalize(out.decode()), "")
+        )
 
-    async def edited(self, line: str, editor: str) -> None:
-        """Run ``edit`` with another editor and keep what it said."""
-        found = await self.quietly(line, editor=editor)
-        self.said.append(Said(line, found.code, plain(found.out), plain(found.err)))
+    async def record_edit(self, line: str, editor: str) -> None:
+        """Record an ``edit`` with a custom editor."""
+        result = await self.run(line, editor=editor)
+        self.results.append(
+            KubectlResult(line, result.code, normalize(result.out), normalize(result.err))
+        )
 
-    async def shows(self, line: str, *drop: str) -> None:
-        """Run a command that prints JSON; keep it without what may differ or is dropped."""
-        found = await self.quietly(line)
-        assert found.code == 0, found
-        shown = _without(json.loads(found.out), drop)
-        out = plain(json.dumps(shown, indent=1, sort_keys=True))
-        self.said.append(Said(line, found.code, out, plain(found.err)))
+    async def record_json(self, line: str, *drop: str) -> None:
+        """Record a command's JSON output, normalized and without the fields in ``drop``."""
+        result = await self.run(line)
+        assert result.code == 0, result
+        shown = _without(json.loads(result.out), drop)
+        out = normalize(json.dumps(shown, indent=1, sort_keys=True))
+        self.results.append(KubectlResult(line, result.code, out, normalize(result.err)))
 
-    async def until(self, wanted: str, line: str) -> None:
-        """Repeat a command, without keeping it, until it prints this."""
-        found = await self.quietly(line)
+    async def wait_for_output(self, expected: str, line: str) -> None:
+        """Repeat a command, unrecorded, until it prints ``expected``."""
+        result = await self.run(line)
         try:
-            async with asyncio.timeout(PATIENCE_S):
-                while wanted not in found.out:
-                    await asyncio.sleep(LOOK_AGAIN_S)
-                    found = await self.quietly(line)
+            async with asyncio.timeout(TIMEOUT_S):
+                while expected not in result.out:
+                    await asyncio.sleep(POLL_INTERVAL_S)
+                    result = await self.run(line)
         except TimeoutError:
-            raise AssertionError(f"never said {wanted!r}: {found}") from None
+            raise AssertionError(f"never said {expected!r}: {result}") from None
 
     async def follow(
-        self, line: str, *, lines: int, then: Callable[[], Awaitable[Any]], after: int = 2
+        self, line: str, *, lines: int, action: Callable[[], Awaitable[Any]], after: int = 2
     ) -> None:
-        """Run a command that goes on; ``after`` some lines ``then`` happens; keep some lines."""
-        heard: list[str] = []
+        """Record ``lines`` lines of a streaming command; run ``action`` after ``after`` lines."""
+        output: list[str] = []
         async with self._running(line) as process:
             assert process.stdout is not None
-            while len(heard) < lines:
-                read = (await process.stdout.readline()).decode()
-                assert read, heard
-                heard.append(plain(read))
-                if len(heard) == after:
-                    await then()
-        self.said.append(Said(plain(line), 0, "\n".join(heard), ""))
+            while len(output) < lines:
+                output_line = (await process.stdout.readline()).decode()
+                assert output_line, output
+                output.append(normalize(output_line))
+                if len(output) == after:
+                    await action()
+        self.results.append(KubectlResult(normalize(line), 0, "\n".join(output), ""))
 
     @contextlib.asynccontextmanager
     async def _running(
@@ -181,7 +185,7 @@ class Kubectl:
         stderr: int | None = None,
         editor: str = EDITOR,
     ) -> AsyncIterator[Process]:
-        """A command, as long as patience lasts; it does not run on afterwards."""
+        """Start kubectl with a timeout, and kill it when the block exits."""
         process = await asyncio.create_subprocess_exec(
             str(self._binary),
             f"--namespace={self._namespace}",
@@ -193,7 +197,7 @@ class Kubectl:
             env={**self._environ, "KUBE_EDITOR": editor},
         )
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 yield process
         finally:
             if process.returncode is None:
@@ -201,40 +205,42 @@ class Kubectl:
                 await process.wait()
 
 
-def plain(text: str) -> str:
-    """Text without what may differ from one cluster to another."""
-    for pattern, instead in _MAY_DIFFER:
-        text = re.sub(pattern, instead, text, flags=re.MULTILINE)
+def normalize(text: str) -> str:
+    """Mask everything that may differ between clusters."""
+    for pattern, replacement in _MASKS:
+        text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
     return text.strip()
 
 
-def differences(ours: list[Said], theirs: list[Said]) -> str:
-    """Every command that was answered differently, and how; "" when none was."""
-    found = []
-    for mine, real in zip(ours, theirs, strict=True):
-        if mine.is_part:
-            known = set(mine.out.splitlines())
-            kept = "\n".join(one for one in real.out.splitlines() if one in known)
+def diff_results(embedded: list[KubectlResult], real_results: list[KubectlResult]) -> str:
+    """Return a diff of the commands whose results differ, or ""."""
+    report = []
+    for simulated, real in zip(embedded, real_results, strict=True):
+        if simulated.is_subset:
+            expected_lines = set(simulated.out.splitlines())
+            kept = "\n".join(entry for entry in real.out.splitlines() if entry in expected_lines)
             real = real._replace(out=kept)  # noqa: PLW2901
-        if mine != real:
-            told = difflib.unified_diff(_told(mine), _told(real), "embedded", "real", lineterm="")
-            found += [f"kubectl {mine.command}", *told, ""]
-    return "\n".join(found)
+        if simulated != real:
+            diff = difflib.unified_diff(
+                _result_lines(simulated), _result_lines(real), "embedded", "real", lineterm=""
+            )
+            report += [f"kubectl {simulated.command}", *diff, ""]
+    return "\n".join(report)
 
 
-def _told(said: Said) -> list[str]:
-    return [f"exit {said.code}", *said.out.splitlines(), *said.err.splitlines()]
+def _result_lines(result: KubectlResult) -> list[str]:
+    return [f"exit {result.code}", *result.out.splitlines(), *result.err.splitlines()]
 
 
-def _in_order(text: str) -> str:
-    """Without an order of lines, nor of what they list: kubectl goes through maps."""
-    lines = [re.split("; |, |[][]", one.removeprefix("Warning: ")) for one in text.splitlines()]
+def _sort_output(text: str) -> str:
+    """Sort lines and the lists in them, since kubectl iterates over Go maps."""
+    lines = [re.split("; |, |[][]", entry.removeprefix("Warning: ")) for entry in text.splitlines()]
     return "\n".join(sorted({"; ".join(sorted(parts)) for parts in lines}))
 
 
 def _without(value: Any, names: tuple[str, ...]) -> Any:
     if isinstance(value, list):
-        return [_without(one, names) for one in value]
+        return [_without(entry, names) for entry in value]
     if isinstance(value, dict):
-        return {key: _without(one, names) for key, one in value.items() if key not in names}
+        return {key: _without(entry, names) for key, entry in value.items() if key not in names}
     return value

@@ -1,9 +1,9 @@
-"""One non-graceful shutdown scenario, for our actors and for a real controller manager.
+"""One non-graceful shutdown scenario, for the simulated and the real controller manager.
 
-Each case has a StatefulSet of one pod with a volume, its node, a spare node, and a witness: a pod
-whose finalizer keeps visible what was written to it before its deletion. Kubelets and attacher are
-ours on both sides. The real run waits out the 6 minutes, so it is a process of its own with its own
-control plane (``python -m tests.e2e.non_graceful DIRECTORY``), which ends when its input closes.
+Each case has a one-pod StatefulSet with a volume, its node, a spare node, and a "witness" pod whose
+finalizer preserves the status written before its deletion. Both sides use the simulated kubelets
+and attacher. The real run waits out the 6-minute detach timeout, so it runs as its own process with
+its own control plane, and exits when its stdin closes.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from unmoor.kube import config
 from unmoor.kube.client import KubeApi
 from unmoor.lifecycle.effects import Publish
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON, condition_of
+from unmoor.model.base import JSON, find_condition
 from unmoor.model.crds import all_crds
 from unmoor.model.snapshot import View
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim import manifests, virtual
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.attacher import Attacher
-from unmoor.sim.actors.cast import controllers
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.attacher import CsiAttacher
+from unmoor.sim.actors.cast import control_plane_controllers
 from unmoor.sim.actors.kubelet import HollowKubelets
 
 TAINTED = {
@@ -52,137 +52,161 @@ DELETED = ("no-schedule-deleted", "tolerating-deleted", "stuck", "healthy")
 POLL_S = 1.0
 THRESHOLD = 20
 STILL_ATTACHED_S = 330.0
-PATIENCE_S = 180
-HOLD = ["example.com/hold"]
+CHECKPOINT_TIMEOUT_S = 180
+FINALIZERS = ["example.com/hold"]
 
 
-async def _set_up(stage: Stage, case: str) -> None:
-    await storage.add_node(stage.api, case, case=case)
-    await storage.add_volume(stage.api, case, f"data-{case}-0")
+async def _set_up(context: ControllerContext, case: str) -> None:
+    await storage.add_node(context.api, case, case=case)
+    await storage.add_volume(context.api, case, f"data-{case}-0")
     keys = [names.UNREACHABLE, *([names.OUT_OF_SERVICE] if "tolerating" in case else [])]
     tolerations = [{"key": key, "operator": "Exists", "effect": "NoExecute"} for key in keys]
-    pod = manifests.template(case, {}, nodeSelector={"case": case}, tolerations=tolerations)
-    await stage.api.create(*manifests.stateful_set(case, "default", 1, pod))
+    pod = manifests.pod_template(case, {}, nodeSelector={"case": case}, tolerations=tolerations)
+    await context.api.create(*manifests.stateful_set(case, "default", 1, pod))
     spec = manifests.pod_spec(nodeName=case, tolerations=tolerations)
-    await stage.api.create(*manifests.pod(f"{case}-witness", "default", spec, finalizers=HOLD))
+    await context.api.create(
+        *manifests.bare_pod(f"{case}-witness", "default", spec, finalizers=FINALIZERS)
+    )
 
 
 async def scenario(kubelets: HollowKubelets) -> AsyncIterator[tuple[str, float]]:
-    """Act, and yield each checkpoint with the seconds that our actors get to reach it."""
-    stage, api = kubelets.stage, kubelets.api
+    """Run the steps; yield each checkpoint and the seconds that the simulation needs for it."""
+    context, api = kubelets.ctx, kubelets.api
 
     async def delete(pod: str, grace_s: int | None = None) -> None:
         await api.delete(kinds.PODS.ref(pod, "default"), DeleteOptions(grace_s=grace_s))
 
     for case in CASES:
-        await _set_up(stage, case)
+        await _set_up(context, case)
     yield "running", 30
     for case in CASES:
         await storage.add_node(api, f"{case}-spare", case=case)
         await api.patch(kinds.NODES.ref(case), {"spec": {"unschedulable": True}})
     for case in DEAD:
         kubelets.crash(case, storage.FOREVER_S)
-    began = stage.clock.now().mono
+    started_s = context.clock.now().mono
     await delete("timeout-0", 0)
     await api.delete(kinds.NODES.ref("orphan"), DeleteOptions())
     for case in DELETED:
         await delete(f"{case}-0")
         await delete(f"{case}-witness")
-    nowhere = manifests.pod_spec(schedulerName="nobody")
-    await api.create(*manifests.pod("unscheduled", "default", nowhere, finalizers=HOLD))
+    unscheduled_spec = manifests.pod_spec(schedulerName="nobody")
+    await api.create(
+        *manifests.bare_pod("unscheduled", "default", unscheduled_spec, finalizers=FINALIZERS)
+    )
     await delete("unscheduled")
     yield "lost", 90
     for case, effect in TAINTED.items():
         await storage.set_taint(api, case, effect)
     yield "tainted", 60
-    await stage.clock.sleep(max(began + STILL_ATTACHED_S - stage.clock.now().mono, 0))
+    await context.clock.sleep(max(started_s + STILL_ATTACHED_S - context.clock.now().mono, 0))
     yield "before the timeout", 0
     yield "after the timeout", 120
     for case in DEAD:
         kubelets.crash(case, 0)
     yield "returned", 60
-    for pod in stage.store.sorted(kinds.PODS):
-        await api.patch(kinds.ref_of(pod), {"metadata": {"finalizers": None}})
+    for pod in context.store.sorted(kinds.PODS):
+        await api.patch(kinds.object_ref(pod), {"metadata": {"finalizers": None}})
     for number in range(THRESHOLD + 3):
-        ref, body = manifests.pod(f"done-{number:02}", "default", nowhere)
+        ref, body = manifests.bare_pod(f"done-{number:02}", "default", unscheduled_spec)
         await api.create(ref, body)
         status = {"phase": "Failed", "reason": "Evicted" if number == 10 else "Error"}
         await api.patch(ref, {"status": status}, subresource="status")
     yield "over the threshold", 30
 
 
-def objects(view: View) -> JSON:
-    """What is compared of each pod, node and VolumeAttachment."""
-    found: JSON = {}
+def summarize_objects(view: View) -> JSON:
+    """Return the compared fields of each pod, node and VolumeAttachment."""
+    summary: JSON = {}
     for pod in view.sorted(kinds.PODS):
-        found[f"pod/{pod.name}"] = {
+        summary[f"pod/{pod.name}"] = {
             "node": pod.node_name,
             "status": (pod.status.phase, pod.status.reason, pod.status.message),
             "grace": pod.metadata.deletion_grace_period_seconds,
-            "target": condition_of(pod.status.conditions, "DisruptionTarget"),
+            "target": find_condition(pod.status.conditions, "DisruptionTarget"),
         }
     for node in view.sorted(kinds.NODES):
         status = node.status
-        found[f"node/{node.name}"] = (node.is_ready, status.volumes_in_use, status.volumes_attached)
-    for one in view.sorted(kinds.ATTACHMENTS):
-        found[one.name] = (one.spec, one.status, one.metadata.finalizers, one.is_deleting)
-    return msgspec.json.decode(msgspec.json.encode(found), type=dict)
+        summary[f"node/{node.name}"] = (
+            node.is_ready,
+            status.volumes_in_use,
+            status.volumes_attached,
+        )
+    for attachment in view.sorted(kinds.ATTACHMENTS):
+        summary[attachment.name] = (
+            attachment.spec,
+            attachment.status,
+            attachment.metadata.finalizers,
+            attachment.is_deleting,
+        )
+    return msgspec.json.decode(msgspec.json.encode(summary), type=dict)
 
 
-async def embedded() -> JSON:
-    """Play it with our actors; return the objects at each checkpoint, events and metrics."""
+async def run_embedded() -> JSON:
+    """Run in the simulator; return the objects at each checkpoint, events and metrics."""
     cluster, events, seen = Cluster(), list[Publish](), {}
-    stage = cluster.stage
-    stage.options = ControllerManagerOptions(terminated_pod_gc_threshold=THRESHOLD)
-    stage.tell = events.append
-    kubelets = HollowKubelets(stage, {})
-    async with cluster.playing(kubelets, *controllers(stage, cluster.server.resources)):
-        async for checkpoint, takes_s in scenario(kubelets):
-            await cluster.wait(takes_s)
-            seen[checkpoint] = objects(stage.store)
-    said = [(one.regarding.name, one.reason, one.message) for one in events]
-    return {"objects": seen, "events": said, "metrics": stage.metrics}
+    context = cluster.ctx
+    context.options = ControllerManagerOptions(terminated_pod_gc_threshold=THRESHOLD)
+    context.record_event = events.append
+    kubelets = HollowKubelets(context, {})
+    async with cluster.run_controllers(
+        kubelets, *control_plane_controllers(context, cluster.server.resources)
+    ):
+        async for checkpoint, duration_s in scenario(kubelets):
+            await cluster.wait(duration_s)
+            seen[checkpoint] = summarize_objects(context.store)
+    event_rows = [(event.regarding.name, event.reason, event.message) for event in events]
+    return {"objects": seen, "events": event_rows, "metrics": context.metrics}
 
 
-async def real(plane: ControlPlane, expected: JSON) -> JSON:
-    """The same on a control plane, which gets ``PATIENCE_S`` to agree at each checkpoint."""
+async def run_real(plane: ControlPlane, expected: JSON) -> JSON:
+    """Run on a real control plane, waiting at each checkpoint for the expected objects."""
     clock, seen = SystemClock(), {}
-    access = config.load(path=str(plane.kubeconfig))
-    async with KubeApi(access, clock=clock, random=Random(0)) as api, asyncio.TaskGroup() as tasks:
-        stage = Stage(api, clock, Random(0), at_once=16)
-        kubelets = HollowKubelets(stage, {})
-        cast = tasks.create_task(stage.run([kubelets, Attacher(stage)]))
+    rest_config = config.load(path=str(plane.kubeconfig))
+    async with (
+        KubeApi(rest_config, clock=clock, random=Random(0)) as api,
+        asyncio.TaskGroup() as tasks,
+    ):
+        context = ControllerContext(api, clock, Random(0), workers=16)
+        kubelets = HollowKubelets(context, {})
+        components_task = tasks.create_task(context.run([kubelets, CsiAttacher(context)]))
         async for checkpoint, _ in scenario(kubelets):
-            deadline = clock.now().after(PATIENCE_S)
-            while objects(stage.store) != expected[checkpoint] and clock.now().mono < deadline:
+            deadline = clock.now().after(CHECKPOINT_TIMEOUT_S)
+            while (
+                summarize_objects(context.store) != expected[checkpoint]
+                and clock.now().mono < deadline
+            ):
                 await clock.sleep(POLL_S)
-            seen[checkpoint] = objects(stage.store)
+            seen[checkpoint] = summarize_objects(context.store)
             is_same = seen[checkpoint] == expected[checkpoint]
             sys.stderr.write(f"{clock.now().wall:%X} {checkpoint}: same={is_same}\n")
-        cast.cancel()
+        components_task.cancel()
     events = plane.get("events")["items"]
-    said = [(one["involvedObject"]["name"], one["reason"], one.get("message")) for one in events]
-    return {"objects": seen, "events": said, "metrics": await _metrics(plane)}
+    event_rows = [
+        (event["involvedObject"]["name"], event["reason"], event.get("message")) for event in events
+    ]
+    return {"objects": seen, "events": event_rows, "metrics": await _metrics(plane)}
 
 
 async def _metrics(plane: ControlPlane) -> dict[str, float]:
     url = f"https://127.0.0.1:{plane.ports['kube-controller-manager']}/metrics"
     trust = ssl.create_default_context(cafile=plane.ca_file)
-    async with aiohttp.request("GET", url, ssl=trust, raise_for_status=True) as answer:
-        lines = (await answer.text()).splitlines()
-    series = [one.rsplit(" ", 1) for one in lines if one.startswith(("pod_gc", "attach_detach"))]
+    async with aiohttp.request("GET", url, ssl=trust, raise_for_status=True) as response:
+        lines = (await response.text()).splitlines()
+    series = [line.rsplit(" ", 1) for line in lines if line.startswith(("pod_gc", "attach_detach"))]
     return {name: float(value) for name, value in series if float(value)}
 
 
 async def _until_input_closes(plane: ControlPlane, expected: JSON) -> JSON:
-    asyncio.get_running_loop().add_reader(sys.stdin, os._exit, 1)  # The plane's keeper follows.
-    return await real(plane, expected)
+    # The control plane's supervisor then stops it.
+    asyncio.get_running_loop().add_reader(sys.stdin, os._exit, 1)
+    return await run_real(plane, expected)
 
 
 def main(directory: Path) -> None:
     """Write ``embedded.json`` and ``real.json``."""
-    ours = virtual.run(embedded())
-    (directory / "embedded.json").write_text(json.dumps(ours))
+    embedded_result = virtual.run(run_embedded())
+    (directory / "embedded.json").write_text(json.dumps(embedded_result))
     flags = [
         f"--terminated-pod-gc-threshold={THRESHOLD}",
         "--authorization-always-allow-paths=/healthz,/metrics",
@@ -191,8 +215,8 @@ def main(directory: Path) -> None:
         plane.create(*all_crds())
         plane.kubectl("wait", "--for=condition=Established", "crd", "--all")
         plane.wait_for_service_account()
-        theirs = asyncio.run(_until_input_closes(plane, ours["objects"]))
-    (directory / "real.json").write_text(json.dumps(theirs))
+        real_result = asyncio.run(_until_input_closes(plane, embedded_result["objects"]))
+    (directory / "real.json").write_text(json.dumps(real_result))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""A proxy between a client and an API server that writes down what the client writes."""
+"""A proxy in front of an API server that records a client's writes."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from typing import Any, NamedTuple
 
 import yaml
 
-from tests.chaos.call import Call
+from tests.chaos.call import ProxiedRequest
 from tests.chaos.gateway import HOST, Gateway
-from tests.chaos.troubles import Trouble
+from tests.chaos.troubles import Fault
 
-ABOUT_ITSELF = frozenset({"disruptions", "events", "leases"})
-"""What a process that only observes may write to, by the plural of the kind."""
+OBSERVER_WRITABLE = frozenset({"disruptions", "events", "leases"})
+"""The resources that a controller in observe mode may write."""
 
 
-class Written(NamedTuple):
-    """One request that is no question. ``kind``: the plural, as in the path."""
+class WriteRequest(NamedTuple):
+    """One write request. ``kind`` is the plural resource name from the path."""
 
     method: str
     path: str
@@ -27,62 +27,70 @@ class Written(NamedTuple):
     body: str
 
     @classmethod
-    def of(cls, method: str, path: str, body: bytes) -> Written:
+    def parse(cls, method: str, path: str, body: bytes) -> WriteRequest:
         parts = path.strip("/").split("/")
-        rest = parts[2:] if parts[0] == "api" else parts[3:]
-        if rest[:1] == ["namespaces"] and len(rest) > 2:
-            rest = rest[2:]
-        return cls(method, path, rest[0], (rest[1:2] or [""])[0], body.decode(errors="replace"))
+        resource_path = parts[2:] if parts[0] == "api" else parts[3:]
+        if resource_path[:1] == ["namespaces"] and len(resource_path) > 2:
+            resource_path = resource_path[2:]
+        return cls(
+            method,
+            path,
+            resource_path[0],
+            (resource_path[1:2] or [""])[0],
+            body.decode(errors="replace"),
+        )
 
     @property
-    def is_of_status(self) -> bool:
+    def is_status_update(self) -> bool:
         return self.path.endswith("/status")
 
 
-class _Calm:
-    """Nothing happens to anybody."""
+class _NoFaults:
+    """Injects no faults."""
 
-    def on_connection(self) -> Trouble | None:
+    def on_connection(self) -> Fault | None:
         return None
 
-    def on_read(self, path: str) -> Trouble | None:
+    def on_read(self, path: str) -> Fault | None:
         del path
         return None
 
     on_write = on_watch = on_read
 
 
-class Recorder(Gateway):
-    """``written``: what went through it, but for reads and questions about one's own rights."""
+class RecordingProxy(Gateway):
+    """Records ``writes``, excluding self-subject reviews, and counts ``reads``."""
 
     def __init__(self, kubeconfig: Path) -> None:
         self._config: dict[str, Any] = yaml.safe_load(kubeconfig.read_text())
         self._cluster = self._config["clusters"][0]["cluster"]
-        super().__init__(int(self._cluster["server"].rpartition(":")[2]), self._ca(), _Calm())
-        self.written: list[Written] = []
+        super().__init__(int(self._cluster["server"].rpartition(":")[2]), self._ca(), _NoFaults())
+        self.writes: list[WriteRequest] = []
         self.reads = 0
 
     def _ca(self) -> str:
-        given = self._cluster
-        if "certificate-authority" in given:
-            return Path(given["certificate-authority"]).read_text()
-        return base64.b64decode(given["certificate-authority-data"]).decode()
+        entry = self._cluster
+        if "certificate-authority" in entry:
+            return Path(entry["certificate-authority"]).read_text()
+        return base64.b64decode(entry["certificate-authority-data"]).decode()
 
     def kubeconfig(self, file: Path) -> Path:
-        """The same way in, through this proxy: by token, since it ends TLS itself."""
+        """Write a kubeconfig for this proxy. It needs token auth, since the proxy terminates
+        TLS.
+        """
         cluster = {
             "server": f"https://{HOST}:{self.port}",
-            "certificate-authority-data": base64.b64encode(self.authority.encode()).decode(),
+            "certificate-authority-data": base64.b64encode(self.ca_pem.encode()).decode(),
         }
-        named = self._config["clusters"][0]["name"]
+        cluster_name = self._config["clusters"][0]["name"]
         file.write_text(
-            json.dumps({**self._config, "clusters": [{"name": named, "cluster": cluster}]})
+            json.dumps({**self._config, "clusters": [{"name": cluster_name, "cluster": cluster}]})
         )
         return file
 
-    async def _answered(self, call: Call) -> bool:
+    async def _handle(self, call: ProxiedRequest) -> bool:
         if call.head.method == "GET":
             self.reads += 1
         elif "selfsubject" not in call.path:
-            self.written.append(Written.of(call.head.method, call.path, call.body))
-        return await super()._answered(call)
+            self.writes.append(WriteRequest.parse(call.head.method, call.path, call.body))
+        return await super()._handle(call)

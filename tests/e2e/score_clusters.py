@@ -1,7 +1,7 @@
-"""Small clusters in which much is preferred and little is required, so that scores decide.
+"""Small clusters with many preferences and few requirements, so that scores decide.
 
-A generated cluster is dressed up: nodes get labels that only some have and taints that only say
-"rather not", pods get owners and preferences of every kind, and some are on their way out or done.
+A generated cluster is decorated: nodes get optional labels and PreferNoSchedule taints, and pods
+get owners and every kind of preference. Some pods are terminating or finished.
 """
 
 from __future__ import annotations
@@ -13,12 +13,21 @@ from typing import Final, TypeAlias
 
 import msgspec
 
-from tests.facts.raw import HOSTNAME, PREFERRED, ZONE, ended, expression, leaving, selecting, term
+from tests.facts.raw import (
+    HOSTNAME,
+    PREFERRED,
+    ZONE,
+    as_terminal,
+    as_terminating,
+    expression,
+    selecting,
+    term,
+)
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.model.base import JSON
 from unmoor.sim.clusters.apps import APP, TEAM, TENANT, TIER
 from unmoor.sim.clusters.generator import generate
-from unmoor.sim.clusters.mix import Kind, Mix, hard
+from unmoor.sim.clusters.mix import ClusterFeature, ClusterProfile, hard_profile
 
 RACK: Final = "example.com/rack"
 """A label that only some nodes have."""
@@ -26,91 +35,93 @@ HASH: Final = "pod-template-hash"
 KEYS: Final = (HOSTNAME, ZONE, RACK)
 SOFT: Final = ("example.com/old", "example.com/slow")
 SHARE: Final = 0.25
-"""Of what a generated cluster has of each kind."""
+"""The share of objects that get each kind of constraint."""
 KINDS: Final = (
-    Kind.NODE_SELECTOR,
-    Kind.NODE_AFFINITY,
-    Kind.NODE_PREFERENCE,
-    Kind.TOLERATION,
-    Kind.ZONE_SPREAD,
-    Kind.ZONE_SPREAD_PREFERENCE,
-    Kind.HOST_SPREAD,
-    Kind.SPREAD_LABEL_KEYS,
-    Kind.SPREAD_POLICIES,
-    Kind.AFFINITY,
-    Kind.AFFINITY_OTHER,
-    Kind.AFFINITY_PREFERENCE,
-    Kind.ANTI_AFFINITY,
-    Kind.ANTI_AFFINITY_PREFERENCE,
-    Kind.TERM_NAMESPACE_SELECTOR,
-    Kind.TERM_LABEL_KEYS,
-    Kind.TERM_MISMATCH_KEYS,
-    Kind.INIT_CONTAINER,
-    Kind.SIDECAR,
-    Kind.OVERHEAD,
-    Kind.LIMITS_ONLY,
-    Kind.EXTENDED_RESOURCE,
-    Kind.POD_RESOURCES,
-    Kind.NAKED,
-    Kind.PINNED,
-    Kind.TAINT,
-    Kind.CORDON,
+    ClusterFeature.NODE_SELECTOR,
+    ClusterFeature.NODE_AFFINITY,
+    ClusterFeature.NODE_PREFERENCE,
+    ClusterFeature.TOLERATION,
+    ClusterFeature.ZONE_SPREAD,
+    ClusterFeature.ZONE_SPREAD_PREFERENCE,
+    ClusterFeature.HOST_SPREAD,
+    ClusterFeature.SPREAD_LABEL_KEYS,
+    ClusterFeature.SPREAD_POLICIES,
+    ClusterFeature.AFFINITY,
+    ClusterFeature.AFFINITY_OTHER,
+    ClusterFeature.AFFINITY_PREFERENCE,
+    ClusterFeature.ANTI_AFFINITY,
+    ClusterFeature.ANTI_AFFINITY_PREFERENCE,
+    ClusterFeature.TERM_NAMESPACE_SELECTOR,
+    ClusterFeature.TERM_LABEL_KEYS,
+    ClusterFeature.TERM_MISMATCH_KEYS,
+    ClusterFeature.INIT_CONTAINER,
+    ClusterFeature.SIDECAR,
+    ClusterFeature.OVERHEAD,
+    ClusterFeature.LIMITS_ONLY,
+    ClusterFeature.EXTENDED_RESOURCE,
+    ClusterFeature.POD_RESOURCES,
+    ClusterFeature.BARE_POD,
+    ClusterFeature.PINNED,
+    ClusterFeature.TAINT,
+    ClusterFeature.CORDON,
 )
-"""What may matter for scores. Volumes do not, and nobody would provide them."""
-DRAWN: Final = 9
+"""The constraint kinds that can affect scores. Volumes do not, and have no provisioner here."""
+KINDS_PER_CLUSTER: Final = 9
 Objects: TypeAlias = list[JSON]
 
 
 def cluster(seed: int) -> tuple[Objects, Objects]:
-    """The cluster, bound pods included, and the pods that come to it in this order."""
-    dice = Random(f"scores/{seed}")
-    objects = [json.loads(json.dumps(body)) for _, body in generate(_mix(seed, dice), ec2_types())]
+    """Return the cluster with its bound pods, and the pending pods in order."""
+    rng = Random(f"scores/{seed}")
+    objects = [json.loads(json.dumps(body)) for _, body in generate(_mix(seed, rng), ec2_types())]
     for body in objects:
         if body["kind"] == "Node":
-            _dress_node(body, dice)
+            _decorate_node(body, rng)
     owners = [body for body in objects if body["kind"] == "ReplicaSet"]
-    objects += [_service(body) for body in owners if dice.random() < 0.3]
+    objects += [_service(body) for body in owners if rng.random() < 0.3]
     for body in owners:
-        if dice.random() < 0.3:
+        if rng.random() < 0.3:
             _make_stateful(body, objects)
     pods = [body for body in objects if body["kind"] == "Pod"]
-    for at, body in enumerate(objects):
+    for index, body in enumerate(objects):
         if body["kind"] == "Pod":
-            _dress_pod(body, dice)
+            _decorate_pod(body, rng)
             if body["spec"].get("nodeName"):
-                objects[at] = dice.choices((body, leaving(body), ended(body)), (8, 1, 1))[0]
-    coming = [body for body in pods if not body["spec"].get("nodeName")]
-    return [body for body in objects if body not in coming], coming
+                objects[index] = rng.choices(
+                    (body, as_terminating(body), as_terminal(body)), (8, 1, 1)
+                )[0]
+    incoming = [body for body in pods if not body["spec"].get("nodeName")]
+    return [body for body in objects if body not in incoming], incoming
 
 
-def _mix(seed: int, dice: Random) -> Mix:
-    kinds = dice.sample(KINDS, DRAWN)
+def _mix(seed: int, rng: Random) -> ClusterProfile:
+    kinds = rng.sample(KINDS, KINDS_PER_CLUSTER)
     return msgspec.structs.replace(
-        hard(seed),
-        nodes=dice.randint(3, 9),
-        pods=dice.randint(15, 25),
+        hard_profile(seed),
+        nodes=rng.randint(3, 9),
+        pods=rng.randint(15, 25),
         shares=dict.fromkeys(kinds, SHARE),
-        is_contrary=False,
+        allows_conflicts=False,
         utilisation=0.3,
         pending=0.5,
     )
 
 
-def _dress_node(node: JSON, dice: Random) -> None:
+def _decorate_node(node: JSON, rng: Random) -> None:
     labels = node["metadata"].setdefault("labels", {})
-    if dice.random() < 0.7:
-        labels[RACK] = dice.choice("12")
-    if dice.random() < 0.1:
+    if rng.random() < 0.7:
+        labels[RACK] = rng.choice("12")
+    if rng.random() < 0.1:
         del labels[ZONE]
     for key in SOFT:
-        if dice.random() < 0.2:
-            taint = {"key": key, "value": dice.choice("ab"), "effect": "PreferNoSchedule"}
+        if rng.random() < 0.2:
+            taint = {"key": key, "value": rng.choice("ab"), "effect": "PreferNoSchedule"}
             node["spec"].setdefault("taints", []).append(taint)
 
 
 def _service(owner: JSON) -> JSON:
-    """kube-scheduler spreads by Services, too, but that of an owner's pods changes nothing."""
-    name, namespace = (owner["metadata"][word] for word in ("name", "namespace"))
+    """kube-scheduler also spreads by Service, but one over an owner's pods changes nothing."""
+    name, namespace = (owner["metadata"][field] for field in ("name", "namespace"))
     selector = {APP: owner["spec"]["selector"]["matchLabels"][APP]}
     spec = {"selector": selector, "ports": [{"port": 80}]}
     metadata = {"name": f"s-{name}", "namespace": namespace}
@@ -118,57 +129,61 @@ def _service(owner: JSON) -> JSON:
 
 
 def _make_stateful(owner: JSON, objects: Objects) -> None:
-    """Of a ReplicaSet; generated StatefulSets have volumes."""
+    """Convert a ReplicaSet, since generated StatefulSets have volumes."""
     owner["kind"], owner["spec"]["serviceName"] = "StatefulSet", "none"
     for body in objects:
-        for one in body["metadata"].get("ownerReferences", ()):
-            if one["uid"] == owner["metadata"]["uid"]:
-                one["kind"] = "StatefulSet"
+        for reference in body["metadata"].get("ownerReferences", ()):
+            if reference["uid"] == owner["metadata"]["uid"]:
+                reference["kind"] = "StatefulSet"
 
 
-def _dress_pod(pod: JSON, dice: Random) -> None:
-    for wish in dice.sample(WISHES, dice.choice((0, 0, 1, 1, 2, 3))):
-        wish(pod, dice)
+def _decorate_pod(pod: JSON, rng: Random) -> None:
+    for decorate in rng.sample(DECORATORS, rng.choice((0, 0, 1, 1, 2, 3))):
+        decorate(pod, rng)
 
 
-# ----------------------------------------------------------------------------------- what pods wish
+# Pod decorators
 
 
-def _selector(pod: JSON, dice: Random) -> JSON:
-    """Its own pods, or all of its tier, or one tenant's, or all."""
+def _selector(pod: JSON, rng: Random) -> JSON:
+    """Select the pod's app, tier or tenant, or all pods."""
     labels = pod["metadata"]["labels"]
     own = (APP, TIER, TENANT)
-    chosen = dice.choice(own)
+    chosen = rng.choice(own)
     if chosen not in labels:
-        return dice.choice(({}, selecting(**{TIER: "web"})))
+        return rng.choice(({}, selecting(**{TIER: "web"})))
     return {"matchExpressions": [expression(chosen, "In", labels[chosen], "db")]}
 
 
-def spread(pod: JSON, dice: Random) -> None:
-    """Softly, over what all nodes have or only some; a server refuses a key twice."""
-    given = pod["spec"].setdefault("topologySpreadConstraints", [])
-    soft = {one["topologyKey"] for one in given if one["whenUnsatisfiable"] == "ScheduleAnyway"}
+def add_soft_spread(pod: JSON, rng: Random) -> None:
+    """Add ScheduleAnyway constraints. The API server rejects a repeated key."""
+    constraints = pod["spec"].setdefault("topologySpreadConstraints", [])
+    soft = {
+        constraint["topologyKey"]
+        for constraint in constraints
+        if constraint["whenUnsatisfiable"] == "ScheduleAnyway"
+    }
     keys = [key for key in KEYS if key not in soft]
-    for key in dice.sample(keys, min(len(keys), dice.randint(1, 3))):
-        one: JSON = {
+    for key in rng.sample(keys, min(len(keys), rng.randint(1, 3))):
+        constraint: JSON = {
             "topologyKey": key,
-            "maxSkew": dice.choice((1, 1, 2, 5)),
+            "maxSkew": rng.choice((1, 1, 2, 5)),
             "whenUnsatisfiable": "ScheduleAnyway",
-            "labelSelector": _selector(pod, dice),
+            "labelSelector": _selector(pod, rng),
         }
-        if dice.random() < 0.3:
-            one["nodeAffinityPolicy"] = dice.choice(("Honor", "Ignore"))
-        if dice.random() < 0.3:
-            one["nodeTaintsPolicy"] = dice.choice(("Honor", "Ignore"))
-        if dice.random() < 0.2 and HASH in pod["metadata"]["labels"]:
-            one["matchLabelKeys"] = [HASH]
-        given.append(one)
+        if rng.random() < 0.3:
+            constraint["nodeAffinityPolicy"] = rng.choice(("Honor", "Ignore"))
+        if rng.random() < 0.3:
+            constraint["nodeTaintsPolicy"] = rng.choice(("Honor", "Ignore"))
+        if rng.random() < 0.2 and HASH in pod["metadata"]["labels"]:
+            constraint["matchLabelKeys"] = [HASH]
+        constraints.append(constraint)
 
 
-def company(pod: JSON, dice: Random) -> None:
-    """Near some pods or away from them, of its own namespace or of others."""
-    side = dice.choice(("podAffinity", "podAntiAffinity"))
-    about: JSON = dice.choice(
+def add_preferred_pod_affinity(pod: JSON, rng: Random) -> None:
+    """Add a preferred affinity or anti-affinity term, in the pod's or other namespaces."""
+    side = rng.choice(("podAffinity", "podAntiAffinity"))
+    scope: JSON = rng.choice(
         (
             {},
             {},
@@ -177,19 +192,19 @@ def company(pod: JSON, dice: Random) -> None:
             {"namespaces": ["team-00", "team-01"]},
         )
     )
-    if TENANT in pod["metadata"]["labels"] and dice.random() < 0.3:
-        about = {**about, "mismatchLabelKeys": [TENANT]}
+    if TENANT in pod["metadata"]["labels"] and rng.random() < 0.3:
+        scope = {**scope, "mismatchLabelKeys": [TENANT]}
         selector: JSON = {"matchExpressions": [expression(TIER, "Exists")]}
     else:
-        selector = _selector(pod, dice)
-    one = term(dice.choice(KEYS), selector, **about)
-    where = pod["spec"].setdefault("affinity", {}).setdefault(side, {})
-    wish = {"weight": dice.choice((1, 10, 50, 100)), "podAffinityTerm": one}
-    where.setdefault(PREFERRED, []).append(wish)
+        selector = _selector(pod, rng)
+    affinity_term = term(rng.choice(KEYS), selector, **scope)
+    section = pod["spec"].setdefault("affinity", {}).setdefault(side, {})
+    weighted = {"weight": rng.choice((1, 10, 50, 100)), "podAffinityTerm": affinity_term}
+    section.setdefault(PREFERRED, []).append(weighted)
 
 
-def node(pod: JSON, dice: Random) -> None:
-    """Nodes with a label or without, or one node."""
+def add_preferred_node_affinity(pod: JSON, rng: Random) -> None:
+    """Add preferred node affinity by label or by name."""
     name = {"matchFields": [expression("metadata.name", "NotIn", "nobody")]}
     preferences: Sequence[JSON] = (
         {"matchExpressions": [expression(RACK, "In", "1")]},
@@ -199,48 +214,48 @@ def node(pod: JSON, dice: Random) -> None:
         name,
         {},
     )
-    where = pod["spec"].setdefault("affinity", {}).setdefault("nodeAffinity", {})
-    for preference in dice.sample(preferences, 2):
-        wish = {"weight": dice.choice((1, 7, 100)), "preference": preference}
-        where.setdefault(PREFERRED, []).append(wish)
+    section = pod["spec"].setdefault("affinity", {}).setdefault("nodeAffinity", {})
+    for preference in rng.sample(preferences, 2):
+        weighted = {"weight": rng.choice((1, 7, 100)), "preference": preference}
+        section.setdefault(PREFERRED, []).append(weighted)
 
 
-def patience(pod: JSON, dice: Random) -> None:
-    """With one of the taints that say "rather not"."""
-    key = {"key": dice.choice(SOFT)}
+def add_soft_toleration(pod: JSON, rng: Random) -> None:
+    """Tolerate one of the PreferNoSchedule taints."""
+    key = {"key": rng.choice(SOFT)}
     exists = {"operator": "Exists"}
-    how = dice.choice((exists, {"value": "a"}, {**exists, "effect": "PreferNoSchedule"}))
-    pod["spec"].setdefault("tolerations", []).append({**key, **how})
+    match = rng.choice((exists, {"value": "a"}, {**exists, "effect": "PreferNoSchedule"}))
+    pod["spec"].setdefault("tolerations", []).append({**key, **match})
 
 
-def nothing(pod: JSON, dice: Random) -> None:
-    """A container that asks for nothing, or for one thing only."""
+def add_partial_requests(pod: JSON, rng: Random) -> None:
+    """Add a container that requests nothing, or one resource only."""
     if "resources" in pod["spec"]:
-        return  # a pod may not ask for less than its containers
-    asked = dice.choice(({}, {"cpu": "100m"}, {"memory": "1Gi"}, {"cpu": "0"}))
-    more = {"name": "more", "image": "none", "resources": {"requests": asked}}
-    part = dice.choice(("initContainers", "containers", "containers"))
-    pod["spec"][part] = [more, *pod["spec"].get(part, ())[dice.randrange(2) :]]
+        return  # Pod-level requests must cover the containers'.
+    requested = rng.choice(({}, {"cpu": "100m"}, {"memory": "1Gi"}, {"cpu": "0"}))
+    extra = {"name": "more", "image": "none", "resources": {"requests": requested}}
+    part = rng.choice(("initContainers", "containers", "containers"))
+    pod["spec"][part] = [extra, *pod["spec"].get(part, ())[rng.randrange(2) :]]
 
 
-def whole(pod: JSON, dice: Random) -> None:
-    """Something as a whole, or only a limit; its containers ask for little."""
-    asked = dice.choice(({"cpu": "1"}, {"memory": "2Gi"}, {"cpu": "1", "memory": "2Gi"}))
-    pod["spec"]["resources"] = {dice.choice(("requests", "limits")): asked}
-    little = dice.choice(({}, {"cpu": "100m"}, {"memory": "1Mi"}))
+def add_pod_level_resources(pod: JSON, rng: Random) -> None:
+    """Set pod-level requests or limits, with small container requests."""
+    requested = rng.choice(({"cpu": "1"}, {"memory": "2Gi"}, {"cpu": "1", "memory": "2Gi"}))
+    pod["spec"]["resources"] = {rng.choice(("requests", "limits")): requested}
+    little = rng.choice(({}, {"cpu": "100m"}, {"memory": "1Mi"}))
     main = {"name": "main", "image": "none", "resources": {"requests": little}}
-    silent = {"name": "silent", "image": "none"}
-    containers = dice.choice(([main], [main, silent]))
+    no_requests = {"name": "silent", "image": "none"}
+    containers = rng.choice(([main], [main, no_requests]))
     pod["spec"] |= {"containers": containers, "initContainers": []}
 
 
-WISHES: Final[Sequence[Callable[[JSON, Random], None]]] = (
-    spread,
-    spread,
-    company,
-    company,
-    node,
-    patience,
-    nothing,
-    whole,
+DECORATORS: Final[Sequence[Callable[[JSON, Random], None]]] = (
+    add_soft_spread,
+    add_soft_spread,
+    add_preferred_pod_affinity,
+    add_preferred_pod_affinity,
+    add_preferred_node_affinity,
+    add_soft_toleration,
+    add_partial_requests,
+    add_pod_level_resources,
 )

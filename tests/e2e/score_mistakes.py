@@ -1,4 +1,4 @@
-"""Mistakes that a scheduler's scores could have, as what it would then see of a cluster."""
+"""Simulates scoring bugs by altering the cluster that the scorer sees."""
 
 from __future__ import annotations
 
@@ -6,59 +6,59 @@ from tests.e2e.score_clusters import SOFT, Objects
 from unmoor.model.base import JSON
 
 
-def forgets_who_made_a_pod(objects: Objects) -> Objects:
-    """Pods of one owner are spread only where they say so."""
-    return [_without(one, "ownerReferences") for one in objects]
+def ignores_owners(objects: Objects) -> Objects:
+    """Default spreading by owner is lost."""
+    return [_without(body, "ownerReferences") for body in objects]
 
 
-def counts_those_who_leave(objects: Objects) -> Objects:
-    """A pod that is on its way out is spread away from."""
-    return [_without(one, "deletionTimestamp") for one in objects]
+def counts_terminating_pods(objects: Objects) -> Objects:
+    """Terminating pods count for spreading."""
+    return [_without(body, "deletionTimestamp") for body in objects]
 
 
-def forgets_what_those_want_who_are_there(objects: Objects) -> Objects:
-    """Only the pod that comes is asked whom it wants near."""
-    return [_of_those_there(one, affinity=None) for one in objects]
+def ignores_existing_affinity(objects: Objects) -> Objects:
+    """Only the incoming pod's affinity is scored."""
+    return [_patch_bound_pod(body, affinity=None) for body in objects]
 
 
-def forgets_what_a_pod_asks_for_as_a_whole(objects: Objects) -> Objects:
-    """A pod that is there counts for what its containers ask."""
-    return [_of_those_there(one, resources=None) for one in objects]
+def ignores_pod_level_resources(objects: Objects) -> Objects:
+    """A bound pod counts only its containers' requests."""
+    return [_patch_bound_pod(body, resources=None) for body in objects]
 
 
-def forgets_taints_that_say_rather_not(objects: Objects) -> Objects:
-    """They keep nobody out, so they say nothing."""
-    return [_untainted(one) if one["kind"] == "Node" else one for one in objects]
+def ignores_soft_taints(objects: Objects) -> Objects:
+    """PreferNoSchedule taints do not affect the score."""
+    return [_untainted(body) if body["kind"] == "Node" else body for body in objects]
 
 
-def takes_nothing_for_nothing(objects: Objects) -> Objects:
-    """A container that asks for nothing counts for nothing."""
-    return [_said(one) if one["kind"] == "Pod" else one for one in objects]
+def ignores_default_requests(objects: Objects) -> Objects:
+    """A missing request counts as zero."""
+    return [_with_zero_requests(body) if body["kind"] == "Pod" else body for body in objects]
 
 
-def _without(body: JSON, word: str) -> JSON:
+def _without(body: JSON, field: str) -> JSON:
     if body["kind"] != "Pod":
         return body
-    kept = {key: value for key, value in body["metadata"].items() if key != word}
+    kept = {key: value for key, value in body["metadata"].items() if key != field}
     return {**body, "metadata": kept}
 
 
-def _of_those_there(body: JSON, **spec: object) -> JSON:
+def _patch_bound_pod(body: JSON, **spec: object) -> JSON:
     if body["kind"] != "Pod" or not body["spec"].get("nodeName"):
         return body
     return {**body, "spec": {**body["spec"], **spec}}
 
 
 def _untainted(node: JSON) -> JSON:
-    taints = [one for one in node["spec"].get("taints", ()) if one["key"] not in SOFT]
+    taints = [taint for taint in node["spec"].get("taints", ()) if taint["key"] not in SOFT]
     return {**node, "spec": {**node["spec"], "taints": taints}}
 
 
-def _said(pod: JSON) -> JSON:
+def _with_zero_requests(pod: JSON) -> JSON:
     containers = []
-    for one in pod["spec"]["containers"]:
-        given = one.get("resources", {})
-        limits, requests = given.get("limits", {}), given.get("requests", {})
-        said = {"cpu": "0", "memory": "0", **limits, **requests}
-        containers.append({**one, "resources": {"limits": limits, "requests": said}})
+    for container in pod["spec"]["containers"]:
+        declared = container.get("resources", {})
+        limits, requests = declared.get("limits", {}), declared.get("requests", {})
+        explicit = {"cpu": "0", "memory": "0", **limits, **requests}
+        containers.append({**container, "resources": {"limits": limits, "requests": explicit}})
     return {**pod, "spec": {**pod["spec"], "containers": containers}}

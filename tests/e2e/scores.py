@@ -1,7 +1,6 @@
-"""What kube-scheduler thinks of the nodes that it would take, read off its log.
+"""Reads kube-scheduler's plugin scores from its log.
 
-Each score is one line there: of a pod, by a plugin, for a node, already multiplied by the plugin's
-weight. Plugins that have nothing to say about a pod are not asked, and are not there.
+Each line has one weighted score for a pod, plugin and node. Skipped plugins are absent.
 """
 
 from __future__ import annotations
@@ -20,36 +19,33 @@ _FIELD: Final = re.compile(r'(\w+)=(?:"([^"]*)"|(\S+))')
 
 
 @dataclass
-class Scores:
-    """By plugin and node, as of the last try of each pod. ``log``: where a kube-scheduler writes.
-
-    Only what is written from now on counts.
-    """
+class ScoreLog:
+    """The scores of each pod's last attempt, from the lines logged after construction."""
 
     log: Path
-    found: dict[str, ByPlugin] = field(default_factory=dict)
+    by_pod: dict[str, ByPlugin] = field(default_factory=dict)
     """By ``namespace/name`` of the pod."""
 
     def __post_init__(self) -> None:
         self._read = self.log.stat().st_size if self.log.exists() else 0
 
-    def of(self, pod: str) -> ByPlugin:
-        """Return the scores of a pod that is bound: empty when only one node was left."""
+    def for_pod(self, pod: str) -> ByPlugin:
+        """Return a bound pod's scores; empty if only one node was feasible."""
         with self.log.open("rb") as log:
             log.seek(self._read)
-            whole, _, _ = log.read().rpartition(b"\n")
-        self._read += len(whole)
-        self._take(whole.decode().splitlines())
-        return self.found.get(pod, {})
+            complete, _, _ = log.read().rpartition(b"\n")
+        self._read += len(complete)
+        self._parse(complete.decode().splitlines())
+        return self.by_pod.get(pod, {})
 
-    def _take(self, lines: Iterable[str]) -> None:
+    def _parse(self, lines: Iterable[str]) -> None:
         for line in lines:
             is_score = _SCORE in line
             if not is_score and _ATTEMPT not in line:
                 continue
-            told = {key: quoted or plain for key, quoted, plain in _FIELD.findall(line)}
+            fields = {key: quoted or plain for key, quoted, plain in _FIELD.findall(line)}
             if is_score:
-                by_plugin = self.found[told["pod"]].setdefault(told["plugin"], {})
-                by_plugin[told["node"]] = int(told["score"])
+                by_plugin = self.by_pod[fields["pod"]].setdefault(fields["plugin"], {})
+                by_plugin[fields["node"]] = int(fields["score"])
             else:
-                self.found[told["pod"]] = {}
+                self.by_pod[fields["pod"]] = {}

@@ -1,4 +1,4 @@
-"""What kube-scheduler has made of a pod, read off what the API server tells of it."""
+"""Observes kube-scheduler's decisions through the API server."""
 
 from __future__ import annotations
 
@@ -8,38 +8,38 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from tests.e2e import hollow
-from tests.e2e.extender import Promises
+from tests.e2e.extender import NominationExtender
 from unmoor.model.base import JSON
 
-SETTLED_S: Final = 30.0
-"""How long an answer may take; it comes within milliseconds, but on crowded machines."""
-CHOSEN: Final = "volume.kubernetes.io/selected-node"
-REFUSED: Final = {"Unschedulable", "SchedulingGated"}
-"""Reasons why a pod is nowhere; with SchedulerError something has gone wrong and is tried again."""
-NOT_YET: Final = "waiting for ephemeral volume controller"
-"""A refusal that says only that kube-scheduler has not yet seen a claim that we have just made."""
+DECISION_TIMEOUT_S: Final = 30.0
+"""A decision normally takes milliseconds, but the host may be busy."""
+SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
+UNSCHEDULABLE_REASONS: Final = {"Unschedulable", "SchedulingGated"}
+"""SchedulerError is not included, since kube-scheduler retries it."""
+PVC_NOT_SYNCED: Final = "waiting for ephemeral volume controller"
+"""A transient failure: kube-scheduler has not yet seen a new PVC."""
 
 
-class Settled(NamedTuple):
-    """Where a pod is, or why nowhere."""
+class SchedulingDecision(NamedTuple):
+    """A pod's node, or the reason why it is unschedulable."""
 
     node: str | None
     message: str = ""
 
 
 @dataclass
-class Seen:
-    """Pods by uid, claims and volumes, as they have become since we look."""
+class SchedulingWatcher:
+    """Watched pods (by UID), PVCs and volume bindings."""
 
-    promises: Promises
+    extender: NominationExtender
     pods: dict[str, JSON] = field(default_factory=dict)
     claims: dict[str, JSON] = field(default_factory=dict)
-    taken: dict[str, str] = field(default_factory=dict)
-    """Claims for which kube-scheduler has taken a volume, and its name."""
+    bound_volumes: dict[str, str] = field(default_factory=dict)
+    """The volume that kube-scheduler has bound to each PVC."""
     changed: asyncio.Condition = field(default_factory=asyncio.Condition)
 
     async def follow(self, events: AsyncIterator[JSON]) -> None:
-        """Take in what a watch says."""
+        """Apply the events of a watch."""
         async for event in events:
             body = event["object"]
             match body["kind"]:
@@ -49,57 +49,57 @@ class Seen:
                     self.claims[hollow.key(body)] = body
                 case "PersistentVolume":
                     if claim := body["spec"].get("claimRef"):
-                        where = f"{claim.get('namespace')}/{claim.get('name')}"
-                        self.taken[where] = body["metadata"]["name"]
+                        claim_key = f"{claim.get('namespace')}/{claim.get('name')}"
+                        self.bound_volumes[claim_key] = body["metadata"]["name"]
                 case _:
                     raise RuntimeError(f"a watch ended: {body}")
             async with self.changed:
                 self.changed.notify_all()
 
-    async def settled(self, uid: str) -> Settled:
-        """Wait until kube-scheduler has made up its mind about a pod."""
+    async def wait_for_decision(self, uid: str) -> SchedulingDecision:
+        """Wait until kube-scheduler has decided on a pod."""
         try:
-            async with asyncio.timeout(SETTLED_S), self.changed:
-                while (answer := self._answer(uid)) is None:
+            async with asyncio.timeout(DECISION_TIMEOUT_S), self.changed:
+                while (decision := self._decision(uid)) is None:
                     await self.changed.wait()
-                return answer
+                return decision
         except TimeoutError:
             raise TimeoutError(
-                f"nothing came of it within {SETTLED_S} s: {self.pods.get(uid)}"
+                f"nothing came of it within {DECISION_TIMEOUT_S} s: {self.pods.get(uid)}"
             ) from None
 
-    def _answer(self, uid: str) -> Settled | None:
+    def _decision(self, uid: str) -> SchedulingDecision | None:
         pod = self.pods.get(uid)
         if pod is None:
             return None
-        if node := pod["spec"].get("nodeName") or self._is_chosen_for(uid, pod):
-            return Settled(node)
+        if node := pod["spec"].get("nodeName") or self._selected_node(uid, pod):
+            return SchedulingDecision(node)
         for condition in pod["status"].get("conditions", ()):
             message: str = condition.get("message", "")
             reason: str = condition.get("reason", "")
-            if reason in REFUSED and NOT_YET not in message:
-                return Settled(None, f"{reason}: {message}")
+            if reason in UNSCHEDULABLE_REASONS and PVC_NOT_SYNCED not in message:
+                return SchedulingDecision(None, f"{reason}: {message}")
         return None
 
-    def _is_chosen_for(self, uid: str, pod: JSON) -> str | None:
-        """The node, if only the pod's volumes are still to come.
+    def _selected_node(self, uid: str, pod: JSON) -> str | None:
+        """Return the selected node of a pod that only waits for its volumes.
 
-        Two pods may wait for one volume, so that the claim alone says nothing about the second.
+        Two pods may wait for the same volume, so the PVC alone is not conclusive for the second.
         """
-        left = self.promises.left.get(uid, ())
+        feasible = self.extender.allowed.get(uid, ())
         for name in _claims(pod):
             claim = self.claims.get(name, {}).get("metadata", {})
-            node = claim.get("annotations", {}).get(CHOSEN)
-            if node in left:
+            node = claim.get("annotations", {}).get(SELECTED_NODE)
+            if node in feasible:
                 return str(node)
-            if left and name in self.taken:
-                return " or ".join(left)
+            if feasible and name in self.bound_volumes:
+                return " or ".join(feasible)
         return None
 
 
 def _claims(pod: JSON) -> Iterator[str]:
     namespace = pod["metadata"]["namespace"]
-    for name, _ in hollow.own_claims(pod):
+    for name, _ in hollow.ephemeral_claims(pod):
         yield f"{namespace}/{name}"
     for volume in pod["spec"].get("volumes", ()):
         if claim := volume.get("persistentVolumeClaim"):

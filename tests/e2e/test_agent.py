@@ -1,4 +1,4 @@
-"""The agent's process and its D-Bus client on a real systemd-logind."""
+"""The agent process and its D-Bus client against a real systemd-logind."""
 
 import json
 import socket
@@ -10,10 +10,10 @@ import pytest
 
 from tests.contract.logind import CASES, Host
 from tests.controlplane import ControlPlane
-from tests.host.agents import UNMOOR, Machine, embedded_machine, machine_in
+from tests.host.agents import UNMOOR, AgentHost, agent_host, embedded_agent_host
 from tests.host.rig import LOGIN, real_logind, until
 from tests.tools import require
-from unmoor.app.cluster import connected
+from unmoor.app.cluster import connect
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.files import write_atomically
 from unmoor.model import names
@@ -26,29 +26,29 @@ DEPLOY = Path(__file__).parents[2] / "deploy"
 STATE = "var/lib/unmoor/graceful_node_shutdown_state"
 
 
-async def populate(machine: Machine) -> None:
+async def populate(machine: AgentHost) -> None:
     volumes = [{"name": "data", "emptyDir": {}}]
     await machine.add_pod("web", terminationGracePeriodSeconds=600, volumes=volumes)
     await machine.add_pod("dns", priorityClassName=names.SYSTEM_NODE_CRITICAL)
 
 
 @pytest.fixture
-async def machine() -> AsyncIterator[Machine]:
-    async with embedded_machine() as made:
-        await populate(made)
-        yield made
+async def machine() -> AsyncIterator[AgentHost]:
+    async with embedded_agent_host() as embedded:
+        await populate(embedded)
+        yield embedded
 
 
-async def phases_hold_the_reboot(machine: Machine) -> None:
+async def assert_phases_delay_reboot(machine: AgentHost) -> None:
     for name in ("web", "dns"):
         await until(machine.terminating)
-        assert not await machine.rig.is_going_down()
+        assert not await machine.rig.is_shutting_down()
         await machine.finish(name)
-    await until(machine.rig.is_going_down)
+    await until(machine.rig.is_shutting_down)
 
 
 @pytest.mark.parametrize("case", CASES)
-async def test_the_real_logind_keeps_the_contract(case: Callable[[Host], Awaitable[None]]) -> None:
+async def test_real_logind_satisfies_contract(case: Callable[[Host], Awaitable[None]]) -> None:
     async with real_logind() as rig:
         await case(rig)
 
@@ -60,7 +60,7 @@ async def test_the_real_logind_keeps_the_contract(case: Callable[[Host], Awaitab
         *("", "-1", "3 apples", "1.2.3", "30 # note", "8\n[Other]\nInhibitDelayMaxSec=9"),
     ],
 )
-async def test_we_read_drop_ins_as_logind_does(value: str) -> None:
+async def test_drop_in_parsing_matches_logind(value: str) -> None:
     async with real_logind() as rig:
         for path, text in (
             ("etc/systemd/logind.conf.d/a.conf", "77"),
@@ -73,8 +73,8 @@ async def test_we_read_drop_ins_as_logind_does(value: str) -> None:
         assert DropIns(rig.root).assignments()[-1].limit_s == await rig.limit_s()
 
 
-async def test_a_reboot_is_held_even_after_sigterm_and_the_next_boot_cleans_up(
-    machine: Machine,
+async def test_reboot_is_delayed_after_sigterm_and_next_boot_cleans_up(
+    machine: AgentHost,
 ) -> None:
     rig = machine.rig
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as systemd:
@@ -84,8 +84,8 @@ async def test_a_reboot_is_held_even_after_sigterm_and_the_next_boot_cleans_up(
         await rig.request_reboot()
         await until(machine.is_marked)
         agent.terminate()
-        await machine.logged("finishing the shutdown")
-        await phases_hold_the_reboot(machine)
+        await machine.wait_logged("finishing the shutdown")
+        await assert_phases_delay_reboot(machine)
         assert await agent.wait() == 0
         assert [systemd.recv(999).decode() for _ in range(5)] == [
             *("READY=1", "STATUS=lock held", "STATUS=terminating pods"),
@@ -99,14 +99,14 @@ async def test_a_reboot_is_held_even_after_sigterm_and_the_next_boot_cleans_up(
 
 
 @pytest.mark.parametrize("when", ["inside a phase", "between phases"])
-async def test_a_limit_that_is_too_short_passes_and_a_cancel_spares_the_rest(
-    machine: Machine, when: str
+async def test_short_limit_expires_and_cancel_spares_remaining_pods(
+    machine: AgentHost, when: str
 ) -> None:
     rig = machine.rig
     await machine.start()
     await rig.set_limit(0.1)
     await rig.request_reboot()
-    await until(rig.is_going_down)
+    await until(rig.is_shutting_down)
     assert (await until(machine.terminating), await rig.count_locks()) == (["web"], 1)
     await until(machine.is_marked)
     if when == "between phases":  # its containers have stopped, its volume is still mounted
@@ -116,34 +116,34 @@ async def test_a_limit_that_is_too_short_passes_and_a_cancel_spares_the_rest(
     await rig.cancel()
     await until(machine.is_unmarked)
     await machine.finish("web")
-    await machine.logged("lock held", 2)
+    await machine.wait_logged("lock held", 2)
     assert all(await machine.gauges())
     assert await machine.terminating() == []
     await rig.request_reboot()
     await machine.finish("dns")
 
 
-async def test_a_cancel_after_sigterm_leaves_no_marks(machine: Machine) -> None:
+async def test_cancel_after_sigterm_restores_node(machine: AgentHost) -> None:
     agent = await machine.start()
     await machine.rig.set_limit(0.1)
     await machine.rig.request_reboot()
     await until(machine.is_marked)
     agent.terminate()
-    await machine.logged("finishing the shutdown")
+    await machine.wait_logged("finishing the shutdown")
     await machine.rig.cancel()
 
     assert (await agent.wait(), await machine.is_unmarked()) == (0, True)
 
 
-async def test_a_restart_of_the_bus_in_the_middle_disturbs_neither_phases_nor_lock(
-    machine: Machine,
+async def test_dbus_restart_during_shutdown_keeps_phases_and_lock(
+    machine: AgentHost,
 ) -> None:
     rig = machine.rig
     await machine.start()
     await rig.request_reboot()
     await until(machine.terminating)
     await rig.restart_bus_alone()
-    await machine.logged("failed to monitor shutdown")  # it is on the new bus
+    await machine.wait_logged("failed to monitor shutdown")  # the agent has reconnected
 
     for name in ("web", "dns"):
         await until(machine.terminating)
@@ -155,51 +155,51 @@ async def test_a_restart_of_the_bus_in_the_middle_disturbs_neither_phases_nor_lo
 
 
 @pytest.mark.parametrize("restart", ["restart_bus", "restart_logind"])
-async def test_after_a_restart_in_the_middle_the_next_reboot_is_held(
-    machine: Machine, restart: str
+async def test_next_reboot_is_delayed_after_restart_during_shutdown(
+    machine: AgentHost, restart: str
 ) -> None:
     await machine.start()
     await machine.rig.request_reboot()
     await until(machine.is_marked)
     await getattr(machine.rig, restart)()
     assert await machine.rig.count_locks() >= 1
-    await until(machine.is_unmarked)  # the new logind knows of no shutdown
-    await machine.logged("lock held", 2)
+    await until(machine.is_unmarked)  # the restarted logind has no shutdown in progress
+    await machine.wait_logged("lock held", 2)
     await machine.rig.request_reboot()
     await until(machine.is_marked)
-    await phases_hold_the_reboot(machine)
+    await assert_phases_delay_reboot(machine)
 
 
-async def test_an_agent_that_is_killed_in_the_middle_resumes(machine: Machine) -> None:
+async def test_agent_killed_during_shutdown_resumes(machine: AgentHost) -> None:
     agent = await machine.start()
     await machine.rig.request_reboot()
     await until(machine.is_marked)
     await until((machine.rig.root / STATE).exists)
     start_s, _ = await machine.gauges()
     agent.kill()
-    await until(machine.rig.is_going_down)
+    await until(machine.rig.is_shutting_down)
     await machine.start()
 
     assert await machine.gauges() == [start_s, 0]
     await machine.finish("web")
     await machine.finish("dns")
-    await machine.logged("phases finished")
+    await machine.wait_logged("phases finished")
     assert await machine.is_marked()
 
 
-async def test_a_conflicting_drop_in_is_named_until_it_is_removed(machine: Machine) -> None:
+async def test_conflicting_drop_in_is_reported_until_removed(machine: AgentHost) -> None:
     await machine.rig.set_limit(30)
     conflict = "zz-test.conf sets InhibitDelayMaxSec to 30s"
     code, text = await machine.run("--check-config", "--own-pod=default/dns")
     assert code == 1
-    for words in (
+    for expected in (
         "The phases need 300s; logind's InhibitDelayMaxSec is 30s.",
         "zz-test.conf: 30s (wins)",
         "pod/default/web asks for 600s and gets 200s",
         "pod/default/web may be cut off",
         "pod/default/dns is not stopped",
     ):
-        assert words in text
+        assert expected in text
     await machine.start(readyz=conflict)
     assert conflict in (await until(machine.settings)).error
     assert await machine.rig.locks() == []
@@ -207,31 +207,31 @@ async def test_a_conflicting_drop_in_is_named_until_it_is_removed(machine: Machi
     await until(machine.rig.locks)
 
 
-async def test_the_kubelets_own_manager_is_noticed(machine: Machine) -> None:
+async def test_kubelet_shutdown_manager_is_detected(machine: AgentHost) -> None:
     await machine.start()
     await machine.rig.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
 
     assert await machine.run() == (1, "")
     assert "unmoor: the kubelet holds an inhibitor lock" in machine.log.read_text()
     await machine.rig.request_reboot()
-    await machine.logged("two shutdown managers are active")
+    await machine.wait_logged("two shutdown managers are active")
 
 
-async def test_an_agent_that_gives_way_to_the_kubelet_removes_its_marks(machine: Machine) -> None:
+async def test_agent_yielding_to_kubelet_restores_node(machine: AgentHost) -> None:
     await ApiNode(machine.api, SystemClock(), "a", log=print).announce()
     await machine.rig.call(LOGIN, "Inhibit", "ssss", "shutdown", "kubelet", "", "delay")
 
     assert (await machine.run(), await machine.is_unmarked()) == ((1, ""), True)
 
 
-async def test_without_periods_no_lock_is_taken(machine: Machine) -> None:
+async def test_without_periods_no_lock_is_taken(machine: AgentHost) -> None:
     await machine.start("--shutdown-grace-period=0", "--shutdown-grace-period-critical-pods=0")
 
     assert not (await until(machine.settings)).config.is_active
     assert (await machine.rig.locks(), machine.rig.drop_ins.exists()) == ([], False)
 
 
-async def test_sto_3_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: Machine) -> None:
+async def test_sto_3_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: AgentHost) -> None:
     write_atomically(machine.rig.root / STATE, b'{"startTime":"2026-01-05T08:00:00Z","end')
     await machine.start()
 
@@ -239,11 +239,11 @@ async def test_sto_3_a_corrupt_state_file_is_logged_and_sets_no_gauge(machine: M
     assert (await machine.gauges(), await machine.rig.count_locks()) == ([0, 0], 1)
 
 
-async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path) -> None:
-    def is_refused(command: str) -> bool:
-        who = ("--as=unmoor:agent:a", "--as-group=unmoor:agents")
-        done = plane.kubectl(*command.split(), "--dry-run=server", *who, check=False)
-        return "an agent may" in done.stdout + done.stderr
+async def test_bundled_rbac_suffices_and_is_limited_to_own_node(tmp_path: Path) -> None:
+    def is_denied(command: str) -> bool:
+        impersonation = ("--as=unmoor:agent:a", "--as-group=unmoor:agents")
+        result = plane.kubectl(*command.split(), "--dry-run=server", *impersonation, check=False)
+        return "an agent may" in result.stdout + result.stderr
 
     with ControlPlane(directory=tmp_path, components=()) as plane:
         plane.kubectl("apply", f"--filename={DEPLOY}/agent/rbac.yaml")
@@ -251,17 +251,17 @@ async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path
         for entry in config["users"]:
             entry["user"] |= {"as": "unmoor:agent:a", "as-groups": ["unmoor:agents"]}
         async with (
-            connected(str(plane.kubeconfig), "", SystemClock()) as api,
-            machine_in(api, config) as machine,
+            connect(str(plane.kubeconfig), "", SystemClock()) as api,
+            agent_host(api, config) as machine,
         ):
             await populate(machine)
             await machine.add_node("b")
             await machine.add_pod("other", nodeName="b")
-            await until(lambda: is_refused("cordon b"))
-            assert is_refused("delete pod other")
-            assert is_refused("label node a team=x")
-            code, said = await machine.run("--check-config", "--node-name=b")
-            assert (code, "deploy/agent/rbac.yaml" in said) == (1, True)
+            await until(lambda: is_denied("cordon b"))
+            assert is_denied("delete pod other")
+            assert is_denied("label node a team=x")
+            code, output = await machine.run("--check-config", "--node-name=b")
+            assert (code, "deploy/agent/rbac.yaml" in output) == (1, True)
             assert (await machine.run("--check-config"))[0] == 0
             assert await machine.is_unmarked()
             agent = await machine.start()
@@ -271,29 +271,29 @@ async def test_the_shipped_rights_suffice_and_end_at_its_own_node(tmp_path: Path
             web = plane.get("pod", "web")
             assert 150 < web["metadata"]["deletionGracePeriodSeconds"] <= 200
             assert web["status"]["reason"] == "Terminated"
-            assert "DisruptionTarget" in [one["type"] for one in web["status"]["conditions"]]
-            await phases_hold_the_reboot(machine)
+            assert "DisruptionTarget" in [item["type"] for item in web["status"]["conditions"]]
+            await assert_phases_delay_reboot(machine)
             assert await machine.is_marked()
-            assert "Shutdown" in [one.reason for one in (await api.list(EVENTS)).items]
+            assert "Shutdown" in [item.reason for item in (await api.list(EVENTS)).items]
             agent.terminate()
             assert [await agent.wait(), (await machine.run("--uninstall"))[0]] == [0, 0]
             assert await machine.is_unmarked()
             assert (await machine.node()).metadata.annotations == {}
             assert (list(machine.rig.drop_ins.iterdir()), len(machine.rig.reloads)) == ([], 2)
             assert "Forbidden" not in machine.log.read_text()
-            await a_renewed_cordon_stays(plane, api)
+            await assert_user_cordon_is_kept(plane, api)
 
 
-async def a_renewed_cordon_stays(plane: ControlPlane, api: Api) -> None:
+async def assert_user_cordon_is_kept(plane: ControlPlane, api: Api) -> None:
     node = ApiNode(api, SystemClock(), "b", log=print)
     await node.announce()
     plane.kubectl("uncordon", "b")
     plane.kubectl("cordon", "b")
     await node.withdraw()
 
-    found = plane.get("node", "b")
-    assert found["spec"].get("unschedulable")
-    assert "annotations" not in found["metadata"]
+    stored = plane.get("node", "b")
+    assert stored["spec"].get("unschedulable")
+    assert "annotations" not in stored["metadata"]
 
 
 def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
@@ -301,9 +301,9 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     text = (DEPLOY / unit.name).read_text()
     unit.write_text(text.replace("/usr/local/bin/unmoor", str(UNMOOR)))
     analyze = require("systemd-analyze", "install the package systemd")
-    done = subprocess.run([analyze, "verify", unit], capture_output=True, text=True, check=False)
+    result = subprocess.run([analyze, "verify", unit], capture_output=True, text=True, check=False)
 
-    assert done.returncode == 0
-    assert unit.name not in done.stderr
+    assert result.returncode == 0
+    assert unit.name not in result.stderr
     after = text.partition("\nAfter=")[2].splitlines()[0].split()
     assert {"network-online.target", "kubelet.service", "dbus.service"} <= set(after)

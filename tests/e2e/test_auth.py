@@ -1,4 +1,4 @@
-"""Each way to prove who we are, on a real API server: it knows us, and does so after a change."""
+"""Every authentication method against a real API server, including credential rotation."""
 
 import base64
 import random
@@ -11,10 +11,10 @@ import pytest
 
 from tests import certificates, controlplane
 from tests.controlplane import ADMIN_TOKEN, UNPRIVILEGED_TOKEN, ControlPlane, eventually
-from tests.e2e.identity import LaterClock, client_of, name, who
-from tests.kube.authority import Authority
-from tests.kube.issuer import CLIENT_ID, Issuer
-from tests.kube.plugins import V1, V1BETA1, Plugin, says
+from tests.e2e.identity import OffsetClock, get_user_info, get_username, make_client
+from tests.kube.authority import CertificateAuthority
+from tests.kube.issuer import CLIENT_ID, FakeIssuer
+from tests.kube.plugins import V1, V1BETA1, FakePlugin, credential_output
 from unmoor.kube import config
 from unmoor.kube.client import KubeApi
 from unmoor.model.kinds import NODES
@@ -27,16 +27,16 @@ HOUR_S = 3600.0
 
 
 @pytest.fixture(scope="module")
-def issuer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Issuer]:
-    with Issuer(tmp_path_factory.mktemp("issuer")).in_a_thread() as running:
+def issuer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FakeIssuer]:
+    with FakeIssuer(tmp_path_factory.mktemp("issuer")).run_in_thread() as running:
         yield running
 
 
 @pytest.fixture(scope="module")
-def plane(issuer: Issuer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
+def plane(issuer: FakeIssuer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
     directory = tmp_path_factory.mktemp("plane")
     authority = directory / "issuer.crt"
-    authority.write_text(issuer.authority.certificate)
+    authority.write_text(issuer.ca.certificate)
     oidc = [
         f"--oidc-issuer-url={issuer.url}",
         f"--oidc-client-id={CLIENT_ID}",
@@ -50,50 +50,50 @@ def plane(issuer: Issuer, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
 
 
 @pytest.fixture
-def clock() -> LaterClock:
-    return LaterClock()
+def clock() -> OffsetClock:
+    return OffsetClock()
 
 
 # ----------------------------------------------------------------------------------- certificates
 
 
-async def test_a_client_certificate_that_is_replaced(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_client_certificate_rotation(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
     certificates.issue(plane.directory, "ann", tmp_path / "us")
     user = {"client-certificate": "us.crt", "client-key": "us.key"}
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
-        assert await name(api) == "ann"
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
+        assert await get_username(api) == "ann"
         certificates.issue(plane.directory, "bob", tmp_path / "us")
-        assert await name(api) == "ann"
+        assert await get_username(api) == "ann"
         clock.ahead_s = 61
-        assert await name(api) == "bob"
+        assert await get_username(api) == "bob"
 
 
-async def test_a_client_certificate_inside_the_file(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_inline_client_certificate(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
     user = {
         "client-certificate-data": inline(plane.client_certificate_file),
         "client-key-data": inline(plane.client_key_file),
     }
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
-        assert await name(api) == "certificate-admin"
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
+        assert await get_username(api) == "certificate-admin"
 
 
-async def test_a_certificate_of_a_stranger_is_nobody(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_untrusted_certificate_is_unauthorized(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
-    stranger = Authority("strangers").issue("ann")
-    (tmp_path / "us.crt").write_text(stranger.certificate)
-    (tmp_path / "us.key").write_text(stranger.key)
+    untrusted = CertificateAuthority("strangers").issue("ann")
+    (tmp_path / "us.crt").write_text(untrusted.certificate)
+    (tmp_path / "us.key").write_text(untrusted.key)
     user = {"client-certificate": "us.crt", "client-key": "us.key"}
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
         with pytest.raises(ApiError, match="401 Unauthorized"):
-            await name(api)
-        # It is mended while we run: the refusal makes us look.
+            await get_username(api)
+        # Replace it while the client runs: the 401 triggers a reload.
         certificates.issue(plane.directory, "ann", tmp_path / "us")
-        assert await name(api) == "ann"
+        assert await get_username(api) == "ann"
 
 
 def inline(path: Path) -> str:
@@ -103,121 +103,124 @@ def inline(path: Path) -> str:
 # ------------------------------------------------------------------------------------- token file
 
 
-async def test_a_token_file_that_rotates(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
-) -> None:
+async def test_token_file_rotation(plane: ControlPlane, tmp_path: Path, clock: OffsetClock) -> None:
     token = tmp_path / "token"
     token.write_text(ADMIN_TOKEN)
-    async with client_of(plane, tmp_path / "config", {"tokenFile": "token"}, clock) as api:
-        assert await name(api) == "admin"
+    async with make_client(plane, tmp_path / "config", {"tokenFile": "token"}, clock) as api:
+        assert await get_username(api) == "admin"
         token.write_text(f"{UNPRIVILEGED_TOKEN}\n")
-        assert await name(api) == "admin"
+        assert await get_username(api) == "admin"
         clock.ahead_s = 61
-        assert await name(api) == "nobody"
+        assert await get_username(api) == "nobody"
         token.write_text("revoked")
         clock.ahead_s = 122
         with pytest.raises(ApiError, match="401"):
-            await name(api)
+            await get_username(api)
         token.write_text(ADMIN_TOKEN)
-        assert await name(api) == "admin"
+        assert await get_username(api) == "admin"
 
 
 # ---------------------------------------------------------------------------------------- plugins
 
 
-def in_s(delay_s: float) -> str:
+def timestamp_in(delay_s: float) -> str:
     at = datetime.now(UTC) + timedelta(seconds=delay_s)  # noqa: TID251 - the server's clock is real
     return at.isoformat(timespec="seconds").replace("+00:00", "Z")
 
 
 @pytest.mark.parametrize("version", [V1, V1BETA1])
-async def test_a_plugin_whose_token_expires_and_is_refused_at_last(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock, version: str
+async def test_exec_plugin_token_is_refreshed_on_expiry_and_401(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock, version: str
 ) -> None:
-    plugin = Plugin(
+    plugin = FakePlugin(
         tmp_path / "bin",
-        says(version, token=ADMIN_TOKEN, expirationTimestamp=in_s(HOUR_S)),
-        says(version, token=UNPRIVILEGED_TOKEN, expirationTimestamp=in_s(2 * HOUR_S)),
-        says(version, token="revoked", expirationTimestamp=in_s(9 * HOUR_S)),
-        says(version, token=ADMIN_TOKEN, expirationTimestamp=in_s(9 * HOUR_S)),
+        credential_output(version, token=ADMIN_TOKEN, expirationTimestamp=timestamp_in(HOUR_S)),
+        credential_output(
+            version, token=UNPRIVILEGED_TOKEN, expirationTimestamp=timestamp_in(2 * HOUR_S)
+        ),
+        credential_output(version, token="revoked", expirationTimestamp=timestamp_in(9 * HOUR_S)),
+        credential_output(version, token=ADMIN_TOKEN, expirationTimestamp=timestamp_in(9 * HOUR_S)),
     )
     user = plugin.user(version, command="bin/plugin")
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
-        assert [await name(api), await name(api)] == ["admin", "admin"]
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
+        assert [await get_username(api), await get_username(api)] == ["admin", "admin"]
         clock.ahead_s = HOUR_S
-        assert [await name(api), await name(api)] == ["nobody", "nobody"]
+        assert [await get_username(api), await get_username(api)] == ["nobody", "nobody"]
         clock.ahead_s = 2 * HOUR_S
-        assert await name(api) == "admin"  # after a 401
+        assert await get_username(api) == "admin"  # after a 401
 
-    assert len(plugin.asked()) == 4
+    assert len(plugin.invocations()) == 4
 
 
-async def test_a_plugin_that_gives_certificates(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_exec_plugin_client_certificates(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
-    answers = []
+    responses = []
     for number, common_name in enumerate(("ann", "bob"), start=1):
         stem = tmp_path / common_name
         certificates.issue(plane.directory, common_name, stem)
-        answers.append(
-            says(
+        responses.append(
+            credential_output(
                 clientCertificateData=stem.with_suffix(".crt").read_text(),
                 clientKeyData=stem.with_suffix(".key").read_text(),
-                expirationTimestamp=in_s(number * HOUR_S),
+                expirationTimestamp=timestamp_in(number * HOUR_S),
             )
         )
-    plugin = Plugin(tmp_path / "bin", *answers)
+    plugin = FakePlugin(tmp_path / "bin", *responses)
     user = plugin.user(provideClusterInfo=True)
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
-        assert await name(api) == "ann"
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
+        assert await get_username(api) == "ann"
         clock.ahead_s = HOUR_S
-        assert await name(api) == "bob"
+        assert await get_username(api) == "bob"
 
-    told = plugin.asked()[0][1]["spec"]["cluster"]
-    assert told == {"server": plane.url, "certificate-authority-data": inline(plane.ca_file)}
+    cluster_info = plugin.invocations()[0][1]["spec"]["cluster"]
+    assert cluster_info == {
+        "server": plane.url,
+        "certificate-authority-data": inline(plane.ca_file),
+    }
 
 
 # ------------------------------------------------------------------------------------------- OIDC
 
 
-async def test_an_id_token_that_is_renewed(
-    plane: ControlPlane, issuer: Issuer, tmp_path: Path, clock: LaterClock
+async def test_id_token_is_refreshed(
+    plane: ControlPlane, issuer: FakeIssuer, tmp_path: Path, clock: OffsetClock
 ) -> None:
-    await_keys(plane, issuer)
-    issuer.valid, before = {"refresh-0"}, issuer.refreshes
+    wait_for_issuer_keys(plane, issuer)
+    issuer.valid_refresh_tokens, before = {"refresh-0"}, issuer.refreshes
     user = issuer.user(issuer.id_token(600))
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
-        assert await name(api) == "oidc:ann"
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
+        assert await get_username(api) == "oidc:ann"
         assert issuer.refreshes == before
         clock.ahead_s = 591  # it is still valid
-        assert await name(api) == "oidc:ann"
+        assert await get_username(api) == "oidc:ann"
         assert issuer.refreshes == before + 1
 
-    # What stands in the file now opens the door for the next process.
-    found = config.load(path=str(tmp_path / "config"), environ={})
-    async with KubeApi(found, clock=SystemClock(), random=random.Random(1)) as api:
-        assert await name(api) == "oidc:ann"
+    # The next process can use the refreshed token from the file.
+    rest_config = config.load(path=str(tmp_path / "config"), environ={})
+    async with KubeApi(rest_config, clock=SystemClock(), random=random.Random(1)) as api:
+        assert await get_username(api) == "oidc:ann"
     assert issuer.refreshes == before + 1
 
 
-async def test_an_id_token_that_has_expired_and_one_that_is_refused(
-    plane: ControlPlane, issuer: Issuer, tmp_path: Path, clock: LaterClock
+async def test_expired_or_rejected_id_token_is_refreshed(
+    plane: ControlPlane, issuer: FakeIssuer, tmp_path: Path, clock: OffsetClock
 ) -> None:
-    await_keys(plane, issuer)
+    wait_for_issuer_keys(plane, issuer)
     for token in (issuer.id_token(-60), issuer.id_token(600, aud="somebody else")):
-        issuer.valid, before = {"refresh-0"}, issuer.refreshes
-        async with client_of(plane, tmp_path / "config", issuer.user(token), clock) as api:
-            assert await name(api) == "oidc:ann"
+        issuer.valid_refresh_tokens, before = {"refresh-0"}, issuer.refreshes
+        async with make_client(plane, tmp_path / "config", issuer.user(token), clock) as api:
+            assert await get_username(api) == "oidc:ann"
         assert issuer.refreshes == before + 1
 
 
-def await_keys(plane: ControlPlane, issuer: Issuer) -> None:
-    """The server fetches the issuer's keys a while after its start."""
+def wait_for_issuer_keys(plane: ControlPlane, issuer: FakeIssuer) -> None:
+    """The API server fetches the issuer's keys some time after it starts."""
     token = issuer.id_token(600)
 
     def is_known() -> bool:
-        asked = plane.kubectl("auth", "whoami", f"--token={token}", check=False)
-        return asked.returncode == 0 and "oidc:ann" in asked.stdout
+        result = plane.kubectl("auth", "whoami", f"--token={token}", check=False)
+        return result.returncode == 0 and "oidc:ann" in result.stdout
 
     eventually("keys of the issuer", is_known)
 
@@ -225,8 +228,8 @@ def await_keys(plane: ControlPlane, issuer: Issuer) -> None:
 # ---------------------------------------------------------------------------------- impersonation
 
 
-async def test_impersonation_of_everything(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_impersonation_sends_all_attributes(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
     user = {
         "token": ADMIN_TOKEN,
@@ -235,10 +238,10 @@ async def test_impersonation_of_everything(
         "as-groups": ["on call", "admins"],
         "as-user-extra": {"acme.com/project": ["x", "y"], "scopes": ["ä"]},
     }
-    async with client_of(plane, tmp_path / "config", user, clock) as api:
-        taken_for = await who(api)
+    async with make_client(plane, tmp_path / "config", user, clock) as api:
+        user_info = await get_user_info(api)
 
-    assert taken_for == {
+    assert user_info == {
         "username": "ann",
         "uid": "u-1",
         "groups": ["on call", "admins", "system:authenticated"],
@@ -246,33 +249,35 @@ async def test_impersonation_of_everything(
     }
 
 
-async def test_impersonation_needs_the_right_and_gives_rights(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_impersonation_requires_and_grants_permissions(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
-    acting = {"token": UNPRIVILEGED_TOKEN, "as": "carol", "as-groups": ["readers"]}
-    async with client_of(plane, tmp_path / "config", acting, clock) as api:
+    impersonating = {"token": UNPRIVILEGED_TOKEN, "as": "carol", "as-groups": ["readers"]}
+    async with make_client(plane, tmp_path / "config", impersonating, clock) as api:
         with pytest.raises(ApiError, match='User "nobody" cannot impersonate'):
             await api.list(NODES)
 
-        plane.create(*rights())
-        eventually("right to act as carol", lambda: may_act(plane))
+        plane.create(*impersonation_rbac())
+        eventually("right to act as carol", lambda: can_impersonate(plane))
 
         assert (await api.list(NODES)).items == ()
         with pytest.raises(ApiError, match='User "carol" cannot delete resource "nodes"'):
             await api.delete(NODES.ref("a"))
-    async with client_of(plane, tmp_path / "config", acting | {"as-groups": []}, clock) as api:
+    async with make_client(
+        plane, tmp_path / "config", impersonating | {"as-groups": []}, clock
+    ) as api:
         with pytest.raises(ApiError, match='User "carol" cannot list resource "nodes"'):
             await api.list(NODES)
 
 
-def may_act(plane: ControlPlane) -> bool:
-    """The server knows its rules a moment after it was told."""
+def can_impersonate(plane: ControlPlane) -> bool:
+    """RBAC changes take a moment to apply."""
     user = [f"--token={UNPRIVILEGED_TOKEN}", "--as=carol", "--as-group=readers"]
     return plane.kubectl("get", "nodes", *user, check=False).returncode == 0
 
 
-def rights() -> list[dict[str, Any]]:
-    """Nobody may act as carol and as the readers; readers may list nodes."""
+def impersonation_rbac() -> list[dict[str, Any]]:
+    """Let user "nobody" impersonate carol and the readers, who may list nodes."""
     impersonate = {
         "apiGroups": [""],
         "resources": ["users", "groups"],
@@ -280,15 +285,15 @@ def rights() -> list[dict[str, Any]]:
         "resourceNames": ["carol", "readers"],
     }
     read = {"apiGroups": [""], "resources": ["nodes"], "verbs": ["list"]}
-    made = []
+    objects = []
     for role, rule, kind, subject in (
         ("actor", impersonate, "User", "nobody"),
         ("reader", read, "Group", "readers"),
     ):
         group = "rbac.authorization.k8s.io"
         head: dict[str, Any] = {"apiVersion": f"{group}/v1", "metadata": {"name": role}}
-        made.append(head | {"kind": "ClusterRole", "rules": [rule]})
-        made.append(
+        objects.append(head | {"kind": "ClusterRole", "rules": [rule]})
+        objects.append(
             head
             | {
                 "kind": "ClusterRoleBinding",
@@ -296,4 +301,4 @@ def rights() -> list[dict[str, Any]]:
                 "subjects": [{"apiGroup": group, "kind": kind, "name": subject}],
             }
         )
-    return made
+    return objects

@@ -1,4 +1,4 @@
-"""A blocker's saving is what a person finds who lifts it in the sample dump and plans again."""
+"""A blocker's saving equals the difference from removing it in the sample dump and replanning."""
 
 import gzip
 import json
@@ -20,60 +20,66 @@ SAMPLE = ROOT / "examples/sample-cluster.json.gz"
 ROUNDING_USD = 0.02
 
 
-def planned(path: Path, *arguments: str) -> Any:
+def plan_json(path: Path, *arguments: str) -> Any:
     call = ["plan", "--from", str(path), "-o", "json", *arguments]
     return json.loads(CliRunner().invoke(main, call, catch_exceptions=False).stdout)
 
 
-def lift(items: list[JSON], kind: str, name: str) -> None:
+def remove_blocker(items: list[JSON], kind: str, name: str) -> None:
     if kind == "Setting":
-        held = next((one for one in items if one["kind"] == "ConfigMap"), None)
-        if held is None:
+        config_map = next((item for item in items if item["kind"] == "ConfigMap"), None)
+        if config_map is None:
             meta = {"name": CONFIG_MAP_NAME, "namespace": NAMESPACE}
-            items.append(held := {"kind": "ConfigMap", "metadata": meta, "data": {}})
-        held["data"][name] = "0s"
-    for one in list(items):
-        meta = one["metadata"]
-        called = f"{meta.get('namespace', '')}/{meta['name']}".lstrip("/")
-        if (kind, one["kind"]) == ("Job", "Pod") and called.startswith(f"{name}-"):
+            items.append(config_map := {"kind": "ConfigMap", "metadata": meta, "data": {}})
+        config_map["data"][name] = "0s"
+    for item in list(items):
+        meta = item["metadata"]
+        qualified_name = f"{meta.get('namespace', '')}/{meta['name']}".lstrip("/")
+        if (kind, item["kind"]) == ("Job", "Pod") and qualified_name.startswith(f"{name}-"):
             del meta["annotations"][names.DO_NOT_EVICT]
-        elif (kind, name) != (one["kind"], called):
+        elif (kind, name) != (item["kind"], qualified_name):
             continue
         elif kind == "PodDisruptionBudget":
-            items.remove(one)
+            items.remove(item)
         elif kind == "Node":
             del meta["annotations"][names.DO_NOT_CONSOLIDATE]
         elif kind == "Provisioner":
-            one["spec"] |= {"consolidation": {"enabled": True}, "ttlSecondsAfterEmpty": None}
+            item["spec"] |= {"consolidation": {"enabled": True}, "ttlSecondsAfterEmpty": None}
 
 
 @pytest.mark.parametrize(
     ("wait", "estimated"),
     [("15m", {"analytics/export"}), ("1h", {"shop/cart", "analytics/export"})],
 )
-def test_each_blocker_is_really_lifted(tmp_path: Path, wait: str, estimated: set[str]) -> None:
-    exact, path = planned(SAMPLE, "--all-blockers", "--wait", wait), tmp_path / "lifted.json"
-    estimates = {one["name"]: one["savingPerMonth"] for one in planned(SAMPLE)["blockers"]}
-    assert estimated < {one["name"] for one in exact["blockers"]}
+def test_blocker_saving_matches_replanning_without_it(
+    tmp_path: Path, wait: str, estimated: set[str]
+) -> None:
+    exact, path = plan_json(SAMPLE, "--all-blockers", "--wait", wait), tmp_path / "lifted.json"
+    estimates = {
+        blocker["name"]: blocker["savingPerMonth"] for blocker in plan_json(SAMPLE)["blockers"]
+    }
+    assert estimated < {blocker["name"] for blocker in exact["blockers"]}
 
-    for one in exact["blockers"]:
+    for blocker in exact["blockers"]:
         dump = json.loads(gzip.decompress(SAMPLE.read_bytes()))
-        lift(dump["items"], one["kind"], one["name"])
+        remove_blocker(dump["items"], blocker["kind"], blocker["name"])
         path.write_text(json.dumps(dump))
-        real = (
+        actual = (
             exact["after"]["pricePerMonth"]
-            - planned(path, "--wait", wait)["after"]["pricePerMonth"]
+            - plan_json(path, "--wait", wait)["after"]["pricePerMonth"]
         )
 
-        assert one["isReplanned"]
-        assert one["savingPerMonth"] == pytest.approx(real, abs=ROUNDING_USD), one
-        if one["name"] in estimated:  # docs/plan.md has how far the other estimates are off
-            assert estimates[one["name"]] == pytest.approx(real, abs=1), one
+        assert blocker["isReplanned"]
+        assert blocker["savingPerMonth"] == pytest.approx(actual, abs=ROUNDING_USD), blocker
+        if blocker["name"] in estimated:  # docs/plan.md lists the error of the other estimates
+            assert estimates[blocker["name"]] == pytest.approx(actual, abs=1), blocker
 
 
-def test_waiting_saves_what_the_wait_is_said_to_block() -> None:
-    short, long = planned(SAMPLE), planned(SAMPLE, "--wait", "1h")
-    [said] = (one for one in short["blockers"] if one["name"] == "unmoor.movedWorkloadRespect")
-    real = short["after"]["pricePerMonth"] - long["after"]["pricePerMonth"]
+def test_cooldown_blocker_saving_matches_longer_wait() -> None:
+    short, long = plan_json(SAMPLE), plan_json(SAMPLE, "--wait", "1h")
+    [cooldown] = (
+        blocker for blocker in short["blockers"] if blocker["name"] == "unmoor.movedWorkloadRespect"
+    )
+    actual = short["after"]["pricePerMonth"] - long["after"]["pricePerMonth"]
 
-    assert said["savingPerMonth"] == pytest.approx(real, abs=ROUNDING_USD)
+    assert cooldown["savingPerMonth"] == pytest.approx(actual, abs=ROUNDING_USD)

@@ -1,4 +1,4 @@
-"""The real control plane is what we take it for, and leaves nothing behind."""
+"""The real control plane fixture behaves as expected and leaves no processes behind."""
 
 import json
 import os
@@ -28,14 +28,14 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
 
 
 def ready_node(name: str) -> dict[str, object]:
-    """What a kubelet would register: room for pods, and a fresh word that all is well."""
-    room = {"cpu": "4", "memory": "8Gi", "pods": "110"}
+    """Build a Ready node as a kubelet would register it."""
+    capacity = {"cpu": "4", "memory": "8Gi", "pods": "110"}
     condition = {"type": "Ready", "status": "True", "reason": "KubeletReady"}
     return {
         "apiVersion": "v1",
         "kind": "Node",
         "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
-        "status": {"capacity": room, "allocatable": room, "conditions": [condition]},
+        "status": {"capacity": capacity, "allocatable": capacity, "conditions": [condition]},
     }
 
 
@@ -64,8 +64,8 @@ def disruption_budget(name: str, *, min_available: int) -> dict[str, object]:
 
 
 def taints(plane: ControlPlane, node: str) -> set[str]:
-    found: list[dict[str, str]] = plane.get("node", node)["spec"].get("taints", [])
-    return {f"{taint['key']}:{taint['effect']}" for taint in found}
+    node_taints: list[dict[str, str]] = plane.get("node", node)["spec"].get("taints", [])
+    return {f"{taint['key']}:{taint['effect']}" for taint in node_taints}
 
 
 def bound_pods(plane: ControlPlane, app: str) -> list[dict[str, Any]]:
@@ -81,7 +81,7 @@ def test_server_and_client_are_the_pinned_version(plane: ControlPlane) -> None:
     assert versions["clientVersion"]["gitVersion"] == "v1.36.3"
 
 
-def test_a_new_node_loses_its_not_ready_taint_when_it_says_it_is_ready(plane: ControlPlane) -> None:
+def test_ready_node_loses_not_ready_taint(plane: ControlPlane) -> None:
     plane.create(ready_node("fresh"))
 
     controlplane.eventually("node without taints", lambda: not taints(plane, "fresh"))
@@ -89,7 +89,7 @@ def test_a_new_node_loses_its_not_ready_taint_when_it_says_it_is_ready(plane: Co
     plane.kubectl("delete", "node", "fresh")
 
 
-def test_pods_of_a_deployment_are_bound_and_counted_by_their_budget(plane: ControlPlane) -> None:
+def test_deployment_pods_are_bound_and_counted_by_pdb(plane: ControlPlane) -> None:
     plane.create(
         ready_node("roomy"),
         deployment("web", replicas=3),
@@ -103,7 +103,7 @@ def test_pods_of_a_deployment_are_bound_and_counted_by_their_budget(plane: Contr
     assert pods is not None
     assert {pod["spec"]["nodeName"] for pod in pods} == {"roomy"}
 
-    # There is no kubelet: the test itself says that the pods are ready.
+    # There is no kubelet, so the test marks the pods ready.
     ready = json.dumps({"status": {"conditions": [{"type": "Ready", "status": "True"}]}})
     for pod in pods:
         name = pod["metadata"]["name"]
@@ -126,12 +126,12 @@ def test_an_apiserver_restart_keeps_address_and_data(plane: ControlPlane) -> Non
     after = plane.pids()
     assert [name for name in before if before[name] != after[name]] == ["kube-apiserver"]
     assert plane.get("configmap", "keepsake")["data"] == {"word": "stays"}
-    # The controller manager found it again by itself.
+    # The controller manager reconnects on its own.
     plane.kubectl("create", "namespace", "later")
     plane.wait_for_service_account("later")
 
 
-def test_without_its_controller_manager_a_namespace_gets_no_account(plane: ControlPlane) -> None:
+def test_namespace_gets_no_service_account_without_controller_manager(plane: ControlPlane) -> None:
     plane.stop_component("kube-controller-manager")
     plane.kubectl("create", "namespace", "orphan")
 
@@ -147,27 +147,29 @@ def test_without_its_controller_manager_a_namespace_gets_no_account(plane: Contr
 
 
 @pytest.mark.parametrize(
-    ("context", "user", "may"),
+    ("context", "user", "allowed"),
     [
         (controlplane.TOKEN, "admin", "yes"),
         (controlplane.CERTIFICATE, "certificate-admin", "yes"),
         (controlplane.UNPRIVILEGED, "nobody", "no"),
     ],
 )
-def test_each_user_is_known_by_name(plane: ControlPlane, context: str, user: str, may: str) -> None:
+def test_each_context_authenticates_as_its_user(
+    plane: ControlPlane, context: str, user: str, allowed: str
+) -> None:
     whoami = plane.kubectl("auth", "whoami", f"--context={context}", "--output=json").stdout
-    answer = plane.kubectl("auth", "can-i", "delete", "nodes", f"--context={context}", check=False)
+    can_i = plane.kubectl("auth", "can-i", "delete", "nodes", f"--context={context}", check=False)
 
     assert json.loads(whoami)["status"]["userInfo"]["username"] == user
-    assert answer.stdout.strip() == may
+    assert can_i.stdout.strip() == allowed
 
 
-def test_a_refused_kubectl_says_why(plane: ControlPlane) -> None:
+def test_failed_kubectl_raises_with_reason(plane: ControlPlane) -> None:
     with pytest.raises(controlplane.ControlPlaneError, match="Forbidden"):
         plane.kubectl("get", "nodes", f"--context={controlplane.UNPRIVILEGED}")
 
 
-def test_a_silent_node_is_given_up_as_soon_as_asked() -> None:
+def test_node_without_heartbeat_is_tainted_after_configured_grace() -> None:
     monitor = controlplane.NodeMonitor(period_s=0.5, grace_s=3, startup_grace_s=3)
     with ControlPlane(components=["kube-controller-manager"], node_monitor=monitor) as plane:
         plane.create(ready_node("silent"))
@@ -181,7 +183,7 @@ def test_a_silent_node_is_given_up_as_soon_as_asked() -> None:
     assert not plane.directory.exists()
 
 
-def test_a_component_that_will_not_start_shows_its_log(tmp_path: Path) -> None:
+def test_failed_component_start_shows_log(tmp_path: Path) -> None:
     extra: dict[controlplane.Component, list[str]] = {"kube-apiserver": ["--no-such-flag"]}
     plane = ControlPlane(directory=tmp_path, components=["kube-apiserver"], extra_args=extra)
 
@@ -226,7 +228,7 @@ def test_a_killed_test_run_leaves_no_process(tmp_path: Path) -> None:
 
 
 def is_alive(pid: int) -> bool:
-    """A process that ended and waits to be collected by its new parent counts as ended."""
+    """A zombie process counts as dead."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] != "Z"
     except (FileNotFoundError, ProcessLookupError):

@@ -1,7 +1,7 @@
-"""What ``kubectl describe node`` says of a node that stays: two lines of the page (001:103-107).
+"""The Unconsolidatable events in ``kubectl describe node``, on a real control plane.
 
-On the real control plane, with ``unmoor run`` as a process: one node whose pod a budget holds, one
-of the cheapest type whose pod fits nowhere else.
+One node has a pod that a PDB blocks. The other is of the cheapest type, and its pod fits nowhere
+else.
 """
 
 from __future__ import annotations
@@ -13,36 +13,48 @@ from typing import Any
 import pytest
 
 from tests.controlplane import eventually
-from tests.e2e.test_observed import RUN, Cluster, of, ready_pods, real, settings, web
-from tests.e2e.test_processes import PATIENCE_S, machine, node_of, process, provisioner
+from tests.e2e.test_observed import (
+    RUN,
+    KubectlCluster,
+    for_provisioner,
+    ready_pods,
+    real_cluster,
+    settings,
+    web_deployment,
+)
+from tests.e2e.test_processes import TIMEOUT_S, machine, provisioner, run_process, wait_for_node
 from unmoor.model import names
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
-FULL = "1500m"
-"""Of the two cores of an m5.large: two such pods fit onto no node."""
+LARGE_CPU_REQUEST = "1500m"
+"""Two such pods do not fit on the two cores of an m5.large."""
 
 
-def cheapest(name: str) -> dict[str, Any]:
-    """Nothing that its Provisioner may have is cheaper than what there is."""
+def cheapest_provisioner(name: str) -> dict[str, Any]:
+    """Build a Provisioner that allows no cheaper type than the current one."""
     keys = {names.INSTANCE_TYPE: "m5.large", names.CAPACITY_TYPE: names.ON_DEMAND}
-    wanted = [{"key": key, "operator": "In", "values": [value]} for key, value in keys.items()]
-    return of(name, provisioner(consolidation={"enabled": True}, requirements=wanted))
+    requirements = [
+        {"key": key, "operator": "In", "values": [value]} for key, value in keys.items()
+    ]
+    return for_provisioner(
+        name, provisioner(consolidation={"enabled": True}, requirements=requirements)
+    )
 
 
 def workload(name: str) -> dict[str, Any]:
-    """A pod that has to be on a node of the Provisioner of the same name."""
-    made = web()
-    made["metadata"]["name"] = name
-    spec = made["spec"]
+    """Build a Deployment whose pod selects the Provisioner of the same name."""
+    deployment = web_deployment()
+    deployment["metadata"]["name"] = name
+    spec = deployment["spec"]
     spec["selector"]["matchLabels"] = spec["template"]["metadata"]["labels"] = {"app": name}
-    inner = spec["template"]["spec"]
-    inner["nodeSelector"] = {names.PROVISIONER_NAME: name}
-    inner["containers"][0]["resources"] = {"requests": {"cpu": FULL}}
-    return made
+    pod_spec = spec["template"]["spec"]
+    pod_spec["nodeSelector"] = {names.PROVISIONER_NAME: name}
+    pod_spec["containers"][0]["resources"] = {"requests": {"cpu": LARGE_CPU_REQUEST}}
+    return deployment
 
 
-def budget(name: str) -> dict[str, Any]:
+def pdb(name: str) -> dict[str, Any]:
     return {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
@@ -51,37 +63,44 @@ def budget(name: str) -> dict[str, Any]:
     }
 
 
-def said_of(cluster: Cluster, node: str) -> list[list[str]]:
-    """The events of our refusals as ``kubectl describe`` shows them: type, reason, age, words."""
+def unconsolidatable_events(cluster: KubectlCluster, node: str) -> list[list[str]]:
+    """Return the node's Unconsolidatable events as [type, reason, age, message]."""
     lines = cluster.kubectl("describe", "node", node).splitlines()
-    told = [line.split(maxsplit=2) for line in lines if "Unconsolidatable" in line]
-    return [[kind, reason, *rest.rsplit("unmoor", 1)] for kind, reason, rest in told]
+    rows = [line.split(maxsplit=2) for line in lines if "Unconsolidatable" in line]
+    return [[kind, reason, *tail.rsplit("unmoor", 1)] for kind, reason, tail in rows]
 
 
-def is_said(cluster: Cluster, node: str, words: str) -> bool:
-    return any(one[-1].strip() == words for one in said_of(cluster, node))
+def has_event(cluster: KubectlCluster, node: str, message: str) -> bool:
+    return any(event[-1].strip() == message for event in unconsolidatable_events(cluster, node))
 
 
-def test_the_lines_of_the_page_come_out_for_its_two_situations(tmp_path: Path) -> None:
-    with real(tmp_path) as cluster:
-        cluster.apply(settings(), cheapest("inflate"), cheapest("plain"), budget("inflate"))
+def test_describe_node_shows_pdb_and_no_cheaper_node_events(tmp_path: Path) -> None:
+    with real_cluster(tmp_path) as cluster:
+        cluster.apply(
+            settings(),
+            cheapest_provisioner("inflate"),
+            cheapest_provisioner("plain"),
+            pdb("inflate"),
+        )
         for name in ("inflate", "plain"):
-            single = of(name, machine(f"{name}-1"))
+            single = for_provisioner(name, machine(f"{name}-1"))
             on_demand = {"key": names.CAPACITY_TYPE, "operator": "In", "values": ["on-demand"]}
             single["spec"]["requirements"].append(on_demand)
             cluster.apply(single, workload(name))
         log = tmp_path / "run.log"
-        with process(cluster.token, log, *RUN, "--metrics-port=0"):
-            nodes = {name: node_of(cluster, f"{name}-1") for name in ("inflate", "plain")}
-            eventually("pods", lambda: len(ready_pods(cluster)) == 2, timeout_s=PATIENCE_S)
-            wanted = {
+        with run_process(cluster.token_kubeconfig, log, *RUN, "--metrics-port=0"):
+            nodes = {name: wait_for_node(cluster, f"{name}-1") for name in ("inflate", "plain")}
+            eventually("pods", lambda: len(ready_pods(cluster)) == 2, timeout_s=TIMEOUT_S)
+            expected = {
                 "inflate": "pdb default/inflate-pdb prevents pod evictions",
                 "plain": "can't replace with a cheaper node",
             }
-            for name, words in wanted.items():
-                told = partial(is_said, cluster, nodes[name], words)
-                eventually(f"what is said of {name}", told, timeout_s=PATIENCE_S)
-            events = [one for node in nodes.values() for one in said_of(cluster, node)]
+            for name, message in expected.items():
+                is_published = partial(has_event, cluster, nodes[name], message)
+                eventually(f"what is said of {name}", is_published, timeout_s=TIMEOUT_S)
+            events = [
+                event for node in nodes.values() for event in unconsolidatable_events(cluster, node)
+            ]
             assert {(kind, reason) for kind, reason, *_ in events} == {
                 ("Normal", "Unconsolidatable")
             }

@@ -1,4 +1,4 @@
-"""Whatever the engine promises, the real kube-scheduler does."""
+"""The real kube-scheduler accepts every placement of the engine."""
 
 from __future__ import annotations
 
@@ -9,67 +9,73 @@ import pytest
 
 from tests.e2e import engine_machines, engine_mistakes, engine_promises
 from tests.e2e.engine_promises import Objects
-from tests.e2e.vouching import Court
+from tests.e2e.vouching import SchedulerHarness
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.model.base import JSON
 from unmoor.sim.clusters.generator import generate
-from unmoor.sim.clusters.mix import Kind, hard
+from unmoor.sim.clusters.mix import ClusterFeature, hard_profile
 
 pytestmark = [pytest.mark.e2e, pytest.mark.asyncio(loop_scope="module")]
 
 SEEDS = range(1, 181)
-SEEDS_OF_MACHINES = range(1, 61)
+MACHINE_SEEDS = range(1, 61)
 JOINING_EVERY = 3
-"""In every third cluster no DaemonSet has its pods yet, as if its nodes had just joined."""
-MISTAKES = (
-    engine_mistakes.spreads_off_by_one,
-    engine_mistakes.forgets_that_anti_affinity_is_symmetric,
-    engine_mistakes.forgets_daemon_sets,
+"""In every third cluster the DaemonSet pods are missing, as if the nodes had just joined."""
+BUGS = (
+    engine_mistakes.max_skew_off_by_one,
+    engine_mistakes.ignores_existing_anti_affinity,
+    engine_mistakes.ignores_daemon_sets,
     engine_mistakes.ignores_host_ports,
-    engine_mistakes.attaches_one_volume_too_many,
-    engine_mistakes.reads_no_taints_of_nodes,
+    engine_mistakes.volume_limit_off_by_one,
+    engine_mistakes.ignores_node_taints,
 )
 
 
 def cluster(seed: int) -> Objects:
-    objects = [body for _, body in generate(hard(seed), ec2_types())]
-    return objects if seed % JOINING_EVERY else [one for one in objects if not is_daemon(one)]
+    objects = [body for _, body in generate(hard_profile(seed), ec2_types())]
+    return objects if seed % JOINING_EVERY else [body for body in objects if not is_daemon(body)]
 
 
 def is_daemon(body: JSON) -> bool:
     owners = body["metadata"].get("ownerReferences", ())
-    return any(one["kind"] == "DaemonSet" for one in owners)
+    return any(owner["kind"] == "DaemonSet" for owner in owners)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_kube_scheduler_does_what_was_promised(court: Court, seed: int) -> None:
-    trial, turns = engine_promises.asked(cluster(seed))
+async def test_kube_scheduler_agrees_on_existing_nodes(
+    scheduler_harness: SchedulerHarness, seed: int
+) -> None:
+    trial, checks = engine_promises.build_trial(cluster(seed))
 
-    outcomes = await court.hear(trial)
+    outcomes = await scheduler_harness.verify(trial)
 
-    assert list(engine_promises.differences(turns, outcomes)) == []
+    assert list(engine_promises.find_differences(checks, outcomes)) == []
 
 
-@pytest.mark.parametrize("seed", SEEDS_OF_MACHINES)
-async def test_it_does_so_when_nodes_have_gone_and_machines_come(court: Court, seed: int) -> None:
-    trial, plan = engine_machines.asked(cluster(seed), ec2_types(), Random(seed))
+@pytest.mark.parametrize("seed", MACHINE_SEEDS)
+async def test_kube_scheduler_agrees_with_removed_nodes_and_new_machines(
+    scheduler_harness: SchedulerHarness, seed: int
+) -> None:
+    trial, plan = engine_machines.build_trial(cluster(seed), ec2_types(), Random(seed))
 
-    outcomes = await court.hear(trial)
+    outcomes = await scheduler_harness.verify(trial)
 
-    assert [str(one) for one in outcomes if not one.is_kept] == []
+    assert [str(outcome) for outcome in outcomes if not outcome.is_correct] == []
     assert len(outcomes) >= len(plan.placements)
 
 
-@pytest.mark.timeout(300)  # a few clusters at most, but the machine may have much else to do
-@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda one: one.__name__)
-async def test_a_mistake_is_found(court: Court, mistake: Callable[[Objects], Objects]) -> None:
+@pytest.mark.timeout(300)  # Usually a few clusters, but the host may be busy.
+@pytest.mark.parametrize("bug", BUGS, ids=lambda func: func.__name__)
+async def test_injected_bug_is_detected(
+    scheduler_harness: SchedulerHarness, bug: Callable[[Objects], Objects]
+) -> None:
     for seed in SEEDS:
-        trial, turns = engine_promises.asked(cluster(seed), mistake)
-        if any(engine_promises.differences(turns, await court.hear(trial))):
+        trial, checks = engine_promises.build_trial(cluster(seed), bug)
+        if any(engine_promises.find_differences(checks, await scheduler_harness.verify(trial))):
             break
     else:
         pytest.fail("no cluster finds it")
 
 
 async def test_every_kind_of_constraint_occurs() -> None:
-    assert {kind for seed in SEEDS for kind in hard(seed).shares} == set(Kind)
+    assert {kind for seed in SEEDS for kind in hard_profile(seed).shares} == set(ClusterFeature)

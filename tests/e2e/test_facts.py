@@ -1,41 +1,40 @@
-"""The real kube-scheduler says that the facts are facts."""
+"""Verifies the conformance cases against the real kube-scheduler."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.e2e.vouching import Court, Promise, Trial
-from tests.facts.fact import Fact
-from tests.facts.table import FACTS
+from tests.e2e.vouching import Prediction, SchedulerHarness, SchedulingCase
+from tests.facts.fact import ConformanceCase
+from tests.facts.table import CASES
 from unmoor.model.base import JSON
 
 pytestmark = [pytest.mark.e2e, pytest.mark.asyncio(loop_scope="module")]
 
 
-def named(pod: JSON, name: str) -> JSON:
+def renamed(pod: JSON, name: str) -> JSON:
     return {**pod, "metadata": {**pod["metadata"], "name": name}}
 
 
-def trial_of(fact: Fact) -> Trial:
-    """The pod is promised to a node that refuses it, and then to one that takes it.
-
-    Where every node refuses it, it is promised nowhere.
-    """
-    wrong = [Promise(named(fact.pod, "wrong"), node) for node in sorted(fact.refusing)[:1]]
-    right = [Promise(fact.pod, node) for node in sorted(fact.fitting)[:1]]
-    return Trial(fact.cluster, [*wrong, *(right or [Promise(fact.pod)])])
+def build_trial(case: ConformanceCase) -> SchedulingCase:
+    """Nominate the pod to an infeasible node, then to a feasible one if there is any."""
+    wrong = [Prediction(renamed(case.pod, "wrong"), node) for node in sorted(case.infeasible)[:1]]
+    right = [Prediction(case.pod, node) for node in sorted(case.feasible)[:1]]
+    return SchedulingCase(case.cluster, [*wrong, *(right or [Prediction(case.pod)])])
 
 
-@pytest.mark.parametrize("name", FACTS)
-async def test_a_fact(court: Court, name: str) -> None:
-    fact = FACTS[name]()
+@pytest.mark.parametrize("name", CASES)
+async def test_kube_scheduler_matches_case(scheduler_harness: SchedulerHarness, name: str) -> None:
+    case = CASES[name]()
 
-    outcomes = await court.hear(trial_of(fact))
+    outcomes = await scheduler_harness.verify(build_trial(case))
 
-    assert {(one.pod, one.fits) for one in outcomes} == {
-        (one.pod, fact.fitting) for one in outcomes
+    assert {(outcome.pod, outcome.feasible) for outcome in outcomes} == {
+        (outcome.pod, case.feasible) for outcome in outcomes
     }
-    assert all(one.is_kept for one in outcomes if not one.pod.endswith("/wrong")), outcomes
-    for one in outcomes:
-        if one.bound is None:
-            assert fact.because in one.message
+    assert all(outcome.is_correct for outcome in outcomes if not outcome.pod.endswith("/wrong")), (
+        outcomes
+    )
+    for outcome in outcomes:
+        if outcome.bound is None:
+            assert case.message in outcome.message

@@ -1,4 +1,4 @@
-"""Several kubeconfig files mean to us what they mean to kubectl."""
+"""Multiple kubeconfig files are merged as kubectl merges them."""
 
 import json
 import subprocess
@@ -8,7 +8,7 @@ import pytest
 
 from tests import controlplane
 from unmoor.kube import config
-from unmoor.kube.auth import Secret, Token
+from unmoor.kube.auth import Secret, TokenAuth
 
 pytestmark = pytest.mark.e2e
 
@@ -36,10 +36,10 @@ def test_several_files_are_merged_as_kubectl_merges_them(tmp_path: Path, context
         "-o=json",
     ]
     command = [*kubectl, f"--context={context}"]
-    said = subprocess.run(command, env=environ, check=True, capture_output=True)
-    theirs = json.loads(said.stdout)
+    result = subprocess.run(command, env=environ, check=True, capture_output=True)
+    expected = json.loads(result.stdout)
 
-    ours = config.load(context=context, environ=environ)
+    loaded = config.load(context=context, environ=environ)
 
-    assert ours.server == theirs["clusters"][0]["cluster"]["server"]
-    assert ours.auth == Token(Secret(theirs["users"][0]["user"]["token"]))
+    assert loaded.server == expected["clusters"][0]["cluster"]["server"]
+    assert loaded.auth == TokenAuth(Secret(expected["users"][0]["user"]["token"]))

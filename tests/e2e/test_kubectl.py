@@ -1,8 +1,7 @@
-"""An unmodified kubectl cannot tell the embedded cluster from a real one.
+"""An unmodified kubectl behaves the same on the simulated cluster as on a real one.
 
-Every verb of it is on one of three lists: it says the same on both clusters (``SAME``; the first
-line of a script says what is tried), the embedded one refuses it in words (``REFUSED``), or it asks
-no cluster anything (``LOCAL``).
+Every subcommand is in one of three lists: ``IDENTICAL`` (same output on both clusters),
+``UNSUPPORTED`` (the simulated cluster returns a clear error) or ``LOCAL`` (needs no cluster).
 """
 
 from __future__ import annotations
@@ -22,17 +21,17 @@ from tests.e2e.clusters import Script
 from tests.e2e.verbs import asking, exposing, objects, reading, running, writing
 from unmoor.model.crds import all_crds
 from unmoor.model.kinds import INSTANCES
-from unmoor.sim.stored import SERVED
+from unmoor.sim.stored import SERVED_KINDS
 
 pytestmark = pytest.mark.e2e
 
-SAME: dict[str, tuple[Script, ...]] = {
+IDENTICAL: dict[str, tuple[Script, ...]] = {
     "annotate": (writing.annotate,),
     "api-resources": (asking.api_resources,),
     "api-versions": (asking.api_versions,),
     "apply": (writing.apply, writing.apply_server_side),
-    "auth": (asking.asking,),
-    "cluster-info": (asking.asking,),
+    "auth": (asking.cluster_queries,),
+    "cluster-info": (asking.cluster_queries,),
     "cordon": (running.cordon,),
     "create": (
         writing.create,
@@ -48,7 +47,7 @@ SAME: dict[str, tuple[Script, ...]] = {
     "events": (reading.events,),
     "expose": (exposing.expose,),
     "explain": (asking.explain,),
-    "get": (reading.get, reading.get_watch, reading.get_fleet),
+    "get": (reading.get, reading.get_watch, reading.get_workloads),
     "label": (writing.label,),
     "patch": (writing.patch,),
     "proxy": (asking.proxy,),
@@ -58,13 +57,13 @@ SAME: dict[str, tuple[Script, ...]] = {
     "scale": (running.scale,),
     "set": (running.set_,),
     "taint": (running.taint,),
-    "top": (asking.asking,),
+    "top": (asking.cluster_queries,),
     "uncordon": (running.cordon,),
-    "version": (asking.asking,),
+    "version": (asking.cluster_queries,),
     "wait": (reading.wait,),
 }
 CONTAINERS = "containers do not run in a simulated cluster"
-REFUSED = {
+UNSUPPORTED = {
     "attach one": f"there is nothing to attach to: {CONTAINERS}",
     "autoscale deployment web --max=3 --cpu=50%": "kubectl scale works",
     "certificate approve one": "doesn't have a resource type",
@@ -83,7 +82,7 @@ REFUSED = {
 }
 LOCAL = {"completion", "config", "kuberc", "kustomize", "plugin"}
 
-SCRIPTS = tuple(dict.fromkeys(script for scripts in SAME.values() for script in scripts))
+SCRIPTS = tuple(dict.fromkeys(script for scripts in IDENTICAL.values() for script in scripts))
 
 
 def _is_served(plane: ControlPlane, kind: str) -> bool:
@@ -92,52 +91,60 @@ def _is_served(plane: ControlPlane, kind: str) -> bool:
 
 @pytest.fixture(scope="module")
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
-    with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as up:
-        up.create(*all_crds())
-        up.kubectl("wait", "--for=condition=Established", "--all", "crd", "--timeout=20s")
+    with ControlPlane(directory=tmp_path_factory.mktemp("plane")) as started:
+        started.create(*all_crds())
+        started.kubectl("wait", "--for=condition=Established", "--all", "crd", "--timeout=20s")
         for definition in all_crds():
             name = definition["metadata"]["name"]
-            controlplane.eventually(f"served {name}", partial(_is_served, up, name))
-        yield up
+            controlplane.eventually(f"served {name}", partial(_is_served, started, name))
+        yield started
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
-async def test_the_same_is_said(script: Script, plane: ControlPlane, tmp_path: Path) -> None:
+async def test_output_matches_real_cluster(
+    script: Script, plane: ControlPlane, tmp_path: Path
+) -> None:
     name = script.__name__.strip("_").replace("_", "-")
-    async with asyncio.TaskGroup() as both:
-        ours = both.create_task(clusters.told(clusters.embedded(tmp_path, name), script))
-        theirs = both.create_task(clusters.told(clusters.real(plane, tmp_path, name), script))
+    async with asyncio.TaskGroup() as tasks:
+        embedded = tasks.create_task(
+            clusters.run_script(clusters.embedded_cluster(tmp_path, name), script)
+        )
+        real = tasks.create_task(
+            clusters.run_script(clusters.real_cluster(plane, tmp_path, name), script)
+        )
 
-    found = kubectl.differences(ours.result(), theirs.result())
-    assert not found, found
-    promised = {verb for verb, scripts in SAME.items() if script in scripts}
-    assert promised <= {said.verb for said in ours.result()}
-
-
-async def test_what_a_simulation_has_not_is_refused_in_words(tmp_path: Path) -> None:
-    async with clusters.embedded(tmp_path, "refused") as k:
-        await objects.fleet(k, "node-refused")
-        made = (objects.pod("one"), objects.workload("Deployment", "web", replicas=1))
-        await k.quietly("create -f -", given=objects.text(*made))
-        await k.quietly("wait pod/one --for=condition=Ready --timeout=20s")
-        await objects.counted(k, "deployment web", "availableReplicas", 1)
-        said = {line: await k.quietly(line) for line in REFUSED}
-
-    assert [line for line, one in said.items() if one.code == 0] == []
-    wrong = {line: one.err for line, one in said.items() if REFUSED[line] not in one.err}
-    assert wrong == {}
+    diff = kubectl.diff_results(embedded.result(), real.result())
+    assert not diff, diff
+    covered_verbs = {verb for verb, scripts in IDENTICAL.items() if script in scripts}
+    assert covered_verbs <= {result.verb for result in embedded.result()}
 
 
-async def test_every_verb_is_on_a_list(plane: ControlPlane) -> None:
-    told = plane.kubectl("--help").stdout
-    commands, _, _ = told.partition("\nUsage:")
+async def test_unsupported_commands_fail_with_clear_error(tmp_path: Path) -> None:
+    async with clusters.embedded_cluster(tmp_path, "refused") as k:
+        await objects.create_ready_nodes(k, "node-refused")
+        manifests = (objects.pod("one"), objects.workload("Deployment", "web", replicas=1))
+        await k.run("create -f -", stdin=objects.to_documents(*manifests))
+        await k.run("wait pod/one --for=condition=Ready --timeout=20s")
+        await objects.wait_for_count(k, "deployment web", "availableReplicas", 1)
+        results = {line: await k.run(line) for line in UNSUPPORTED}
+
+    assert [line for line, result in results.items() if result.code == 0] == []
+    unexpected = {
+        line: result.err for line, result in results.items() if UNSUPPORTED[line] not in result.err
+    }
+    assert unexpected == {}
+
+
+async def test_every_subcommand_is_classified(plane: ControlPlane) -> None:
+    help_text = plane.kubectl("--help").stdout
+    commands, _, _ = help_text.partition("\nUsage:")
     verbs = set(re.findall(r"^  ([a-z-]+) {2,}\S", commands, re.MULTILINE))
 
-    assert len(verbs) > 40, told
-    assert verbs - LOCAL - {line.split()[0] for line in REFUSED} - SAME.keys() == set()
+    assert len(verbs) > 40, help_text
+    assert verbs - LOCAL - {line.split()[0] for line in UNSUPPORTED} - IDENTICAL.keys() == set()
 
 
-def test_explain_is_asked_about_every_kind() -> None:
-    asked = {name.partition(".")[0] for name in asking.EXPLAINED}
+def test_explain_covers_every_served_kind() -> None:
+    explained = {name.partition(".")[0] for name in asking.EXPLAINED}
 
-    assert {one.plural for one in SERVED.values()} - asked == {INSTANCES.plural}
+    assert {resource.plural for resource in SERVED_KINDS.values()} - explained == {INSTANCES.plural}

@@ -1,4 +1,4 @@
-"""kube-controller-manager judges our pod GC, taint manager and attach-detach controller."""
+"""Compares simulated pod GC, taint eviction and attach-detach with kube-controller-manager."""
 
 from __future__ import annotations
 
@@ -25,30 +25,32 @@ MOVED = {
 
 @pytest.mark.parametrize("checkpoint", MOVED)
 def test_every_object_is_the_same(non_graceful_runs: list[JSON], checkpoint: str) -> None:
-    ours, theirs = (run["objects"][checkpoint] for run in non_graceful_runs)
-    pods = [one for name, one in theirs.items() if name.startswith("pod/")]
-    busy = {one["node"] for one in pods if one["status"][0] == "Running"}
+    simulated, real = (run["objects"][checkpoint] for run in non_graceful_runs)
+    pods = [pod for name, pod in real.items() if name.startswith("pod/")]
+    busy = {pod["node"] for pod in pods if pod["status"][0] == "Running"}
 
-    assert ours == theirs
-    assert {one.removesuffix("-spare") for one in busy if "spare" in one} == MOVED[checkpoint]
+    assert simulated == real
+    assert {node.removesuffix("-spare") for node in busy if "spare" in node} == MOVED[checkpoint]
 
 
 @pytest.mark.parametrize(
-    "about", [["timeout-0", "FailedAttachVolume"], ["no-execute-0", "TaintManagerEviction"]]
+    "event_key", [["timeout-0", "FailedAttachVolume"], ["no-execute-0", "TaintManagerEviction"]]
 )
-def test_events_have_the_same_text(non_graceful_runs: list[JSON], about: list[str]) -> None:
-    ours, theirs = ([e[2] for e in run["events"] if e[:2] == about] for run in non_graceful_runs)
+def test_events_have_the_same_text(non_graceful_runs: list[JSON], event_key: list[str]) -> None:
+    simulated, real = (
+        [e[2] for e in run["events"] if e[:2] == event_key] for run in non_graceful_runs
+    )
 
-    assert len(ours) == 1
-    assert ours[0] in theirs
+    assert len(simulated) == 1
+    assert simulated[0] in real
 
 
 def test_metrics_have_the_same_series(non_graceful_runs: list[JSON]) -> None:
-    """Values are not compared: a real controller counts again when its cache is behind."""
-    counted = (FORCED_DETACHES_METRIC, DELETIONS_METRIC)
-    ours, theirs = (
-        {s for s in run["metrics"] if s.startswith(counted)} for run in non_graceful_runs
+    """Values are not compared: a real controller counts twice when its cache is stale."""
+    metric_names = (FORCED_DETACHES_METRIC, DELETIONS_METRIC)
+    simulated, real = (
+        {s for s in run["metrics"] if s.startswith(metric_names)} for run in non_graceful_runs
     )
 
-    assert ours == theirs
-    assert len(ours) == len(GCReason) + 2
+    assert simulated == real
+    assert len(simulated) == len(GCReason) + 2

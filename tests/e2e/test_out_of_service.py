@@ -1,4 +1,4 @@
-"""The automation and ``unmoor rescue`` with a real kube-controller-manager, side by side."""
+"""Automatic tainting and ``unmoor rescue`` against a real kube-controller-manager."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ import pytest
 
 from tests import controlplane
 from tests.app.loopback import UNMOOR
-from tests.e2e.test_scenarios import real_stage
+from tests.e2e.test_scenarios import real_scenario_env
 from tests.scenarios import objects
-from tests.scenarios.power_cuts import database
+from tests.scenarios.power_cuts import create_database
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from tests.scenarios.virtual import NAMESPACE
 from unmoor.model import kinds, names
 from unmoor.model.crds import all_crds
 from unmoor.model.instance import InstanceState
 from unmoor.sim.actors import actor
-from unmoor.sim.actors.attacher import Attacher, AttacherDelays
+from unmoor.sim.actors.attacher import AttacherDelays, CsiAttacher
 
 pytestmark = pytest.mark.e2e
 
@@ -31,32 +31,32 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
     monitor = controlplane.NodeMonitor(period_s=1.0, grace_s=14.0)
     with controlplane.ControlPlane(
         directory=tmp_path_factory.mktemp("plane"), node_monitor=monitor
-    ) as up:
-        up.wait_for_service_account()
-        up.create(*all_crds())
-        up.kubectl("wait", "--for=condition=Established", "crd", "--all")
+    ) as started:
+        started.wait_for_service_account()
+        started.create(*all_crds())
+        started.kubectl("wait", "--for=condition=Established", "crd", "--all")
         settings = SETTINGS | {"unmoor__outOfService": "true", "cadence__powerPoll": "1s"}
-        up.create(objects.namespace(NAMESPACE)[1], objects.settings(NAMESPACE, **settings)[1])
-        yield up
+        started.create(objects.namespace(NAMESPACE)[1], objects.settings(NAMESPACE, **settings)[1])
+        yield started
 
 
-async def by_the_controller(stage: Stage) -> None:
-    db = await database(stage, "automatic")
-    await db.power(is_on=False)
+async def recover_automatically(stage: ScenarioCluster) -> None:
+    db = await create_database(stage, "automatic")
+    await db.set_power(is_on=False)
     await stage.eventually("the pod has moved", db.has_moved, 120)
     assert not await db.is_untainted()
 
-    await db.power(is_on=True)
+    await db.set_power(is_on=True)
     await stage.eventually("our taint is removed", db.is_untainted)
 
 
-async def by_a_person(stage: Stage, kubeconfig: str) -> None:
-    db = await database(stage, "manual")
+async def recover_manually(stage: ScenarioCluster, kubeconfig: str) -> None:
+    db = await create_database(stage, "manual")
 
     async def rescue(*args: str) -> tuple[int | None, str]:
-        given = (f"node/{db.node}", "--kubeconfig", kubeconfig, "--cloud", "simulated", *args)
+        argv = (f"node/{db.node}", "--kubeconfig", kubeconfig, "--cloud", "simulated", *args)
         process = await asyncio.create_subprocess_exec(
-            UNMOOR, "rescue", *given, stdout=asyncio.subprocess.PIPE
+            UNMOOR, "rescue", *argv, stdout=asyncio.subprocess.PIPE
         )
         out, _ = await process.communicate()
         return process.returncode, out.decode()
@@ -67,7 +67,7 @@ async def by_a_person(stage: Stage, kubeconfig: str) -> None:
 
     paused = {"metadata": {"annotations": {names.PAUSED: "true"}}}
     await stage.api.patch(kinds.NODES.ref(db.node), paused)
-    await db.power(is_on=False)
+    await db.set_power(is_on=False)
     await db.until_ready(is_ready=False)
     await stage.eventually("the machine is stopped", is_stopped)
     code, out = await rescue("--timeout", "2m")
@@ -75,7 +75,7 @@ async def by_a_person(stage: Stage, kubeconfig: str) -> None:
     assert "ok       powered-off" in out
     assert await db.has_moved()
 
-    await db.power(is_on=True)
+    await db.set_power(is_on=True)
     await db.until_ready(is_ready=True)
     assert not await db.is_untainted()
     code, out = await rescue("--remove-taint", "-o", "json")
@@ -84,10 +84,12 @@ async def by_a_person(stage: Stage, kubeconfig: str) -> None:
 
 
 @pytest.mark.timeout(300)
-async def test_a_stateful_pod_leaves_a_stopped_machine(plane: controlplane.ControlPlane) -> None:
-    async with real_stage(plane) as stage, asyncio.TaskGroup() as tasks:
-        cast = actor.Stage(stage.api, stage.clock, Random(2))
-        quick = AttacherDelays(attach_s=(0.1, 0.1), detach_s=(0.1, 0.1))
-        attaching = tasks.create_task(cast.run([Attacher(cast, quick)]))
-        await asyncio.gather(by_the_controller(stage), by_a_person(stage, str(plane.kubeconfig)))
-        attaching.cancel()
+async def test_stateful_pod_moves_off_stopped_machine(plane: controlplane.ControlPlane) -> None:
+    async with real_scenario_env(plane) as stage, asyncio.TaskGroup() as tasks:
+        context = actor.ControllerContext(stage.api, stage.clock, Random(2))
+        delays = AttacherDelays(attach_s=(0.1, 0.1), detach_s=(0.1, 0.1))
+        attacher_task = tasks.create_task(context.run([CsiAttacher(context, delays)]))
+        await asyncio.gather(
+            recover_automatically(stage), recover_manually(stage, str(plane.kubeconfig))
+        )
+        attacher_task.cancel()

@@ -1,4 +1,4 @@
-"""The page of a plan in a real browser. `make screenshots` keeps the pictures for the README."""
+"""The HTML plan in a real browser. `make screenshots` saves the images for the README."""
 
 import os
 from collections.abc import AsyncIterator
@@ -13,19 +13,19 @@ from msgspec.structs import replace
 from playwright.async_api import Browser, Page, async_playwright, expect
 
 from hack import sample_cluster
-from tests.app.shown_plans import HOSTILE, halving, hostile
+from tests.app.shown_plans import INJECTION_PAYLOAD, halving_plan, plan_with_injection
 from tests.tools import require
 from unmoor.app.cli import main
-from unmoor.app.plan_view.page import render
-from unmoor.lifecycle.planning.document import Totals
+from unmoor.app.plan_view.page import render_page
+from unmoor.lifecycle.planning.document import PlanTotals
 
 pytestmark = pytest.mark.asyncio(loop_scope="module")
-expect.set_options(timeout=30_000)  # milliseconds; a busy machine is no failure
+expect.set_options(timeout=30_000)  # milliseconds; allows for a busy host
 
 TILES = ".tile:not([hidden])"
-CONTRAST_MIN = 4.5
+MIN_CONTRAST = 4.5
 """WCAG 2, level AA."""
-LEAST_CONTRAST = """() => {
+LOWEST_CONTRAST_JS = """() => {
   const numbers = (colour) => colour.match(/[\\d.]+/g).map(Number);
   const linear = (c) => (c <= 0.04045 ? c / 12.92 : ((c + 0.055) / 1.055) ** 2.4);
   const light = (rgb) =>
@@ -46,9 +46,11 @@ async def browser() -> AsyncIterator[Browser]:
     chromium = require("chromium", "install it, on Debian with `apt-get install chromium`")
     async with (
         async_playwright() as playwright,
-        await playwright.chromium.launch(executable_path=chromium, args=["--disable-gpu"]) as one,
+        await playwright.chromium.launch(
+            executable_path=chromium, args=["--disable-gpu"]
+        ) as instance,
     ):
-        yield one
+        yield instance
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +62,7 @@ def sample() -> str:
 
 
 @asynccontextmanager
-async def opened(browser: Browser, html: str, directory: Path) -> AsyncIterator[Page]:
+async def open_page(browser: Browser, html: str, directory: Path) -> AsyncIterator[Page]:
     """Open the page as a file; fail on any console message, error, dialog or other request."""
     file = directory / "plan.html"
     file.write_text(html)
@@ -75,8 +77,8 @@ async def opened(browser: Browser, html: str, directory: Path) -> AsyncIterator[
     assert seen == [file.as_uri()]
 
 
-async def test_the_slider_moves_pods_there_and_back(browser: Browser, tmp_path: Path) -> None:
-    async with opened(browser, render(halving(4)), tmp_path) as page:
+async def test_slider_moves_pods_forward_and_back(browser: Browser, tmp_path: Path) -> None:
+    async with open_page(browser, render_page(halving_plan(4)), tmp_path) as page:
         slider, position = page.get_by_role("slider"), page.locator("#position")
 
         await slider.press("ArrowRight")
@@ -91,7 +93,7 @@ async def test_the_slider_moves_pods_there_and_back(browser: Browser, tmp_path: 
 
 
 async def test_search_blockers_and_colours_change_the_map(browser: Browser, tmp_path: Path) -> None:
-    async with opened(browser, render(halving(4)), tmp_path) as page:
+    async with open_page(browser, render_page(halving_plan(4)), tmp_path) as page:
         tiles = page.locator(".tile:visible")
 
         await page.get_by_role("searchbox").fill("WEB-2-1 m5")
@@ -108,20 +110,22 @@ async def test_search_blockers_and_colours_change_the_map(browser: Browser, tmp_
         await expect(tiles).to_have_count(4)
 
 
-async def test_hostile_names_stay_text(browser: Browser, tmp_path: Path) -> None:
-    async with opened(browser, render(hostile()), tmp_path) as page:
+async def test_injected_markup_stays_text(browser: Browser, tmp_path: Path) -> None:
+    async with open_page(browser, render_page(plan_with_injection()), tmp_path) as page:
         await page.get_by_label("Next step").click()
         await page.locator(TILES).first.click()
 
-        assert await page.locator("#node h2").text_content() == f"{HOSTILE}node-0"
+        assert await page.locator("#node h2").text_content() == f"{INJECTION_PAYLOAD}node-0"
         await expect(page.locator("img")).to_have_count(0)
 
 
-async def test_unknown_prices_and_missing_input_are_said(browser: Browser, tmp_path: Path) -> None:
-    plan, totals = halving(2), Totals(2, 2, None, None)
-    nodes = tuple(replace(one, price_per_hour=None, cpu=0, memory=0) for one in plan.nodes)
+async def test_unknown_prices_and_incomplete_input_are_flagged(
+    browser: Browser, tmp_path: Path
+) -> None:
+    plan, totals = halving_plan(2), PlanTotals(2, 2, None, None)
+    nodes = tuple(replace(node, price_per_hour=None, cpu=0, memory=0) for node in plan.nodes)
     plan = replace(plan, nodes=nodes, before=totals, after=totals, bound=None, is_safe=False)
-    async with opened(browser, render(plan), tmp_path) as page:
+    async with open_page(browser, render_page(plan), tmp_path) as page:
         await page.get_by_label("Next step").click()
 
         await expect(page.locator("#position")).to_contain_text("price unknown (unverified)")
@@ -130,7 +134,7 @@ async def test_unknown_prices_and_missing_input_are_said(browser: Browser, tmp_p
 
 
 async def test_one_of_100000_pods_on_5000_nodes_is_found(browser: Browser, tmp_path: Path) -> None:
-    async with opened(browser, render(halving(5000, pods=20)), tmp_path) as page:
+    async with open_page(browser, render_page(halving_plan(5000, pods=20)), tmp_path) as page:
         await expect(page.locator(TILES)).to_have_count(5000)
         assert await page.locator("*").count() < 6000, "one element for a node, none for a pod"
 
@@ -146,7 +150,7 @@ async def test_one_of_100000_pods_on_5000_nodes_is_found(browser: Browser, tmp_p
 async def test_the_sample_is_readable(
     browser: Browser, sample: str, tmp_path: Path, width: int, scheme: Literal["light", "dark"]
 ) -> None:
-    async with opened(browser, sample, tmp_path) as page:
+    async with open_page(browser, sample, tmp_path) as page:
         await page.set_viewport_size({"width": width, "height": 1190})
         await page.emulate_media(color_scheme=scheme)
         await expect(page.locator("#position")).to_contain_text("Now: 60 nodes")
@@ -154,15 +158,15 @@ async def test_the_sample_is_readable(
         await page.locator("#step").blur()
 
         assert await page.evaluate("document.documentElement.scrollWidth") <= width
-        assert await page.evaluate(LEAST_CONTRAST) >= CONTRAST_MIN
+        assert await page.evaluate(LOWEST_CONTRAST_JS) >= MIN_CONTRAST
         red = await page.evaluate("getComputedStyle(document.body).color.match(/\\d+/)[0]")
         assert (int(red) > 127) == (scheme == "dark")
         directory = Path(os.environ.get("UNMOOR_SCREENSHOTS", tmp_path))
         await page.screenshot(path=directory / f"plan-{width}-{scheme}.png")
 
 
-async def test_a_node_comes_without_any_command(browser: Browser, tmp_path: Path) -> None:
-    plan = halving(4)
+async def test_scale_up_node_is_shown_without_commands(browser: Browser, tmp_path: Path) -> None:
+    plan = halving_plan(4)
     plan = replace(plan, commands=(), nodes=(replace(plan.nodes[1], arrives_before=0),))
-    async with opened(browser, render(plan), tmp_path) as page:
+    async with open_page(browser, render_page(plan), tmp_path) as page:
         await expect(page.locator(TILES)).to_contain_text("comes anyway")

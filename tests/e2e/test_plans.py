@@ -1,4 +1,4 @@
-"""Whole plans against the controller and the referee; too slow for the default run."""
+"""Whole plans against the controller and an independent checker; too slow for the default run."""
 
 from __future__ import annotations
 
@@ -6,52 +6,60 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import surveyed, written
-from tests.plans.against_run import TOLERANCE, Trial
-from tests.plans.dumps import N100, N100_TYPES, planned, random_dump
-from tests.plans.referee.inputs import catalogue, read
-from tests.plans.referee.review import review
+from tests.app.small_dumps import load_snapshot, write_dump
+from tests.plans.against_run import TOLERANCE, PlanTrial
+from tests.plans.dumps import N100, N100_TYPES, random_dump, run_plan
+from tests.plans.referee.inputs import load_catalog, read_json
+from tests.plans.referee.review import validate_plan
 
 pytestmark = pytest.mark.e2e
 
 
-@pytest.mark.parametrize("seed", [*range(16), 46, 83, 440, 467, 1802, 6014])  # these once differed
-def test_bound_as_planned_the_whole_sequence_is_equal(tmp_path: Path, seed: int) -> None:
-    found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=True).compare()
-    assert found.planned
-    assert (found.run, found.run_price) == (found.planned, found.planned_price)
+@pytest.mark.parametrize("seed", [*range(16), 46, 83, 440, 467, 1802, 6014])  # regression seeds
+def test_sequence_matches_when_pods_are_bound_as_planned(tmp_path: Path, seed: int) -> None:
+    result = PlanTrial(load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=True).compare()
+    assert result.planned
+    assert (result.run, result.run_price) == (result.planned, result.planned_price)
 
 
-@pytest.mark.parametrize("seed", [*range(16), 72, 86, 242, 1201, 1304])  # these once differed
-def test_left_to_the_scheduler_the_price_is_near(tmp_path: Path, seed: int) -> None:
-    found = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare()
-    assert found.run[0] == found.planned[0]
-    assert abs(found.error) <= TOLERANCE
+@pytest.mark.parametrize("seed", [*range(16), 72, 86, 242, 1201, 1304])  # regression seeds
+def test_final_price_is_close_with_simulated_scheduler(tmp_path: Path, seed: int) -> None:
+    result = PlanTrial(
+        load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=False
+    ).compare()
+    assert result.run[0] == result.planned[0]
+    assert abs(result.error) <= TOLERANCE
 
 
 @pytest.mark.parametrize("seed", [527, 536, 1030, 2048, 2174, 3202, 3286, 4513, 5120])
-def test_pods_are_evicted_in_the_order_that_was_rehearsed(tmp_path: Path, seed: int) -> None:
-    """Otherwise the run of each of these ends at another price."""
-    assert Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False).compare().is_equal
+def test_pods_are_evicted_in_simulated_order(tmp_path: Path, seed: int) -> None:
+    """With any other order, each of these seeds ends at a different price."""
+    assert (
+        PlanTrial(load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=False)
+        .compare()
+        .is_equal
+    )
 
 
 @pytest.mark.parametrize("seed", [1, 9, 1041, 1059, 1610, 3063])
-def test_the_sequence_is_equal_when_a_command_lets_pending_pods_in(
+def test_sequence_matches_when_command_frees_capacity_for_pending_pods(
     tmp_path: Path, seed: int
 ) -> None:
-    found = Trial(surveyed(tmp_path, *random_dump(seed, has_pending=True)), is_bound=True).compare()
-    assert found.planned
-    assert found.is_equal
+    result = PlanTrial(
+        load_snapshot(tmp_path, *random_dump(seed, has_pending=True)), binds_as_planned=True
+    ).compare()
+    assert result.planned
+    assert result.is_equal
 
 
-def test_the_plan_of_a_real_dump_is_legal() -> None:
+def test_plan_of_real_dump_is_valid() -> None:
     switch = "--set=provisioner/default.spec.consolidation.enabled=true"
-    plan = planned(N100, f"--prices={N100_TYPES}", switch)
-    assert any(one["moves"] for one in plan["commands"])
-    assert review(read(N100)["items"], plan, read(N100_TYPES)) == []
+    plan = run_plan(N100, f"--prices={N100_TYPES}", switch)
+    assert any(command["moves"] for command in plan["commands"])
+    assert validate_plan(read_json(N100)["items"], plan, read_json(N100_TYPES)) == []
 
 
 @pytest.mark.parametrize("seed", [72, 86])
-def test_moves_of_pods_with_ephemeral_volumes_are_legal(tmp_path: Path, seed: int) -> None:
+def test_moves_of_pods_with_ephemeral_volumes_are_valid(tmp_path: Path, seed: int) -> None:
     items = random_dump(seed)
-    assert review(items, planned(written(tmp_path, *items)), catalogue()) == []
+    assert validate_plan(items, run_plan(write_dump(tmp_path, *items)), load_catalog()) == []

@@ -1,7 +1,8 @@
-"""``unmoor run`` and ``unmoor sim nodes`` as two processes on the real control plane.
+"""``unmoor run`` and ``unmoor sim nodes`` as two processes on a real control plane.
 
-With the rights of ``deploy/rbac.yaml`` and no others: a node comes up, is drained under a budget
-when it is deleted, and an empty one goes when its time is up. Then a person drains a hollow node.
+With only the permissions of ``deploy/rbac.yaml``, nodes are launched, a deleted one is drained
+within a PDB, and an empty one is removed after its TTL. A second test runs ``unmoor drain`` on a
+hollow node.
 """
 
 from __future__ import annotations
@@ -19,19 +20,19 @@ import pytest
 
 from tests import ending
 from tests.controlplane import ControlPlane, binaries_or_skip, eventually
-from tests.e2e.deployed import DEPLOY, UNMOOR, kubeconfig_of_service_account
+from tests.e2e.deployed import DEPLOY, UNMOOR, service_account_kubeconfig
 from unmoor.model import names
 from unmoor.model.crds import all_crds
 
 
-class Asked(Protocol):
-    """A cluster that tells what it has."""
+class ObjectGetter(Protocol):
+    """A cluster whose objects can be read."""
 
     def get(self, *args: str) -> dict[str, Any]: ...
 
 
-PATIENCE_S = 60.0
-QUICK = {"cadence.deprovisioningPoll": "500ms", "cadence.drainPoll": "200ms"}
+TIMEOUT_S = 60.0
+FAST_POLLING = {"cadence.deprovisioningPoll": "500ms", "cadence.drainPoll": "200ms"}
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -39,33 +40,33 @@ pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 @pytest.fixture
 def plane(tmp_path: Path) -> Iterator[ControlPlane]:
     binaries_or_skip()
-    with ControlPlane(directory=tmp_path) as up:
-        up.wait_for_service_account()
+    with ControlPlane(directory=tmp_path) as started:
+        started.wait_for_service_account()
         printed = subprocess.run([UNMOOR, "crds"], capture_output=True, text=True, check=True)
-        up.kubectl("apply", "--filename=-", input=printed.stdout)
+        started.kubectl("apply", "--filename=-", input=printed.stdout)
         crds = [f"crd/{crd['metadata']['name']}" for crd in all_crds()]
-        up.kubectl("wait", "--for=condition=Established", *crds)
+        started.kubectl("wait", "--for=condition=Established", *crds)
         for file in ("namespace.yaml", "rbac.yaml", "rbac-simulated.yaml"):
-            up.kubectl("apply", f"--filename={DEPLOY / file}")
-        yield up
+            started.kubectl("apply", f"--filename={DEPLOY / file}")
+        yield started
 
 
 @contextmanager
-def process(kubeconfig: Path, log: Path, *args: str) -> Iterator[subprocess.Popen[str]]:
-    with log.open("w") as written:
-        running = subprocess.Popen(
+def run_process(kubeconfig: Path, log: Path, *args: str) -> Iterator[subprocess.Popen[str]]:
+    with log.open("w") as log_file:
+        child = subprocess.Popen(
             [UNMOOR, *args, f"--kubeconfig={kubeconfig}"],
             env={**os.environ, "HOME": str(log.parent)},
             stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL if args[0] == "run" else written,
-            stderr=written,
+            stdout=subprocess.DEVNULL if args[0] == "run" else log_file,
+            stderr=log_file,
             text=True,
         )
         try:
-            yield running
+            yield child
         finally:
-            running.kill()
-            running.wait()
+            child.kill()
+            child.wait()
 
 
 def provisioner(**spec: object) -> dict[str, Any]:
@@ -120,8 +121,8 @@ def workload(replicas: int, available: int) -> tuple[dict[str, Any], dict[str, A
     )
 
 
-def pods_ready(plane: ControlPlane) -> dict[str, str]:
-    """Node of each ready pod."""
+def ready_pod_nodes(plane: ControlPlane) -> dict[str, str]:
+    """Map each ready pod to its node."""
     return {
         pod["metadata"]["name"]: pod["spec"]["nodeName"]
         for pod in plane.get("pods")["items"]
@@ -132,58 +133,58 @@ def pods_ready(plane: ControlPlane) -> dict[str, str]:
     }
 
 
-def node_of(plane: Asked, name: str) -> str:
-    """The node of a machine, once it is initialised."""
+def wait_for_node(plane: ObjectGetter, name: str) -> str:
+    """Wait until the Machine is initialized, and return its node's name."""
 
     def initialized() -> str:
-        found = plane.get("machine", name)
-        conditions = found.get("status", {}).get("conditions", [])
+        stored = plane.get("machine", name)
+        conditions = stored.get("status", {}).get("conditions", [])
         if any(c["type"] == "MachineInitialized" and c["status"] == "True" for c in conditions):
-            return str(found["status"]["nodeName"])
+            return str(stored["status"]["nodeName"])
         return ""
 
-    return eventually(f"node of {name}", initialized, timeout_s=PATIENCE_S)
+    return eventually(f"node of {name}", initialized, timeout_s=TIMEOUT_S)
 
 
-def is_gone(plane: ControlPlane, *what: str) -> bool:
-    return not plane.kubectl("get", *what, "--ignore-not-found").stdout
+def is_gone(plane: ControlPlane, *resource: str) -> bool:
+    return not plane.kubectl("get", *resource, "--ignore-not-found").stdout
 
 
-def test_two_processes_with_the_rights_of_deploy(plane: ControlPlane) -> None:
+def test_controller_and_hollow_nodes_work_with_bundled_rbac(plane: ControlPlane) -> None:
     settings = {
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {"name": "karpenter-global-settings", "namespace": "karpenter"},
-        "data": {"aws.clusterName": "shop", **QUICK},
+        "data": {"aws.clusterName": "shop", **FAST_POLLING},
     }
     plane.create(settings, provisioner(), machine("m1"), machine("m2"))
-    account = kubeconfig_of_service_account(plane)
+    account = service_account_kubeconfig(plane)
     log = plane.directory / "run.log"
     run = ("run", "--cloud=simulated", "--metrics-port=0", "--health-port=0", "--log-level=debug")
     with (
-        process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"),
-        process(account, log, *run) as unmoor,
+        run_process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"),
+        run_process(account, log, *run) as unmoor,
     ):
-        first, second = node_of(plane, "m1"), node_of(plane, "m2")
+        first, second = wait_for_node(plane, "m1"), wait_for_node(plane, "m2")
         plane.create(*workload(replicas=4, available=3))
-        eventually("four pods", lambda: len(pods_ready(plane)) == 4, timeout_s=PATIENCE_S)
+        eventually("four pods", lambda: len(ready_pod_nodes(plane)) == 4, timeout_s=TIMEOUT_S)
 
-        plane.kubectl("delete", "node", first, timeout_s=PATIENCE_S)
+        plane.kubectl("delete", "node", first, timeout_s=TIMEOUT_S)
 
         assert is_gone(plane, "node", first)
-        eventually("m1 is gone", lambda: is_gone(plane, "machine", "m1"), timeout_s=PATIENCE_S)
-        eventually("pods moved", lambda: len(pods_ready(plane)) == 4, timeout_s=PATIENCE_S)
-        assert set(pods_ready(plane).values()) == {second}
+        eventually("m1 is gone", lambda: is_gone(plane, "machine", "m1"), timeout_s=TIMEOUT_S)
+        eventually("pods moved", lambda: len(ready_pod_nodes(plane)) == 4, timeout_s=TIMEOUT_S)
+        assert set(ready_pod_nodes(plane).values()) == {second}
 
         plane.kubectl("delete", "deployment", "web")
         plane.kubectl("patch", "provisioner", "default", "--type=merge", "--patch",
                       '{"spec": {"ttlSecondsAfterEmpty": 5}}')  # fmt: skip
-        eventually("m2 is gone", lambda: is_gone(plane, "machine", "m2"), timeout_s=PATIENCE_S)
+        eventually("m2 is gone", lambda: is_gone(plane, "machine", "m2"), timeout_s=TIMEOUT_S)
         assert is_gone(plane, "node", second)
 
-        code, took_s = ending.told_and_waited(unmoor, signal.SIGTERM)
+        code, duration_s = ending.signal_and_wait_sync(unmoor, signal.SIGTERM)
         assert code == 0
-        assert took_s < 2.0
+        assert duration_s < 2.0
 
     lines = [json.loads(line) for line in log.read_text().splitlines()]
     assert [line for line in lines if line["level"] == "error"] == []
@@ -192,29 +193,29 @@ def test_two_processes_with_the_rights_of_deploy(plane: ControlPlane) -> None:
     assert lease["spec"].get("holderIdentity", "") == ""
 
 
-def test_a_person_drains_a_node_of_any_cluster(plane: ControlPlane) -> None:
+def test_drain_command_works_on_any_cluster(plane: ControlPlane) -> None:
     labels = {"sim.unmoor.dev/hollow": "true", names.INSTANCE_TYPE: "m5.large"}
     for name in ("a", "b"):
         node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels}}
         plane.create(node)
-    with process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"):
+    with run_process(plane.kubeconfig, plane.directory / "sim.log", "sim", "nodes", "--speed=20"):
         plane.create(*workload(replicas=4, available=3))
-        eventually("four pods", lambda: len(pods_ready(plane)) == 4, timeout_s=PATIENCE_S)
-        on_a = [pod for pod, node in pods_ready(plane).items() if node == "a"]
+        eventually("four pods", lambda: len(ready_pod_nodes(plane)) == 4, timeout_s=TIMEOUT_S)
+        on_a = [pod for pod, node in ready_pod_nodes(plane).items() if node == "a"]
         drain = (UNMOOR, "drain", "node/a", "--kubeconfig", str(plane.kubeconfig), "-o", "json")
 
         dry = subprocess.run([*drain, "--dry-run"], capture_output=True, text=True, check=True)
-        still_on_a = [pod for pod, node in pods_ready(plane).items() if node == "a"]
-        done = subprocess.run(
+        still_on_a = [pod for pod, node in ready_pod_nodes(plane).items() if node == "a"]
+        result = subprocess.run(
             [*drain, "--timeout=60s"], capture_output=True, text=True, check=True, timeout=90
         )
 
-        outlook = json.loads(dry.stdout)
-        assert {pod["what"] for pod in outlook["pods"]} == {"evicted"}
+        dry_run = json.loads(dry.stdout)
+        assert {pod["what"] for pod in dry_run["pods"]} == {"evicted"}
         assert still_on_a == on_a
-        summary = json.loads(done.stdout.splitlines()[-1])
+        summary = json.loads(result.stdout.splitlines()[-1])
         assert summary["drained"] == ["a"]
         assert summary["nodes"][0]["moved"] == len(on_a)
-        eventually("pods moved", lambda: len(pods_ready(plane)) == 4, timeout_s=PATIENCE_S)
-        assert set(pods_ready(plane).values()) == {"b"}
+        eventually("pods moved", lambda: len(ready_pod_nodes(plane)) == 4, timeout_s=TIMEOUT_S)
+        assert set(ready_pod_nodes(plane).values()) == {"b"}
         assert plane.get("node", "a")["spec"]["unschedulable"] is True

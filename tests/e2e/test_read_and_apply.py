@@ -1,6 +1,6 @@
-"""The commands that only read never write, and ``apply`` writes what it says.
+"""Read-only commands never write, and ``apply`` writes only what it reports.
 
-As processes, behind a recording proxy, on the real control plane and on the embedded cluster.
+They run as subprocesses behind a recording proxy, on a real and on the simulated cluster.
 """
 
 from __future__ import annotations
@@ -17,13 +17,21 @@ import yaml
 
 from tests.app.loopback import UNMOOR
 from tests.controlplane import eventually
-from tests.e2e.recording import Recorder, Written
-from tests.e2e.test_observed import CLUSTERS, RUN, Cluster, an_evening, of, ready_pods, settings
-from tests.e2e.test_processes import DEPLOY, process, provisioner
+from tests.e2e.recording import RecordingProxy, WriteRequest
+from tests.e2e.test_observed import (
+    CLUSTERS,
+    RUN,
+    KubectlCluster,
+    for_provisioner,
+    ready_pods,
+    set_up_idle_and_oversized_nodes,
+    settings,
+)
+from tests.e2e.test_processes import DEPLOY, provisioner, run_process
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
-READERS = (
+READ_ONLY_COMMANDS = (
     "plan",
     "explain provisioner/dear",
     "check",
@@ -31,7 +39,7 @@ READERS = (
     "dump",
     "sim replay --hours=0.005",
 )
-MANUAL = {
+APPLY_ONLY_SETTINGS = {
     "aws.clusterName": "shop",
     "unmoor.applyOnly": "true",
     "cadence.cordonQuiet": "1s",
@@ -39,24 +47,24 @@ MANUAL = {
 }
 
 
-class Ran(NamedTuple):
+class RecordedRun(NamedTuple):
     code: int | None
     out: str
     err: str
-    written: list[Written]
+    writes: list[WriteRequest]
 
 
-def recorded(kubeconfig: Path, command: str, interrupt_at: str = "") -> Ran:
-    async def run() -> Ran:
-        proxy = Recorder(kubeconfig)
+def run_recorded(kubeconfig: Path, command: str, interrupt_at: str = "") -> RecordedRun:
+    async def run() -> RecordedRun:
+        proxy = RecordingProxy(kubeconfig)
         async with proxy:
-            through = proxy.kubeconfig(kubeconfig.with_suffix(".proxy"))
+            proxy_kubeconfig = proxy.kubeconfig(kubeconfig.with_suffix(".proxy"))
             pipe = asyncio.subprocess.PIPE
             child = await asyncio.create_subprocess_exec(
                 UNMOOR,
                 *command.split(),
                 "-ojson",
-                f"--kubeconfig={through}",
+                f"--kubeconfig={proxy_kubeconfig}",
                 stdout=pipe,
                 stderr=pipe,
             )
@@ -67,7 +75,7 @@ def recorded(kubeconfig: Path, command: str, interrupt_at: str = "") -> Ran:
         assert proxy.reads, err
         assert b"Traceback" not in err
         assert json.loads(out), err
-        return Ran(child.returncode, out.decode(), err.decode(), proxy.written)
+        return RecordedRun(child.returncode, out.decode(), err.decode(), proxy.writes)
 
     return asyncio.run(run())
 
@@ -75,79 +83,86 @@ def recorded(kubeconfig: Path, command: str, interrupt_at: str = "") -> Ran:
 @pytest.fixture(scope="module", params=CLUSTERS)
 def cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Cluster]:
-    """One empty node and one that is far too large; unmoor is down."""
-    with CLUSTERS[request.param](tmp_path_factory.mktemp("cluster")) as made:
-        an_evening(made)
-        made.kubectl("delete", "lease/unmoor", "--namespace=karpenter")
+) -> Iterator[KubectlCluster]:
+    """One empty and one oversized node, with unmoor stopped."""
+    with CLUSTERS[request.param](tmp_path_factory.mktemp("cluster")) as started:
+        set_up_idle_and_oversized_nodes(started)
+        started.kubectl("delete", "lease/unmoor", "--namespace=karpenter")
         pools = (
-            of(name, provisioner(consolidation={"enabled": True})) for name in ("idle", "dear")
+            for_provisioner(name, provisioner(consolidation={"enabled": True}))
+            for name in ("idle", "dear")
         )
-        made.apply(settings(**MANUAL), *pools)
-        yield made
+        started.apply(settings(**APPLY_ONLY_SETTINGS), *pools)
+        yield started
 
 
-def reader(cluster: Cluster, name: str, *without: str) -> Path:
-    """The kubeconfig of an account that has only the shipped reader role, less some resources."""
+def reader_kubeconfig(cluster: KubectlCluster, name: str, *without: str) -> Path:
+    """Return a kubeconfig with the bundled reader role, minus the ``without`` resources."""
     role = yaml.safe_load((DEPLOY / "rbac-reader.yaml").read_text())
     role["metadata"]["name"] = name
-    role["rules"] = [one for one in role["rules"] if set(without).isdisjoint(one["resources"])]
+    role["rules"] = [rule for rule in role["rules"] if set(without).isdisjoint(rule["resources"])]
     cluster.apply(role)
     cluster.kubectl("create", "serviceaccount", name)
     binding = (f"--clusterrole={name}", f"--serviceaccount=default:{name}")
     cluster.kubectl("create", "clusterrolebinding", name, *binding)
-    config = json.loads(cluster.token.read_text())
+    config = json.loads(cluster.token_kubeconfig.read_text())
     config["users"][0]["user"] = {"token": cluster.kubectl("create", "token", name).strip()}
     file = cluster.directory / f"{name}.kubeconfig"
     file.write_text(json.dumps(config))
     return file
 
 
-@pytest.mark.parametrize("command", READERS)
-def test_a_reader_sends_no_write(cluster: Cluster, command: str) -> None:
-    """The embedded cluster would allow any write; the real one knows only the reader role."""
-    is_real = cluster.token != cluster.kubeconfig
-    user = reader(cluster, f"reader-{READERS.index(command)}") if is_real else cluster.kubeconfig
-    ran = recorded(user, command)
-    assert (ran.code, ran.written) == (0, []), ran.err
-    assert "forbidden" not in ran.out + ran.err
+@pytest.mark.parametrize("command", READ_ONLY_COMMANDS)
+def test_read_only_command_sends_no_write(cluster: KubectlCluster, command: str) -> None:
+    """The simulated cluster would allow any write; the real one enforces the reader role."""
+    is_real = cluster.token_kubeconfig != cluster.kubeconfig
+    user = (
+        reader_kubeconfig(cluster, f"reader-{READ_ONLY_COMMANDS.index(command)}")
+        if is_real
+        else cluster.kubeconfig
+    )
+    result = run_recorded(user, command)
+    assert (result.code, result.writes) == (0, []), result.err
+    assert "forbidden" not in result.out + result.err
 
 
 @pytest.mark.parametrize("cluster", ["real"], indirect=True)
-def test_a_narrower_role_is_reported(cluster: Cluster) -> None:
-    user = reader(cluster, "narrow", "poddisruptionbudgets")
-    for command in READERS:
-        ran = recorded(user, command)
-        assert not ran.written
-        for word in ("PodDisruptionBudget", "forbidden"):
-            assert word in ran.out + ran.err, command
+def test_a_narrower_role_is_reported(cluster: KubectlCluster) -> None:
+    user = reader_kubeconfig(cluster, "narrow", "poddisruptionbudgets")
+    for command in READ_ONLY_COMMANDS:
+        result = run_recorded(user, command)
+        assert not result.writes
+        for expected in ("PodDisruptionBudget", "forbidden"):
+            assert expected in result.out + result.err, command
         if command == "plan":
-            assert json.loads(ran.out)["isSafe"] is False
+            assert json.loads(result.out)["isSafe"] is False
 
 
-def states(ran: Ran) -> list[str]:
-    return [one["state"] for one in json.loads(ran.out)["commands"]]
+def states(result: RecordedRun) -> list[str]:
+    return [command["state"] for command in json.loads(result.out)["commands"]]
 
 
-def test_a_plan_is_applied_without_unmoor_and_then_with_it(cluster: Cluster) -> None:
+def test_plan_is_applied_directly_and_then_through_controller(cluster: KubectlCluster) -> None:
     file, user = cluster.directory / "plan.json", cluster.kubeconfig
-    file.write_text(recorded(user, "plan").out)
-    dry = recorded(user, f"apply {file} --dry-run")
-    assert (dry.code, states(dry), dry.written) == (0, ["ready", "not-started"], [])
+    file.write_text(run_recorded(user, "plan").out)
+    dry = run_recorded(user, f"apply {file} --dry-run")
+    assert (dry.code, states(dry), dry.writes) == (0, ["ready", "not-started"], [])
 
-    stopped = recorded(user, f"apply {file} --yes", interrupt_at="is cordoned")
+    stopped = run_recorded(user, f"apply {file} --yes", interrupt_at="is cordoned")
     assert (stopped.code, states(stopped)) == (1, ["interrupted", "not-started"])
     assert "SchedulingDisabled" not in cluster.kubectl("get", "nodes")
 
-    alone = recorded(user, f"apply {file} --yes")
-    assert (alone.code, states(alone)) == (1, ["done", "refused"])
-    assert "KEEPS RUNNING" in alone.out
+    direct = run_recorded(user, f"apply {file} --yes")
+    assert (direct.code, states(direct)) == (1, ["done", "refused"])
+    assert "KEEPS RUNNING" in direct.out
 
-    with process(cluster.token, cluster.directory / "run.log", *RUN, "--metrics-port=0"):
+    with run_process(
+        cluster.token_kubeconfig, cluster.directory / "run.log", *RUN, "--metrics-port=0"
+    ):
         eventually("unmoor ends the machine", lambda: len(cluster.get("nodes")["items"]) == 1)
-        ran = recorded(user, f"apply {file} --yes")
-    assert (ran.code, states(ran)) == (0, ["already-done", "done"]), ran.out
-    assert [(one.method, one.kind) for one in ran.written] == [("POST", "disruptions")]
+        result = run_recorded(user, f"apply {file} --yes")
+    assert (result.code, states(result)) == (0, ["already-done", "done"]), result.out
+    assert [(write.method, write.kind) for write in result.writes] == [("POST", "disruptions")]
     (node,) = cluster.get("nodes")["items"]
     (planned,) = json.loads(file.read_text())["commands"][1]["replacements"]
     assert planned["instanceTypes"][0] in node["metadata"]["labels"].values()

@@ -1,14 +1,14 @@
-"""A real API server under the reader role, and what a real kubectl prints, give the same view."""
+"""A live read with the reader role and real kubectl output give the same view."""
 
 import json
 from pathlib import Path
 
 import pytest
 
-from tests.app.survey.dumps import claimed, going, obj, pool
+from tests.app.survey.dumps import first_command, node_with_claim, obj, pool
 from tests.app.test_rbac import DEPLOY
 from tests.controlplane import ControlPlane
-from unmoor.app.cli.source import Source, read_survey
+from unmoor.app.cli.source import SourceOptions, read_snapshot
 from unmoor.app.survey import from_files, v1
 from unmoor.model import kinds
 
@@ -29,14 +29,14 @@ def install_v1beta1(plane: ControlPlane) -> None:
     plane.kubectl("wait", "--for=condition=Established", "crd", "--all")
 
 
-def test_every_way_of_reading_agrees(tmp_path: Path) -> None:
+def test_live_read_and_kubectl_dumps_agree(tmp_path: Path) -> None:
     with ControlPlane(components=()) as plane:
         plane.kubectl("apply", "-f", str(DEPLOY / "rbac-reader.yaml"))
         plane.kubectl(
             "create", "clusterrolebinding", "r", "--clusterrole=unmoor-reader", "--user=r"
         )
         install_v1beta1(plane)
-        node, claim = claimed("a")
+        node, claim = node_with_claim("a")
         beta = {"apiVersion": "karpenter.sh/v1beta1"}
         node_class = obj("EC2NodeClass", "class", spec={"amiFamily": "AL2023"})
         node_class["apiVersion"] = "karpenter.k8s.aws/v1beta1"
@@ -47,8 +47,12 @@ def test_every_way_of_reading_agrees(tmp_path: Path) -> None:
         config["users"][0]["user"]["as"] = "r"
         (tmp_path / "config").write_text(json.dumps(config))
 
-        live = read_survey(Source(kubeconfig=str(tmp_path / "config")))
-        assert (live.unread, live.left_out, going(live)) == ((), (), "consolidation/delete a")
+        live = read_snapshot(SourceOptions(kubeconfig=str(tmp_path / "config")))
+        assert (live.unread, live.left_out, first_command(live)) == (
+            (),
+            (),
+            "consolidation/delete a",
+        )
 
         for form in ("-ojson", "-oyaml"):
             pools = plane.kubectl("get", "nodepools,nodeclaims,ec2nodeclasses", form).stdout

@@ -1,7 +1,7 @@
-"""Every scenario on the embedded cluster, over HTTPS: unmoor, its cloud and the people are clients.
+"""Runs every scenario on the simulated cluster, with all clients going through HTTPS.
 
-Only the cast lives inside. Sockets, TLS and the client are those of production; the cluster's time,
-which everybody shares, is faster than the machine's.
+Only the simulated control plane and kubelets bypass HTTP. Sockets, TLS and the client are the
+production ones; the shared cluster clock runs faster than real time.
 """
 
 from __future__ import annotations
@@ -16,75 +16,81 @@ from random import Random
 import pytest
 
 from tests.scenarios.scenarios import SCENARIOS
-from tests.scenarios.stage import Stage
-from tests.scenarios.virtual import NAMESPACE, OUTAGE_S, QUICK, running
+from tests.scenarios.stage import ScenarioCluster
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE, OUTAGE_S, running_unmoor
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.kube import config
-from unmoor.kube.access import Config
+from unmoor.kube.access import RestConfig
 from unmoor.kube.client import KubeApi
-from unmoor.runtime.controller import Options
-from unmoor.runtime.story import tell
+from unmoor.runtime.controller import OperatorOptions
+from unmoor.runtime.story import format_trace
 from unmoor.sim import paced
-from unmoor.sim.apiserver import FAITHFUL
-from unmoor.sim.gate import Gate
-from unmoor.sim.http import HttpFace
-from unmoor.sim.http.face import Settings
-from unmoor.sim.world import Process, World
+from unmoor.sim.apiserver import CONFORMANT
+from unmoor.sim.gate import ApiGate
+from unmoor.sim.http import HttpApiServer
+from unmoor.sim.http.face import ServingOptions
+from unmoor.sim.world import ControllerProcess, Environment
 
 pytestmark = pytest.mark.e2e
 SPEED = 4.0
-"""Simulated seconds in one of the machine's."""
+"""Simulated seconds per real second."""
 
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 def test_scenario(name: str, tmp_path: Path) -> None:
-    """It holds when every word goes over the wire."""
 
-    async def play() -> None:
-        paced.running().speed = SPEED
-        async with _stage(tmp_path / "kubeconfig") as stage:
+    async def main() -> None:
+        paced.get_running_loop().speed = SPEED
+        async with _scenario_env(tmp_path / "kubeconfig") as stage:
             try:
                 await SCENARIOS[name](stage)
             except AssertionError as error:
-                error.add_note(_story(stage))
+                error.add_note(_format_trace(stage))
                 raise
 
-    paced.run(play())
+    paced.run(main())
 
 
-def _story(stage: Stage) -> str:
-    """What unmoor did last."""
-    assert isinstance(stage.unmoor, Process)
+def _format_trace(stage: ScenarioCluster) -> str:
+    """Return unmoor's most recent steps."""
+    assert isinstance(stage.unmoor, ControllerProcess)
     controller = stage.unmoor.controller
-    return tell(controller.story.all()[-40:]) if controller else "not started"
+    return format_trace(controller.trace.all()[-40:]) if controller else "not started"
 
 
-def _chosen(face: HttpFace, file: Path) -> Config:
-    """What a client makes of the kubeconfig that the face offers."""
-    file.write_text(json.dumps(face.kubeconfig()))
+def _load_client_config(http_server: HttpApiServer, file: Path) -> RestConfig:
+    """Write the server's kubeconfig and load it as a client would."""
+    file.write_text(json.dumps(http_server.kubeconfig()))
     return config.load(path=str(file))
 
 
 @asynccontextmanager
-async def _stage(kubeconfig: Path) -> AsyncIterator[Stage]:
-    types = {one.name: one for one in ec2_types()}
-    world = World(0, cloud=SimulatedCloud, types=types, delays=QUICK, manners=FAITHFUL)
-    async with HttpFace(world.server, clock=world.clock, settings=Settings(pace=SPEED)) as face:
-        chosen = _chosen(face, kubeconfig)
-        async with world, KubeApi(chosen, clock=world.clock, random=Random(0)) as api:
-            line = Gate(api)
-            unmoor = Process(
-                world, Options(namespace=NAMESPACE), api=line, cloud=SimulatedCloud(line)
+async def _scenario_env(kubeconfig: Path) -> AsyncIterator[ScenarioCluster]:
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    env = Environment(0, cloud=SimulatedCloud, types=types, delays=FAST_DELAYS, manners=CONFORMANT)
+    async with HttpApiServer(
+        env.server, clock=env.clock, settings=ServingOptions(pace=SPEED)
+    ) as http_server:
+        rest_config = _load_client_config(http_server, kubeconfig)
+        async with env, KubeApi(rest_config, clock=env.clock, random=Random(0)) as api:
+            interceptor = ApiGate(api)
+            unmoor = ControllerProcess(
+                env,
+                OperatorOptions(namespace=NAMESPACE),
+                api=interceptor,
+                cloud=SimulatedCloud(interceptor),
             )
 
             async def restart_server() -> None:
-                """Nobody listens for a while; then the history is gone, as after a real restart."""
-                await face.stop()
+                """Stop listening for a while and compact the watch history, like a real restart."""
+                await http_server.stop()
                 await asyncio.sleep(OUTAGE_S)
-                world.server.compact()
-                await face.start()
+                env.server.compact()
+                await http_server.start()
 
-            built = Stage(api, world.clock, SimulatedCloud(api), unmoor, restart_server)
-            async with running(built):
-                yield built
+            scenario_env = ScenarioCluster(
+                api, env.clock, SimulatedCloud(api), unmoor, restart_server
+            )
+            async with running_unmoor(scenario_env):
+                yield scenario_env

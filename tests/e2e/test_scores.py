@@ -1,8 +1,8 @@
-"""The simulated scheduler likes the nodes that the real kube-scheduler likes, and as much.
+"""The simulated scheduler's scores equal the real kube-scheduler's.
 
-Pods come to a cluster one by one. Of each that more than one node would take, every score is
-compared, node by node, and the node that kube-scheduler chose must be among our best: of equals it
-takes any, we the first by name. Then the pod counts, for us, where kube-scheduler has put it.
+Pods are created one by one. For each with several feasible nodes, every plugin score is compared,
+and kube-scheduler's choice must be among the best (it breaks ties at random). The pod is then
+assumed on that node.
 """
 
 from __future__ import annotations
@@ -14,160 +14,168 @@ import pytest
 
 from tests.e2e import hollow, score_mistakes
 from tests.e2e.score_clusters import Objects, cluster
-from tests.e2e.scores import ByNode, ByPlugin, Scores
-from tests.e2e.vouching import SCHEDULER, Court
+from tests.e2e.scores import ByNode, ByPlugin, ScoreLog
+from tests.e2e.vouching import SCHEDULER, SchedulerHarness
 from tests.facts import reading
-from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import No, musts_of, place, scores_of
-from unmoor.engine.scheduler.scoring import WEIGHTS, Score
-from unmoor.engine.wish import Wish
+from unmoor.engine.scheduler.floor import Cache
+from unmoor.engine.scheduler.placing import (
+    FitError,
+    build_required_pod_info,
+    schedule_pod,
+    score_nodes,
+)
+from unmoor.engine.scheduler.scoring import WEIGHTS, ScorePlugin
+from unmoor.engine.wish import PodInfo
 from unmoor.model.base import JSON
 
 pytestmark = [pytest.mark.e2e]
 on_one_loop = pytest.mark.asyncio(loop_scope="module")
 
 SEEDS = range(1, 61)
-LEFT_OUT: Final[dict[str, str]] = {
+UNIMPLEMENTED: Final[dict[str, str]] = {
     "ImageLocality": "nodes of the simulated cluster have no images: none is nearer than another",
     "DynamicResources": "nobody claims devices there",
 }
-"""Scores of kube-scheduler that we do not have, and why; they must say nothing here."""
-MISTAKES = (
-    score_mistakes.forgets_who_made_a_pod,
-    score_mistakes.forgets_what_those_want_who_are_there,
-    score_mistakes.forgets_taints_that_say_rather_not,
-    score_mistakes.counts_those_who_leave,
-    score_mistakes.forgets_what_a_pod_asks_for_as_a_whole,
-    score_mistakes.takes_nothing_for_nothing,
+"""Plugins that are not implemented, and why. They must score all nodes equally here."""
+BUGS = (
+    score_mistakes.ignores_owners,
+    score_mistakes.ignores_existing_affinity,
+    score_mistakes.ignores_soft_taints,
+    score_mistakes.counts_terminating_pods,
+    score_mistakes.ignores_pod_level_resources,
+    score_mistakes.ignores_default_requests,
 )
 
 
-class Ours:
-    """What the simulated scheduler knows of a cluster."""
+class SimulatedScorer:
+    """The simulated scheduler's cache of a cluster."""
 
     def __init__(self, objects: Objects) -> None:
-        """Before the first pod comes."""
-        self._view = reading.view_of(objects)
-        self._floor = Floor(self._view)
-        self._floor.refresh(())
+        """Load the cluster."""
+        self._view = reading.build_view(objects)
+        self._cache = Cache(self._view)
+        self._cache.refresh(())
 
-    def wish(self, body: JSON) -> Wish:
-        return musts_of(reading.read_pod(body), self._view)
+    def pod_info(self, body: JSON) -> PodInfo:
+        return build_required_pod_info(reading.read_pod(body), self._view)
 
-    def scores(self, wish: Wish, names: Sequence[str]) -> dict[Score, ByNode]:
-        """Of these nodes, as kube-scheduler writes them: multiplied by their weights."""
-        found = scores_of(wish, [self._floor.sites[name] for name in names], self._floor)
+    def scores(self, pod_info: PodInfo, names: Sequence[str]) -> dict[ScorePlugin, ByNode]:
+        """Return the nodes' weighted scores, as kube-scheduler logs them."""
+        by_plugin = score_nodes(pod_info, [self._cache.nodes[name] for name in names], self._cache)
         return {
-            score: {name: WEIGHTS[score] * one for name, one in zip(names, ones, strict=True)}
-            for score, ones in found.items()
+            score: {name: WEIGHTS[score] * value for name, value in zip(names, values, strict=True)}
+            for score, values in by_plugin.items()
         }
 
-    def choice(self, wish: Wish) -> str | No:
-        return place(wish, self._floor)
+    def schedule(self, pod_info: PodInfo) -> str | FitError:
+        return schedule_pod(pod_info, self._cache)
 
-    def put(self, wish: Wish, name: str) -> None:
-        self._floor.take(name, wish)
+    def assume(self, pod_info: PodInfo, name: str) -> None:
+        self._cache.assume(name, pod_info)
 
 
-def as_it_is(objects: Objects) -> Objects:
-    """Nothing is overlooked."""
+def unchanged(objects: Objects) -> Objects:
+    """Inject no bug."""
     return objects
 
 
-async def differences(
-    court: Court, seed: int, overlooking: Callable[[Objects], Objects] = as_it_is
+async def find_differences(
+    court: SchedulerHarness, seed: int, mutate: Callable[[Objects], Objects] = unchanged
 ) -> list[str]:
-    """Everything in which kube-scheduler does not agree. ``overlooking``: what we are shown."""
-    objects, coming = cluster(seed)
-    ours = Ours(overlooking(objects))
-    court.promises.promise({})
-    scores = Scores(court.plane.log_file(SCHEDULER))
-    found: list[str] = []
-    async with court.session(objects, coming) as seen:
-        for body, shown in zip(coming, overlooking(coming), strict=True):
-            uid = await court.come(body)
-            chosen = (await seen.settled(uid)).node
+    """Return each disagreement with kube-scheduler. ``mutate`` alters the simulated side."""
+    objects, incoming = cluster(seed)
+    simulated = SimulatedScorer(mutate(objects))
+    court.extender.reset({})
+    scores = ScoreLog(court.plane.log_file(SCHEDULER))
+    problems: list[str] = []
+    async with court.session(objects, incoming) as seen:
+        for body, mutated in zip(incoming, mutate(incoming), strict=True):
+            uid = await court.create_pod(body)
+            chosen = (await seen.wait_for_decision(uid)).node
             if chosen is None:
-                # Else it would come back when others make it possible, and in between.
+                # Otherwise it would be retried between later pods.
                 await court.cluster.remove(body)
                 continue
-            wish, fits = ours.wish(shown), court.promises.fits[uid]
-            if len(fits) > 1:
-                said = ours.scores(wish, fits)
-                found += (
-                    f"{hollow.key(body)}: {what}"
-                    for what in against(said, scores.of(hollow.key(body)), chosen)
+            pod_info, feasible = simulated.pod_info(mutated), court.extender.feasible[uid]
+            if len(feasible) > 1:
+                scored = simulated.scores(pod_info, feasible)
+                problems += (
+                    f"{hollow.key(body)}: {problem}"
+                    for problem in compare_scores(scored, scores.for_pod(hollow.key(body)), chosen)
                 )
-            ours.put(wish, chosen)
-    return found
+            simulated.assume(pod_info, chosen)
+    return problems
 
 
-def against(ours: Mapping[Score, ByNode], theirs: ByPlugin, chosen: str) -> Iterator[str]:
-    """What kube-scheduler has to say against our scores of a pod, and its own choice."""
-    for score, by_node in ours.items():
-        if score not in theirs and not is_even(by_node):
+def compare_scores(
+    simulated: Mapping[ScorePlugin, ByNode], real: ByPlugin, chosen: str
+) -> Iterator[str]:
+    """Describe how kube-scheduler's scores and choice differ from the simulated scores."""
+    for score, by_node in simulated.items():
+        if score not in real and not is_uniform(by_node):
             yield f"{score}: it is not asked, we say {by_node}"
-        if score in theirs and by_node != theirs[score]:
-            yield f"{score}: it says {theirs[score]}, we {by_node}"
-    for plugin in theirs.keys() - ours.keys():
-        if plugin not in LEFT_OUT or not is_even(theirs[plugin]):
-            yield f"{plugin}: it says {theirs[plugin]}, we nothing"
-    if chosen not in best(ours):
-        yield f"it takes {chosen}, we {best(ours)}"
+        if score in real and by_node != real[score]:
+            yield f"{score}: it says {real[score]}, we {by_node}"
+    for plugin in real.keys() - simulated.keys():
+        if plugin not in UNIMPLEMENTED or not is_uniform(real[plugin]):
+            yield f"{plugin}: it says {real[plugin]}, we nothing"
+    if chosen not in best_nodes(simulated):
+        yield f"it takes {chosen}, we {best_nodes(simulated)}"
 
 
-def is_even(by_node: ByNode) -> bool:
-    """It prefers no node to another."""
+def is_uniform(by_node: ByNode) -> bool:
     return len({*by_node.values()}) == 1
 
 
-def best(scores: Mapping[Score, ByNode]) -> list[str]:
-    """The nodes that are liked most."""
+def best_nodes(scores: Mapping[ScorePlugin, ByNode]) -> list[str]:
+    """Return the nodes with the highest total."""
     sums: dict[str, int] = {}
     for by_node in scores.values():
-        for name, one in by_node.items():
-            sums[name] = sums.get(name, 0) + one
-    return sorted(name for name, one in sums.items() if one == max(sums.values()))
+        for name, value in by_node.items():
+            sums[name] = sums.get(name, 0) + value
+    return sorted(name for name, value in sums.items() if value == max(sums.values()))
 
 
 @on_one_loop
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_kube_scheduler_likes_the_same_nodes(court: Court, seed: int) -> None:
-    assert await differences(court, seed) == []
+async def test_scores_match_kube_scheduler(scheduler_harness: SchedulerHarness, seed: int) -> None:
+    assert await find_differences(scheduler_harness, seed) == []
 
 
-@pytest.mark.timeout(300)  # a few clusters at most, but the machine may have much else to do
+@pytest.mark.timeout(300)  # Usually a few clusters, but the host may be busy.
 @on_one_loop
-@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda one: one.__name__)
-async def test_a_mistake_is_found(court: Court, mistake: Callable[[Objects], Objects]) -> None:
+@pytest.mark.parametrize("bug", BUGS, ids=lambda func: func.__name__)
+async def test_injected_bug_is_detected(
+    scheduler_harness: SchedulerHarness, bug: Callable[[Objects], Objects]
+) -> None:
     for seed in SEEDS:
-        if await differences(court, seed, mistake):
+        if await find_differences(scheduler_harness, seed, bug):
             break
     else:
         pytest.fail("no cluster finds it")
 
 
-def test_every_score_decides_somewhere() -> None:
-    decisive = {score for seed in SEEDS for score in _decisive(seed)}
+def test_every_plugin_decides_some_placement() -> None:
+    decisive = {score for seed in SEEDS for score in _decisive_plugins(seed)}
 
-    assert decisive == set(Score)
+    assert decisive == set(ScorePlugin)
 
 
-def _decisive(seed: int) -> Iterator[Score]:
-    """The scores without which some pod of this cluster would have gone elsewhere."""
-    objects, coming = cluster(seed)
-    ours, names = (
-        Ours(objects),
-        [one["metadata"]["name"] for one in objects if one["kind"] == "Node"],
+def _decisive_plugins(seed: int) -> Iterator[ScorePlugin]:
+    """Yield the plugins without which some pod would have gone elsewhere."""
+    objects, incoming = cluster(seed)
+    simulated, names = (
+        SimulatedScorer(objects),
+        [body["metadata"]["name"] for body in objects if body["kind"] == "Node"],
     )
-    for body in coming:
-        wish = ours.wish(body)
-        chosen = ours.choice(wish)
-        if isinstance(chosen, No):
+    for body in incoming:
+        pod_info = simulated.pod_info(body)
+        chosen = simulated.schedule(pod_info)
+        if isinstance(chosen, FitError):
             continue
-        scores = ours.scores(wish, names)
+        scores = simulated.scores(pod_info, names)
         for score in scores:
-            rest = {one: by_node for one, by_node in scores.items() if one is not score}
-            if not {*best(rest)} & {*best(scores)}:
+            others = {plugin: by_node for plugin, by_node in scores.items() if plugin is not score}
+            if not {*best_nodes(others)} & {*best_nodes(scores)}:
                 yield score
-        ours.put(wish, chosen)
+        simulated.assume(pod_info, chosen)

@@ -1,4 +1,4 @@
-"""The rehearsal in docs/shutdown.md, with a real kubectl on ``unmoor sim up``."""
+"""The tutorial in docs/shutdown.md, with a real kubectl on ``unmoor sim up``."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests import controlplane
 pytestmark = pytest.mark.e2e
 
 
-def test_every_block_runs_and_prints_what_the_page_shows() -> None:
+def test_every_block_runs_and_prints_documented_output() -> None:
     controlplane.binaries_or_skip()  # for kubectl
 
-    assert tutorial.hold(tutorial.ROOT / "docs/shutdown.md", limit_s=120) == 6
+    assert tutorial.run_tutorial(tutorial.ROOT / "docs/shutdown.md", timeout_s=120) == 6

@@ -1,7 +1,7 @@
-"""``unmoor sim up`` with the real ``kubectl``, which no test of ours has written.
+"""``unmoor sim up`` with the real ``kubectl``.
 
-Nodes are looked at, drained by kubectl itself, deleted and watched; what kubectl dumps is what a
-second cluster begins with. (The README's tutorial is run by ``make tutorial``.)
+Nodes are listed, drained, deleted and watched, and a kubectl dump seeds a second cluster. ``make
+tutorial`` runs the README's tutorial.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from tests.controlplane import binaries_or_skip, eventually
 from tests.e2e.deployed import UNMOOR
 from unmoor.app import manifests
 
-PATIENCE_S = 60.0
-STOP_S = 2.0
-SHOP = manifests.shipped("quickstart") / "3-shop.yaml"
+TIMEOUT_S = 60.0
+MAX_STOP_S = 2.0
+SHOP = manifests.find_example("quickstart") / "3-shop.yaml"
 DUMPED = "nodes,machines,instances,provisioners,namespaces,deployments,replicasets,pods,pdb"
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
 
 
-class Up:
-    """One cluster, and kubectl for it."""
+class SimCluster:
+    """A simulated cluster with a kubectl for it."""
 
     def __init__(self, process: subprocess.Popen[str], kubeconfig: Path) -> None:
         self.process = process
@@ -39,17 +39,17 @@ class Up:
         self._kubectl = binaries_or_skip() / "kubectl"
 
     def kubectl(self, *args: str) -> str:
-        done = subprocess.run(
+        result = subprocess.run(
             [self._kubectl, *args],
             env=self._env,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             check=False,
-            timeout=PATIENCE_S,
+            timeout=TIMEOUT_S,
         )
-        assert done.returncode == 0, f"kubectl {' '.join(args)}: {done.stderr}"
-        return done.stdout
+        assert result.returncode == 0, f"kubectl {' '.join(args)}: {result.stderr}"
+        return result.stdout
 
     def get(self, *args: str) -> list[dict[str, Any]]:
         items: list[dict[str, Any]] = json.loads(self.kubectl("get", *args, "-o=json"))["items"]
@@ -57,7 +57,7 @@ class Up:
 
     @contextmanager
     def watching(self, *args: str) -> Iterator[subprocess.Popen[str]]:
-        """``kubectl get --watch``, which has printed its first line."""
+        """Start ``kubectl get --watch`` and wait for its first line."""
         with subprocess.Popen(
             [self._kubectl, "get", *args, "--watch"],
             env=self._env,
@@ -72,8 +72,8 @@ class Up:
 
 
 @contextmanager
-def up(directory: Path, *args: str, stdin: str = "") -> Iterator[Up]:
-    """A cluster at 10 times the speed, on a free port."""
+def start_sim(directory: Path, *args: str, stdin: str = "") -> Iterator[SimCluster]:
+    """Start a cluster at speed 10 on a free port."""
     directory.mkdir()
     kubeconfig = directory / "kubeconfig"
     with (directory / "log").open("w") as log:
@@ -89,33 +89,33 @@ def up(directory: Path, *args: str, stdin: str = "") -> Iterator[Up]:
         process.stdin.write(stdin)
         process.stdin.close()
         eventually("kubeconfig", lambda: kubeconfig.exists() and kubeconfig.stat().st_size)
-        yield Up(process, kubeconfig)
-        code, took_s = ending.told_and_waited(process, signal.SIGTERM)
+        yield SimCluster(process, kubeconfig)
+        code, duration_s = ending.signal_and_wait_sync(process, signal.SIGTERM)
         assert code == 0
-        assert took_s < STOP_S
+        assert duration_s < MAX_STOP_S
         assert not kubeconfig.exists()
     finally:
         process.kill()
         process.wait()
 
 
-def read_until(watch: subprocess.Popen[str], *wanted: str) -> set[str]:
-    """Read on until all of these words have been seen; what was seen of them, if it ends before."""
+def read_until(watch: subprocess.Popen[str], *expected: str) -> set[str]:
+    """Read until all words have appeared or the watch ends; return those seen."""
     assert watch.stdout is not None
     seen: set[str] = set()
     for line in watch.stdout:
-        seen |= {*wanted} & {*line.split()}
-        if len(seen) == len(wanted):
+        seen |= {*expected} & {*line.split()}
+        if len(seen) == len(expected):
             break
     return seen
 
 
-def node_of_first_pod(cluster: Up) -> str:
+def node_of_first_pod(cluster: SimCluster) -> str:
     return str(cluster.get("pods", "-n=shop")[0]["spec"]["nodeName"])
 
 
-def test_a_newcomer_with_kubectl(tmp_path: Path) -> None:
-    with up(tmp_path / "one") as cluster:
+def test_kubectl_walkthrough(tmp_path: Path) -> None:
+    with start_sim(tmp_path / "one") as cluster:
         table = cluster.kubectl("get", "nodes")
         assert table.count(" Ready ") == 4
         assert "general-c-1" in cluster.kubectl("get", "machines")
@@ -142,33 +142,37 @@ def test_a_newcomer_with_kubectl(tmp_path: Path) -> None:
         cluster.kubectl("wait", "--for=delete", f"node/{drained}", "--timeout=50s")
         assert drained in cluster.kubectl("get", "disruptions")
 
-    told = (tmp_path / "one" / "log").read_text()
-    assert "you     kubectl creates deployment shop/cart" in told
-    assert f"you     kubectl deletes node {deleted}" in told
-    assert "its budget says not yet" in told
-    assert "The cluster was up for" in told
+    output = (tmp_path / "one" / "log").read_text()
+    assert "you     kubectl creates deployment shop/cart" in output
+    assert f"you     kubectl deletes node {deleted}" in output
+    assert "its budget says not yet" in output
+    assert "The cluster was up for" in output
 
 
-def test_what_kubectl_dumps_can_be_loaded(tmp_path: Path) -> None:
-    with up(tmp_path / "one") as cluster:
+def test_kubectl_dump_can_be_loaded(tmp_path: Path) -> None:
+    with start_sim(tmp_path / "one") as cluster:
         cluster.kubectl("apply", f"--filename={SHOP}")
         cluster.kubectl("rollout", "status", "--namespace=shop", "deployment/cart")
         dump = cluster.kubectl("get", DUMPED, "--all-namespaces", "--output=json")
-        places = {one["metadata"]["name"]: one["spec"]["nodeName"] for one in places_of(cluster)}
+        placements = {
+            item["metadata"]["name"]: item["spec"]["nodeName"] for item in shop_pods(cluster)
+        }
 
-    with up(tmp_path / "two", "--load=-", stdin=dump) as cluster:
-        now = {one["metadata"]["name"]: one["spec"]["nodeName"] for one in places_of(cluster)}
-        assert now == places
+    with start_sim(tmp_path / "two", "--load=-", stdin=dump) as cluster:
+        restored = {
+            item["metadata"]["name"]: item["spec"]["nodeName"] for item in shop_pods(cluster)
+        }
+        assert restored == placements
         cluster.kubectl("delete", "node", node_of_first_pod(cluster))
         cluster.kubectl("rollout", "status", "--namespace=shop", "deployment/cart")
 
 
-def places_of(cluster: Up) -> list[dict[str, Any]]:
+def shop_pods(cluster: SimCluster) -> list[dict[str, Any]]:
     return cluster.get("pods", "--namespace=shop")
 
 
 def test_kubectl_shows_the_pods_of_a_rebooted_node_as_terminated(tmp_path: Path) -> None:
-    with up(tmp_path / "one") as cluster:
+    with start_sim(tmp_path / "one") as cluster:
         cluster.kubectl("create", "deployment", "web", "--image=web")
         cluster.kubectl("rollout", "status", "deployment/web")
         (pod,) = cluster.get("pods")
@@ -187,7 +191,7 @@ def test_kubectl_shows_the_pods_of_a_rebooted_node_as_terminated(tmp_path: Path)
         assert "Shutdown manager detected shutdown event" in cluster.kubectl("describe", node)
         cluster.kubectl("rollout", "status", "deployment/web")
         cluster.kubectl("wait", node, "--for=condition=Ready")
-        assert sorted(one["status"]["phase"] for one in cluster.get("pods")) == [
+        assert sorted(item["status"]["phase"] for item in cluster.get("pods")) == [
             "Failed",
             "Running",
         ]

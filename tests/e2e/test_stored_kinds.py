@@ -1,7 +1,7 @@
-"""A person's own folder of manifests: what kubectl prints of it here and on a real cluster.
+"""kubectl's output for passive kinds is the same on the simulated and on a real cluster.
 
-The kinds that nobody acts on here are created, changed, shown and deleted. Nothing of them is left
-out but what somebody would have to count or balance.
+The objects are created, changed, printed and deleted. Only status that a controller would fill in
+is not covered.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TypeAlias
 import pytest
 
 from tests.controlplane import ControlPlane
-from tests.e2e.test_sim_up import up
+from tests.e2e.test_sim_up import start_sim
 from tests.tidy import tree
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
@@ -129,7 +129,7 @@ KINDS = (
     "runtimeclasses",
 )
 IN_FOLDER = "--selector=in=folder"
-LINES = (
+COMMANDS = (
     "create -f {folder}",
     "apply --server-side --force-conflicts -f {folder}",
     "apply --server-side --force-conflicts -f {folder}",
@@ -138,7 +138,7 @@ LINES = (
     f"get svc,secrets,sa,limits,ing,netpol {IN_FOLDER} -o yaml --show-managed-fields",
     "get svc --field-selector=spec.type=NodePort",
     "get secrets --field-selector=type=Opaque",
-    # Without events: a real server's check of addresses may have spoken of a new service.
+    # Skip events: a real server's ClusterIP repair loop may emit one for a new Service.
     "describe service web --show-events=false",
     "describe secret one",
     "describe sa one",
@@ -165,10 +165,10 @@ LINES = (
     "delete sa,role,rolebinding,svc,ing,quota two",
     "delete -f {folder} --ignore-not-found",
 )
-"""Without quotes: what has a space in it is filled in."""
+"""Split on whitespace; arguments that contain spaces are substituted afterwards."""
 ROWS_IN_ANY_ORDER = "describe limits one"
-"""kubectl walks the resources of a limit as they lie in a map: in another order at each run."""
-DIFFERS = (
+"""kubectl prints a LimitRange's resources in Go map order."""
+MASKS = (
     (r"\b10\.\d+\.\d+\.\d+\b", "ADDRESS"),
     (r"\b3[0-2]\d\d\d\b", "PORT"),
     (r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID"),
@@ -182,50 +182,48 @@ DIFFERS = (
 
 @pytest.fixture(scope="module")
 def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
-    """An API server alone: nobody counts, nobody makes endpoints."""
+    """An API server without controllers, so no quota usage or endpoints appear."""
     with ControlPlane(directory=tmp_path_factory.mktemp("plane"), components=()) as started:
         yield started
 
 
-def plain(text: str) -> str:
-    for pattern, instead in DIFFERS:
-        text = re.sub(pattern, instead, text, flags=re.MULTILINE)
+def normalize(text: str) -> str:
+    for pattern, replacement in MASKS:
+        text = re.sub(pattern, replacement, text, flags=re.MULTILINE)
     return text
 
 
-def told(kubectl: Kubectl, folder: Path) -> dict[str, str]:
-    """What is printed, by line; the second time a line is run counts."""
+def run_commands(kubectl: Kubectl, folder: Path) -> dict[str, str]:
+    """Return the output by command; for a repeated command, the last run counts."""
     kubectl("create", "namespace", "lab")
     filled = {"{folder}": str(folder), "{ports}": '{"spec":{"ports":[{"name":"b","port":81}]}}'}
-    found = {}
-    for line in LINES:
-        words = [filled.get(word, word) for word in line.split()]
-        found[line] = plain(kubectl(*words, NAMESPACE))
-    rows = found[ROWS_IN_ANY_ORDER].splitlines()
-    return found | {ROWS_IN_ANY_ORDER: "\n".join(sorted(rows))}
+    outputs = {}
+    for line in COMMANDS:
+        args = [filled.get(arg, arg) for arg in line.split()]
+        outputs[line] = normalize(kubectl(*args, NAMESPACE))
+    rows = outputs[ROWS_IN_ANY_ORDER].splitlines()
+    return outputs | {ROWS_IN_ANY_ORDER: "\n".join(sorted(rows))}
 
 
-def test_a_folder_is_taken_and_shown_as_by_a_real_server(
-    plane: ControlPlane, tmp_path: Path
-) -> None:
+def test_passive_kinds_match_real_server(plane: ControlPlane, tmp_path: Path) -> None:
     folder = tmp_path / "folder.yaml"
     folder.write_text(FOLDER)
-    with up(tmp_path / "cluster", "--empty", "--no-controller") as cluster:
-        ours = told(cluster.kubectl, folder)
-    theirs = told(lambda *words: plane.kubectl(*words).stdout, folder)
+    with start_sim(tmp_path / "cluster", "--empty", "--no-controller") as cluster:
+        simulated = run_commands(cluster.kubectl, folder)
+    real = run_commands(lambda *args: plane.kubectl(*args).stdout, folder)
 
-    for line in LINES:
-        assert [line, *ours[line].splitlines()] == [line, *theirs[line].splitlines()]
-    assert "serverside-applied" in ours[LINES[1]]
+    for line in COMMANDS:
+        assert [line, *simulated[line].splitlines()] == [line, *real[line].splitlines()]
+    assert "serverside-applied" in simulated[COMMANDS[1]]
 
 
-def test_what_unmoor_itself_is_deployed_with_can_be_applied(tmp_path: Path) -> None:
+def test_deploy_manifests_can_be_applied(tmp_path: Path) -> None:
     deploy = f"--filename={tree.ROOT / 'deploy'}"
-    with up(tmp_path / "cluster") as cluster:
+    with start_sim(tmp_path / "cluster") as cluster:
         first = cluster.kubectl("apply", deploy)
         again = cluster.kubectl("apply", deploy)
 
         assert "serviceaccount/unmoor created" in first
         changed = [line for line in again.splitlines() if not line.endswith(" unchanged")]
-        # A budget's strategic merge patch is never empty; so it is on a real server.
+        # A PDB's strategic merge patch is never empty, on a real server too.
         assert changed == ["poddisruptionbudget.policy/unmoor configured"]

@@ -1,10 +1,10 @@
-"""The harness itself: kept and broken promises are told apart, and nothing is left of a trial."""
+"""The scheduler harness tells correct predictions from wrong ones, and cleans up after a case."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.e2e.vouching import Court, Outcome, Promise, Trial
+from tests.e2e.vouching import Prediction, PredictionResult, SchedulerHarness, SchedulingCase
 from tests.facts.raw import (
     claim,
     container,
@@ -23,107 +23,136 @@ pytestmark = [pytest.mark.e2e, pytest.mark.asyncio(loop_scope="module")]
 
 
 def sized(name: str, cpu: str) -> JSON:
-    return node(name, room={"cpu": cpu})
+    return node(name, allocatable={"cpu": cpu})
 
 
-def by_pod(outcomes: list[Outcome]) -> dict[str, str | None]:
-    return {one.pod.partition("/")[2]: one.bound for one in outcomes}
+def by_pod(outcomes: list[PredictionResult]) -> dict[str, str | None]:
+    return {result.pod.partition("/")[2]: result.bound for result in outcomes}
 
 
-async def test_a_pod_is_bound_where_it_was_promised_and_nowhere_else(court: Court) -> None:
+async def test_pod_binds_only_to_predicted_node(scheduler_harness: SchedulerHarness) -> None:
     cluster = [sized("a", "4"), sized("b", "2"), sized("c", "1"), pod("old", on="b", cpu="1")]
-    promises = [
-        Promise(pod("x", cpu="1"), "b"),
-        Promise(pod("y", cpu="1"), "b"),
-        Promise(pod("z", cpu="5")),
+    predictions = [
+        Prediction(pod("x", cpu="1"), "b"),
+        Prediction(pod("y", cpu="1"), "b"),
+        Prediction(pod("z", cpu="5")),
     ]
 
-    kept, broken, nowhere = await court.hear(Trial(cluster, promises))
+    correct, incorrect, unschedulable = await scheduler_harness.verify(
+        SchedulingCase(cluster, predictions)
+    )
 
-    assert [one.is_kept for one in (kept, broken, nowhere)] == [True, False, True]
-    assert ["".join(sorted(one.fits)) for one in (kept, broken, nowhere)] == ["abc", "ac", ""]
-    assert "1 Insufficient cpu, 2 fits, but is not the promised node" in broken.message
-    assert str(broken).startswith("default/y: promised b; nowhere: Unschedulable: 0/3 nodes")
+    assert [result.is_correct for result in (correct, incorrect, unschedulable)] == [
+        True,
+        False,
+        True,
+    ]
+    assert ["".join(sorted(result.feasible)) for result in (correct, incorrect, unschedulable)] == [
+        "abc",
+        "ac",
+        "",
+    ]
+    assert "1 Insufficient cpu, 2 fits, but is not the promised node" in incorrect.message
+    assert str(incorrect).startswith("default/y: promised b; nowhere: Unschedulable: 0/3 nodes")
 
 
-async def test_a_pod_that_fits_somewhere_after_all_is_told(court: Court) -> None:
-    (found,) = await court.hear(Trial([sized("a", "1")], [Promise(pod("x", cpu="1"))]))
+async def test_schedulable_pod_predicted_unschedulable_is_reported(
+    scheduler_harness: SchedulerHarness,
+) -> None:
+    (result,) = await scheduler_harness.verify(
+        SchedulingCase([sized("a", "1")], [Prediction(pod("x", cpu="1"))])
+    )
 
-    assert not found.is_kept
-    assert str(found) == "default/x: promised nowhere; bound to a"
+    assert not result.is_correct
+    assert str(result) == "default/x: promised nowhere; bound to a"
 
 
-async def test_an_excuse_is_asked_last_and_counts(court: Court) -> None:
-    """Else the excused pod would take the room of the one that is said to fit nowhere."""
-    promises = [Promise(pod("x", cpu="1"), excuse="fussy"), Promise(pod("y", cpu="1"))]
+async def test_pod_with_stricter_rule_is_scheduled_last_and_accepted(
+    scheduler_harness: SchedulerHarness,
+) -> None:
+    """Otherwise it would take the capacity of the pod that is predicted to be unschedulable."""
+    predictions = [
+        Prediction(pod("x", cpu="1"), stricter_rule="fussy"),
+        Prediction(pod("y", cpu="1")),
+    ]
 
-    found = await court.hear(Trial([sized("a", "1")], promises))
+    results = await scheduler_harness.verify(SchedulingCase([sized("a", "1")], predictions))
 
-    assert [(one.pod, one.bound, one.is_kept) for one in found] == [
+    assert [(result.pod, result.bound, result.is_correct) for result in results] == [
         ("default/y", "a", False),
         ("default/x", None, True),
     ]
 
 
-async def test_the_order_of_promises_is_kept(court: Court) -> None:
-    """Each pod may go where it was promised only because the one before went where it did."""
+async def test_predictions_are_checked_in_order(scheduler_harness: SchedulerHarness) -> None:
+    """Each placement is feasible only because of the previous one."""
     cluster = [node(name, zone=name) for name in "abc"]
-    places = ["c", "a", "b", "b", "c", "a"]
-    pods = [pod(f"w{at}", labels={"app": "web"}, **spreads(spread())) for at in range(6)]
+    node_names = ["c", "a", "b", "b", "c", "a"]
+    pods = [pod(f"w{index}", labels={"app": "web"}, **spreads(spread())) for index in range(6)]
 
-    found = await court.hear(Trial(cluster, [*map(Promise, pods, places)]))
+    results = await scheduler_harness.verify(
+        SchedulingCase(cluster, [*map(Prediction, pods, node_names)])
+    )
 
-    assert [one.bound for one in found] == places
-    assert [len(one.fits) for one in found] == [3, 2, 1, 3, 2, 1]
-
-
-async def test_nothing_is_left_of_a_trial(court: Court) -> None:
-    """The same names again, with the opposite said of each."""
-    rich = [sized("a", "4"), storage_class("fast"), claim("data", storage_class="fast")]
-    poor = [sized("a", "1"), sized("b", "2"), pod("old", on="b", cpu="2")]
-    asks = pod("x", cpu="2", **mounts("data"))
-
-    assert by_pod(await court.hear(Trial(rich, [Promise(asks, "a")]))) == {"x": "a"}
-    assert by_pod(await court.hear(Trial(poor, [Promise(asks)]))) == {"x": None}
-    assert by_pod(await court.hear(Trial(rich, [Promise(asks, "a")]))) == {"x": "a"}
+    assert [result.bound for result in results] == node_names
+    assert [len(result.feasible) for result in results] == [3, 2, 1, 3, 2, 1]
 
 
-async def test_pods_whose_volumes_are_still_to_come_count_as_bound(court: Court) -> None:
-    """The second has the same claim, so that the node is chosen; the third takes a free volume."""
+async def test_cases_are_isolated(scheduler_harness: SchedulerHarness) -> None:
+    """The same names are reused with opposite predictions."""
+    roomy = [sized("a", "4"), storage_class("fast"), claim("data", storage_class="fast")]
+    full = [sized("a", "1"), sized("b", "2"), pod("old", on="b", cpu="2")]
+    incoming = pod("x", cpu="2", **mounts("data"))
+
+    assert by_pod(
+        await scheduler_harness.verify(SchedulingCase(roomy, [Prediction(incoming, "a")]))
+    ) == {"x": "a"}
+    assert by_pod(await scheduler_harness.verify(SchedulingCase(full, [Prediction(incoming)]))) == {
+        "x": None
+    }
+    assert by_pod(
+        await scheduler_harness.verify(SchedulingCase(roomy, [Prediction(incoming, "a")]))
+    ) == {"x": "a"}
+
+
+async def test_pods_waiting_for_volumes_count_as_bound(scheduler_harness: SchedulerHarness) -> None:
+    """The second pod shares the first one's PVC; the third binds a free volume."""
     cluster = [node("a", zone="1"), node("b", zone="2"), storage_class("fast")]
     cluster += [storage_class("local", provisioner="kubernetes.io/no-provisioner")]
     cluster += [claim("data", storage_class="fast"), claim("disk", storage_class="local")]
     cluster += [volume("v", zone="1", storage_class="local")]
-    promises = [
-        Promise(pod("x", **mounts("data")), "b"),
-        Promise(pod("y", **mounts("data")), "b"),
-        Promise(pod("z", **mounts("disk")), "a"),
-        Promise(pod("w", **mounts("data", "disk"))),
+    predictions = [
+        Prediction(pod("x", **mounts("data")), "b"),
+        Prediction(pod("y", **mounts("data")), "b"),
+        Prediction(pod("z", **mounts("disk")), "a"),
+        Prediction(pod("w", **mounts("data", "disk"))),
     ]
 
-    found = await court.hear(Trial(cluster, promises))
+    results = await scheduler_harness.verify(SchedulingCase(cluster, predictions))
 
-    assert by_pod(found) == {"x": "b", "y": "b", "z": "a", "w": None}
+    assert by_pod(results) == {"x": "b", "y": "b", "z": "a", "w": None}
 
 
-async def test_volumes_of_a_pods_own_count(court: Court) -> None:
+async def test_ephemeral_volumes_count_toward_limit(scheduler_harness: SchedulerHarness) -> None:
     template = {"spec": claim("", storage_class="fast")["spec"]}
-    own: JSON = {"volumes": [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": template}}]}
+    ephemeral: JSON = {"volumes": [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": template}}]}
     cluster = [node("a"), csi_node("a", count=2), storage_class("fast")]
-    promises = [
-        Promise(pod("x", **own), "a"),
-        Promise(pod("y", **own), "a"),
-        Promise(pod("z", **own)),
+    predictions = [
+        Prediction(pod("x", **ephemeral), "a"),
+        Prediction(pod("y", **ephemeral), "a"),
+        Prediction(pod("z", **ephemeral)),
     ]
 
-    found = await court.hear(Trial(cluster, promises))
+    results = await scheduler_harness.verify(SchedulingCase(cluster, predictions))
 
-    assert by_pod(found) == {"x": "a", "y": "a", "z": None}
+    assert by_pod(results) == {"x": "a", "y": "a", "z": None}
 
 
-async def test_a_pod_that_the_server_does_not_take_fails_the_trial(court: Court) -> None:
-    wrong = pod("x", containers=[container(cpu="-1")])
+async def test_invalid_pod_fails_case(scheduler_harness: SchedulerHarness) -> None:
+    invalid = pod("x", containers=[container(cpu="-1")])
 
     with pytest.raises(RuntimeError, match="must be greater than or equal to 0"):
-        await court.hear(Trial([node("a")], [Promise(wrong, "a")]))
-    assert by_pod(await court.hear(Trial([node("a")], [Promise(pod("x"), "a")]))) == {"x": "a"}
+        await scheduler_harness.verify(SchedulingCase([node("a")], [Prediction(invalid, "a")]))
+    assert by_pod(
+        await scheduler_harness.verify(SchedulingCase([node("a")], [Prediction(pod("x"), "a")]))
+    ) == {"x": "a"}

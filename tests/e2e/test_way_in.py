@@ -1,4 +1,4 @@
-"""The way to a real API server: proxies, other names, and no trust."""
+"""Connecting to a real API server: proxies, TLS server names and certificate verification."""
 
 import ssl
 from collections.abc import Iterator
@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.controlplane import ADMIN_TOKEN, ControlPlane
-from tests.e2e.identity import LaterClock, client_of, name
-from tests.kube.tunnel import Tunnel
+from tests.e2e.identity import OffsetClock, get_username, make_client
+from tests.kube.tunnel import FakeProxy
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import Unreachable
 
@@ -23,88 +23,88 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
 
 
 @pytest.fixture
-def clock() -> LaterClock:
-    return LaterClock()
+def clock() -> OffsetClock:
+    return OffsetClock()
 
 
-async def test_a_proxy_and_a_server_that_is_known_by_another_name(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
+async def test_proxy_url_with_tls_server_name(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
 ) -> None:
     token = {"token": ADMIN_TOKEN}
-    far: dict[str, Any] = {"server": "https://elsewhere.internal:6443"}
-    async with Tunnel(port_of(plane)) as tunnel:
-        far["proxy-url"] = tunnel.url
-        async with client_of(plane, tmp_path / "config", token, clock, **far) as api:
+    remote: dict[str, Any] = {"server": "https://elsewhere.internal:6443"}
+    async with FakeProxy(server_port(plane)) as tunnel:
+        remote["proxy-url"] = tunnel.url
+        async with make_client(plane, tmp_path / "config", token, clock, **remote) as api:
             with pytest.raises(Unreachable, match="Hostname mismatch"):
-                await name(api)
-        far["tls-server-name"] = "kubernetes.default.svc"
-        async with client_of(plane, tmp_path / "config", token, clock, **far) as api:
-            assert await name(api) == "admin"
+                await get_username(api)
+        remote["tls-server-name"] = "kubernetes.default.svc"
+        async with make_client(plane, tmp_path / "config", token, clock, **remote) as api:
+            assert await get_username(api) == "admin"
             page = await api.list(NODES)
             assert page.resource_version
 
-    assert set(tunnel.asked) == {"CONNECT elsewhere.internal:6443 HTTP/1.1"}
+    assert set(tunnel.request_lines) == {"CONNECT elsewhere.internal:6443 HTTP/1.1"}
 
 
-@pytest.mark.parametrize("excepted", ["", "internal"])
-async def test_a_proxy_of_the_environment(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock, excepted: str
+@pytest.mark.parametrize("no_proxy", ["", "internal"])
+async def test_proxy_from_environment(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock, no_proxy: str
 ) -> None:
-    far: dict[str, Any] = {"server": "https://api.invalid", "tls-server-name": "localhost"}
-    async with Tunnel(port_of(plane)) as tunnel:
-        environ = {"HTTPS_PROXY": tunnel.url, "NO_PROXY": excepted and "invalid"}
+    remote: dict[str, Any] = {"server": "https://api.invalid", "tls-server-name": "localhost"}
+    async with FakeProxy(server_port(plane)) as tunnel:
+        environ = {"HTTPS_PROXY": tunnel.url, "NO_PROXY": no_proxy and "invalid"}
         token = {"token": ADMIN_TOKEN}
-        async with client_of(plane, tmp_path / "config", token, clock, environ, **far) as api:
-            if excepted:
+        async with make_client(plane, tmp_path / "config", token, clock, environ, **remote) as api:
+            if no_proxy:
                 with pytest.raises(Unreachable, match=r"api\.invalid"):
-                    await name(api)
+                    await get_username(api)
             else:
-                assert await name(api) == "admin"
+                assert await get_username(api) == "admin"
 
-    assert tunnel.asked == ([] if excepted else ["CONNECT api.invalid:443 HTTP/1.1"])
+    assert tunnel.request_lines == ([] if no_proxy else ["CONNECT api.invalid:443 HTTP/1.1"])
 
 
-async def test_a_proxy_with_tls_of_its_own(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock
-) -> None:
+async def test_https_proxy(plane: ControlPlane, tmp_path: Path, clock: OffsetClock) -> None:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(plane.directory / "server.crt", plane.directory / "server.key")
-    async with Tunnel(port_of(plane), tls=tls) as tunnel:
-        via: dict[str, Any] = {"proxy-url": tunnel.url}
+    async with FakeProxy(server_port(plane), tls=tls) as tunnel:
+        proxied: dict[str, Any] = {"proxy-url": tunnel.url}
         token = {"token": ADMIN_TOKEN}
-        async with client_of(plane, tmp_path / "config", token, clock, **via) as api:
-            assert await name(api) == "admin"
+        async with make_client(plane, tmp_path / "config", token, clock, **proxied) as api:
+            assert await get_username(api) == "admin"
 
-    assert len(tunnel.asked) == 1
+    assert len(tunnel.request_lines) == 1
 
 
 @pytest.mark.parametrize(
-    ("server_name", "is_right"),
+    ("server_name", "is_valid"),
     [("localhost", True), ("kubernetes.default.svc", True), ("api.example.com", False)],
 )
-async def test_the_name_on_the_certificate(
-    plane: ControlPlane, tmp_path: Path, clock: LaterClock, server_name: str, *, is_right: bool
+async def test_tls_server_name_is_verified(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock, server_name: str, *, is_valid: bool
 ) -> None:
     user = {"token": ADMIN_TOKEN}
     cluster: dict[str, Any] = {"tls-server-name": server_name}
-    async with client_of(plane, tmp_path / "config", user, clock, **cluster) as api:
-        if is_right:
-            assert await name(api) == "admin"
+    async with make_client(plane, tmp_path / "config", user, clock, **cluster) as api:
+        if is_valid:
+            assert await get_username(api) == "admin"
         else:
             with pytest.raises(Unreachable, match="Hostname mismatch"):
-                await name(api)
+                await get_username(api)
 
 
-async def test_no_trust(plane: ControlPlane, tmp_path: Path, clock: LaterClock) -> None:
+async def test_insecure_skip_tls_verify(
+    plane: ControlPlane, tmp_path: Path, clock: OffsetClock
+) -> None:
     user = {"token": ADMIN_TOKEN}
-    blind: dict[str, Any] = {"certificate-authority": "", "insecure-skip-tls-verify": True}
-    async with client_of(plane, tmp_path / "config", user, clock, **blind) as api:
-        assert await name(api) == "admin"
-    blind["insecure-skip-tls-verify"] = False
-    async with client_of(plane, tmp_path / "config", user, clock, **blind) as api:
+    insecure: dict[str, Any] = {"certificate-authority": "", "insecure-skip-tls-verify": True}
+    async with make_client(plane, tmp_path / "config", user, clock, **insecure) as api:
+        assert await get_username(api) == "admin"
+    insecure["insecure-skip-tls-verify"] = False
+    async with make_client(plane, tmp_path / "config", user, clock, **insecure) as api:
         with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):
-            await name(api)
+            await get_username(api)
 
 
-def port_of(plane: ControlPlane) -> int:
+def server_port(plane: ControlPlane) -> int:
     return int(plane.url.rpartition(":")[2])

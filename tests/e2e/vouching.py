@@ -1,13 +1,12 @@
-"""Would the real kube-scheduler do what was promised?
+"""Checks predicted placements against the real kube-scheduler.
 
-A trial is a cluster of hollow nodes and promises. The cluster is made first, its pods already
-bound. Then a kube-scheduler is started for it alone: before the first pod asks, it has seen all of
-the cluster and nothing of any other. Promised pods come one by one, in their order, each when it is
-known what became of the one before. Pods of which was said that they fit nowhere come last, when
-nothing changes any more, and one refusal is enough.
+Each case creates a cluster of hollow nodes with its bound pods, then starts a fresh kube-scheduler,
+which sees that cluster only. Pods with a predicted node are created in order, each after the
+previous one is decided. Pods predicted to be unschedulable come last, when one failure is
+conclusive.
 
-Nobody provides or binds volumes here: a pod that has waited for its node to be chosen first counts
-as bound when kube-scheduler has written down what it chose.
+Nothing provisions or binds volumes, so a pod with a WaitForFirstConsumer volume counts as bound
+once kube-scheduler has recorded its selected node.
 """
 
 from __future__ import annotations
@@ -22,66 +21,68 @@ from typing import Final, NamedTuple
 
 from tests.controlplane import Component, ControlPlane
 from tests.e2e import hollow
-from tests.e2e.extender import FLAGS, PROFILE, Promises
+from tests.e2e.extender import FLAGS, PROFILE, NominationExtender
 from tests.e2e.hollow import HollowCluster
-from tests.e2e.rest import Rest
-from tests.e2e.seen import Seen
+from tests.e2e.rest import RawClient
+from tests.e2e.seen import SchedulingWatcher
 from unmoor.model.base import JSON
 
 SCHEDULER: Final = "kube-scheduler"
-NOT_ADMITTING: Final = (
-    "ServiceAccount",  # nobody makes the accounts
-    "TaintNodesByCondition",  # nobody would take the taint of a new node away
-    "StorageObjectInUseProtection",  # nor the finalizers of claims
-    "Priority",  # there are no classes to look priorities up in
-    "RuntimeClass",  # nor any that would say the overhead
+DISABLED_ADMISSION_PLUGINS: Final = (
+    "ServiceAccount",  # no controller creates the accounts
+    "TaintNodesByCondition",  # no controller would remove a new node's taint
+    "StorageObjectInUseProtection",  # or the finalizers of PVCs
+    "Priority",  # there are no PriorityClasses
+    "RuntimeClass",  # there are no RuntimeClasses
 )
 
 
-class Promise(NamedTuple):
-    """A pod and its node, or None where it fits nowhere.
+class Prediction(NamedTuple):
+    """A pod and its predicted node, or None if it is predicted to be unschedulable.
 
-    ``excuse``: the rule of ours, stricter than kube-scheduler's, for which it fits nowhere.
+    ``stricter_rule`` names the rule, stricter than kube-scheduler's, that makes it unschedulable.
     """
 
     pod: JSON
     node: str | None = None
-    excuse: str | None = None
+    stricter_rule: str | None = None
 
 
-class Trial(NamedTuple):
-    """A cluster, bound pods included, and what is promised to pods that come to it."""
+class SchedulingCase(NamedTuple):
+    """A cluster with its bound pods, and the predictions for incoming pods."""
 
     objects: Sequence[JSON]
-    order: Sequence[Promise]
+    predictions: Sequence[Prediction]
 
 
 @dataclass(frozen=True)
-class Outcome:
-    """What became of a promise. ``fits``: the nodes that kube-scheduler itself would have taken."""
+class PredictionResult:
+    """The actual result for a prediction. ``feasible`` nodes passed kube-scheduler's filters."""
 
     pod: str
-    promised: str | None
-    excuse: str | None
+    predicted: str | None
+    stricter_rule: str | None
     bound: str | None
-    fits: frozenset[str]
+    feasible: frozenset[str]
     message: str
 
     @property
-    def is_kept(self) -> bool:
-        """It is where it was promised, or nowhere as said."""
-        return self.bound == self.promised or (self.promised is None and self.excuse is not None)
+    def is_correct(self) -> bool:
+        """Whether kube-scheduler agreed with the prediction."""
+        return self.bound == self.predicted or (
+            self.predicted is None and self.stricter_rule is not None
+        )
 
     def __str__(self) -> str:
-        """``default/web: promised a; nowhere: 0/2 nodes are available: ...``."""
-        where = f"bound to {self.bound}" if self.bound else f"nowhere: {self.message}"
-        return f"{self.pod}: promised {self.promised or 'nowhere'}; {where}"
+        """Describe the prediction and the actual result."""
+        actual = f"bound to {self.bound}" if self.bound else f"nowhere: {self.message}"
+        return f"{self.pod}: promised {self.predicted or 'nowhere'}; {actual}"
 
 
 def control_plane(directory: Path) -> ControlPlane:
-    """An API server for trials; each brings a kube-scheduler of its own."""
+    """Return a control plane without kube-scheduler; each case starts its own."""
     extra: dict[Component, Sequence[str]] = {
-        "kube-apiserver": [f"--disable-admission-plugins={','.join(NOT_ADMITTING)}"],
+        "kube-apiserver": [f"--disable-admission-plugins={','.join(DISABLED_ADMISSION_PLUGINS)}"],
         "kube-scheduler": [f"--config={_configuration(directory)}", *FLAGS],
     }
     return ControlPlane(directory=directory, components=(), extra_args=extra)
@@ -92,84 +93,106 @@ def _configuration(directory: Path) -> Path:
 
 
 @contextlib.asynccontextmanager
-async def opened(plane: ControlPlane) -> AsyncIterator[Court]:
-    """A court on a plane of :func:`control_plane`."""
-    async with Promises() as promises, Rest(plane) as rest:
-        configuration = promises.configuration(plane.kubeconfig)
+async def open_harness(plane: ControlPlane) -> AsyncIterator[SchedulerHarness]:
+    """Open a harness on a plane from :func:`control_plane`."""
+    async with NominationExtender() as extender, RawClient(plane) as client:
+        configuration = extender.configuration(plane.kubeconfig)
         _configuration(plane.directory).write_text(json.dumps(configuration))
-        yield Court(plane, rest, promises, HollowCluster(rest))
+        yield SchedulerHarness(plane, client, extender, HollowCluster(client))
 
 
 @dataclass(frozen=True)
-class Court:
-    """Where trials are held, one at a time."""
+class SchedulerHarness:
+    """Runs scheduling cases, one at a time."""
 
     plane: ControlPlane
-    rest: Rest
-    promises: Promises
+    client: RawClient
+    extender: NominationExtender
     cluster: HollowCluster
 
-    async def hear(self, trial: Trial) -> list[Outcome]:
-        """Return what became of each promise, in the order in which they were asked."""
-        self.promises.promise(
-            {hollow.key(one.pod): one.node for one in trial.order if one.node is not None}
+    async def verify(self, case: SchedulingCase) -> list[PredictionResult]:
+        """Return the result of each prediction, in scheduling order."""
+        self.extender.reset(
+            {
+                hollow.key(prediction.pod): prediction.node
+                for prediction in case.predictions
+                if prediction.node is not None
+            }
         )
-        async with self.session(trial.objects, [one.pod for one in trial.order]) as seen:
-            return await self._asked(trial, seen)
+        async with self.session(
+            case.objects, [prediction.pod for prediction in case.predictions]
+        ) as watcher:
+            return await self._schedule_all(case, watcher)
 
     @contextlib.asynccontextmanager
-    async def session(self, objects: Sequence[JSON], coming: Sequence[JSON]) -> AsyncIterator[Seen]:
-        """A cluster with a kube-scheduler of its own, until the end of the block."""
+    async def session(
+        self, objects: Sequence[JSON], incoming: Sequence[JSON]
+    ) -> AsyncIterator[SchedulingWatcher]:
+        """Create the cluster and run a fresh kube-scheduler for the duration of the block."""
         try:
-            await self.cluster.furnish(objects, coming)
+            await self.cluster.populate(objects, incoming)
             await asyncio.to_thread(self.plane.start_component, SCHEDULER)
             try:
-                async with self._watching() as seen:
-                    yield seen
-            except ExceptionGroup as group:  # of the trial and its watches
+                async with self._watching() as watcher:
+                    yield watcher
+            except ExceptionGroup as group:  # from the case and its watches
                 raise group.exceptions[0] from None
             finally:
                 await asyncio.to_thread(self.plane.stop_component, SCHEDULER)
         finally:
             await self.cluster.clear()
 
-    async def come(self, pod: JSON) -> str:
-        """Create a pod that asks for a place, and return its uid."""
-        asks = {word: pod[word] for word in pod if word != "status"}
-        asks["spec"] = {**pod["spec"], "schedulerName": PROFILE}
-        made = await self.cluster.create(asks)
-        uid: str = made["metadata"]["uid"]
+    async def create_pod(self, pod: JSON) -> str:
+        """Create a pending pod and return its UID."""
+        pending = {field: pod[field] for field in pod if field != "status"}
+        pending["spec"] = {**pod["spec"], "schedulerName": PROFILE}
+        created = await self.cluster.create(pending)
+        uid: str = created["metadata"]["uid"]
         return uid
 
-    async def _asked(self, trial: Trial, seen: Seen) -> list[Outcome]:
-        placed = [one for one in trial.order if one.node is not None]
-        nowhere = [one for one in trial.order if one.node is None]
-        found = [await self._outcome(one, await self.come(one.pod), seen) for one in placed]
-        # A pod with an excuse may be bound after all, and then in the way of the others.
-        for is_excused in (False, True):
-            rest = [one for one in nowhere if (one.excuse is not None) is is_excused]
-            made = await asyncio.gather(*(self.come(one.pod) for one in rest))
-            found += [await self._outcome(*both, seen) for both in zip(rest, made, strict=True)]
-        return found
+    async def _schedule_all(
+        self, case: SchedulingCase, watcher: SchedulingWatcher
+    ) -> list[PredictionResult]:
+        placed = [prediction for prediction in case.predictions if prediction.node is not None]
+        unschedulable = [prediction for prediction in case.predictions if prediction.node is None]
+        results = [
+            await self._wait_for_result(prediction, await self.create_pod(prediction.pod), watcher)
+            for prediction in placed
+        ]
+        # A pod with a stricter rule may bind anyway and block others, so it goes last.
+        for has_stricter_rule in (False, True):
+            batch = [
+                prediction
+                for prediction in unschedulable
+                if (prediction.stricter_rule is not None) is has_stricter_rule
+            ]
+            uids = await asyncio.gather(*(self.create_pod(prediction.pod) for prediction in batch))
+            results += [
+                await self._wait_for_result(*pair, watcher)
+                for pair in zip(batch, uids, strict=True)
+            ]
+        return results
 
-    async def _outcome(self, promise: Promise, uid: str, seen: Seen) -> Outcome:
-        settled = await seen.settled(uid)
-        return Outcome(
-            pod=hollow.key(promise.pod),
-            promised=promise.node,
-            excuse=promise.excuse,
-            bound=settled.node,
-            fits=frozenset(self.promises.fits.get(uid, ())),
-            message=settled.message,
+    async def _wait_for_result(
+        self, prediction: Prediction, uid: str, watcher: SchedulingWatcher
+    ) -> PredictionResult:
+        decision = await watcher.wait_for_decision(uid)
+        return PredictionResult(
+            pod=hollow.key(prediction.pod),
+            predicted=prediction.node,
+            stricter_rule=prediction.stricter_rule,
+            bound=decision.node,
+            feasible=frozenset(self.extender.feasible.get(uid, ())),
+            message=decision.message,
         )
 
     @contextlib.asynccontextmanager
-    async def _watching(self) -> AsyncIterator[Seen]:
-        seen = Seen(self.promises)
-        since = (await self.rest.get("/api/v1/pods?limit=1"))["metadata"]["resourceVersion"]
+    async def _watching(self) -> AsyncIterator[SchedulingWatcher]:
+        watcher = SchedulingWatcher(self.extender)
+        since = (await self.client.get("/api/v1/pods?limit=1"))["metadata"]["resourceVersion"]
         async with asyncio.TaskGroup() as watches:
             tasks = [
-                watches.create_task(seen.follow(self.rest.watch(path, since)))
+                watches.create_task(watcher.follow(self.client.watch(path, since)))
                 for path in (
                     f"/api/v1/pods?fieldSelector=spec.schedulerName={PROFILE}",
                     "/api/v1/persistentvolumeclaims",
@@ -177,7 +200,7 @@ class Court:
                 )
             ]
             try:
-                yield seen
+                yield watcher
             finally:
                 for task in tasks:
                     task.cancel()

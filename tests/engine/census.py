@@ -1,7 +1,6 @@
-"""Which kinds of constraints has a random scene, and which of them refused somebody?
+"""Measures which constraint kinds occur in random states, and which reject a pod.
 
-So that a generator that loses a kind is noticed: an agreement about what never occurs is worth
-nothing.
+A differential test proves nothing about a kind that the generator never produces.
 """
 
 from __future__ import annotations
@@ -14,16 +13,16 @@ from typing import Any
 import msgspec
 
 from tests.engine import of_facts
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import Scene
+from unmoor.engine.scene import ClusterState
 from unmoor.model.pod import Pod
 
 OPERATORS = ("In", "NotIn", "Exists", "DoesNotExist", "Gt", "Lt")
 STRENGTHS = ("required", "preferred")
 _NARROWED = ("namespaces", "namespaceSelector", "matchLabelKeys", "mismatchLabelKeys")
 _POLICIES = ("nodeAffinityPolicy", "nodeTaintsPolicy")
-ASKED = frozenset(
+POD_FEATURES = frozenset(
     (
         *of_facts.FIELDS,
         "nodeSelector",
@@ -60,65 +59,67 @@ ASKED = frozenset(
         ),
     )
 )
-"""What pods ask for: fields of their spec, here and there with a value. What facts tell is in it
-by itself."""
-SHOWN = frozenset(
+"""Pod spec fields, some with a value. Those of the conformance cases are added automatically."""
+STATE_FEATURES = frozenset(
     (
         *("taints", "cordoned", "not initialized", "reserved", "volume room", "pods there"),
         *("started", "promised", "limits", "weight", "daemons", "problem", "hold"),
     )
 )
-"""What a scene has besides."""
-KINDS = frozenset((*ASKED, *SHOWN, *Constraint))
-WRAPPINGS = ("nodeSelectorTerms", "preference", "podAffinityTerm", "matchExpressions")
-"""Words of the API that differ between what is required and what is preferred."""
+KINDS = frozenset((*POD_FEATURES, *STATE_FEATURES, *Constraint))
+WRAPPER_FIELDS = ("nodeSelectorTerms", "preference", "podAffinityTerm", "matchExpressions")
+"""API fields that differ between the required and preferred forms."""
 
 
-def kinds_in(on: Scene, pods: Sequence[Pod], plan: Plan) -> set[str]:
-    """All that occurs in a scene, and what refused anybody in its plan."""
-    asked = {word for pod in pods for word in _words(msgspec.to_builtins(pod.spec), ())}
-    refused = {one.constraint.value for found in plan.refused.values() for one in found}
-    return (asked & ASKED) | set(_shown(on)) | refused
+def kinds_in(state: ClusterState, pods: Sequence[Pod], plan: SchedulingResult) -> set[str]:
+    """Return the features of a state and its pods, and the constraints that failed."""
+    paths = {field for pod in pods for field in _field_paths(msgspec.to_builtins(pod.spec), ())}
+    failed = {
+        failure.constraint.value for failures in plan.unschedulable.values() for failure in failures
+    }
+    return (paths & POD_FEATURES) | set(_state_features(state)) | failed
 
 
-def rare(met: Mapping[str, int], least: int) -> dict[str, int]:
-    """The kinds that occur less than so many times."""
-    return {kind: met.get(kind, 0) for kind in sorted(KINDS) if met.get(kind, 0) < least}
+def find_rare(counts: Mapping[str, int], minimum: int) -> dict[str, int]:
+    """Return the kinds that occur fewer than ``minimum`` times."""
+    return {kind: counts.get(kind, 0) for kind in sorted(KINDS) if counts.get(kind, 0) < minimum}
 
 
-def _words(value: Any, path: tuple[str, ...]) -> Iterator[str]:
-    """Each field that says something, with all that it lies in."""
+def _field_paths(value: Any, path: tuple[str, ...]) -> Iterator[str]:
+    """Yield the path of each non-empty field."""
     yield ".".join(path)
     if isinstance(value, dict):
-        for word, inner in value.items():
-            if inner:
-                yield from _words(inner, path if word in WRAPPINGS else (*path, _short(word)))
+        for field, child in value.items():
+            if child:
+                yield from _field_paths(
+                    child, path if field in WRAPPER_FIELDS else (*path, _short(field))
+                )
     elif isinstance(value, list | tuple):
-        for inner in value:
-            yield from _words(inner, path)
+        for child in value:
+            yield from _field_paths(child, path)
     else:
         yield f"{'.'.join(path)}={value}"
 
 
-def _short(word: str) -> str:
-    return word.removesuffix("DuringSchedulingIgnoredDuringExecution")
+def _short(field: str) -> str:
+    return field.removesuffix("DuringSchedulingIgnoredDuringExecution")
 
 
-def _shown(on: Scene) -> Iterator[str]:
-    has = Counter[str]()
-    for place in on.places:
-        has["taints"] += len(place.taints)
-        has["cordoned"] += place.is_cordoned
-        has["not initialized"] += not place.is_initialized
-        has["reserved"] += len(place.reserved)
-        has["volume room"] += len(place.volume_room)
-        has["pods there"] += len(place.pods)
-    for one in on.templates:
-        has["limits"] += len(one.remaining)
-        has["weight"] += one.weight
-        has["daemons"] += len(one.daemons)
-        has["problem"] += bool(one.problem)
-        has["hold"] += one.hold is not None
-    has["started"] += len(on.started)
-    has["promised"] += len(on.promised)
-    yield from (kind for kind, times in has.items() if times)
+def _state_features(state: ClusterState) -> Iterator[str]:
+    counts = Counter[str]()
+    for state_node in state.nodes:
+        counts["taints"] += len(state_node.taints)
+        counts["cordoned"] += state_node.is_cordoned
+        counts["not initialized"] += not state_node.is_initialized
+        counts["reserved"] += len(state_node.daemon_reserved)
+        counts["volume room"] += len(state_node.volume_limits)
+        counts["pods there"] += len(state_node.pods)
+    for template in state.templates:
+        counts["limits"] += len(template.remaining)
+        counts["weight"] += template.weight
+        counts["daemons"] += len(template.daemon_overhead)
+        counts["problem"] += bool(template.problem)
+        counts["hold"] += template.hold is not None
+    counts["started"] += len(state.in_flight)
+    counts["promised"] += len(state.nominations)
+    yield from (kind for kind, count in counts.items() if count)

@@ -1,8 +1,7 @@
-"""Random small scenes in which every constraint kind meets every other.
+"""Small random states that combine every constraint kind with every other.
 
-A small vocabulary (three zones, two apps, two disks, one port) makes things collide. Drawn with
-the bytes that hypothesis gives, so that a failure shrinks to the pods that matter: a byte that is
-zero, or missing, chooses what is plainest.
+A small vocabulary (three zones, two apps, two disks, one port) causes conflicts. Choices come from
+hypothesis bytes, so failures shrink: a zero or missing byte picks the simplest option.
 """
 
 from __future__ import annotations
@@ -18,22 +17,28 @@ from tests.engine.scenes import (
     TYPES,
     ZONES,
     instance_type,
-    place,
+    make_state,
+    make_state_node,
     pod,
     required,
-    scene,
     template,
 )
 from tests.engine.stored import DRIVER, NAMESPACES, OBJECTS
 from unmoor.engine.ports import HostPort
-from unmoor.engine.scene import Hold, Place, Scene, Started, Template
+from unmoor.engine.scene import (
+    ClusterState,
+    InFlightMachine,
+    MachineTemplate,
+    ProvisionerHold,
+    StateNode,
+)
 from unmoor.model import names
 from unmoor.model.pod import Pod
 from unmoor.model.taint import Taint
 
 T = TypeVar("T")
 BYTES = st.binary(min_size=400, max_size=400)
-"""What scenes are drawn with. Fewer bytes end in zeros, and make scenes that are nearly empty."""
+"""The input of the generator. With fewer bytes, states would be nearly empty."""
 APPS = ("web", "db")
 KEYS = (names.ZONE, names.HOSTNAME, names.CAPACITY_TYPE, "rack")
 TAINTS = (
@@ -42,28 +47,28 @@ TAINTS = (
 )
 
 
-class Dice:
-    """Bytes as choices."""
+class ByteChooser:
+    """Makes choices from a byte string."""
 
-    def __init__(self, given: bytes) -> None:
-        """Throw these in turn, then zeros."""
-        self._given = iter(given)
+    def __init__(self, data: bytes) -> None:
+        """Consume these bytes in order, then zeros."""
+        self._bytes = iter(data)
 
-    def number(self, most: int) -> int:
-        """From 0 to ``most``."""
-        return next(self._given, 0) % (most + 1)
+    def number(self, maximum: int) -> int:
+        """Return an integer from 0 to ``maximum``."""
+        return next(self._bytes, 0) % (maximum + 1)
 
-    def one(self, choices: Sequence[T]) -> T:
-        """One of these; the first is the plainest."""
+    def choice(self, choices: Sequence[T]) -> T:
+        """Pick one; the first should be the simplest."""
         return choices[self.number(len(choices) - 1)]
 
-    def is_rare(self, once_in: int) -> bool:
-        """True once in so many times, never for zeros."""
+    def one_in(self, once_in: int) -> bool:
+        """Return True with probability 1/``once_in``, and never for a zero byte."""
         return self.number(once_in - 1) == once_in - 1
 
-    def some(self, choices: Sequence[T], most: int) -> list[T]:
-        """One of these or more."""
-        return [self.one(choices) for _ in range(1 + self.number(most - 1))]
+    def choices(self, choices: Sequence[T], maximum: int) -> list[T]:
+        """Pick one or more."""
+        return [self.choice(choices) for _ in range(1 + self.number(maximum - 1))]
 
 
 SELECTORS: tuple[Any, ...] = (
@@ -76,28 +81,28 @@ SELECTORS: tuple[Any, ...] = (
 POLICIES = ("nodeAffinityPolicy", "nodeTaintsPolicy")
 
 
-def labels(dice: Dice) -> dict[str, str]:
-    """An app, and now and then a version."""
-    found = {"app": dice.one(APPS)}
-    return found | dice.one(({}, {"v": "1"}, {"v": "2"}))
+def random_labels(rng: ByteChooser) -> dict[str, str]:
+    """Return an app label, sometimes with a version."""
+    result = {"app": rng.choice(APPS)}
+    return result | rng.choice(({}, {"v": "1"}, {"v": "2"}))
 
 
-def a_spread(dice: Dice) -> dict[str, Any]:
+def random_spread(rng: ByteChooser) -> dict[str, Any]:
     """A topology spread constraint."""
-    found: dict[str, Any] = {
-        "topologyKey": dice.one(KEYS),
-        "maxSkew": dice.one((1, 1, 2)),
-        "whenUnsatisfiable": dice.one(("DoNotSchedule", "ScheduleAnyway")),
-        "labelSelector": dice.one(SELECTORS),
+    result: dict[str, Any] = {
+        "topologyKey": rng.choice(KEYS),
+        "maxSkew": rng.choice((1, 1, 2)),
+        "whenUnsatisfiable": rng.choice(("DoNotSchedule", "ScheduleAnyway")),
+        "labelSelector": rng.choice(SELECTORS),
     }
-    if dice.is_rare(2):
-        found["matchLabelKeys"] = ["v"]
-    if found["whenUnsatisfiable"] == "DoNotSchedule" and dice.is_rare(4):
-        found["minDomains"] = 1 + dice.number(3)
+    if rng.one_in(2):
+        result["matchLabelKeys"] = ["v"]
+    if result["whenUnsatisfiable"] == "DoNotSchedule" and rng.one_in(4):
+        result["minDomains"] = 1 + rng.number(3)
     for policy in POLICIES:
-        if dice.is_rare(4):
-            found[policy] = dice.one(("Honor", "Ignore"))
-    return found
+        if rng.one_in(4):
+            result[policy] = rng.choice(("Honor", "Ignore"))
+    return result
 
 
 NARROWINGS: tuple[dict[str, Any], ...] = (
@@ -112,10 +117,10 @@ NARROWINGS: tuple[dict[str, Any], ...] = (
 )
 
 
-def a_term(dice: Dice) -> dict[str, Any]:
+def random_term(rng: ByteChooser) -> dict[str, Any]:
     """A pod affinity term."""
-    found = {"topologyKey": dice.one(KEYS), "labelSelector": dice.one(SELECTORS)}
-    return found | dice.one(NARROWINGS)
+    result = {"topologyKey": rng.choice(KEYS), "labelSelector": rng.choice(SELECTORS)}
+    return result | rng.choice(NARROWINGS)
 
 
 EXPRESSIONS: tuple[Any, ...] = (
@@ -132,28 +137,31 @@ EXPRESSIONS: tuple[Any, ...] = (
 )
 
 
-def affinity(dice: Dice) -> dict[str, Any]:
+def random_affinity(rng: ByteChooser) -> dict[str, Any]:
     """Node affinity, pod affinity and anti-affinity, each required, preferred, or not at all."""
-    found: dict[str, Any] = {}
-    must, wish = (
-        f"{one}DuringSchedulingIgnoredDuringExecution" for one in ("required", "preferred")
+    result: dict[str, Any] = {}
+    required_key, preferred_key = (
+        f"{strength}DuringSchedulingIgnoredDuringExecution"
+        for strength in ("required", "preferred")
     )
-    if dice.is_rare(3):
-        listed = [{"matchExpressions": dice.some(EXPRESSIONS, 2)} for _ in dice.some((0,), 2)]
-        if dice.is_rare(2):
-            preferred = [{"weight": 1 + dice.number(2), "preference": one} for one in listed]
-            found["nodeAffinity"] = {wish: preferred}
+    if rng.one_in(3):
+        terms = [{"matchExpressions": rng.choices(EXPRESSIONS, 2)} for _ in rng.choices((0,), 2)]
+        if rng.one_in(2):
+            preferred = [{"weight": 1 + rng.number(2), "preference": term} for term in terms]
+            result["nodeAffinity"] = {preferred_key: preferred}
         else:
-            found["nodeAffinity"] = {must: {"nodeSelectorTerms": listed}}
+            result["nodeAffinity"] = {required_key: {"nodeSelectorTerms": terms}}
     for kind in ("podAffinity", "podAntiAffinity"):
-        if dice.is_rare(4):
-            others = [a_term(dice) for _ in dice.some((0,), 2)]
-            found[kind] = required(*others)
-            if dice.is_rare(2):
-                found[kind] = {
-                    wish: [{"weight": 1 + dice.number(2), "podAffinityTerm": one} for one in others]
+        if rng.one_in(4):
+            others = [random_term(rng) for _ in rng.choices((0,), 2)]
+            result[kind] = required(*others)
+            if rng.one_in(2):
+                result[kind] = {
+                    preferred_key: [
+                        {"weight": 1 + rng.number(2), "podAffinityTerm": term} for term in others
+                    ]
                 }
-    return found
+    return result
 
 
 CLAIMS: tuple[dict[str, Any], ...] = (
@@ -163,9 +171,7 @@ CLAIMS: tuple[dict[str, Any], ...] = (
     ),
     {"ephemeral": {"volumeClaimTemplate": {"spec": {"storageClassName": "fast"}}}},
 )
-"""The claim of an ephemeral volume is there for the first pod of an owner only; the second has to
-do with one that was made for another pod, or with none.
-"""
+"""Only an owner's first pod has its ephemeral claim. The second has another pod's, or none."""
 DISKS: tuple[dict[str, Any], ...] = (
     {"awsElasticBlockStore": {"volumeID": "d"}},
     {"gcePersistentDisk": {"pdName": "d"}},
@@ -177,7 +183,7 @@ DISKS: tuple[dict[str, Any], ...] = (
 
 
 def _sidecar(address: str) -> dict[str, Any]:
-    """One that takes a port of the host."""
+    """Return a sidecar with a host port."""
     port = {"hostPort": 80, "hostIP": address}
     return {"name": "side", "restartPolicy": "Always", "ports": [port]}
 
@@ -186,10 +192,10 @@ def _container(**resources: dict[str, str]) -> dict[str, Any]:
     return {"name": "main", "resources": resources}
 
 
-RARELY: tuple[tuple[int, str, Sequence[Any]], ...] = (
+RARE_FIELDS: tuple[tuple[int, str, Sequence[Any]], ...] = (
     (6, "tolerations", [[{"key": key, "operator": "Exists"}] for key in ("dedicated", "")]),
     (6, "nodeSelector", [{"disk": "ssd"}, {names.ZONE: ZONES[0]}, {names.OS: "linux"}]),
-    (3, "volumes", [[{"name": "v", **one}] for one in (*CLAIMS[:3], *CLAIMS, *DISKS)]),
+    (3, "volumes", [[{"name": "v", **source}] for source in (*CLAIMS[:3], *CLAIMS, *DISKS)]),
     (8, "requests", [{"vendor-a.com/gpu": amount} for amount in ("0", "1")]),
     (
         6,
@@ -203,85 +209,96 @@ RARELY: tuple[tuple[int, str, Sequence[Any]], ...] = (
     (16, "cpu", ["nonsense"]),
     *((16, field, choices) for field, choices in sorted(of_facts.FIELDS.items())),
 )
-"""What a pod asks once in so many times: a field of its spec (or a word of ``scenes.pod``), and one
-of these. What facts are told about is in it by itself; a row here is for what is to come more often
-than that, or to meet more."""
+"""(1 in N, spec field or argument of the pod builder, choices). Fields of the conformance cases are
+included automatically; add a row to make one more frequent or more varied.
+"""
 
 
-def asks(dice: Dice) -> dict[str, Any]:
-    """What the pods of one owner ask."""
-    found: dict[str, Any] = {"labels": labels(dice), "cpu": dice.one(("", "500m", "1", "3"))}
-    found["namespace"] = dice.one((NAMESPACES[0], *NAMESPACES))
-    if dice.is_rare(2):
-        found["affinity"] = affinity(dice)
-    if dice.is_rare(2):
-        found["topologySpreadConstraints"] = [a_spread(dice) for _ in dice.some((0,), 2)]
-    for once_in, field, choices in RARELY:
-        if dice.is_rare(once_in):
-            found[field] = dice.one(choices)
-    return found
+def random_pod_fields(rng: ByteChooser) -> dict[str, Any]:
+    """Return the fields of one owner's pods."""
+    result: dict[str, Any] = {
+        "labels": random_labels(rng),
+        "cpu": rng.choice(("", "500m", "1", "3")),
+    }
+    result["namespace"] = rng.choice((NAMESPACES[0], *NAMESPACES))
+    if rng.one_in(2):
+        result["affinity"] = random_affinity(rng)
+    if rng.one_in(2):
+        result["topologySpreadConstraints"] = [random_spread(rng) for _ in rng.choices((0,), 2)]
+    for once_in, field, choices in RARE_FIELDS:
+        if rng.one_in(once_in):
+            result[field] = rng.choice(choices)
+    return result
 
 
-def a_twin(dice: Dice, about: dict[str, Any]) -> dict[str, Any]:
-    """The same but for one field, for which the two must not be taken for each other."""
-    _, field, choices = dice.one(RARELY)
-    return {**about, field: dice.one(choices)}
+def random_variant(rng: ByteChooser, attrs: dict[str, Any]) -> dict[str, Any]:
+    """Change one field, which must put the pods into different equivalence classes."""
+    _, field, choices = rng.choice(RARE_FIELDS)
+    return {**attrs, field: rng.choice(choices)}
 
 
-def some_pods(dice: Dice) -> list[Pod]:
-    """Pending pods of a few owners, of which one may have a twin."""
-    found: list[Pod] = []
-    about: dict[str, Any] = {}
-    for number in range(1 + dice.number(3)):
-        about = asks(dice)
-        found += [pod(f"p{number}-{at}", **dict(about)) for at in range(1 + dice.number(4))]
-    if dice.is_rare(3):
-        twin = a_twin(dice, about)
-        found += [pod(f"twin-{at}", **dict(twin)) for at in range(1 + dice.number(2))]
-    return found
+def random_pods(rng: ByteChooser) -> list[Pod]:
+    """Return the pending pods of a few owners, sometimes with a variant."""
+    pods: list[Pod] = []
+    attrs: dict[str, Any] = {}
+    for number in range(1 + rng.number(3)):
+        attrs = random_pod_fields(rng)
+        pods += [pod(f"p{number}-{index}", **dict(attrs)) for index in range(1 + rng.number(4))]
+    if rng.one_in(3):
+        variant = random_variant(rng, attrs)
+        pods += [pod(f"twin-{index}", **dict(variant)) for index in range(1 + rng.number(2))]
+    return pods
 
 
-def some_places(dice: Dice) -> list[Place]:
-    """A few standing nodes, with pods on them."""
-    found = []
-    for number in range(dice.number(4)):
+def random_nodes(rng: ByteChooser) -> list[StateNode]:
+    """Return a few existing nodes with pods."""
+    nodes = []
+    for number in range(rng.number(4)):
         name = f"node-{number}"
-        if dice.is_rare(8):
-            found.append(of_facts.called(dice.one(of_facts.PLACES), name))
+        if rng.one_in(8):
+            nodes.append(of_facts.rename_node(rng.choice(of_facts.NODES), name))
             continue
-        there = []
-        for at in range(dice.number(2)):
-            about = {key: value for key, value in asks(dice).items() if key != "schedulingGates"}
-            there.append(pod(f"{name}-{at}", node=name, **about))
-        zone = dice.one((*ZONES, ""))
-        more: dict[str, Any] = {
+        bound = []
+        for index in range(rng.number(2)):
+            attrs = {
+                key: value
+                for key, value in random_pod_fields(rng).items()
+                if key != "schedulingGates"
+            }
+            bound.append(pod(f"{name}-{index}", node=name, **attrs))
+        zone = rng.choice((*ZONES, ""))
+        extra: dict[str, Any] = {
             "labels": {
-                **dice.one(({}, {"disk": "ssd"}, {"disk": "hdd"})),
-                **dice.one(({}, {"cores": "2"}, {"cores": "4"})),
-                **dice.one(({}, {"rack": "r1"}, {"rack": "r2"})),
-                **dice.one(({}, {names.CAPACITY_TYPE: "spot"})),
-                **dice.one(({names.OS: "linux"}, {})),
+                **rng.choice(({}, {"disk": "ssd"}, {"disk": "hdd"})),
+                **rng.choice(({}, {"cores": "2"}, {"cores": "4"})),
+                **rng.choice(({}, {"rack": "r1"}, {"rack": "r2"})),
+                **rng.choice(({}, {names.CAPACITY_TYPE: "spot"})),
+                **rng.choice(({names.OS: "linux"}, {})),
             },
-            "cpu": dice.one(("8", "4", "2")),
-            "taints": dice.one(((), (), TAINTS[:1], TAINTS[1:])),
-            "is_cordoned": dice.is_rare(8),
-            "is_initialized": not dice.is_rare(4),
+            "cpu": rng.choice(("8", "4", "2")),
+            "taints": rng.choice(((), (), TAINTS[:1], TAINTS[1:])),
+            "is_cordoned": rng.one_in(8),
+            "is_initialized": not rng.one_in(4),
         }
-        if dice.is_rare(12):
-            more["is_going"] = True
-        if dice.is_rare(2):
-            more["volume_room"] = {DRIVER: dice.one((0, 1))}
-        if dice.is_rare(4):
-            more["reserved"] = {"cpu": 500}
-        if dice.is_rare(6):
-            more["held"] = (HostPort(80),)
-        found.append(place(name, zone, *there, **more))
-    return found
+        if rng.one_in(12):
+            extra["is_marked_for_deletion"] = True
+        if rng.one_in(2):
+            extra["volume_limits"] = {DRIVER: rng.choice((0, 1))}
+        if rng.one_in(4):
+            extra["daemon_reserved"] = {"cpu": 500}
+        if rng.one_in(6):
+            extra["exclusive_resources"] = (HostPort(80),)
+        nodes.append(make_state_node(name, zone, *bound, **extra))
+    return nodes
 
 
-SOLD_OUT = instance_type("sold-out", cpu=8, memory_gib=8, zones=())
-SOME_TYPES = (*TYPES, SOLD_OUT, instance_type("zone-3", cpu=8, memory_gib=16, zones=ZONES[2:]))
-WANTS: tuple[Any, ...] = (
+UNAVAILABLE_TYPE = instance_type("sold-out", cpu=8, memory_gib=8, zones=())
+ALL_TYPES = (
+    *TYPES,
+    UNAVAILABLE_TYPE,
+    instance_type("zone-3", cpu=8, memory_gib=16, zones=ZONES[2:]),
+)
+REQUIREMENTS: tuple[Any, ...] = (
     (names.ZONE, "In", *ZONES[:2]),
     (names.CAPACITY_TYPE, "In", "on-demand"),
     ("rack", "In", "r1", "r2"),
@@ -291,47 +308,63 @@ WANTS: tuple[Any, ...] = (
 )
 
 
-def some_templates(dice: Dice) -> list[Template]:
+def random_templates(rng: ByteChooser) -> list[MachineTemplate]:
     """Up to two provisioners."""
-    found = []
-    for number in range(dice.number(2)):
-        more: dict[str, Any] = {
-            "wants": [dice.one(WANTS) for _ in range(dice.number(2))],
-            "weight": dice.number(1),
-            "taints": dice.one(((), (), TAINTS[:1], TAINTS[1:])),
-            "daemons": dice.one(({}, {}, {"cpu": 200, "pods": 1})),
-            "held": dice.one(((), (), (), (HostPort(80),))),
-            "remaining": dice.one(({}, {}, {"cpu": 6000}, {"pods": 9})),
-            "problem": dice.one(("", "", "", "it is broken")),
-            "hold": dice.one((None, None, None, Hold("it pauses"), Hold("it is refused", True))),
+    templates = []
+    for number in range(rng.number(2)):
+        extra: dict[str, Any] = {
+            "wants": [rng.choice(REQUIREMENTS) for _ in range(rng.number(2))],
+            "weight": rng.number(1),
+            "taints": rng.choice(((), (), TAINTS[:1], TAINTS[1:])),
+            "daemon_overhead": rng.choice(({}, {}, {"cpu": 200, "pods": 1})),
+            "exclusive_resources": rng.choice(((), (), (), (HostPort(80),))),
+            "remaining": rng.choice(({}, {}, {"cpu": 6000}, {"pods": 9})),
+            "problem": rng.choice(("", "", "", "it is broken")),
+            "hold": rng.choice(
+                (
+                    None,
+                    None,
+                    None,
+                    ProvisionerHold("it pauses"),
+                    ProvisionerHold("it is refused", True),
+                )
+            ),
         }
-        found.append(template(f"p{number}", SOME_TYPES, **more))
-    return found
+        templates.append(template(f"p{number}", ALL_TYPES, **extra))
+    return templates
 
 
-def some_scene(dice: Dice) -> Scene:
-    """Nodes, provisioners, and now and then a machine that has only been started."""
-    listed = some_templates(dice)
-    found = scene(*some_places(dice), *listed, objects=OBJECTS)
-    started: tuple[Started, ...] = ()
-    if listed and dice.is_rare(4):
-        one = listed[0]
-        started = (
-            Started(
+def random_state(rng: ByteChooser) -> ClusterState:
+    """Return nodes, provisioners, and sometimes an in-flight machine."""
+    templates = random_templates(rng)
+    base = make_state(*random_nodes(rng), *templates, objects=OBJECTS)
+    in_flight: tuple[InFlightMachine, ...] = ()
+    if templates and rng.one_in(4):
+        first = templates[0]
+        in_flight = (
+            InFlightMachine(
                 name="started-0",
-                provisioner=one.provisioner,
-                requirements=one.requirements,
-                taints=one.taints,
-                types=one.types[:2],
-                daemons=one.daemons,
-                held=one.held,
+                provisioner=first.provisioner,
+                requirements=first.requirements,
+                taints=first.taints,
+                types=first.types[:2],
+                daemon_overhead=first.daemon_overhead,
+                exclusive_resources=first.exclusive_resources,
             ),
         )
-    return Scene(view=found.view, places=found.places, started=started, templates=found.templates)
+    return ClusterState(
+        view=base.view, nodes=base.nodes, in_flight=in_flight, templates=base.templates
+    )
 
 
-def some_promises(dice: Dice, on: Scene, pods: Sequence[Pod]) -> Scene:
-    """The scene as it is after an earlier plan, which has promised places to some of the pods."""
-    where = [*(one.name for one in on.places), *(one.name for one in on.started), "node-gone"]
-    keys = [pod.key for pod in pods if dice.is_rare(2)]
-    return structs.replace(on, promised={key: dice.one(where) for key in keys})
+def with_random_nominations(
+    rng: ByteChooser, state: ClusterState, pods: Sequence[Pod]
+) -> ClusterState:
+    """Nominate some of the pods, as an earlier plan would."""
+    targets = [
+        *(node.name for node in state.nodes),
+        *(node.name for node in state.in_flight),
+        "node-gone",
+    ]
+    keys = [pod.key for pod in pods if rng.one_in(2)]
+    return structs.replace(state, nominations={key: rng.choice(targets) for key in keys})

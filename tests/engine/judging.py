@@ -1,61 +1,70 @@
-"""Is a plan feasible? The oracle's own judgements, asked pod by pod in the order of the plan.
-
-Whoever found the plan, and however: what it promises must be what the judge lets through.
-"""
+"""Checks that a result is feasible by replaying it, in order, through the reference filters."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from unmoor.engine import oracle
-from unmoor.engine.oracle import Fit, Run
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene
-from unmoor.engine.sites import Opened, Standing
+from unmoor.engine.oracle import MachineFit, ReferenceScheduler
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState
+from unmoor.engine.sites import ExistingNode, PendingMachine
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 
 
-def problems(scene: Scene, plan: Plan, pods: Iterable[Pod]) -> list[str]:
-    """Return what is wrong with a plan, [] when each pod may run where it is put."""
-    run, by_key = Run(scene), {pod.key: pod for pod in pods}
-    run.watch(by_key.values())
-    standing = {site.name: site for site in run.standing}
-    opened = {site.name: site for site in run.opened}
-    planned = {one.name: one for one in plan.machines}
-    templates = {one.provisioner: one for one in scene.templates}
-    found = []
-    for key, where in plan.placements.items():
-        if where in planned and where not in opened:
-            machine = run.next_machine(templates[planned[where].provisioner])
-            opened[where] = machine
-            machine.name = where
-        site = standing.get(where) or opened[where]
-        found += _placed(run, by_key[key], site, key, len(plan.given_up.get(key, ())))
-        if isinstance(site, Opened) and site not in run.opened:
-            run.opened.append(site)
+def find_violations(state: ClusterState, plan: SchedulingResult, pods: Iterable[Pod]) -> list[str]:
+    """Return the violations in a result; [] if every placement is valid."""
+    scheduler, by_key = ReferenceScheduler(state), {pod.key: pod for pod in pods}
+    scheduler.watch(by_key.values())
+    existing = {node.name: node for node in scheduler.existing}
+    pending = {node.name: node for node in scheduler.machines}
+    planned = {new_machine.name: new_machine for new_machine in plan.machines}
+    templates = {template.provisioner: template for template in state.templates}
+    violations = []
+    for key, target in plan.placements.items():
+        if target in planned and target not in pending:
+            machine = scheduler.next_machine(templates[planned[target].provisioner])
+            pending[target] = machine
+            machine.name = target
+        node = existing.get(target) or pending[target]
+        violations += _replay_placement(
+            scheduler, by_key[key], node, key, len(plan.relaxed.get(key, ()))
+        )
+        if isinstance(node, PendingMachine) and node not in scheduler.machines:
+            scheduler.machines.append(node)
     for name, base in templates.items():
-        made = sum(machine.provisioner == name for machine in plan.machines)
-        if base.machines_max is not None and made > base.machines_max:
-            found.append(f"{made} machines of {name}, not {base.machines_max} at most")
-    for name, one in planned.items():
-        left = {kind.name for kind in opened[name].types}
-        if not set(one.instance_types) <= left:
-            found.append(f"{name} names {one.instance_types}, of which only {left} would do")
-        if one.requirements != opened[name].requirements:
-            found.append(f"{name} requires {one.requirements}, not {opened[name].requirements}")
-    return found
+        count = sum(machine.provisioner == name for machine in plan.machines)
+        if base.max_machines is not None and count > base.max_machines:
+            violations.append(f"{count} machines of {name}, not {base.max_machines} at most")
+    for name, new_machine in planned.items():
+        remaining = {kind.name for kind in pending[name].types}
+        if not set(new_machine.instance_types) <= remaining:
+            violations.append(
+                f"{name} names {new_machine.instance_types}, of which only {remaining} would do"
+            )
+        if new_machine.requirements != pending[name].requirements:
+            violations.append(
+                f"{name} requires {new_machine.requirements}, not {pending[name].requirements}"
+            )
+    return violations
 
 
-def _placed(run: Run, pod: Pod, site: Standing | Opened, key: Key, level: int) -> list[str]:
-    wish = run.wish(pod, level)
-    company = run.company(wish)
-    if isinstance(site, Standing):
-        against = oracle.standing_refusals(wish, company, site)
-        site.put(wish)
-        return [f"{key} on {site.name}: {one}" for one in against]
-    fits = oracle.fit(wish, company, site)
-    if not isinstance(fits, Fit):
-        return [f"{key} on {site.name}: {one}" for one in fits]
-    site.put(wish, fits.requirements, fits.types)
+def _replay_placement(
+    scheduler: ReferenceScheduler,
+    pod: Pod,
+    node: ExistingNode | PendingMachine,
+    key: Key,
+    relaxation: int,
+) -> list[str]:
+    pod_info = scheduler.get_pod_info(pod, relaxation)
+    topology = scheduler.get_topology(pod_info)
+    if isinstance(node, ExistingNode):
+        failures = oracle.filter_existing_node(pod_info, topology, node)
+        node.add_pod(pod_info)
+        return [f"{key} on {node.name}: {failure}" for failure in failures]
+    fit = oracle.fit_machine(pod_info, topology, node)
+    if not isinstance(fit, MachineFit):
+        return [f"{key} on {node.name}: {failure}" for failure in fit]
+    node.add_pod(pod_info, fit.requirements, fit.types)
     return []

@@ -1,9 +1,8 @@
-"""Scenes on which the fast engine once said something else than the oracle, shrunk and written out.
+"""Shrunk states on which the bin packer once disagreed with the reference scheduler.
 
-`make thorough` prints its seed (SEED=... repeats the run), the scene, and a line that draws it
-again. It is written out, as the bytes that scenes are drawn with mean others once the generator has
-changed. Whoever finds a failure reads what ``written_out`` printed, makes it a function here with
-the words of ``scenes``, and adds it to ``SCENES`` under the name of what was wrong.
+`make thorough` prints its seed (SEED=... repeats the run) and the failing state. Seeds do not
+survive generator changes, so turn the output of ``format_state`` into a function here and add it to
+``STATES``.
 """
 
 from __future__ import annotations
@@ -13,56 +12,64 @@ from typing import Any
 
 import msgspec
 
-from tests.engine.scenes import WEB, ZONES, place, pod, required, scene, term
-from unmoor.engine.scene import Scene
+from tests.engine.scenes import WEB, ZONES, make_state, make_state_node, pod, required, term
+from unmoor.engine.scene import ClusterState
 from unmoor.model import names
 from unmoor.model.pod import Pod
 
 
-def two_kinds_of_running_pods_keep_the_same_pods_away() -> tuple[Scene, list[Pod]]:
-    keeps = {"podAntiAffinity": required(term(names.HOSTNAME))}
-    first = pod("first", labels={"kind": "1"}, node="a", affinity=keeps)
-    second = pod("second", labels={"kind": "2"}, node="b", affinity=keeps)
-    on = scene(place("a", ZONES[0], first), place("b", ZONES[1], second), place("c"))
-    return on, [pod("new", labels=WEB)]
+def two_signatures_share_an_anti_affinity_term() -> tuple[ClusterState, list[Pod]]:
+    anti_affinity = {"podAntiAffinity": required(term(names.HOSTNAME))}
+    first = pod("first", labels={"kind": "1"}, node="a", affinity=anti_affinity)
+    second = pod("second", labels={"kind": "2"}, node="b", affinity=anti_affinity)
+    state = make_state(
+        make_state_node("a", ZONES[0], first),
+        make_state_node("b", ZONES[1], second),
+        make_state_node("c"),
+    )
+    return state, [pod("new", labels=WEB)]
 
 
-SCENES: dict[str, Callable[[], tuple[Scene, list[Pod]]]] = {
-    one.__name__.replace("_", " "): one
-    for one in (two_kinds_of_running_pods_keep_the_same_pods_away,)
+STATES: dict[str, Callable[[], tuple[ClusterState, list[Pod]]]] = {
+    build.__name__.replace("_", " "): build
+    for build in (two_signatures_share_an_anti_affinity_term,)
 }
 
 
-def written_out(on: Scene, pods: Sequence[Pod]) -> str:
-    """All of a random scene but its types and its volumes, which are the same in each."""
-    return "\n".join(_lines(on, pods))
+def format_state(state: ClusterState, pods: Sequence[Pod]) -> str:
+    """Format a random state, without the types and volumes that all states share."""
+    return "\n".join(_lines(state, pods))
 
 
-def _lines(on: Scene, pods: Sequence[Pod]) -> Iterator[str]:
-    for one in on.places:
-        yield f"place {_said(one)}"
-    for template in on.templates:
+def _lines(state: ClusterState, pods: Sequence[Pod]) -> Iterator[str]:
+    for node in state.nodes:
+        yield f"place {_non_default(node)}"
+    for template in state.templates:
         types = [kind.name for kind in template.types]
-        about = {**_said(template), "types": types, "requirements": str(template.requirements)}
-        yield f"template {about}"
-    for started in on.started:
-        yield f"started {started.name} of {started.provisioner}"
-    if on.promised:
-        yield f"promised {dict(on.promised)}"
+        attrs = {
+            **_non_default(template),
+            "types": types,
+            "requirements": str(template.requirements),
+        }
+        yield f"template {attrs}"
+    for in_flight_machine in state.in_flight:
+        yield f"started {in_flight_machine.name} of {in_flight_machine.provisioner}"
+    if state.nominations:
+        yield f"promised {dict(state.nominations)}"
     for pending in pods:
-        yield f"pod {_said(pending)}"
+        yield f"pod {_non_default(pending)}"
 
 
-def _said(value: Any) -> Any:
-    """What differs from what is usual: empty fields and everything unset left out."""
+def _non_default(value: Any) -> Any:
+    """Drop empty and unset fields."""
     match value:
         case msgspec.Struct():
             fields = {name: getattr(value, name) for name in value.__struct_fields__}
-            return _said(fields)
+            return _non_default(fields)
         case dict():
-            found = {key: _said(inner) for key, inner in value.items()}
-            return {key: inner for key, inner in found.items() if inner or inner is False}
+            result = {key: _non_default(child) for key, child in value.items()}
+            return {key: child for key, child in result.items() if child or child is False}
         case list() | tuple():
-            return [_said(inner) for inner in value]
+            return [_non_default(child) for child in value]
         case _:
             return value

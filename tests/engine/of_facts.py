@@ -1,7 +1,4 @@
-"""What facts are told about, for random scenes: a kind that has facts meets all other kinds.
-
-Fields of pods' specs, and nodes with who is there, of all facts in ``tests/facts``.
-"""
+"""Pod fields and nodes taken from the conformance cases, as input for random states."""
 
 from __future__ import annotations
 
@@ -10,12 +7,12 @@ from typing import Any
 import msgspec
 
 from tests.facts import reading
-from tests.facts.table import FACTS
-from unmoor.engine.scene import Place
-from unmoor.engine.scenery import scene_of
+from tests.facts.table import CASES
+from unmoor.engine.scene import StateNode
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import names
 
-DRAWN_OTHERWISE = frozenset(
+GENERATED_FIELDS = frozenset(
     (
         "affinity",
         "containers",
@@ -28,50 +25,50 @@ DRAWN_OTHERWISE = frozenset(
         "volumes",
     )
 )
-"""Fields of a pod's spec for which there is a vocabulary here, in which pods meet."""
+"""Pod spec fields that the random generator has its own values for."""
 
 
 def _fields() -> dict[str, list[Any]]:
-    """Every other field that a pod of a fact has, and its values."""
-    found: dict[str, list[Any]] = {}
-    for name in sorted(FACTS):
-        fact = FACTS[name]()
-        for one in (fact.pod, *(each for each in fact.cluster if each["kind"] == "Pod")):
-            for field in sorted(one["spec"].keys() - DRAWN_OTHERWISE):
-                values = found.setdefault(field, [])
-                if one["spec"][field] not in values:
-                    values.append(one["spec"][field])
-    return found
+    """Return the values of every other pod spec field in the cases."""
+    values_by_field: dict[str, list[Any]] = {}
+    for name in sorted(CASES):
+        case = CASES[name]()
+        for body in (case.pod, *(obj for obj in case.cluster if obj["kind"] == "Pod")):
+            for field in sorted(body["spec"].keys() - GENERATED_FIELDS):
+                values = values_by_field.setdefault(field, [])
+                if body["spec"][field] not in values:
+                    values.append(body["spec"][field])
+    return values_by_field
 
 
 FIELDS = _fields()
 
 
-def _places_of_facts() -> list[Place]:
-    """The different nodes of facts that are about nodes and pods alone, with who is there."""
-    found: dict[str, Place] = {}
-    for name in sorted(FACTS):
-        cluster = FACTS[name]().cluster
-        if all(one["kind"] in {"Node", "Pod"} for one in cluster):
-            for one in scene_of(reading.view_of(cluster), ()).places:
-                found.setdefault(repr(msgspec.structs.replace(one, name="")), one)
-    return list(found.values())
+def _collect_nodes() -> list[StateNode]:
+    """Return the distinct nodes, with their pods, of cases that have only nodes and pods."""
+    nodes: dict[str, StateNode] = {}
+    for name in sorted(CASES):
+        cluster = CASES[name]().cluster
+        if all(body["kind"] in {"Node", "Pod"} for body in cluster):
+            for node in build_cluster_state(reading.build_view(cluster), ()).nodes:
+                nodes.setdefault(repr(msgspec.structs.replace(node, name="")), node)
+    return list(nodes.values())
 
 
-PLACES = _places_of_facts()
+NODES = _collect_nodes()
 
 
-def called(one: Place, name: str) -> Place:
-    """The same node and its pods under other names."""
+def rename_node(node: StateNode, name: str) -> StateNode:
+    """Return the node and its pods under new names."""
     pods = tuple(
         msgspec.structs.replace(
-            each,
+            pod,
             metadata=msgspec.structs.replace(
-                each.metadata, name=f"{name}-{at}", uid=f"uid-{name}-{at}"
+                pod.metadata, name=f"{name}-{index}", uid=f"uid-{name}-{index}"
             ),
-            spec=msgspec.structs.replace(each.spec, node_name=name),
+            spec=msgspec.structs.replace(pod.spec, node_name=name),
         )
-        for at, each in enumerate(one.pods)
+        for index, pod in enumerate(node.pods)
     )
-    labels = {**one.labels, names.HOSTNAME: name}
-    return msgspec.structs.replace(one, name=name, labels=labels, pods=pods)
+    labels = {**node.labels, names.HOSTNAME: name}
+    return msgspec.structs.replace(node, name=name, labels=labels, pods=pods)

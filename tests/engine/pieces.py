@@ -1,4 +1,4 @@
-"""Objects that only the engine's tests need: types, DaemonSets, pods with requests."""
+"""Builders for the engine's tests: instance types, DaemonSets, pods with requests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from unmoor.model.provisioner import Limits, Provisioner
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.scheduling import Affinity, Container, NodeAffinity, ResourceRequirements
 from unmoor.model.snapshot import View
-from unmoor.model.storage import CSINode, CSINodeDriver, CSINodeSpec, DriverRoom
+from unmoor.model.storage import CSINode, CSINodeDriver, CSINodeSpec, VolumeNodeResources
 from unmoor.model.workload import DaemonSet, DaemonSetSpec, PodTemplate
 
 GIB = 2**30
@@ -32,10 +32,10 @@ def instance_type(
     zones: tuple[str, ...] = ("z1", "z2"),
     is_available: bool = True,
     labels: dict[str, str] | None = None,
-    more: dict[str, int] | None = None,
+    extra_resources: dict[str, int] | None = None,
 ) -> InstanceType:
-    """A type of ``cpu`` cores and twice as many GiB, that keeps a tenth of a core for itself."""
-    capacity = {"cpu": cpu * 1000, "memory": 2 * cpu * GIB, "pods": 110, **(more or {})}
+    """A type with ``cpu`` cores, twice as many GiB, and 100m reserved."""
+    capacity = {"cpu": cpu * 1000, "memory": 2 * cpu * GIB, "pods": 110, **(extra_resources or {})}
     return InstanceType(
         name=name,
         arch="amd64",
@@ -52,8 +52,8 @@ def instance_type(
     )
 
 
-def wants(key: str, operator: str, *values: str) -> NodeSelectorRequirement:
-    """One requirement as the API writes it."""
+def make_requirement(key: str, operator: str, *values: str) -> NodeSelectorRequirement:
+    """A NodeSelectorRequirement."""
     return NodeSelectorRequirement(key=key, operator=operator, values=values)
 
 
@@ -65,20 +65,20 @@ def affinity(*terms: tuple[NodeSelectorRequirement, ...]) -> Affinity:
     return Affinity(node_affinity=NodeAffinity(required=selector))
 
 
-def spec_of(requests: dict[str, str | int | float], **fields: Any) -> PodSpec:
-    """One container that asks for this."""
+def make_pod_spec(requests: dict[str, str | int | float], **fields: Any) -> PodSpec:
+    """A pod spec with one container that has these requests."""
     container = Container(resources=ResourceRequirements(requests=requests))
     return PodSpec(containers=(container,), **fields)
 
 
-def asking(pod: Pod, **requests: str | float) -> Pod:
-    """The same pod with one container that asks for this."""
+def with_requests(pod: Pod, **requests: str | float) -> Pod:
+    """The same pod with one container that has these requests."""
     container = Container(resources=ResourceRequirements(requests=requests))
-    return builders.changed(pod, spec__containers=(container,))
+    return builders.replace_fields(pod, spec__containers=(container,))
 
 
 def daemon_set(name: str = "agent", spec: PodSpec | None = None) -> DaemonSet:
-    """A DaemonSet that asks for a core on every node."""
+    """A DaemonSet that requests one core on every node."""
     return DaemonSet(
         metadata=ObjectMeta(
             name=name,
@@ -86,22 +86,22 @@ def daemon_set(name: str = "agent", spec: PodSpec | None = None) -> DaemonSet:
             uid=f"uid-DaemonSet-{name}",
             resource_version="1",
         ),
-        spec=DaemonSetSpec(template=PodTemplate(spec=spec or spec_of({"cpu": "1"}))),
+        spec=DaemonSetSpec(template=PodTemplate(spec=spec or make_pod_spec({"cpu": "1"}))),
     )
 
 
 def daemon_pod(name: str, *, on: str = "a", owner: str = "agent", cpu: str = "1") -> Pod:
     """A pod of the DaemonSet called ``owner``."""
-    made = builders.pod(
+    created = builders.pod(
         name, on=on, namespace="kube-system", owners=(builders.owner("DaemonSet", owner),)
     )
-    return asking(made, cpu=cpu)
+    return with_requests(created, cpu=cpu)
 
 
 def csi_node(name: str = "a", **counts: int | None) -> CSINode:
-    """What a node says of how many volumes it takes, by driver; None: it does not say."""
+    """A CSINode with these attach limits by driver; None is no limit."""
     drivers = tuple(
-        CSINodeDriver(name=driver, allocatable=DriverRoom(count=count))
+        CSINodeDriver(name=driver, allocatable=VolumeNodeResources(count=count))
         for driver, count in counts.items()
     )
     return CSINode(
@@ -109,23 +109,23 @@ def csi_node(name: str = "a", **counts: int | None) -> CSINode:
     )
 
 
-def in_flight(name: str = "m-a", **given: Any) -> Machine:
+def in_flight(name: str = "m-a", **overrides: Any) -> Machine:
     """A machine that is launched, and whose node has not joined."""
     launched = (builders.condition(MACHINE_LAUNCHED),)
-    return builders.machine(name, node_name="", conditions=launched, **given)
+    return builders.machine(name, node_name="", conditions=launched, **overrides)
 
 
-def unregistered(name: str = "a", **given: Any) -> Node:
-    """A node as its kubelet has made it."""
-    return builders.node(name, is_joined=False, **given)
+def unregistered(name: str = "a", **overrides: Any) -> Node:
+    """A node as its kubelet created it."""
+    return builders.node(name, is_joined=False, **overrides)
 
 
-def uninitialized(name: str = "a", **given: Any) -> Node:
-    """A node that is registered and not ready for pods yet."""
-    made = builders.node(name, **given)
-    labels = {**made.metadata.labels}
+def uninitialized(name: str = "a", **overrides: Any) -> Node:
+    """A node that is registered but not initialized."""
+    created = builders.node(name, **overrides)
+    labels = {**created.metadata.labels}
     del labels[names.INITIALIZED]
-    return builders.changed(made, metadata__labels=labels)
+    return builders.replace_fields(created, metadata__labels=labels)
 
 
 def with_spec(provisioner: Provisioner, **fields: Any) -> Provisioner:
@@ -136,6 +136,6 @@ def with_spec(provisioner: Provisioner, **fields: Any) -> Provisioner:
     return msgspec.structs.replace(provisioner, spec=spec)
 
 
-def view_of(*objects: Any) -> View:
+def make_view(*objects: Any) -> View:
     """A view of these objects."""
-    return View.of(*objects, identity=builders.IDENTITY)
+    return View.from_objects(*objects, identity=builders.IDENTITY)

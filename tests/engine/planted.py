@@ -1,10 +1,8 @@
-"""Bugs that somebody might write into the engine: copies of it in which a line is another one.
+"""Mutation testing: copies of the engine with one line changed.
 
-The fast engine and the oracle share much, so each bug is planted twice: into the fast engine alone,
-which is found out by the oracle, and into all that the oracle is made of, which is found out by
-facts and by sums. What goes in and comes out (scenes, plans) is the same for every copy.
-
-Must not: change the engine that everybody else uses.
+The bin packer and the reference scheduler share code, so each bug is injected twice: into the bin
+packer alone, where the reference detects it, and into the reference's modules, where conformance
+cases and capacity sums detect it. The real engine is never modified.
 """
 
 from __future__ import annotations
@@ -22,14 +20,14 @@ from unmoor import engine
 
 ENGINE = engine.__name__
 SHARED = "scene|plan|refusal|pricing"
-"""Modules that no copy has for itself: else nobody else would know its objects."""
+"""Modules that all copies share, so that their classes stay identical."""
 
 Engine = Callable[[str], Any]
-"""A module of the engine, by its name below ``unmoor.engine``."""
+"""Imports an engine module by its name relative to ``unmoor.engine``."""
 
 
-class Change(NamedTuple):
-    """In ``module``, below ``unmoor.engine``, ``new`` stands where ``old`` stands once."""
+class Mutation(NamedTuple):
+    """Replaces the single occurrence of ``old`` in ``module`` with ``new``."""
 
     module: str
     old: str
@@ -37,81 +35,80 @@ class Change(NamedTuple):
 
 
 SPREAD = "spread off by one"
-APART = "symmetric anti-affinity forgotten"
+ANTI_AFFINITY = "symmetric anti-affinity forgotten"
 DAEMONS = "DaemonSet overhead forgotten"
 PORT = "host port ignored"
 LIMIT = "limit off by one: machines of a provisioner"
 VOLUMES = "limit off by one: volumes on a node"
-"""Limits are of two kinds. kube-scheduler knows nothing of the first; it is asked about the other
-(tests/e2e/engine_mistakes.py)."""
+"""kube-scheduler does not know provisioner limits; the e2e tests cover volume limits."""
 
-IN_THE_FAST_ENGINE: dict[str, tuple[Change, ...]] = {
+BIN_PACKER_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
     SPREAD: (
-        Change("bulk.layout", "return one.spread.max_skew +", "return one.spread.max_skew + 1 +"),
+        Mutation("bulk.layout", "return one.spread.max_skew +", "return one.spread.max_skew + 1 +"),
     ),
-    APART: (Change("bulk.counting", "in self._holders.near(marks)\n", "in ()\n"),),
-    DAEMONS: (Change("bulk.greedy", "amounts([base.daemons], ", "amounts([{}], "),),
+    ANTI_AFFINITY: (Mutation("bulk.counting", "in self._holders.near(marks)\n", "in ()\n"),),
+    DAEMONS: (Mutation("bulk.greedy", "amounts([base.daemons], ", "amounts([{}], "),),
     PORT: (
-        Change("bulk.ground", "not ask.wish.held or not", "True or not"),
-        Change("bulk.fitting", "collisions(ask.wish.held, machine.held)", "()"),
+        Mutation("bulk.ground", "not ask.wish.held or not", "True or not"),
+        Mutation("bulk.fitting", "collisions(ask.wish.held, machine.held)", "()"),
     ),
-    LIMIT: (Change("bulk.greedy", "self._capacity_of(resource) <= most", "most > 0"),),
+    LIMIT: (Mutation("bulk.greedy", "self._capacity_of(resource) <= most", "most > 0"),),
     VOLUMES: (
-        Change(
+        Mutation(
             "bulk.ground",
             "judge.attach_refusals(needs, site.attached, site.place.volume_room)",
             "judge.attach_refusals(needs, site.attached, {d: n + 1 for d, n in room.items()})",
         ),
     ),
 }
-"""Off by one, for a provisioner's limit: one machine more, while anything is left of it."""
-IN_THE_ORACLE: dict[str, tuple[Change, ...]] = {
-    SPREAD: (Change("company", "- least - spread.max_skew", "- least - spread.max_skew - 1"),),
-    APART: (Change("company", "in required_apart(other, view)", "in ()"),),
+"""The limit bug allows one more machine as long as any of the limit remains."""
+REFERENCE_MUTATIONS: dict[str, tuple[Mutation, ...]] = {
+    SPREAD: (Mutation("company", "- least - spread.max_skew", "- least - spread.max_skew - 1"),),
+    ANTI_AFFINITY: (Mutation("company", "in required_apart(other, view)", "in ()"),),
     DAEMONS: (
-        Change("sites", "self.requests = base.daemons", "self.requests = {}"),
-        Change("sites", "([place.reserved, *used])", "([*used])"),
+        Mutation("sites", "self.requests = base.daemons", "self.requests = {}"),
+        Mutation("sites", "([place.reserved, *used])", "([*used])"),
     ),
     PORT: (
-        Change("ports", "if (self.port, self.protocol) != (other.port, other.protocol)", "if 1"),
+        Mutation("ports", "if (self.port, self.protocol) != (other.port, other.protocol)", "if 1"),
     ),
-    LIMIT: (Change("oracle", "one.capacity.get(name, 0) <= most for", "most > 0 for"),),
-    VOLUMES: (Change("judge", "- room[driver]\n", "- room[driver] - 1\n"),),
+    LIMIT: (Mutation("oracle", "one.capacity.get(name, 0) <= most for", "most > 0 for"),),
+    VOLUMES: (Mutation("judge", "- room[driver]\n", "- room[driver] - 1\n"),),
 }
 
 
-def sound(name: str) -> Any:
-    """The engine as it is."""
+def unmodified(name: str) -> Any:
+    """Import a module of the real engine."""
     return import_module(f"{ENGINE}.{name}")
 
 
 @contextlib.contextmanager
-def fast_engine(bug: str, folder: Path) -> Iterator[Engine]:
-    """A copy of ``unmoor.engine.bulk`` with a bug; what it asks of the oracle is sound."""
-    with _copy(f"{ENGINE}.bulk", IN_THE_FAST_ENGINE[bug], folder) as copied:
+def mutated_bin_packer(bug: str, folder: Path) -> Iterator[Engine]:
+    """Copy the bin packer with a bug; it still uses the real reference modules."""
+    with _copy(f"{ENGINE}.bulk", BIN_PACKER_MUTATIONS[bug], folder) as copied:
         yield lambda name: copied(name.removeprefix("bulk."))
 
 
 @contextlib.contextmanager
-def oracle_of(bug: str, folder: Path) -> Iterator[Engine]:
-    """A copy of the whole engine with a bug in what the oracle is made of."""
-    with _copy(ENGINE, IN_THE_ORACLE[bug], folder) as copied:
+def mutated_reference(bug: str, folder: Path) -> Iterator[Engine]:
+    """Copy the whole engine with a bug in the reference's modules."""
+    with _copy(ENGINE, REFERENCE_MUTATIONS[bug], folder) as copied:
         yield copied
 
 
 @contextlib.contextmanager
-def _copy(package: str, changes: tuple[Change, ...], folder: Path) -> Iterator[Engine]:
-    """Write a copy into ``folder`` and have it imported from there, under a name of its own."""
+def _copy(package: str, mutations: tuple[Mutation, ...], folder: Path) -> Iterator[Engine]:
+    """Write a mutated copy to ``folder`` and import it under its own name."""
     name = "planted"
-    below = package.removeprefix(ENGINE).lstrip(".")
-    source = Path(engine.__path__[0]) / below
+    subpackage = package.removeprefix(ENGINE).lstrip(".")
+    source = Path(engine.__path__[0]) / subpackage
     for path in sorted(source.rglob("*.py")):
-        module = ".".join((*below.split(), *path.relative_to(source).with_suffix("").parts))
+        module = ".".join((*subpackage.split(), *path.relative_to(source).with_suffix("").parts))
         text = path.read_text(encoding="utf-8")
-        for change in changes:
-            if change.module == module:
-                assert text.count(change.old) == 1, f"{change} is to be planted anew"
-                text = text.replace(change.old, change.new)
+        for mutation in mutations:
+            if mutation.module == module:
+                assert text.count(mutation.old) == 1, f"{mutation} is to be planted anew"
+                text = text.replace(mutation.old, mutation.new)
         target = folder / path.relative_to(source)
         target.parent.mkdir(exist_ok=True)
         pattern = rf"\b{re.escape(package)}\b(?!\.(?:{SHARED})\b)"
@@ -126,5 +123,7 @@ def _copy(package: str, changes: tuple[Change, ...], folder: Path) -> Iterator[E
         spec.loader.exec_module(sys.modules[name])
         yield lambda module: import_module(f"{name}.{module}")
     finally:
-        for one in [one for one in sys.modules if one.partition(".")[0] == name]:
-            del sys.modules[one]
+        for module_name in [
+            module_name for module_name in sys.modules if module_name.partition(".")[0] == name
+        ]:
+            del sys.modules[module_name]

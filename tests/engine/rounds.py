@@ -1,7 +1,7 @@
-"""Several rounds of planning: what was planned is bound, new machines become nodes, and on it goes.
+"""Simulates successive scheduling rounds: placed pods are bound, and new machines become nodes.
 
-A machine becomes the cheapest of its types in the cheapest place where that is sold; a label that
-may still have several values gets the first of them. It is not initialised yet.
+A machine becomes an uninitialized node with its cheapest offering. A label with several allowed
+values gets the first.
 """
 
 from __future__ import annotations
@@ -12,91 +12,96 @@ from typing import Any
 
 import msgspec
 
-from tests.engine.scenes import WEB, scene, solve, some
-from unmoor.engine.plan import NewMachine, Plan
+from tests.engine.scenes import WEB, make_pods, make_state, solve
+from unmoor.engine.plan import NewMachine, SchedulingResult
 from unmoor.engine.pricing import cheapest_first
-from unmoor.engine.scene import Place, Scene, Template
+from unmoor.engine.scene import ClusterState, MachineTemplate, StateNode
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.pod import Pod
 
 
 class Rounds:
-    """A scene that changes as its plans are carried out."""
+    """A cluster state to which each plan is applied."""
 
-    def __init__(self, *parts: Place | Template, objects: Iterable[Object] = ()) -> None:
-        """Start with places and templates; ``objects`` are namespaces and storage."""
-        self.scene = scene(*parts, objects=objects)
+    def __init__(self, *parts: StateNode | MachineTemplate, objects: Iterable[Object] = ()) -> None:
+        """Start with nodes and templates; ``objects`` are namespaces and storage."""
+        self.state = make_state(*parts, objects=objects)
         self.number = 0
 
-    def play(self, *pods: Pod) -> Plan:
-        """Plan these pods and bind those that have a place."""
-        plan = solve(self.scene, pods)
-        self.scene = _carried_out(self.scene, plan, pods, f"round-{self.number}")
+    def schedule(self, *pods: Pod) -> SchedulingResult:
+        """Schedule these pods and bind the placed ones."""
+        plan = solve(self.state, pods)
+        self.state = _apply_plan(self.state, plan, pods, f"round-{self.number}")
         self.number += 1
         return plan
 
-    def add(self, count: int, **about: Any) -> Plan:
-        """Plan ``count`` equal pods, called by this round."""
-        return self.play(*some(count, f"pod-{self.number}", **about))
+    def add(self, count: int, **attrs: Any) -> SchedulingResult:
+        """Schedule ``count`` identical pods, named after this round."""
+        return self.schedule(*make_pods(count, f"pod-{self.number}", **attrs))
 
-    def offer(self, *templates: Template) -> None:
-        """Have these templates from now on."""
-        ordered = tuple(sorted(templates, key=lambda one: one.order))
-        self.scene = msgspec.structs.replace(self.scene, templates=ordered)
+    def set_templates(self, *templates: MachineTemplate) -> None:
+        """Replace the templates."""
+        ordered = tuple(sorted(templates, key=lambda template: template.sort_key))
+        self.state = msgspec.structs.replace(self.state, templates=ordered)
 
-    def change(self, **fields: Any) -> None:
-        """Change every place alike."""
-        changed = tuple(msgspec.structs.replace(one, **fields) for one in self.scene.places)
-        self.scene = msgspec.structs.replace(self.scene, places=changed)
+    def update_nodes(self, **fields: Any) -> None:
+        """Set these fields on every node."""
+        changed = tuple(msgspec.structs.replace(node, **fields) for node in self.state.nodes)
+        self.state = msgspec.structs.replace(self.state, nodes=changed)
 
     def by_domain(self, key: str = names.ZONE, labels: Mapping[str, str] = WEB) -> dict[str, int]:
-        """How many pods with these labels each domain has; domains without any are left out."""
-        found: Counter[str] = Counter()
-        for place in self.scene.places:
-            if key in place.labels:
-                found[place.labels[key]] += sum(
-                    labels.items() <= pod.metadata.labels.items() for pod in place.pods
+        """Count the pods with these labels by domain, omitting empty domains."""
+        counts: Counter[str] = Counter()
+        for node in self.state.nodes:
+            if key in node.labels:
+                counts[node.labels[key]] += sum(
+                    labels.items() <= pod.metadata.labels.items() for pod in node.pods
                 )
-        return {domain: count for domain, count in found.items() if count}
+        return {domain: count for domain, count in counts.items() if count}
 
     def counts(self, key: str = names.ZONE, labels: Mapping[str, str] = WEB) -> list[int]:
-        """The same without the domains' names, sorted."""
+        """Return the sorted counts of ``by_domain``."""
         return sorted(self.by_domain(key, labels).values())
 
     @property
     def nodes(self) -> list[str]:
-        """The type of each node that came of a plan."""
-        types = (place.labels.get(names.INSTANCE_TYPE) for place in self.scene.places)
-        return sorted(one for one in types if one is not None)
+        """The instance type of each launched node."""
+        types = (node.labels.get(names.INSTANCE_TYPE) for node in self.state.nodes)
+        return sorted(type_name for type_name in types if type_name is not None)
 
 
-def _carried_out(on: Scene, plan: Plan, pods: Iterable[Pod], prefix: str) -> Scene:
+def _apply_plan(
+    state: ClusterState, plan: SchedulingResult, pods: Iterable[Pod], prefix: str
+) -> ClusterState:
     bound: dict[str, list[Pod]] = {}
     for pod in pods:
-        where = plan.placements.get(pod.key)
-        if where is not None:
-            bound.setdefault(where, []).append(pod)
-    standing = [
+        target = plan.placements.get(pod.key)
+        if target is not None:
+            bound.setdefault(target, []).append(pod)
+    existing = [
         msgspec.structs.replace(
-            place, pods=(*place.pods, *_running(bound.get(place.name, ()), place.name))
+            node, pods=(*node.pods, *_running(bound.get(node.name, ()), node.name))
         )
-        for place in on.places
+        for node in state.nodes
     ]
     joined = [
-        _joined(on, one, f"{prefix}-{one.name}", bound.get(one.name, ())) for one in plan.machines
+        _to_node(state, machine, f"{prefix}-{machine.name}", bound.get(machine.name, ()))
+        for machine in plan.machines
     ]
-    places = tuple(sorted((*standing, *joined), key=lambda one: one.order))
-    return msgspec.structs.replace(on, places=places)
+    nodes = tuple(sorted((*existing, *joined), key=lambda node: node.sort_key))
+    return msgspec.structs.replace(state, nodes=nodes)
 
 
-def _joined(on: Scene, machine: NewMachine, name: str, pods: Iterable[Pod]) -> Place:
-    template = next(one for one in on.templates if one.provisioner == machine.provisioner)
+def _to_node(state: ClusterState, machine: NewMachine, name: str, pods: Iterable[Pod]) -> StateNode:
+    template = next(
+        candidate for candidate in state.templates if candidate.provisioner == machine.provisioner
+    )
     cheapest = cheapest_first(template.types, machine.requirements, machine.requests)[0]
     first = {
-        one.key: min(one.values)
-        for one in machine.requirements
-        if one.values and not one.is_complement
+        requirement.key: min(requirement.values)
+        for requirement in machine.requirements
+        if requirement.values and not requirement.is_complement
     }
     labels = {
         **first,
@@ -107,23 +112,23 @@ def _joined(on: Scene, machine: NewMachine, name: str, pods: Iterable[Pod]) -> P
         names.CAPACITY_TYPE: cheapest.offering.capacity_type,
         names.HOSTNAME: name,
     }
-    return Place(
+    return StateNode(
         name=name,
         labels=labels,
         taints=template.taints,
         allocatable=cheapest.type.allocatable,
-        reserved=template.daemons,
+        daemon_reserved=template.daemon_overhead,
         pods=_running(pods, name),
         is_initialized=False,
         provisioner=template.provisioner,
     )
 
 
-def _running(pods: Iterable[Pod], where: str) -> tuple[Pod, ...]:
+def _running(pods: Iterable[Pod], node_name: str) -> tuple[Pod, ...]:
     return tuple(
         msgspec.structs.replace(
             pod,
-            spec=msgspec.structs.replace(pod.spec, node_name=where),
+            spec=msgspec.structs.replace(pod.spec, node_name=node_name),
             status=msgspec.structs.replace(pod.status, phase="Running"),
         )
         for pod in pods

@@ -1,8 +1,8 @@
-"""Scenes for tests of the engine: pods, places, templates and types in a line each.
+"""One-line builders for cluster states: pods, nodes, templates and instance types.
 
-Types and prices are those of the shared fixture of the upstream suites (spec 11): a type has 4 cpu,
-4 Gi and 5 pods unless said otherwise; 100m and 10 Mi are reserved; a price is 0.1 USD per cpu and
-per 10^9 bytes; spot in zones 1 and 2, on demand in zones 1 to 3.
+Types and prices follow the upstream test fixture: by default 4 cpu, 4 Gi and 5 pods, with 100m and
+10 Mi reserved; 0.1 USD per cpu and per 10^9 bytes; spot in zones 1 and 2, on-demand in zones 1 to
+3.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ import msgspec
 from tests.engine import judging
 from unmoor.engine import oracle
 from unmoor.engine.bulk import greedy
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Place, Scene, Template
-from unmoor.engine.sites import offerings_of, suits
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState, MachineTemplate, StateNode
+from unmoor.engine.sites import available_offerings, is_compatible
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.instance import InstanceType, Offering
@@ -33,21 +33,23 @@ WEB = {"app": "web"}
 
 
 def as_object(kind: type[Any], body: Mapping[str, Any]) -> Any:
-    """An API object, read as from the server."""
+    """Decode an API object."""
     return msgspec.convert(body, kind, strict=False)
 
 
 def instance_type(
     name: str, *, cpu: int = 4, memory_gib: int = 4, pods: int = 5, arch: str = "amd64", **more: Any
 ) -> InstanceType:
-    """A type; ``more``: ``os``, ``zones``, ``capacity_types``, ``extra`` resources, ``price``,
-    ``sold`` [(zone, capacity type)], ``labels``.
+    """An instance type. ``more`` may have ``os``, ``zones``, ``capacity_types``, ``extra``
+    resources, ``price``, ``sold`` [(zone, capacity type)] and ``labels``.
     """
     extra: Mapping[str, int] = more.get("extra", {})
     capacity = {"cpu": cpu * 1000, "memory": memory_gib * GIB, "pods": pods, **extra}
     reserved = {"cpu": 100, "memory": 10 * 2**20}
     price = more.get("price", 0.1 * cpu + 0.1 * memory_gib * GIB / 1e9)
-    usual = [(zone, "spot") for zone in ZONES[:2]] + [(zone, "on-demand") for zone in ZONES]
+    default_offerings = [(zone, "spot") for zone in ZONES[:2]] + [
+        (zone, "on-demand") for zone in ZONES
+    ]
     return InstanceType(
         name=name,
         arch=arch,
@@ -55,7 +57,7 @@ def instance_type(
         allocatable={key: amount - reserved.get(key, 0) for key, amount in capacity.items()},
         offerings=tuple(
             Offering(zone=zone, capacity_type=kind, price_usd_per_h=price)
-            for zone, kind in more.get("sold", usual)
+            for zone, kind in more.get("sold", default_offerings)
             if zone in more.get("zones", ZONES)
             and kind in more.get("capacity_types", ("spot", "on-demand"))
         ),
@@ -77,146 +79,155 @@ TYPES = (
 )
 
 
-def pod(name: str, *, labels: Mapping[str, str] = {}, cpu: str = "", **more: Any) -> Pod:
-    """A pending pod; ``more``: ``memory``, ``namespace``, ``node`` (bound), or fields of its spec
-    as the API writes them.
+def pod(name: str, *, labels: Mapping[str, str] = {}, cpu: str = "", **extra: Any) -> Pod:
+    """A pending pod. ``extra`` may have ``memory``, ``namespace``, ``node`` (to bind it) and spec
+    fields in API spelling.
     """
-    memory, node = more.pop("memory", ""), more.pop("node", "")
-    asked = {key: value for key, value in (("cpu", cpu), ("memory", memory)) if value}
-    asked |= more.pop("requests", {})
+    memory, node = extra.pop("memory", ""), extra.pop("node", "")
+    requested = {key: value for key, value in (("cpu", cpu), ("memory", memory)) if value}
+    requested |= extra.pop("requests", {})
     body = {
         "metadata": {
             "name": name,
-            "namespace": more.pop("namespace", "default"),
+            "namespace": extra.pop("namespace", "default"),
             "uid": f"uid-{name}",
             "labels": dict(labels),
         },
         "spec": {
             "nodeName": node,
-            "containers": [{"name": "main", "resources": {"requests": asked}}],
-            **more,
+            "containers": [{"name": "main", "resources": {"requests": requested}}],
+            **extra,
         },
         "status": {"phase": "Running" if node else "Pending"},
     }
     return msgspec.convert(body, Pod, strict=False)
 
 
-def some(count: int, name: str = "web", **about: Any) -> list[Pod]:
-    """``count`` equal pods."""
-    return [pod(f"{name}-{number:02}", **about) for number in range(count)]
+def make_pods(count: int, name: str = "web", **attrs: Any) -> list[Pod]:
+    """``count`` identical pods."""
+    return [pod(f"{name}-{number:02}", **attrs) for number in range(count)]
 
 
-def place(name: str, zone: str = ZONES[0], *pods: Pod, **more: Any) -> Place:
-    """An initialised node, 32 cpu and 100 pods; ``more``: fields of Place, ``cpu``, ``room``."""
-    labels = {names.HOSTNAME: name, names.ZONE: zone, **more.pop("labels", {})}
-    cpu, room = more.pop("cpu", "32"), more.pop("room", "100")
-    allocatable = {"cpu": cpu, "memory": "128Gi", "pods": room}
-    return Place(
+def make_state_node(name: str, zone: str = ZONES[0], *pods: Pod, **extra: Any) -> StateNode:
+    """An initialized node with 32 cpu and 100 pods. ``extra``: fields, ``cpu``, ``room``."""
+    labels = {names.HOSTNAME: name, names.ZONE: zone, **extra.pop("labels", {})}
+    cpu, max_pods = extra.pop("cpu", "32"), extra.pop("room", "100")
+    allocatable = {"cpu": cpu, "memory": "128Gi", "pods": max_pods}
+    return StateNode(
         name=name,
         labels={key: value for key, value in labels.items() if value},
         allocatable=parse_resources(allocatable),
         pods=tuple(pods),
-        **more,
+        **extra,
     )
 
 
-def template(name: str = "default", types: Sequence[InstanceType] = TYPES, **more: Any) -> Template:
-    """A provisioner's template; ``more``: ``wants`` [(key, operator, *values)], ``labels``, or
-    fields of Template.
-    """
-    wants = more.pop("wants", ())
-    labels = {names.PROVISIONER_NAME: name, **more.pop("labels", {})}
+def template(
+    name: str = "default", types: Sequence[InstanceType] = TYPES, **extra: Any
+) -> MachineTemplate:
+    """A template. ``extra``: fields, ``labels``, and ``wants`` [(key, operator, *values)]."""
+    expressions = extra.pop("wants", ())
+    labels = {names.PROVISIONER_NAME: name, **extra.pop("labels", {})}
     requirements = Requirements.from_api(
         NodeSelectorRequirement(key=key, operator=operator, values=tuple(values))
-        for key, operator, *values in wants
+        for key, operator, *values in expressions
     ).intersection(Requirements.from_labels(labels))
-    return Template(
+    return MachineTemplate(
         provisioner=name,
         requirements=requirements,
         types=tuple(
-            one for one in types if suits(one, requirements) and offerings_of(one, requirements)
+            kind
+            for kind in types
+            if is_compatible(kind, requirements) and available_offerings(kind, requirements)
         ),
-        **more,
+        **extra,
     )
 
 
-def scene(*parts: Place | Template, objects: Iterable[Object] = ()) -> Scene:
-    """Places and templates, in their order; ``objects``: namespaces and storage."""
-    return Scene(
-        view=View.of(*objects),
-        places=tuple(
-            sorted((one for one in parts if isinstance(one, Place)), key=lambda one: one.order)
+def make_state(*parts: StateNode | MachineTemplate, objects: Iterable[Object] = ()) -> ClusterState:
+    """A state of these nodes and templates, sorted; ``objects`` are namespaces and storage."""
+    return ClusterState(
+        view=View.from_objects(*objects),
+        nodes=tuple(
+            sorted(
+                (part for part in parts if isinstance(part, StateNode)),
+                key=lambda part: part.sort_key,
+            )
         ),
         templates=tuple(
-            sorted((one for one in parts if isinstance(one, Template)), key=lambda one: one.order)
+            sorted(
+                (part for part in parts if isinstance(part, MachineTemplate)),
+                key=lambda part: part.sort_key,
+            )
         ),
     )
 
 
-def solve(on: Scene, pods: Iterable[Pod]) -> Plan:
-    """What the oracle says. The fast engine must say the same, and what it improves be sound."""
-    asked = list(pods)
-    plan = oracle.solve(on, asked)
-    fast = greedy.solve(on, asked)
-    assert list(fast.placements.items()) == list(plan.placements.items())
-    assert (fast.machines, fast.given_up) == (plan.machines, plan.given_up)
-    assert dict(fast.refused) == dict(plan.refused)
-    better = greedy.solve(on, asked, is_improved=True)
-    assert judging.problems(on, better, asked) == []
-    assert better.placements.keys() == plan.placements.keys()
+def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+    """Return the reference result, checking that the bin packer agrees and optimizes feasibly."""
+    pending = list(pods)
+    plan = oracle.solve(state, pending)
+    packed = greedy.solve(state, pending)
+    assert list(packed.placements.items()) == list(plan.placements.items())
+    assert (packed.machines, packed.relaxed) == (plan.machines, plan.relaxed)
+    assert dict(packed.unschedulable) == dict(plan.unschedulable)
+    optimized = greedy.solve(state, pending, optimize=True)
+    assert judging.find_violations(state, optimized, pending) == []
+    assert optimized.placements.keys() == plan.placements.keys()
     return plan
 
 
 def spread(
-    key: str = names.ZONE, skew: int = 1, labels: Mapping[str, str] = WEB, **more: Any
+    key: str = names.ZONE, skew: int = 1, labels: Mapping[str, str] = WEB, **extra: Any
 ) -> Any:
-    """A topology spread constraint, as the API writes it."""
+    """A topology spread constraint in API spelling."""
     return {
         "topologyKey": key,
         "maxSkew": skew,
         "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": dict(labels)},
-        **more,
+        **extra,
     }
 
 
-def term(key: str = names.HOSTNAME, labels: Mapping[str, str] = WEB, **more: Any) -> Any:
-    """A pod affinity term, as the API writes it."""
-    return {"topologyKey": key, "labelSelector": {"matchLabels": dict(labels)}, **more}
+def term(key: str = names.HOSTNAME, labels: Mapping[str, str] = WEB, **extra: Any) -> Any:
+    """A pod affinity term in API spelling."""
+    return {"topologyKey": key, "labelSelector": {"matchLabels": dict(labels)}, **extra}
 
 
 def required(*terms: Any) -> Any:
-    """As pod affinity or anti-affinity that is a must."""
+    """Required pod affinity or anti-affinity."""
     return {"requiredDuringSchedulingIgnoredDuringExecution": list(terms)}
 
 
 def preferred(*terms: Any) -> Any:
-    """As pod affinity or anti-affinity that is a wish, the first the heaviest."""
+    """Preferred pod affinity or anti-affinity, in descending weight."""
     return {
         "preferredDuringSchedulingIgnoredDuringExecution": [
-            {"weight": 100 - at, "podAffinityTerm": one} for at, one in enumerate(terms)
+            {"weight": 100 - index, "podAffinityTerm": affinity_term}
+            for index, affinity_term in enumerate(terms)
         ]
     }
 
 
-def counts(plan: Plan, on: Scene, key: str = names.ZONE) -> list[int]:
-    """How many pods each domain has after the plan, sorted; machines of several are left out."""
-    found: Counter[str] = Counter()
-    domains = {one.name: one.labels.get(key) for one in on.places}
-    for one in plan.machines:
-        only = one.requirements.get(key).only_value
-        domains[one.name] = one.name if key == names.HOSTNAME else only
-    for where in plan.placements.values():
-        domain = domains[where]
+def counts(plan: SchedulingResult, state: ClusterState, key: str = names.ZONE) -> list[int]:
+    """Return the sorted pod counts by domain, omitting machines whose domain is open."""
+    by_domain: Counter[str] = Counter()
+    domains = {state_node.name: state_node.labels.get(key) for state_node in state.nodes}
+    for machine in plan.machines:
+        only = machine.requirements.get(key).only_value
+        domains[machine.name] = machine.name if key == names.HOSTNAME else only
+    for target in plan.placements.values():
+        domain = domains[target]
         if domain is not None:
-            found[domain] += 1
-    for there in on.places:
-        domain = there.labels.get(key)
-        if domain is not None and there.pods:
-            found[domain] += len(there.pods)
-    return sorted(found.values())
+            by_domain[domain] += 1
+    for node in state.nodes:
+        domain = node.labels.get(key)
+        if domain is not None and node.pods:
+            by_domain[domain] += len(node.pods)
+    return sorted(by_domain.values())
 
 
-def reasons(plan: Plan) -> set[str]:
-    """The constraints that refused anybody."""
-    return {one.constraint for refused in plan.refused.values() for one in refused}
+def reasons(plan: SchedulingResult) -> set[str]:
+    """Return the constraints that failed for any pod."""
+    return {failure.constraint for failures in plan.unschedulable.values() for failure in failures}

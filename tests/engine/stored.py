@@ -1,4 +1,4 @@
-"""What random scenes find in the cluster besides nodes and pods: namespaces, claims, volumes."""
+"""The namespaces, claims and volumes of the random states."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ from unmoor.model.storage import (
 
 NAMESPACES = ("default", "other")
 DRIVER = "disks.example.com"
-MADE_FOR = {
+EPHEMERAL_CLAIM_OWNERS = {
     **{f"p{owner}-0-v": f"uid-p{owner}-0" for owner in range(3)},
     "p0-1-v": "uid-of-an-earlier-pod",
 }
-"""Claims of pods' own volumes, and the uids of the pods that they were made for."""
+"""The owning pod's UID, by ephemeral claim name."""
 
 
 def _claims() -> list[Object]:
     zonal = {"key": names.ZONE, "operator": "In", "values": [ZONES[1]]}
     affinity = {"required": {"nodeSelectorTerms": [{"matchExpressions": [zonal]}]}}
-    found: list[Object] = [
+    objects: list[Object] = [
         as_object(Namespace, {"metadata": {"name": "default", "labels": {"team": "a"}}}),
         as_object(Namespace, {"metadata": {"name": "other", "labels": {"team": "b"}}}),
         as_object(
@@ -67,17 +67,22 @@ def _claims() -> list[Object]:
         ("waiting", {"storageClassName": "fast"}),
         ("second", {"storageClassName": "fast"}),
         ("unbound", {"storageClassName": "now"}),
-        *((name, {"storageClassName": "fast"}) for name in MADE_FOR),
+        *((name, {"storageClassName": "fast"}) for name in EPHEMERAL_CLAIM_OWNERS),
         ("mine", {"storageClassName": "fast", "accessModes": ["ReadWriteOncePod"]}),
     )
     for namespace, (name, spec) in product(NAMESPACES, specs):
         bound = {"annotations": {names.BIND_COMPLETED: "yes"}} if "volumeName" in spec else {}
         meta = {"name": name, "namespace": namespace, **bound, "ownerReferences": []}
-        if name in MADE_FOR:
-            owner = {"apiVersion": "v1", "kind": "Pod", "name": name[:-2], "uid": MADE_FOR[name]}
+        if name in EPHEMERAL_CLAIM_OWNERS:
+            owner = {
+                "apiVersion": "v1",
+                "kind": "Pod",
+                "name": name[:-2],
+                "uid": EPHEMERAL_CLAIM_OWNERS[name],
+            }
             meta["ownerReferences"] = [{**owner, "controller": True}]
-        found.append(as_object(PersistentVolumeClaim, {"metadata": meta, "spec": spec}))
-    return found
+        objects.append(as_object(PersistentVolumeClaim, {"metadata": meta, "spec": spec}))
+    return objects
 
 
 OBJECTS = _claims()

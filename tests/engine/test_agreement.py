@@ -1,7 +1,7 @@
-"""The fast engine says what the oracle says, on random scenes with every constraint kind.
+"""The bin packer matches the reference scheduler on random states with every constraint kind.
 
-A few in every test run, always the same; thousands more in `make thorough`. A
-failure is kept as a scene that is written out (``kept``).
+A fixed sample runs by default, and thousands more in `make thorough`. Add failures to the
+regression states.
 """
 
 from __future__ import annotations
@@ -16,152 +16,168 @@ from hypothesis import HealthCheck, Phase, example, given, note, settings
 
 from tests.conftest import THOROUGH
 from tests.engine import census, kept
-from tests.engine.crowds import BYTES, Dice, some_pods, some_promises, some_scene
-from tests.engine.judging import problems
+from tests.engine.crowds import (
+    BYTES,
+    ByteChooser,
+    random_pods,
+    random_state,
+    with_random_nominations,
+)
+from tests.engine.judging import find_violations
 from tests.engine.scenes import (
     WEB,
     instance_type,
+    make_state,
     pod,
     required,
-    scene,
     template,
     term,
 )
 from unmoor.engine import oracle
 from unmoor.engine.bulk import greedy
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState
 from unmoor.model.pod import Pod
 
 IS_THOROUGH = settings.get_current_profile_name() == THOROUGH
 EXAMPLES = 150
 PHASES = (Phase.explicit, Phase.reuse, Phase.generate, Phase.shrink)
-SCENES = "scenes"
-RARELY = 500
-"""Of so many scenes, one at least has any kind that one may name."""
+STATES = "scenes"
+MAX_STATES_PER_KIND = 500
+"""Every kind must occur at least once in this many states."""
 
 
-def cases(usual: int) -> int:
-    """How many scenes a test looks at."""
-    return settings.get_profile(THOROUGH).max_examples if IS_THOROUGH else usual
+def example_count(default: int) -> int:
+    """Return the number of examples for the current profile."""
+    return settings.get_profile(THOROUGH).max_examples if IS_THOROUGH else default
 
 
-def drawn(given_bytes: bytes) -> tuple[Scene, list[Pod]]:
-    dice = Dice(given_bytes)
-    on, pods = some_scene(dice), some_pods(dice)
-    return some_promises(dice, on, pods), pods
+def draw_state(data: bytes) -> tuple[ClusterState, list[Pod]]:
+    rng = ByteChooser(data)
+    state, pods = random_state(rng), random_pods(rng)
+    return with_random_nominations(rng, state, pods), pods
 
 
-def test_the_fast_engine_says_what_the_oracle_says() -> None:
-    met = Counter[str]()
+def test_bin_packer_matches_reference() -> None:
+    seen = Counter[str]()
 
     @settings(
-        max_examples=cases(EXAMPLES),
+        max_examples=example_count(EXAMPLES),
         deadline=None,
         phases=PHASES,
         suppress_health_check=list(HealthCheck),
     )
     @given(BYTES)
     @example(b"")
-    def look(given_bytes: bytes) -> None:
-        on, pods = drawn(given_bytes)
-        note(kept.written_out(on, pods))
-        met.update([SCENES, *hold_scene_to_the_oracle(greedy.solve, on, pods)])
+    def check(data: bytes) -> None:
+        state, pods = draw_state(data)
+        note(kept.format_state(state, pods))
+        seen.update([STATES, *assert_state_matches_reference(greedy.solve, state, pods)])
 
-    look()
-    assert met[SCENES] >= cases(EXAMPLES)
-    if IS_THOROUGH:  # Else there are too few; test_kinds counts then.
-        assert census.rare(met, met[SCENES] // RARELY) == {}
-
-
-def hold_to_the_oracle(solve: Callable[[Scene, list[Pod]], Plan], given_bytes: bytes) -> None:
-    hold_scene_to_the_oracle(solve, *drawn(given_bytes))
+    check()
+    assert seen[STATES] >= example_count(EXAMPLES)
+    if IS_THOROUGH:  # The default sample is too small; a separate test checks its coverage.
+        assert census.find_rare(seen, seen[STATES] // MAX_STATES_PER_KIND) == {}
 
 
-@pytest.mark.parametrize("name", kept.SCENES)
-def test_what_it_once_said_otherwise_it_says_no_more(name: str) -> None:
-    hold_scene_to_the_oracle(greedy.solve, *kept.SCENES[name]())
+def assert_matches_reference(
+    solve: Callable[[ClusterState, list[Pod]], SchedulingResult], data: bytes
+) -> None:
+    assert_state_matches_reference(solve, *draw_state(data))
 
 
-def hold_scene_to_the_oracle(
-    solve: Callable[[Scene, list[Pod]], Plan], on: Scene, pods: list[Pod]
+@pytest.mark.parametrize("name", kept.STATES)
+def test_regression_state_matches_reference(name: str) -> None:
+    assert_state_matches_reference(greedy.solve, *kept.STATES[name]())
+
+
+def assert_state_matches_reference(
+    solve: Callable[[ClusterState, list[Pod]], SchedulingResult],
+    state: ClusterState,
+    pods: list[Pod],
 ) -> set[str]:
-    """Return the kinds of constraints that were met."""
-    expected = oracle.solve(on, pods)
+    """Return the constraint kinds that occurred."""
+    expected = oracle.solve(state, pods)
 
-    found = solve(on, pods)
+    result = solve(state, pods)
 
-    assert list(found.placements.items()) == list(expected.placements.items())
-    assert found.machines == expected.machines
-    assert found.given_up == expected.given_up
-    assert dict(found.refused) == dict(expected.refused)
-    return census.kinds_in(on, pods, expected)
+    assert list(result.placements.items()) == list(expected.placements.items())
+    assert result.machines == expected.machines
+    assert result.relaxed == expected.relaxed
+    assert dict(result.unschedulable) == dict(expected.unschedulable)
+    return census.kinds_in(state, pods, expected)
 
 
 @settings(
-    max_examples=cases(100), deadline=None, phases=PHASES, suppress_health_check=list(HealthCheck)
+    max_examples=example_count(100),
+    deadline=None,
+    phases=PHASES,
+    suppress_health_check=list(HealthCheck),
 )
 @given(BYTES)
 @example(b"")
-def test_what_is_improved_is_feasible_and_no_dearer(given_bytes: bytes) -> None:
-    on, pods = drawn(given_bytes)
-    plain = greedy.solve(on, pods)
+def test_optimized_result_is_feasible_and_not_more_expensive(data: bytes) -> None:
+    state, pods = draw_state(data)
+    unoptimized = greedy.solve(state, pods)
 
-    found = greedy.solve(on, pods, is_improved=True)
+    result = greedy.solve(state, pods, optimize=True)
 
-    assert problems(on, found, pods) == []
-    assert set(found.placements) == set(plain.placements)
-    assert len(found.machines) == len(plain.machines)
-    before, after = plain.price_usd_per_h, found.price_usd_per_h
+    assert find_violations(state, result, pods) == []
+    assert set(result.placements) == set(unoptimized.placements)
+    assert len(result.machines) == len(unoptimized.machines)
+    before, after = unoptimized.price_usd_per_h, result.price_usd_per_h
     assert (before is None) == (after is None), "what is unknown is not free"
     assert before is None or after is None or after <= before + 1e-9
-    assert dict(found.refused) == dict(plain.refused)
+    assert dict(result.unschedulable) == dict(unoptimized.unschedulable)
 
 
 @settings(
-    max_examples=cases(50), deadline=None, phases=PHASES, suppress_health_check=list(HealthCheck)
+    max_examples=example_count(50),
+    deadline=None,
+    phases=PHASES,
+    suppress_health_check=list(HealthCheck),
 )
 @given(BYTES)
-def test_the_oracle_keeps_its_own_rules(given_bytes: bytes) -> None:
-    on, pods = drawn(given_bytes)
+def test_reference_result_is_feasible(data: bytes) -> None:
+    state, pods = draw_state(data)
 
-    assert problems(on, oracle.solve(on, pods), pods) == []
+    assert find_violations(state, oracle.solve(state, pods), pods) == []
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_pods_of_different_sizes_change_places_until_their_machines_are_cheaper(seed: int) -> None:
-    dice = Random(seed)
+def test_swapping_pod_sizes_lowers_cost(seed: int) -> None:
+    rng = Random(seed)
     sizes = [(cpu, memory) for cpu in ("100m", "1", "2") for memory in ("256Mi", "2Gi", "4Gi")]
-    alone = {"podAntiAffinity": required(term())}
-    pods = [pod(f"plain-{at:02}", **_size(dice, sizes)) for at in range(20)]
+    anti_affinity = {"podAntiAffinity": required(term())}
+    pods = [pod(f"plain-{index:02}", **_size(rng, sizes)) for index in range(20)]
     pods += [
-        pod(f"alone-{at}", labels=WEB, affinity=alone, **_size(dice, sizes)) for at in range(10)
+        pod(f"alone-{index}", labels=WEB, affinity=anti_affinity, **_size(rng, sizes))
+        for index in range(10)
     ]
     types = [
         instance_type(f"t{cpu}", cpu=cpu, memory_gib=2 * cpu, pods=10) for cpu in (1, 2, 4, 8, 16)
     ]
-    on = scene(template(types=types))
-    plain = greedy.solve(on, pods).price_usd_per_h
+    state = make_state(template(types=types))
+    unoptimized = greedy.solve(state, pods).price_usd_per_h
 
-    found = greedy.solve(on, pods, is_improved=True)
+    result = greedy.solve(state, pods, optimize=True)
 
-    assert problems(on, found, pods) == []
-    assert found.price_usd_per_h is not None
-    assert plain is not None
-    assert found.price_usd_per_h < plain
+    assert find_violations(state, result, pods) == []
+    assert result.price_usd_per_h is not None
+    assert unoptimized is not None
+    assert result.price_usd_per_h < unoptimized
 
 
 @pytest.mark.parametrize("priced", [(), (2, 8), (1, 2, 4), (16,)])
 @pytest.mark.parametrize("seed", range(3))
-def test_nothing_is_exchanged_for_a_price_that_nobody_knows(
-    seed: int, priced: tuple[int, ...]
-) -> None:
-    dice = Random(seed)
+def test_no_swap_toward_unknown_price(seed: int, priced: tuple[int, ...]) -> None:
+    rng = Random(seed)
     sizes = [(cpu, memory) for cpu in ("100m", "1", "2") for memory in ("256Mi", "2Gi", "4Gi")]
-    alone = {"podAntiAffinity": required(term())}
-    pods = [pod(f"plain-{at:02}", **_size(dice, sizes)) for at in range(20)]
+    anti_affinity = {"podAntiAffinity": required(term())}
+    pods = [pod(f"plain-{index:02}", **_size(rng, sizes)) for index in range(20)]
     pods += [
-        pod(f"alone-{at}", labels=WEB, affinity=alone, **_size(dice, sizes)) for at in range(10)
+        pod(f"alone-{index}", labels=WEB, affinity=anti_affinity, **_size(rng, sizes))
+        for index in range(10)
     ]
     types = [
         instance_type(
@@ -169,15 +185,15 @@ def test_nothing_is_exchanged_for_a_price_that_nobody_knows(
         )
         for cpu in (1, 2, 4, 8, 16)
     ]
-    on = scene(template(types=types))
+    state = make_state(template(types=types))
 
-    found = greedy.solve(on, pods, is_improved=True)
+    result = greedy.solve(state, pods, optimize=True)
 
-    assert problems(on, found, pods) == []
+    assert find_violations(state, result, pods) == []
     if not priced:
-        assert found.placements == oracle.solve(on, pods).placements
+        assert result.placements == oracle.solve(state, pods).placements
 
 
-def _size(dice: Random, sizes: list[tuple[str, str]]) -> dict[str, Any]:
-    cpu, memory = dice.choice(sizes)
+def _size(rng: Random, sizes: list[tuple[str, str]]) -> dict[str, Any]:
+    cpu, memory = rng.choice(sizes)
     return {"cpu": cpu, "memory": memory}

@@ -1,4 +1,4 @@
-"""Reasons are worked out once for equal pods, and not without end."""
+"""Diagnoses are shared by identical pods and limited by a budget."""
 
 from __future__ import annotations
 
@@ -6,66 +6,73 @@ from typing import Any
 
 import pytest
 
-from tests.engine.scenes import TYPES, place, pod, scene, some, template
+from tests.engine.scenes import TYPES, make_pods, make_state, make_state_node, pod, template
 from unmoor.engine import oracle
-from unmoor.engine.bulk.answers import PROVISIONER_LOOKS, Explainer, Reasons
-from unmoor.engine.bulk.greedy import Greedy
+from unmoor.engine.bulk.answers import PROVISIONER_DIAGNOSIS_COST, Diagnoser, LazyFailures
+from unmoor.engine.bulk.greedy import BinPacker
 from unmoor.model.pod import Pod
 
-OF_NODES = 4
-OF_OFFERS = PROVISIONER_LOOKS + len(TYPES)
-EACH = OF_NODES + OF_OFFERS
-"""So many looks for each reason."""
+NODE_COST = 4
+PROVISIONER_COST = PROVISIONER_DIAGNOSIS_COST + len(TYPES)
+DIAGNOSIS_COST = NODE_COST + PROVISIONER_COST
 
 
-def reasons(pods: list[Pod], looks_max: int) -> Reasons:
-    """Why these have no place on two nodes with a pod each, nor on a new one."""
-    on = scene(place("a", "", pod("there-a")), place("b", "", pod("there-b")), template())
-    greedy = Greedy(on, pods)
-    greedy.begin(pods)
-    greedy.run()
-    plan = oracle.solve(on, pods)
-    found = Reasons(plan.refused, Explainer(greedy).itself, looks_max)
-    assert [one for one in found if found[one] and found[one] != plan.refused[one]] == []
-    return found
+def diagnose(pods: list[Pod], max_cost: int) -> LazyFailures:
+    """Diagnose these pods against two nodes with one pod each and a provisioner."""
+    state = make_state(
+        make_state_node("a", "", pod("there-a")),
+        make_state_node("b", "", pod("there-b")),
+        template(),
+    )
+    packer = BinPacker(state, pods)
+    packer.begin(pods)
+    packer.run()
+    plan = oracle.solve(state, pods)
+    failures = LazyFailures(plan.unschedulable, Diagnoser(packer).get_self, max_cost)
+    assert [
+        key for key in failures if failures[key] and failures[key] != plan.unschedulable[key]
+    ] == []
+    return failures
 
 
-def test_equal_pods_share_a_reason() -> None:
-    found = reasons(some(50, cpu="1000"), EACH)
+def test_identical_pods_share_a_diagnosis() -> None:
+    failures = diagnose(make_pods(50, cpu="1000"), DIAGNOSIS_COST)
 
-    assert len({id(found[key]) for key in found}) == 1
-    assert all(found.values())
+    assert len({id(failures[key]) for key in failures}) == 1
+    assert all(failures.values())
 
 
-def test_when_too_many_were_asked_for_the_others_are_left_for_later() -> None:
+def test_diagnosis_stops_at_budget() -> None:
     different = [pod(f"p{number}", cpu=f"{1000 + number}") for number in range(5)]
     broken = pod("broken", cpu="-1")
-    found = reasons([*different, broken], 2 * EACH)
+    failures = diagnose([*different, broken], 2 * DIAGNOSIS_COST)
 
-    assert sum(not one for one in found.values()) == 3
-    assert found[broken.key]
+    assert sum(not entry for entry in failures.values()) == 3
+    assert failures[broken.key]
 
 
-def test_the_first_is_worked_out_whatever_it_takes() -> None:
-    found = reasons([pod("one", cpu="1000"), pod("two", cpu="2000")], 1)
+def test_first_diagnosis_ignores_budget() -> None:
+    failures = diagnose([pod("one", cpu="1000"), pod("two", cpu="2000")], 1)
 
-    assert sorted(map(bool, found.values())) == [False, True]
+    assert sorted(map(bool, failures.values())) == [False, True]
 
 
 @pytest.mark.parametrize("provisioners", [1, 3])
 @pytest.mark.parametrize(
-    ("wants", "each"),
+    ("pod_spec", "cost"),
     [
-        pytest.param({"cpu": "1000"}, PROVISIONER_LOOKS + len(TYPES), id="all types"),
-        pytest.param({"nodeSelector": {"team": "web"}}, PROVISIONER_LOOKS, id="none at all"),
+        pytest.param({"cpu": "1000"}, PROVISIONER_DIAGNOSIS_COST + len(TYPES), id="all types"),
+        pytest.param(
+            {"nodeSelector": {"team": "web"}}, PROVISIONER_DIAGNOSIS_COST, id="none at all"
+        ),
     ],
 )
-def test_what_provisioners_say_takes_as_long_as_there_are_types(
-    wants: Any, each: int, provisioners: int
+def test_provisioner_cost_scales_with_type_count(
+    pod_spec: Any, cost: int, provisioners: int
 ) -> None:
-    on = scene(*(template(f"p{number}") for number in range(provisioners)))
-    greedy = Greedy(on, [hopeless := pod("p", **wants)])
-    greedy.begin([hopeless])
-    greedy.run()
+    state = make_state(*(template(f"p{number}") for number in range(provisioners)))
+    packer = BinPacker(state, [unschedulable := pod("p", **pod_spec)])
+    packer.begin([unschedulable])
+    packer.run()
 
-    assert Explainer(greedy).looks(hopeless.key) == provisioners * each
+    assert Diagnoser(packer).estimate_cost(unschedulable.key) == provisioners * cost

@@ -1,4 +1,4 @@
-"""Where nothing on sale meets the requirements, the one that is to blame is named."""
+"""The diagnosis names the requirement that no offering satisfies."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import pytest
 
 from tests.engine.scenes import ZONES, instance_type
 from unmoor.engine import blame
-from unmoor.engine.blame import nearest, words_of
+from unmoor.engine.blame import closest_match, explain_requirements
 from unmoor.model import names
 from unmoor.model.instance import OfferingName
 from unmoor.model.requirement import Requirement, Requirements
@@ -21,11 +21,13 @@ TYPES = (
 
 def required(*parts: tuple[str, str, str]) -> Requirements:
     """Requirements of one value each."""
-    return Requirements.all_of(Requirement.of(key, how, [value]) for key, how, value in parts)
+    return Requirements.all_of(
+        Requirement.parse(key, operator, [value]) for key, operator, value in parts
+    )
 
 
 @pytest.mark.parametrize(
-    ("parts", "defaults", "words"),
+    ("parts", "defaults", "expected"),
     [
         pytest.param([(names.ZONE, "In", ZONES[1])], (), "", id="something is sold"),
         pytest.param(
@@ -80,38 +82,38 @@ def required(*parts: tuple[str, str, str]) -> Requirements:
         ),
     ],
 )
-def test_who_is_to_blame(
-    parts: list[tuple[str, str, str]], defaults: tuple[str, ...], words: str
+def test_names_blocking_requirement(
+    parts: list[tuple[str, str, str]], defaults: tuple[str, ...], expected: str
 ) -> None:
-    assert words_of(required(*parts), TYPES, defaults) == words
+    assert explain_requirements(required(*parts), TYPES, defaults) == expected
 
 
-def test_two_that_only_together_leave_something() -> None:
+def test_names_conflicting_pair() -> None:
     parts = [
         (names.INSTANCE_TYPE, "In", "m6g.large"),
         (CPU, "In", "16"),
         (names.ARCH, "In", "amd64"),
     ]
 
-    said = words_of(required(*parts), TYPES, ())
+    message = explain_requirements(required(*parts), TYPES, ())
 
-    assert said == (
+    assert message == (
         f"no type that suits the others goes with {CPU} In [16] and {names.ARCH} In [amd64]; "
         "change one of them"
     )
 
 
-def test_out_of_stock_is_on_sale_and_nothing_at_all_is_nobodys_fault() -> None:
-    sold = TYPES[0].offerings
-    names_of = (OfferingName("m5.large", one.zone, one.capacity_type) for one in sold)
-    gone = TYPES[0].without({str(one): "" for one in names_of})
-    assert not any(offering.is_available for offering in gone.offerings)
+def test_unavailable_offerings_and_empty_catalog_blame_no_requirement() -> None:
+    offerings = TYPES[0].offerings
+    offering_names = (OfferingName("m5.large", item.zone, item.capacity_type) for item in offerings)
+    unavailable = TYPES[0].without({str(item): "" for item in offering_names})
+    assert not any(offering.is_available for offering in unavailable.offerings)
 
-    assert words_of(required((names.ARCH, "In", "amd64")), (gone,), ()) == ""
-    assert words_of(required((names.ARCH, "In", "mips")), (), ()) == ""
+    assert explain_requirements(required((names.ARCH, "In", "amd64")), (unavailable,), ()) == ""
+    assert explain_requirements(required((names.ARCH, "In", "mips")), (), ()) == ""
 
 
-def test_of_very_many_requirements_no_pairs_are_tried() -> None:
+def test_pairs_are_skipped_with_many_requirements() -> None:
     own = [(f"label-{number}", "In", "x") for number in range(20)]
     parts = [
         (names.INSTANCE_TYPE, "In", "m6g.large"),
@@ -119,34 +121,39 @@ def test_of_very_many_requirements_no_pairs_are_tried() -> None:
         (names.ARCH, "In", "amd64"),
     ]
 
-    assert words_of(required(*parts, *own), TYPES, ()) == "no instance type suits all of them"
-
-
-@pytest.mark.parametrize(
-    ("value", "found"), [("m5.larg", "m5.large"), ("zzzzz", ""), ("", ""), ("m" * 100_000, "")]
-)
-def test_the_nearest_value(value: str, found: str) -> None:
-    assert nearest(value, {"m5.large", "c5.large"}) == found
-
-
-@pytest.mark.parametrize(
-    ("value", "meant"),
-    [("us-east-1", ""), ("us-east-1x", ""), ("us-west-2c", "us-west-2a"), ("m5.larg", "m5.large")],
-)
-def test_what_several_are_equally_like_is_none_of_them(value: str, meant: str) -> None:
-    known = ("us-east-1a", "us-east-1b", "us-west-2a", "m5.large", "m5a.large")
-
-    assert nearest(value, known) == meant
-
-
-def test_of_thousands_of_values_a_few_are_compared() -> None:
-    """The slip that comes after them is not looked at; all are named, as far as there is room."""
-    others = [f"a{at:04}" for at in range(5_000)]
-    few, many = (
-        Requirements.all_of([Requirement.of(names.INSTANCE_TYPE, "In", [*those, "m5.larg"])])
-        for those in (others[: blame.ASKED_MAX - 1], others)
+    assert (
+        explain_requirements(required(*parts, *own), TYPES, ())
+        == "no instance type suits all of them"
     )
 
-    assert words_of(few, TYPES, ()).endswith("; did you mean m5.large?")
-    assert words_of(many, TYPES, ()).endswith("; there is m5.large, m6g.large, m6g.xlarge")
-    assert len(words_of(many, TYPES, ())) < 600
+
+@pytest.mark.parametrize(
+    ("value", "expected"), [("m5.larg", "m5.large"), ("zzzzz", ""), ("", ""), ("m" * 100_000, "")]
+)
+def test_closest_match(value: str, expected: str) -> None:
+    assert closest_match(value, {"m5.large", "c5.large"}) == expected
+
+
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [("us-east-1", ""), ("us-east-1x", ""), ("us-west-2c", "us-west-2a"), ("m5.larg", "m5.large")],
+)
+def test_tied_matches_give_no_suggestion(value: str, expected: str) -> None:
+    options = ("us-east-1a", "us-east-1b", "us-west-2a", "m5.large", "m5a.large")
+
+    assert closest_match(value, options) == expected
+
+
+def test_suggestions_are_capped_for_huge_value_lists() -> None:
+    """A typo beyond the cap gets no suggestion, and the message stays short."""
+    others = [f"a{index:04}" for index in range(5_000)]
+    few, many = (
+        Requirements.all_of([Requirement.parse(names.INSTANCE_TYPE, "In", [*items, "m5.larg"])])
+        for items in (others[: blame.MAX_CORRECTED_VALUES - 1], others)
+    )
+
+    assert explain_requirements(few, TYPES, ()).endswith("; did you mean m5.large?")
+    assert explain_requirements(many, TYPES, ()).endswith(
+        "; there is m5.large, m6g.large, m6g.xlarge"
+    )
+    assert len(explain_requirements(many, TYPES, ())) < 600

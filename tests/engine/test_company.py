@@ -1,4 +1,4 @@
-"""One pod beside another: ports, affinity, anti-affinity, spreading, a row for each turn of it."""
+"""Inter-pod constraints: host ports, affinity, anti-affinity and topology spread."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from tests.engine.scenes import (
     ZONES,
     as_object,
     instance_type,
-    place,
+    make_state,
+    make_state_node,
     pod,
     preferred,
     required,
-    scene,
     solve,
     spread,
     template,
     term,
 )
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import Started
+from unmoor.engine.scene import InFlightMachine
 from unmoor.model import names
 from unmoor.model.cluster import Namespace
 
@@ -35,7 +35,7 @@ def with_port(**port: Any) -> Any:
 PORT_80 = {"containers": with_port(hostPort=80)}
 
 OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
-    # who is on node a (zone 1), what the new pod asks; node b is in zone 2 and empty
+    # (id, the pod on node a in zone 1, the new pod, expected node); node b is empty, in zone 2
     (
         "its port is taken",
         {"containers": with_port(hostPort=80)},
@@ -170,54 +170,61 @@ OTHER_PODS: list[tuple[str, dict[str, Any], dict[str, Any], str | None]] = [
 
 
 @pytest.mark.parametrize(
-    ("there", "asks", "expected"),
-    [pytest.param(there, asks, expected, id=name) for name, there, asks, expected in OTHER_PODS],
+    ("existing", "pod_spec", "expected"),
+    [
+        pytest.param(existing, pod_spec, expected, id=name)
+        for name, existing, pod_spec, expected in OTHER_PODS
+    ],
 )
-def test_one_pod_beside_another(
-    there: dict[str, Any], asks: dict[str, Any], expected: str | None
+def test_placement_next_to_existing_pod(
+    existing: dict[str, Any], pod_spec: dict[str, Any], expected: str | None
 ) -> None:
     namespaces = [
         as_object(Namespace, {"metadata": {"name": "default"}}),
         as_object(Namespace, {"metadata": {"name": "other", "labels": {"team": "blue"}}}),
     ]
-    on = scene(
-        place("a", ZONES[0], pod("there", node="a", **there)),
-        place("b", ZONES[1]),
+    state = make_state(
+        make_state_node("a", ZONES[0], pod("there", node="a", **existing)),
+        make_state_node("b", ZONES[1]),
         objects=namespaces,
     )
 
-    plan = solve(on, [pod("p", **asks)])
+    plan = solve(state, [pod("p", **pod_spec)])
 
     assert plan.placements.get(("default", "p")) == expected
-    assert bool(plan.refused) == (expected is None)
+    assert bool(plan.unschedulable) == (expected is None)
 
 
 @pytest.mark.parametrize("policy", ["Honor", "Ignore"])
-def test_a_machine_to_come_does_not_count_where_the_pod_may_not_go(policy: str) -> None:
-    """It may yet lie in the zone that the pod avoids: then its node is no place to fill."""
-    coming = template()
-    started = Started(
+def test_in_flight_machine_is_not_counted_in_excluded_zone(policy: str) -> None:
+    """The machine may end up in the zone that the pod excludes, which is not a domain to fill."""
+    base = template()
+    in_flight_machine = InFlightMachine(
         name="new",
         provisioner="default",
-        requirements=coming.requirements,
-        types=coming.types,
+        requirements=base.requirements,
+        types=base.types,
     )
     zone = {"key": names.ZONE, "operator": "NotIn", "values": [ZONES[0]]}
-    chosen = {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}
-    on = scene(
-        place("b", ZONES[1], *(pod(f"b{at}", labels=WEB, node="b") for at in range(2))),
-        place("c", ZONES[2], pod("c0", labels=WEB, node="c"), pod("c1", labels=WEB, node="c")),
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}
+    state = make_state(
+        make_state_node(
+            "b", ZONES[1], *(pod(f"b{index}", labels=WEB, node="b") for index in range(2))
+        ),
+        make_state_node(
+            "c", ZONES[2], pod("c0", labels=WEB, node="c"), pod("c1", labels=WEB, node="c")
+        ),
     )
 
     plan = solve(
-        msgspec.structs.replace(on, started=(started,)),
+        msgspec.structs.replace(state, in_flight=(in_flight_machine,)),
         [
             pod(
                 "p",
                 cpu="20",  # more than the machine will have
                 labels=WEB,
                 affinity={
-                    "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": chosen}
+                    "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}
                 },
                 topologySpreadConstraints=[spread(nodeAffinityPolicy=policy)],
             )
@@ -227,50 +234,50 @@ def test_a_machine_to_come_does_not_count_where_the_pod_may_not_go(policy: str) 
     assert plan.placements.get(("default", "p")) == ("b" if policy == "Honor" else None)
 
 
-def test_a_node_counts_in_its_zone_whatever_older_name_of_the_label_it_was_chosen_by() -> None:
+def test_node_selected_by_deprecated_zone_label_counts_in_its_zone() -> None:
     older = {"failure-domain.beta.kubernetes.io/zone": "old"}
     web: dict[str, Any] = {"labels": WEB, "cpu": "1"}
-    on = scene(
-        place("a", ZONES[0], pod("a0", node="a", **web), labels=older),
-        place("b", ZONES[1], pod("b0", node="b", **web), labels=older),
+    state = make_state(
+        make_state_node("a", ZONES[0], pod("a0", node="a", **web), labels=older),
+        make_state_node("b", ZONES[1], pod("b0", node="b", **web), labels=older),
     )
 
-    plan = solve(on, [pod("p", nodeSelector=older, topologySpreadConstraints=[spread()], **web)])
+    plan = solve(state, [pod("p", nodeSelector=older, topologySpreadConstraints=[spread()], **web)])
 
     assert plan.placements == {("default", "p"): "a"}
 
 
-def test_a_zone_that_a_later_machine_opens_counts_from_the_next_plan_on() -> None:
-    """A pod on a node that is there runs by then (ADR 0013)."""
-    there = [
-        place("a", ZONES[0], pod("a", node="a", labels=WEB), cpu="4"),
-        place("b", ZONES[1], pod("b", node="b", labels=WEB), cpu="0"),
+def test_zone_added_by_later_machine_counts_from_next_plan() -> None:
+    """A pod on an existing node is already running by then."""
+    existing = [
+        make_state_node("a", ZONES[0], pod("a", node="a", labels=WEB), cpu="4"),
+        make_state_node("b", ZONES[1], pod("b", node="b", labels=WEB), cpu="0"),
     ]
     small = template(types=(instance_type("small", cpu=2),))
     spread_out = pod("large", labels=WEB, cpu="2", topologySpreadConstraints=[spread()])
-    apart = pod(
+    anti_affine = pod(
         "small", labels=WEB, cpu="1", affinity={"podAntiAffinity": required(term(names.HOSTNAME))}
     )
 
-    plan = solve(scene(*there, small), [spread_out, apart])
-    assert plan.placements == {spread_out.key: "a", apart.key: "machine#0"}
+    plan = solve(make_state(*existing, small), [spread_out, anti_affine])
+    assert plan.placements == {spread_out.key: "a", anti_affine.key: "machine#0"}
     assert plan.machines[0].requirements.get(names.ZONE).only_value == ZONES[2]
 
-    is_up = place("c", ZONES[2], cpu="1")
-    refused = solve(scene(*there, is_up), [spread_out]).refused
-    assert [one.constraint for one in refused[spread_out.key]] == [Constraint.SPREAD]
-    in_use = place("c", ZONES[2], pod("small", node="c", labels=WEB), cpu="1")
-    assert solve(scene(*there, in_use), [spread_out]).placements == {spread_out.key: "a"}
+    empty_node = make_state_node("c", ZONES[2], cpu="1")
+    refused = solve(make_state(*existing, empty_node), [spread_out]).unschedulable
+    assert [failure.constraint for failure in refused[spread_out.key]] == [Constraint.SPREAD]
+    in_use = make_state_node("c", ZONES[2], pod("small", node="c", labels=WEB), cpu="1")
+    assert solve(make_state(*existing, in_use), [spread_out]).placements == {spread_out.key: "a"}
 
 
-def test_nodes_without_the_label_of_a_soft_spread_count_for_the_hard_one() -> None:
-    """As kube-scheduler counts: only what must be even says which nodes are looked at."""
-    bare = place(
-        "bare", ZONES[0], *(pod(f"there-{at}", labels=WEB, node="bare") for at in range(2))
+def test_nodes_without_soft_spread_label_count_for_hard_spread() -> None:
+    """As in kube-scheduler, only hard constraints decide which nodes are eligible."""
+    bare = make_state_node(
+        "bare", ZONES[0], *(pod(f"there-{index}", labels=WEB, node="bare") for index in range(2))
     )
-    first = place("first", ZONES[0], labels={"rack": "r1"})
-    second = place("second", ZONES[1], labels={"rack": "r1"})
+    first = make_state_node("first", ZONES[0], labels={"rack": "r1"})
+    second = make_state_node("second", ZONES[1], labels={"rack": "r1"})
     soft = {**spread("rack"), "whenUnsatisfiable": "ScheduleAnyway"}
     even = pod("even", labels=WEB, topologySpreadConstraints=[spread(names.ZONE), soft])
 
-    assert solve(scene(bare, first, second), [even]).placements["default", "even"] == "second"
+    assert solve(make_state(bare, first, second), [even]).placements["default", "even"] == "second"

@@ -1,4 +1,4 @@
-"""What do DaemonSets ask of which node, and what of it is there already?"""
+"""DaemonSet overhead on existing and future nodes."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import changed, node, provisioner
+from tests.builders import node, provisioner, replace_fields
 from tests.engine.pieces import (
     affinity,
-    asking,
     daemon_pod,
     daemon_set,
     in_flight,
     instance_type,
-    spec_of,
+    make_pod_spec,
+    make_requirement,
+    make_view,
     uninitialized,
-    view_of,
-    wants,
+    with_requests,
 )
 from tests.engine.scenes import pod, solve
-from unmoor.engine.daemons import Daemons, asked_of
+from unmoor.engine.daemons import DaemonSetTracker, compute_overhead
 from unmoor.engine.ports import HostPort
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import names
 from unmoor.model.node_selector import NodeSelector, NodeSelectorTerm
 from unmoor.model.pod import Pod, PodSpec
@@ -39,101 +39,109 @@ from unmoor.model.scheduling import (
 )
 from unmoor.model.taint import Taint, Toleration
 
-MINE = Taint(key="example.org/mine", effect="NoSchedule")
+CUSTOM_TAINT = Taint(key="example.org/mine", effect="NoSchedule")
 CORDON = Taint(key=names.UNSCHEDULABLE, effect="NoSchedule")
 ONE_CORE = {"cpu": 1000, "pods": 1}
 
 
 def reserved(*objects: Any) -> Resources:
-    (only,) = scene_of(view_of(*objects), ()).places
-    return only.reserved
+    (only,) = build_cluster_state(make_view(*objects), ()).nodes
+    return only.daemon_reserved
 
 
-def asked(*objects: Any) -> list[Resources]:
-    return [one.requests for one in Daemons(view_of(*objects)).all]
+def daemon_requests(*objects: Any) -> list[Resources]:
+    return [daemon.requests for daemon in DaemonSetTracker(make_view(*objects)).all]
 
 
-def to_come(owner: Any, *requirements: Any, taints: tuple[Taint, ...] = ()) -> Resources:
-    return asked_of(Daemons(view_of(owner)).all, Requirements.from_api(requirements), taints)[0]
+def future_overhead(owner: Any, *requirements: Any, taints: tuple[Taint, ...] = ()) -> Resources:
+    return compute_overhead(
+        DaemonSetTracker(make_view(owner)).all, Requirements.from_api(requirements), taints
+    )[0]
 
 
-# ------------------------------------------------------------------------------- what one asks for
+# Requests of one DaemonSet
 
 
-def test_t204_without_a_pod_the_template_says_it() -> None:
-    assert asked(daemon_set()) == [ONE_CORE]
+def test_t204_requests_come_from_template_without_pods() -> None:
+    assert daemon_requests(daemon_set()) == [ONE_CORE]
 
 
-def test_t205_its_pod_says_it_when_there_is_one() -> None:
-    assert asked(daemon_set(), daemon_pod("agent-1", cpu="2")) == [{"cpu": 2000, "pods": 1}]
+def test_t205_requests_come_from_existing_pod() -> None:
+    assert daemon_requests(daemon_set(), daemon_pod("agent-1", cpu="2")) == [
+        {"cpu": 2000, "pods": 1}
+    ]
 
 
-def test_t206_of_several_pods_the_newest_says_it() -> None:
+def test_t206_requests_come_from_newest_pod() -> None:
     old = daemon_pod("agent-2", cpu="2")
-    new = changed(daemon_pod("agent-1", cpu="3"), metadata__creation_timestamp=builders.NOW)
+    new = replace_fields(daemon_pod("agent-1", cpu="3"), metadata__creation_timestamp=builders.NOW)
 
-    assert asked(daemon_set(), old, new) == [{"cpu": 3000, "pods": 1}]
-
-
-def test_t207_a_daemon_set_that_is_gone_asks_nothing() -> None:
-    gone = changed(daemon_set(), metadata__deletion_timestamp=builders.NOW)
-
-    assert asked(daemon_pod("agent-1")) == []
-    assert asked(gone, daemon_pod("agent-1")) == []
+    assert daemon_requests(daemon_set(), old, new) == [{"cpu": 3000, "pods": 1}]
 
 
-def test_pods_that_are_ending_or_have_ended_say_nothing() -> None:
-    ending = changed(daemon_pod("one", cpu="2"), metadata__deletion_timestamp=builders.NOW)
-    failed = changed(daemon_pod("two", cpu="3"), status__phase="Failed")
+def test_t207_deleted_daemon_set_has_no_overhead() -> None:
+    deleting = replace_fields(daemon_set(), metadata__deletion_timestamp=builders.NOW)
 
-    assert asked(daemon_set(), ending, failed) == [ONE_CORE]
-
-
-def test_a_pod_without_a_date_is_better_than_none() -> None:
-    undated = changed(daemon_pod("agent-1", cpu="2"), metadata__creation_timestamp=None)
-
-    assert asked(daemon_set(), undated) == [{"cpu": 2000, "pods": 1}]
+    assert daemon_requests(daemon_pod("agent-1")) == []
+    assert daemon_requests(deleting, daemon_pod("agent-1")) == []
 
 
-def test_limits_stand_in_for_requests() -> None:
+def test_terminating_and_terminal_pods_are_ignored() -> None:
+    terminating = replace_fields(
+        daemon_pod("one", cpu="2"), metadata__deletion_timestamp=builders.NOW
+    )
+    failed = replace_fields(daemon_pod("two", cpu="3"), status__phase="Failed")
+
+    assert daemon_requests(daemon_set(), terminating, failed) == [ONE_CORE]
+
+
+def test_pod_without_creation_timestamp_is_used() -> None:
+    undated = replace_fields(daemon_pod("agent-1", cpu="2"), metadata__creation_timestamp=None)
+
+    assert daemon_requests(daemon_set(), undated) == [{"cpu": 2000, "pods": 1}]
+
+
+def test_limits_substitute_for_requests() -> None:
     limited = Container(resources=ResourceRequirements(limits={"cpu": "2"}))
-    spec = changed(spec_of({}), containers=(limited,))
+    spec = replace_fields(make_pod_spec({}), containers=(limited,))
 
-    assert asked(daemon_set("agent", spec)) == [{"cpu": 2000, "pods": 1}]
-
-
-def test_one_that_cannot_be_read_counts_as_nothing_and_spoils_nothing() -> None:
-    assert asked(daemon_set("bad", spec_of({"cpu": "many"})), daemon_set("good")) == [ONE_CORE]
+    assert daemon_requests(daemon_set("agent", spec)) == [{"cpu": 2000, "pods": 1}]
 
 
-def test_n07_a_machine_is_sized_by_what_the_pods_of_a_daemon_set_ask_for() -> None:
-    """N07: not by its template, to which a LimitRange may have added."""
+def test_invalid_daemon_set_is_ignored() -> None:
+    assert daemon_requests(
+        daemon_set("bad", make_pod_spec({"cpu": "many"})), daemon_set("good")
+    ) == [ONE_CORE]
+
+
+def test_n07_machine_is_sized_by_daemon_pod_requests() -> None:
+    """N07: a LimitRange may have added to the template."""
     types = (instance_type("half", cpu=16), instance_type("whole", cpu=32))
-    paper = daemon_set("agent", spec_of({"cpu": "630m"}))
-    large = asking(builders.pod("big", on=""), cpu="15")
+    agent = daemon_set("agent", make_pod_spec({"cpu": "630m"}))
+    large = with_requests(builders.pod("big", on=""), cpu="15")
 
-    def sized(*there: Any) -> set[str]:
-        on = scene_of(view_of(paper, provisioner(), *there), types)
-        (bought,) = solve(on, [large]).machines
-        return set(bought.instance_types)
+    def types_for(*existing: Any) -> set[str]:
+        state = build_cluster_state(make_view(agent, provisioner(), *existing), types)
+        (new_machine,) = solve(state, [large]).machines
+        return set(new_machine.instance_types)
 
-    assert sized() == {"half", "whole"}
-    assert sized(node("b"), daemon_pod("agent-1", on="b", cpu="1630m")) == {"whole"}
-
-
-# ---------------------------------------------------------------------------------- nodes there are
+    assert types_for() == {"half", "whole"}
+    assert types_for(node("b"), daemon_pod("agent-1", on="b", cpu="1630m")) == {"whole"}
 
 
-def test_t185_what_daemon_sets_ask_is_reserved_apart_from_other_pods() -> None:
-    web = asking(builders.pod("web"), cpu="3")
-    (place,) = scene_of(view_of(node("a"), daemon_set(), web), ()).places
+# Existing nodes
 
-    assert place.reserved == ONE_CORE
-    assert [one.name for one in place.pods] == ["web"]
+
+def test_t185_daemon_overhead_is_reserved_separately_from_pods() -> None:
+    web = with_requests(builders.pod("web"), cpu="3")
+    (state_node,) = build_cluster_state(make_view(node("a"), daemon_set(), web), ()).nodes
+
+    assert state_node.daemon_reserved == ONE_CORE
+    assert [bound.name for bound in state_node.pods] == ["web"]
 
 
 @pytest.mark.parametrize(
-    ("there", "left"),
+    ("existing", "expected"),
     [
         pytest.param((), ONE_CORE, id="nothing yet"),
         pytest.param((daemon_pod("agent-1"),), {}, id="all of it"),
@@ -144,9 +152,11 @@ def test_t185_what_daemon_sets_ask_is_reserved_apart_from_other_pods() -> None:
         ),
         pytest.param((daemon_pod("agent-1", cpu="5"),), {}, id="never less than nothing"),
         pytest.param((daemon_pod("other-1", owner="other"),), ONE_CORE, id="somebody else's"),
-        pytest.param((asking(builders.pod("web"), cpu="1"),), ONE_CORE, id="no DaemonSet's"),
+        pytest.param((with_requests(builders.pod("web"), cpu="1"),), ONE_CORE, id="no DaemonSet's"),
         pytest.param(
-            (changed(daemon_pod("agent-1"), status__phase="Failed"),), ONE_CORE, id="a failed one"
+            (replace_fields(daemon_pod("agent-1"), status__phase="Failed"),),
+            ONE_CORE,
+            id="a failed one",
         ),
         pytest.param(
             (daemon_pod("agent-0", cpu="many"), daemon_pod("agent-1", on="b")),
@@ -155,33 +165,37 @@ def test_t185_what_daemon_sets_ask_is_reserved_apart_from_other_pods() -> None:
         ),
     ],
 )
-def test_what_runs_already_is_not_reserved_twice(there: tuple[Any, ...], left: Resources) -> None:
+def test_running_daemon_pods_are_not_reserved_twice(
+    existing: tuple[Any, ...], expected: Resources
+) -> None:
     template = daemon_set()
-    newest = changed(daemon_pod("zz", on="elsewhere"), metadata__creation_timestamp=builders.NOW)
+    newest = replace_fields(
+        daemon_pod("zz", on="elsewhere"), metadata__creation_timestamp=builders.NOW
+    )
 
-    assert reserved(node("a"), template, newest, *there) == left
+    assert reserved(node("a"), template, newest, *existing) == expected
 
 
-def test_what_one_has_too_much_is_no_room_for_another() -> None:
+def test_oversized_daemon_pod_does_not_offset_another() -> None:
     objects = (
         daemon_set("agent"),
         daemon_set("other"),
         daemon_pod("agent-1", cpu="9"),
-        changed(daemon_pod("newest", on="b"), metadata__creation_timestamp=builders.NOW),
+        replace_fields(daemon_pod("newest", on="b"), metadata__creation_timestamp=builders.NOW),
     )
 
     assert reserved(node("a"), *objects) == ONE_CORE
 
 
 @pytest.mark.parametrize(
-    ("spec", "on", "is_there"),
+    ("spec", "target", "is_reserved"),
     [
         pytest.param({}, node(), True, id="everywhere"),
         pytest.param({}, node(is_cordoned=True, taints=(CORDON,)), True, id="cordoned"),
-        pytest.param({}, node(taints=(MINE,)), False, id="a taint"),
+        pytest.param({}, node(taints=(CUSTOM_TAINT,)), False, id="a taint"),
         pytest.param(
             {"tolerations": (Toleration(operator="Exists"),)},
-            node(taints=(MINE,)),
+            node(taints=(CUSTOM_TAINT,)),
             True,
             id="tolerated",
         ),
@@ -195,135 +209,160 @@ def test_what_one_has_too_much_is_no_room_for_another() -> None:
             id="not even a well-known one",
         ),
         pytest.param(
-            {"affinity": affinity((wants("a", "Exists"),), (wants(names.ZONE, "In", "z1"),))},
+            {
+                "affinity": affinity(
+                    (make_requirement("a", "Exists"),), (make_requirement(names.ZONE, "In", "z1"),)
+                )
+            },
             node(),
             True,
             id="one of its terms",
         ),
         # N08
         pytest.param(
-            {"affinity": affinity((wants(names.ZONE, "In", "z2"),), (wants(names.OS, "Exists"),))},
+            {
+                "affinity": affinity(
+                    (make_requirement(names.ZONE, "In", "z2"),),
+                    (make_requirement(names.OS, "Exists"),),
+                )
+            },
             node(labels={names.OS: "linux"}),
             True,
             id="the second of its terms",
         ),
         pytest.param(
-            {"affinity": affinity((wants(names.ZONE, "Sounds", "good"),))},
+            {"affinity": affinity((make_requirement(names.ZONE, "Sounds", "good"),))},
             node(),
             False,
             id="a term that means nothing",
         ),
         pytest.param({"affinity": Affinity()}, node(), True, id="an empty affinity"),
         pytest.param({"node_selector": {"app": "x"}}, in_flight(), False, id="in flight"),
-        pytest.param({}, in_flight(taints=(MINE,)), False, id="in flight, tainted"),
-        pytest.param({}, in_flight(startup_taints=(MINE,)), True, id="in flight, starting"),
+        pytest.param({}, in_flight(taints=(CUSTOM_TAINT,)), False, id="in flight, tainted"),
+        pytest.param({}, in_flight(startup_taints=(CUSTOM_TAINT,)), True, id="in flight, starting"),
         pytest.param({}, uninitialized(), True, id="coming up"),
     ],
 )
-def test_which_nodes_get_one(spec: dict[str, Any], on: Any, *, is_there: bool) -> None:
-    owner = daemon_set("agent", spec_of({"cpu": "1"}, **spec))
+def test_overhead_applies_to_matching_nodes(
+    spec: dict[str, Any], target: Any, *, is_reserved: bool
+) -> None:
+    owner = daemon_set("agent", make_pod_spec({"cpu": "1"}, **spec))
 
-    assert reserved(on, owner) == (ONE_CORE if is_there else {})
+    assert reserved(target, owner) == (ONE_CORE if is_reserved else {})
 
 
-def test_a_pod_that_is_tied_to_its_node_says_nothing_about_others() -> None:
+def test_daemon_pod_node_affinity_is_ignored() -> None:
     """The DaemonSet controller gives each pod an affinity to its own node."""
-    term = NodeSelectorTerm(match_fields=(wants("metadata.name", "In", "b"),))
+    term = NodeSelectorTerm(match_fields=(make_requirement("metadata.name", "In", "b"),))
     own = Affinity(node_affinity=NodeAffinity(required=NodeSelector(node_selector_terms=(term,))))
-    tied = changed(daemon_pod("agent-1", on="b", cpu="2"), spec__affinity=own)
+    tied = replace_fields(daemon_pod("agent-1", on="b", cpu="2"), spec__affinity=own)
 
     assert reserved(node("a"), daemon_set(), tied) == {"cpu": 2000, "pods": 1}
-    assert to_come(daemon_set("agent", spec_of({}, affinity=own))) == {}
+    assert future_overhead(daemon_set("agent", make_pod_spec({}, affinity=own))) == {}
 
 
-# ------------------------------------------------------------------------------------ nodes to come
+# Future nodes
 
 
 @pytest.mark.parametrize(
-    ("spec", "requirements", "comes"),
+    ("spec", "requirements", "is_reserved"),
     [
         pytest.param({}, (), True, id="everywhere"),
         pytest.param({"node_selector": {names.ZONE: "z1"}}, (), True, id="well known, undefined"),
         pytest.param(
             {"node_selector": {names.ZONE: "z1"}},
-            (wants(names.ZONE, "In", "z2"),),
+            (make_requirement(names.ZONE, "In", "z2"),),
             False,
             id="another zone",
         ),
         pytest.param({"node_selector": {"disk": "ssd"}}, (), False, id="custom, undefined"),
         pytest.param(
             {"node_selector": {"disk": "ssd"}},
-            (wants("disk", "In", "ssd", "hdd"),),
+            (make_requirement("disk", "In", "ssd", "hdd"),),
             True,
             id="custom, possible",
         ),
         pytest.param(
-            {"affinity": affinity((wants("disk", "NotIn", "hdd"),))}, (), True, id="not undefined"
+            {"affinity": affinity((make_requirement("disk", "NotIn", "hdd"),))},
+            (),
+            True,
+            id="not undefined",
         ),
         pytest.param(
-            {"affinity": affinity((wants("disk", "Sounds", "good"),), (wants("b", "NotIn", "c"),))},
+            {
+                "affinity": affinity(
+                    (make_requirement("disk", "Sounds", "good"),),
+                    (make_requirement("b", "NotIn", "c"),),
+                )
+            },
             (),
             True,
             id="a bad term hides no good one",
         ),
         pytest.param(
-            {"affinity": affinity((wants("disk", "Sounds", "good"),))}, (), False, id="a bad term"
+            {"affinity": affinity((make_requirement("disk", "Sounds", "good"),))},
+            (),
+            False,
+            id="a bad term",
         ),
         pytest.param({"affinity": affinity(())}, (), False, id="an empty term"),
         pytest.param({"affinity": affinity()}, (), False, id="no term"),
     ],
 )
-def test_which_nodes_to_come_get_one(
-    spec: dict[str, Any], requirements: tuple[Any, ...], *, comes: bool
+def test_overhead_applies_to_compatible_future_nodes(
+    spec: dict[str, Any], requirements: tuple[Any, ...], *, is_reserved: bool
 ) -> None:
-    owner = daemon_set("agent", spec_of({"cpu": "1"}, **spec))
+    owner = daemon_set("agent", make_pod_spec({"cpu": "1"}, **spec))
 
-    assert to_come(owner, *requirements) == (ONE_CORE if comes else {})
-
-
-def test_the_taints_of_a_node_to_come_keep_it_away_too() -> None:
-    soft = changed(MINE, effect="PreferNoSchedule")
-
-    assert to_come(daemon_set(), taints=(MINE,)) == {}
-    assert to_come(daemon_set(), taints=(soft,)) == ONE_CORE
+    assert future_overhead(owner, *requirements) == (ONE_CORE if is_reserved else {})
 
 
-def test_absurd_sums_stay_within_bounds() -> None:
-    owners = [daemon_set(str(n), spec_of({"cpu": "8E"})) for n in range(3)]
+def test_future_node_taints_exclude_daemon_set() -> None:
+    soft = replace_fields(CUSTOM_TAINT, effect="PreferNoSchedule")
 
-    assert asked_of(Daemons(view_of(*owners)).all, Requirements({}), ())[0]["cpu"] == 2**62 - 1
+    assert future_overhead(daemon_set(), taints=(CUSTOM_TAINT,)) == {}
+    assert future_overhead(daemon_set(), taints=(soft,)) == ONE_CORE
 
 
-# ------------------------------------------------------------------- what they have for themselves
+def test_huge_overhead_is_clamped() -> None:
+    owners = [daemon_set(str(n), make_pod_spec({"cpu": "8E"})) for n in range(3)]
+
+    assert (
+        compute_overhead(DaemonSetTracker(make_view(*owners)).all, Requirements({}), ())[0]["cpu"]
+        == 2**62 - 1
+    )
+
+
+# Exclusive resources
 
 
 def with_port(cpu: str = "1") -> Any:
-    """A DaemonSet whose pods take a port of their node."""
-    [main] = spec_of({"cpu": cpu}).containers
+    """A DaemonSet whose pods use a host port."""
+    [main] = make_pod_spec({"cpu": cpu}).containers
     port = ContainerPort(container_port=9100, host_port=9100)
-    return daemon_set(spec=PodSpec(containers=(changed(main, ports=(port,)),)))
+    return daemon_set(spec=PodSpec(containers=(replace_fields(main, ports=(port,)),)))
 
 
 def with_host_port(name: str, port: int) -> Pod:
-    """A pending pod that takes a port of its node."""
+    """A pending pod that uses a host port."""
     return pod(name, containers=[{"ports": [{"containerPort": 1, "hostPort": port}]}])
 
 
-def test_ports_that_a_daemon_set_will_have_are_kept_free_until_its_pod_is_there() -> None:
-    """Its pod would wait for ever for a node whose port somebody else has (spec 9.11)."""
+def test_daemon_host_ports_are_reserved_until_its_pod_exists() -> None:
+    """Otherwise another pod could take the port and leave the DaemonSet pod pending forever."""
     owner, port = with_port(), (HostPort(9100),)
-    bare = scene_of(view_of(owner, node()), ()).places[0]
-    there = scene_of(view_of(owner, node(), daemon_pod("agent-1")), ()).places[0]
+    bare = build_cluster_state(make_view(owner, node()), ()).nodes[0]
+    existing = build_cluster_state(make_view(owner, node(), daemon_pod("agent-1")), ()).nodes[0]
 
-    assert (bare.held, there.held) == (port, ())
+    assert (bare.exclusive_resources, existing.exclusive_resources) == (port, ())
 
 
-def test_a_pod_that_wants_the_port_of_a_daemon_set_gets_no_machine_for_nothing() -> None:
+def test_no_machine_for_pod_that_conflicts_with_daemon_host_port() -> None:
     """N11."""
-    on = scene_of(view_of(with_port(), provisioner()), (instance_type("any"),))
+    state = build_cluster_state(make_view(with_port(), provisioner()), (instance_type("any"),))
 
-    plan = solve(on, [with_host_port("other", 9101), with_host_port("same", 9100)])
+    plan = solve(state, [with_host_port("other", 9101), with_host_port("same", 9100)])
 
     assert list(plan.placements) == [("default", "other")]
-    (reasons,) = plan.refused.values()
-    assert {one.constraint for one in reasons} == {Constraint.HOST_PORT}
+    (reasons,) = plan.unschedulable.values()
+    assert {failure.constraint for failure in reasons} == {Constraint.HOST_PORT}

@@ -1,121 +1,123 @@
-"""Who is refused by a default hears which, and what to write."""
+"""The diagnosis names the provisioner default that excludes a pod, and the fix."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from tests.builders import provisioner
-from tests.engine.pieces import view_of, wants, with_spec
+from tests.engine.pieces import make_requirement, make_view, with_spec
 from tests.engine.scenes import instance_type, pod, required, solve, term
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import names
 from unmoor.model.machine import TemplateRef
 
 GPU = "nvidia.com/gpu"
 
 
-def kind_of(name: str, category: str, generation: int = 5, **more: Any) -> Any:
+def make_type(name: str, category: str, generation: int = 5, **extra: Any) -> Any:
     labels = {names.INSTANCE_CATEGORY: category, names.INSTANCE_GENERATION: str(generation)}
-    return instance_type(name, labels=labels, **more)
+    return instance_type(name, labels=labels, **extra)
 
 
 TYPES = (
-    kind_of("m5.large", "m"),
-    kind_of("g5.xlarge", "g", extra={GPU: 1}),
-    kind_of("p4.huge", "p", extra={GPU: 8}),
-    kind_of("m6g.large", "m", arch="arm64"),
-    kind_of("m2.huge", "m", generation=2, cpu=32),
+    make_type("m5.large", "m"),
+    make_type("g5.xlarge", "g", extra={GPU: 1}),
+    make_type("p4.huge", "p", extra={GPU: 8}),
+    make_type("m6g.large", "m", arch="arm64"),
+    make_type("m2.huge", "m", generation=2, cpu=32),
 )
 
 
-def why(asked: Any, *requirements: Any) -> str:
-    """Why a provisioner with these requirements does not do."""
+def diagnose(pending: Any, *requirements: Any) -> str:
+    """Return the failure message of a provisioner with these requirements."""
     aws = TemplateRef(kind="AWSNodeTemplate", name="default")
-    one = with_spec(provisioner(), provider_ref=aws, requirements=requirements)
-    ((refusal,),) = solve(scene_of(view_of(one), TYPES), [asked]).refused.values()
-    assert refusal.constraint in {Constraint.INSTANCE_TYPE, Constraint.REQUIREMENTS}
-    return refusal.missing
+    pool = with_spec(provisioner(), provider_ref=aws, requirements=requirements)
+    ((failure,),) = solve(
+        build_cluster_state(make_view(pool), TYPES), [pending]
+    ).unschedulable.values()
+    assert failure.constraint in {Constraint.INSTANCE_TYPE, Constraint.REQUIREMENTS}
+    return failure.message
 
 
-def asking(cpu: str = "1", gpus: int = 0, **more: Any) -> Any:
-    return pod("p", cpu=cpu, requests={GPU: str(gpus)} if gpus else {}, **more)
+def make_pod(cpu: str = "1", gpus: int = 0, **extra: Any) -> Any:
+    return pod("p", cpu=cpu, requests={GPU: str(gpus)} if gpus else {}, **extra)
 
 
-def test_types_that_the_default_categories_leave_out_are_named_and_how_to_get_them() -> None:
-    said = why(asking(gpus=1))
+def test_names_types_excluded_by_default_categories() -> None:
+    message = diagnose(make_pod(gpus=1))
 
-    assert said.startswith("no type has room for cpu 1, nvidia.com/gpu 1 (")
-    assert "g5.xlarge, p4.huge would do, but provisioner default says nothing of" in said
-    assert f"by default gets {names.INSTANCE_CATEGORY} In [c, m, r]" in said
-    assert said.endswith(f"allow g or p by a requirement on {names.INSTANCE_CATEGORY})")
-
-
-def test_only_types_with_room_are_offered() -> None:
-    said = why(asking(gpus=2))
-
-    assert "p4.huge would do" in said
-    assert "allow p by" in said
+    assert message.startswith("no type has room for cpu 1, nvidia.com/gpu 1 (")
+    assert "g5.xlarge, p4.huge would do, but provisioner default says nothing of" in message
+    assert f"by default gets {names.INSTANCE_CATEGORY} In [c, m, r]" in message
+    assert message.endswith(f"allow g or p by a requirement on {names.INSTANCE_CATEGORY})")
 
 
-def test_a_type_that_a_pod_names_is_found_among_those_left_out() -> None:
-    said = why(asking(nodeSelector={names.INSTANCE_TYPE: "g5.xlarge"}))
+def test_suggests_only_types_that_fit() -> None:
+    message = diagnose(make_pod(gpus=2))
 
-    assert said.startswith("of 1 type with room for cpu 1 none is to be had (")
-    assert "(g5.xlarge would do, but provisioner default says nothing of" in said
-
-
-def test_an_old_generation_is_asked_for_by_generation() -> None:
-    said = why(asking(cpu="30"))
-
-    assert "(m2.huge would do, but" in said
-    assert said.endswith(f": add a requirement on {names.INSTANCE_GENERATION})")
+    assert "p4.huge would do" in message
+    assert "allow p by" in message
 
 
-def test_what_no_type_has_is_nobodys_default() -> None:
-    assert why(asking(cpu="99")) == (
+def test_finds_selected_type_among_excluded() -> None:
+    message = diagnose(make_pod(nodeSelector={names.INSTANCE_TYPE: "g5.xlarge"}))
+
+    assert message.startswith("of 1 type with room for cpu 1 none is to be had (")
+    assert "(g5.xlarge would do, but provisioner default says nothing of" in message
+
+
+def test_old_generation_suggests_generation_requirement() -> None:
+    message = diagnose(make_pod(cpu="30"))
+
+    assert "(m2.huge would do, but" in message
+    assert message.endswith(f": add a requirement on {names.INSTANCE_GENERATION})")
+
+
+def test_oversized_pod_blames_no_default() -> None:
+    assert diagnose(make_pod(cpu="99")) == (
         "no type has room for cpu 99 (the largest in cpu is m5.large with 3.9)"
     )
 
 
-def test_a_type_that_is_wanted_and_too_small_says_how_large_it_is() -> None:
-    """Others with room are no reason to say that it is not sold."""
-    wanted = asking(cpu="30", nodeSelector={names.INSTANCE_TYPE: "m5.large"})
+def test_selected_type_too_small_reports_its_size() -> None:
+    """Larger types must not make it look as if the type were not offered."""
+    desired = make_pod(cpu="30", nodeSelector={names.INSTANCE_TYPE: "m5.large"})
 
-    assert why(wanted, wants(names.INSTANCE_GENERATION, "Gt", "1")) == (
+    assert diagnose(desired, make_requirement(names.INSTANCE_GENERATION, "Gt", "1")) == (
         "of 1 type with room for cpu 30 none is to be had (the largest in cpu is m5.large with 3.9)"
     )
 
 
-def test_who_hears_what_is_in_the_way_hears_no_list_of_all_that_was_asked() -> None:
-    said = why(asking(nodeSelector={names.ZONE: "us-east-1x"}))
+def test_blocking_requirement_replaces_full_requirement_list() -> None:
+    message = diagnose(make_pod(nodeSelector={names.ZONE: "us-east-1x"}))
 
-    assert said.startswith("nothing is sold with topology.kubernetes.io/zone In [us-east-1x]; ")
-    assert names.OS not in said
-
-
-def test_what_a_person_wrote_about_types_is_no_default() -> None:
-    said = why(asking(gpus=1), wants(names.INSTANCE_CATEGORY, "In", "m"))
-
-    assert said == "no type has room for cpu 1, nvidia.com/gpu 1 (none has any nvidia.com/gpu)"
+    assert message.startswith("nothing is sold with topology.kubernetes.io/zone In [us-east-1x]; ")
+    assert names.OS not in message
 
 
-def test_a_label_that_has_its_usual_value_is_said_to_be_a_default() -> None:
-    arm = asking(nodeSelector={names.ARCH: "arm64"})
+def test_explicit_type_requirement_is_not_a_default() -> None:
+    message = diagnose(make_pod(gpus=1), make_requirement(names.INSTANCE_CATEGORY, "In", "m"))
 
-    assert why(arm) == (
+    assert message == "no type has room for cpu 1, nvidia.com/gpu 1 (none has any nvidia.com/gpu)"
+
+
+def test_defaulted_label_is_marked_as_default() -> None:
+    arm = make_pod(nodeSelector={names.ARCH: "arm64"})
+
+    assert diagnose(arm) == (
         "wanted kubernetes.io/arch In [arm64], but kubernetes.io/arch In [amd64] "
         "(that is the default where there is no requirement on it: add one)"
     )
-    assert "that is the default" not in why(arm, wants(names.ARCH, "In", "amd64"))
+    assert "that is the default" not in diagnose(arm, make_requirement(names.ARCH, "In", "amd64"))
 
 
-def test_to_allow_a_category_is_no_remedy_where_something_else_is_in_the_way() -> None:
-    near = {"podAffinity": required(term("rack"))}
+def test_category_is_not_suggested_when_other_constraint_fails() -> None:
+    pod_affinity = {"podAffinity": required(term("rack"))}
 
-    said = why(asking(gpus=1, affinity=near))
+    message = diagnose(make_pod(gpus=1, affinity=pod_affinity))
 
-    assert "g5.xlarge, p4.huge would do, but" in said
-    assert said.endswith(
+    assert "g5.xlarge, p4.huge would do, but" in message
+    assert message.endswith(
         ": even with these: pod affinity: rack: a new node has no known value for it)"
     )

@@ -1,4 +1,4 @@
-"""The fast engine says what the oracle says of whole clusters, in which much comes together."""
+"""The bin packer matches the reference scheduler on whole generated clusters."""
 
 from __future__ import annotations
 
@@ -8,23 +8,23 @@ from tests.facts import reading
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.engine import oracle
 from unmoor.engine.bulk import greedy
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model.kinds import PODS
 from unmoor.sim.clusters.generator import generate
-from unmoor.sim.clusters.mix import hard
+from unmoor.sim.clusters.mix import hard_profile
 
 SEEDS = range(41, 71)
-"""Among them are two that have found a mistake which random scenes had not."""
+"""Two of these found a bug that the random states had missed."""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_both_place_the_waiting_pods_alike(seed: int) -> None:
-    view = reading.view_of([body for _, body in generate(hard(seed), ec2_types())])
-    waiting = [pod for pod in view.sorted(PODS) if not pod.node_name]
-    scene = scene_of(view, ())
+def test_pending_pods_get_the_same_placements(seed: int) -> None:
+    view = reading.build_view([body for _, body in generate(hard_profile(seed), ec2_types())])
+    pending = [pod for pod in view.sorted(PODS) if not pod.node_name]
+    state = build_cluster_state(view, ())
 
-    expected, found = oracle.solve(scene, waiting), greedy.solve(scene, waiting)
+    expected, result = oracle.solve(state, pending), greedy.solve(state, pending)
 
-    assert list(found.placements.items()) == list(expected.placements.items())
-    assert found.machines == expected.machines
-    assert dict(found.refused) == dict(expected.refused)
+    assert list(result.placements.items()) == list(expected.placements.items())
+    assert result.machines == expected.machines
+    assert dict(result.unschedulable) == dict(expected.unschedulable)

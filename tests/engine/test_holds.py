@@ -1,4 +1,4 @@
-"""A provisioner on hold is kept out of the plan, but for the one machine that it may try."""
+"""A provisioner on hold launches nothing, except for one probe machine if allowed."""
 
 from __future__ import annotations
 
@@ -10,79 +10,85 @@ from tests.engine.scenes import (
     WEB,
     ZONES,
     instance_type,
-    place,
+    make_pods,
+    make_state,
+    make_state_node,
     pod,
     required,
-    scene,
     solve,
-    some,
     template,
     term,
 )
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import Hold
+from unmoor.engine.scene import ProvisionerHold
 from unmoor.model import names
 
-HELD, TRIED = Hold("it pauses"), Hold("it is refused", is_on_trial=True)
-APART = {"podAntiAffinity": required(term())}
+HELD, PROBING = ProvisionerHold("it pauses"), ProvisionerHold("it is refused", allows_probe=True)
+ANTI_AFFINITY = {"podAntiAffinity": required(term())}
 
 
-def makers(plan: Plan) -> list[str]:
-    return [one.provisioner for one in plan.machines]
+def provisioners_used(plan: SchedulingResult) -> list[str]:
+    return [machine.provisioner for machine in plan.machines]
 
 
-def test_pods_go_to_the_next_by_weight() -> None:
-    on = scene(template("heavy", weight=9, hold=HELD), template("next", weight=5), template("last"))
+def test_pods_fall_back_to_next_provisioner_by_weight() -> None:
+    state = make_state(
+        template("heavy", weight=9, hold=HELD), template("next", weight=5), template("last")
+    )
 
-    assert makers(solve(on, [pod("p")])) == ["next"]
-
-
-def test_one_machine_is_tried_and_whoever_needs_another_goes_to_the_next() -> None:
-    on = scene(template("heavy", weight=9, hold=TRIED), template("next"))
-    plan = solve(on, some(3, labels=WEB, affinity=APART))
-
-    assert makers(plan) == ["heavy", "next", "next"]
-    assert not plan.refused
+    assert provisioners_used(solve(state, [pod("p")])) == ["next"]
 
 
-@pytest.mark.parametrize(("hold", "placed"), [(HELD, 0), (TRIED, 1)])
-def test_who_is_left_over_is_told_of_the_hold(hold: Hold, placed: int) -> None:
-    plan = solve(scene(template(hold=hold)), some(3, labels=WEB, affinity=APART))
-    reasons = [one for refused in plan.refused.values() for one in refused]
+def test_probe_launches_one_machine_then_falls_back() -> None:
+    state = make_state(template("heavy", weight=9, hold=PROBING), template("next"))
+    plan = solve(state, make_pods(3, labels=WEB, affinity=ANTI_AFFINITY))
+
+    assert provisioners_used(plan) == ["heavy", "next", "next"]
+    assert not plan.unschedulable
+
+
+@pytest.mark.parametrize(("hold", "placed"), [(HELD, 0), (PROBING, 1)])
+def test_unschedulable_pods_report_the_hold(hold: ProvisionerHold, placed: int) -> None:
+    plan = solve(make_state(template(hold=hold)), make_pods(3, labels=WEB, affinity=ANTI_AFFINITY))
+    reasons = [failure for failures in plan.unschedulable.values() for failure in failures]
 
     assert len(plan.placements) == placed
-    assert {(one.constraint, one.subject, one.missing) for one in reasons} == {
-        (Constraint.ON_HOLD, "default", hold.words)
+    assert {(failure.constraint, failure.subject, failure.message) for failure in reasons} == {
+        (Constraint.ON_HOLD, "default", hold.message)
     }
 
 
-def test_nobody_rests_on_a_machine_that_is_not_made() -> None:
-    """The first could only run there, and the second only beside the first."""
+def test_affinity_does_not_rely_on_held_provisioner() -> None:
+    """The leader can run only on the held provisioner, and the follower only next to it."""
     at_heavy = {names.PROVISIONER_NAME: "heavy", names.ZONE: ZONES[0]}
-    near = {"podAffinity": required(term(names.ZONE))}
+    pod_affinity = {"podAffinity": required(term(names.ZONE))}
     leader = pod("leader", labels=WEB, nodeSelector=at_heavy)
-    follower = pod("follower", affinity=near)
+    follower = pod("follower", affinity=pod_affinity)
     heavy: dict[str, Any] = {"name": "heavy", "weight": 9}
 
-    assert len(solve(scene(template(**heavy), template()), [leader, follower]).placements) == 2
-    assert not solve(scene(template(**heavy, hold=HELD), template()), [leader, follower]).placements
+    assert len(solve(make_state(template(**heavy), template()), [leader, follower]).placements) == 2
+    assert not solve(
+        make_state(template(**heavy, hold=HELD), template()), [leader, follower]
+    ).placements
 
 
 @pytest.mark.parametrize(
-    ("others", "asked", "constraint"),
+    ("others", "cpu", "constraint"),
     [
         pytest.param(
             (template("tiny", remaining={"cpu": 1}),), "1", Constraint.ON_HOLD, id="limit"
         ),
-        pytest.param((place("full", cpu="0"),), "1", Constraint.ON_HOLD, id="a full node"),
+        pytest.param(
+            (make_state_node("full", cpu="0"),), "1", Constraint.ON_HOLD, id="a full node"
+        ),
         pytest.param((), "64", Constraint.INSTANCE_TYPE, id="it could not take the pod either"),
     ],
 )
-def test_a_provisioner_that_could_take_the_pod_but_for_its_hold_is_the_nearest(
-    others: Any, asked: str, constraint: Constraint
+def test_held_provisioner_is_reported_first_if_it_would_fit(
+    others: Any, cpu: str, constraint: Constraint
 ) -> None:
     held = template("held", (instance_type("any"),), hold=HELD)
-    [[reason, *_]] = solve(scene(held, *others), [pod("p", cpu=asked)]).refused.values()
+    [[reason, *_]] = solve(make_state(held, *others), [pod("p", cpu=cpu)]).unschedulable.values()
 
-    assert (reason.constraint, reason.where) == (constraint, "held")
+    assert (reason.constraint, reason.destination) == (constraint, "held")

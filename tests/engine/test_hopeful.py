@@ -1,92 +1,107 @@
-"""Which nodes the filter says cannot be emptied, and what keeps them."""
+"""The unremovable-node prefilter and its blocking pods."""
 
 from __future__ import annotations
 
 import msgspec
 import pytest
 
-from tests.engine.scenes import WEB, ZONES, place, pod, scene, spread, template
-from tests.engine.test_whatif import everybody
-from unmoor.engine.bulk.whatif import WhatIf
+from tests.engine.scenes import WEB, ZONES, make_state, make_state_node, pod, spread, template
+from tests.engine.test_whatif import move_all
+from unmoor.engine.bulk.whatif import RemovalSimulator
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import Started
+from unmoor.engine.scene import InFlightMachine
 from unmoor.model import names
 from unmoor.model.pod import Pod
 
 
-def test_a_pod_that_fits_nowhere_else_makes_its_node_hopeless() -> None:
+def test_pod_that_fits_nowhere_else_blocks_its_node() -> None:
     wide = pod("wide", node="a", cpu="3")
-    on = scene(place("a", "", wide, cpu="4"), place("b", "", pod("web", node="b"), cpu="2"))
-    asked = WhatIf(on, everybody)
+    state = make_state(
+        make_state_node("a", "", wide, cpu="4"),
+        make_state_node("b", "", pod("web", node="b"), cpu="2"),
+    )
+    simulator = RemovalSimulator(state, move_all)
 
-    stuck = asked.hopeless(["a", "b", "nobody"])
+    blocking = simulator.find_unremovable(["a", "b", "nobody"])
 
-    assert list(stuck) == ["a"]
-    assert (stuck["a"].pod, stuck["a"].refusal.constraint) == (wide.key, Constraint.RESOURCES)
-    assert asked.hopeless(["b"]) == {}
-    assert not WhatIf(scene(*on.places, template()), everybody).hopeless(["a"])
+    assert list(blocking) == ["a"]
+    assert (blocking["a"].pod, blocking["a"].failure.constraint) == (wide.key, Constraint.RESOURCES)
+    assert simulator.find_unremovable(["b"]) == {}
+    assert not RemovalSimulator(make_state(*state.nodes, template()), move_all).find_unremovable(
+        ["a"]
+    )
 
 
-def test_a_pod_that_is_one_too_many_wherever_there_is_room_makes_its_node_hopeless() -> None:
+def test_pod_that_would_exceed_max_skew_blocks_its_node() -> None:
     def web(name: str, node: str) -> Pod:
         spreads = [spread(names.ZONE)]
         return pod(name, cpu="1", node=node, labels=WEB, topologySpreadConstraints=spreads)
 
-    crowded = place("b", ZONES[1], web("w1", "b"), web("w2", "b"), cpu="8")
-    places = (place("a", ZONES[0], web("w0", "a"), cpu="2"), crowded)
-    wide = WhatIf(scene(*places, place("c", ZONES[0], cpu="8")), everybody)
-    full = WhatIf(scene(*places, place("c", ZONES[0], cpu="0")), everybody)
+    crowded = make_state_node("b", ZONES[1], web("w1", "b"), web("w2", "b"), cpu="8")
+    state_nodes = (make_state_node("a", ZONES[0], web("w0", "a"), cpu="2"), crowded)
+    wide = RemovalSimulator(
+        make_state(*state_nodes, make_state_node("c", ZONES[0], cpu="8")), move_all
+    )
+    full = RemovalSimulator(
+        make_state(*state_nodes, make_state_node("c", ZONES[0], cpu="0")), move_all
+    )
 
-    stuck = full.hopeless(["a", "b"])
+    blocking = full.find_unremovable(["a", "b"])
 
-    assert list(stuck) == ["a"]
-    assert stuck["a"].refusal.constraint == Constraint.SPREAD
-    assert full.without(["a"]).refused
-    assert wide.hopeless(["a", "b"]) == {}
-    assert not wide.without(["a"]).refused
-
-
-def test_the_same_question_gets_the_very_same_answer() -> None:
-    on = scene(place("a", "", pod("web", node="a")), place("b"))
-    asked = WhatIf(on, everybody)
-    plan = asked.without(["a"])
-
-    assert asked.without(["a", "nobody"]) is plan
-    assert asked.without(["a", "b"]) is not plan
+    assert list(blocking) == ["a"]
+    assert blocking["a"].failure.constraint == Constraint.SPREAD
+    assert full.simulate_removal(["a"]).unschedulable
+    assert wide.find_unremovable(["a", "b"]) == {}
+    assert not wide.simulate_removal(["a"]).unschedulable
 
 
-def test_a_machine_that_has_been_started_is_a_host_of_its_own() -> None:
+def test_same_query_returns_same_result_object() -> None:
+    state = make_state(make_state_node("a", "", pod("web", node="a")), make_state_node("b"))
+    simulator = RemovalSimulator(state, move_all)
+    plan = simulator.simulate_removal(["a"])
+
+    assert simulator.simulate_removal(["a", "nobody"]) is plan
+    assert simulator.simulate_removal(["a", "b"]) is not plan
+
+
+def test_in_flight_machine_is_its_own_hostname_domain() -> None:
     base = template()
-    coming = Started(
+    in_flight = InFlightMachine(
         name="new", provisioner="default", requirements=base.requirements, types=base.types
     )
     by_host = [spread(names.HOSTNAME)]
     mover = pod("p", node="a", cpu="1", labels=WEB, topologySpreadConstraints=by_host)
-    on = scene(
-        place("a", ZONES[0], mover),
-        place("b", ZONES[1], pod("there", node="b", labels=WEB), pod("too", node="b", labels=WEB)),
-        place("full", ZONES[2], cpu="0"),
+    state = make_state(
+        make_state_node("a", ZONES[0], mover),
+        make_state_node(
+            "b", ZONES[1], pod("there", node="b", labels=WEB), pod("too", node="b", labels=WEB)
+        ),
+        make_state_node("full", ZONES[2], cpu="0"),
     )
 
-    assert WhatIf(on, everybody).hopeless(["a"]).keys() == {"a"}
-    with_one = msgspec.structs.replace(on, started=(coming,))
-    assert WhatIf(with_one, everybody).hopeless(["a"]) == {}
-    assert WhatIf(with_one, everybody).without(["a"]).placements == {("default", "p"): "new"}
+    assert RemovalSimulator(state, move_all).find_unremovable(["a"]).keys() == {"a"}
+    with_machine = msgspec.structs.replace(state, in_flight=(in_flight,))
+    assert RemovalSimulator(with_machine, move_all).find_unremovable(["a"]) == {}
+    assert RemovalSimulator(with_machine, move_all).simulate_removal(["a"]).placements == {
+        ("default", "p"): "new"
+    }
 
 
-def test_what_was_found_out_before_an_exception_is_not_taken_for_what_is_so_after_it() -> None:
-    trouble = {"small"}
+def test_partial_results_are_discarded_after_exception() -> None:
+    failing = {"small"}
 
-    def moves(one: Pod) -> bool:
-        if one.name in trouble:
-            raise RuntimeError(one.name)
+    def is_reschedulable(candidate: Pod) -> bool:
+        if candidate.name in failing:
+            raise RuntimeError(candidate.name)
         return True
 
     wide, small = pod("wide", node="a", cpu="3"), pod("small", node="b", cpu="1")
-    on = scene(place("a", "", wide, cpu="4"), place("b", "", small, cpu="2"))
-    asked = WhatIf(on, moves)
+    state = make_state(
+        make_state_node("a", "", wide, cpu="4"), make_state_node("b", "", small, cpu="2")
+    )
+    simulator = RemovalSimulator(state, is_reschedulable)
     with pytest.raises(RuntimeError, match="small"):
-        asked.hopeless(["a", "b"])
-    trouble.clear()
+        simulator.find_unremovable(["a", "b"])
+    failing.clear()
 
-    assert list(asked.hopeless(["b", "a"])) == ["a"]
+    assert list(simulator.find_unremovable(["b", "a"])) == ["a"]

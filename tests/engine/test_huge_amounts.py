@@ -1,7 +1,7 @@
-"""Amounts that no 64-bit integer holds: whoever asks for them waits, nobody else is affected.
+"""Amounts beyond 64 bits affect only the pod that requests them.
 
-The fast engine keeps amounts as 64-bit rows. Each case is put to it by way of a view, as the API
-would tell it, and the oracle must say the same.
+The bin packer stores amounts as int64. Each case goes through a view, and the reference scheduler
+must agree.
 """
 
 from __future__ import annotations
@@ -11,13 +11,20 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import changed, machine, node, provisioner
-from tests.engine.pieces import asking, daemon_set, instance_type, spec_of, view_of, with_spec
+from tests.builders import machine, node, provisioner, replace_fields
+from tests.engine.pieces import (
+    daemon_set,
+    instance_type,
+    make_pod_spec,
+    make_view,
+    with_requests,
+    with_spec,
+)
 from unmoor.engine import oracle, solving
-from unmoor.engine.bulk.whatif import WhatIf
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.bulk.whatif import RemovalSimulator
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model.instance import InstanceType
 from unmoor.model.pod import Pod
 
@@ -26,68 +33,72 @@ GPU = "example.com/gpu"
 
 
 def pending(name: str, **amounts: str) -> Pod:
-    one = asking(builders.pod(name, on=""), **{"cpu": "1", **amounts})
-    return changed(one, metadata__uid=f"uid-{name}", status__phase="Pending")
+    base = with_requests(builders.pod(name, on=""), **{"cpu": "1", **amounts})
+    return replace_fields(base, metadata__uid=f"uid-{name}", status__phase="Pending")
 
 
-def both(on: Scene, pods: list[Pod]) -> Plan:
-    """What the oracle says, and the fast engine must say, too."""
-    plan, fast = oracle.solve(on, pods), solving.solve(on, pods)
+def solve_with_both(state: ClusterState, pods: list[Pod]) -> SchedulingResult:
+    """Solve with both implementations, and check that they agree."""
+    plan, fast = oracle.solve(state, pods), solving.solve(state, pods)
     assert fast.placements == plan.placements
-    assert dict(fast.refused) == dict(plan.refused)
+    assert dict(fast.unschedulable) == dict(plan.unschedulable)
     assert fast.machines == plan.machines
     return fast
 
 
-def scene(*objects: Any, types: tuple[InstanceType, ...] = (instance_type(),)) -> Scene:
-    return scene_of(view_of(*objects), types)
+def build_state(
+    *objects: Any, types: tuple[InstanceType, ...] = (instance_type(),)
+) -> ClusterState:
+    return build_cluster_state(make_view(*objects), types)
 
 
-def there(**allocatable: str) -> Any:
+def node_with(**allocatable: str) -> Any:
     return node("a", allocatable={"cpu": "4", "memory": "8Gi", "pods": "10", **allocatable})
 
 
 @pytest.mark.parametrize("amount", HUGE)
 @pytest.mark.parametrize("resource", ["cpu", "memory", GPU])
-def test_a_huge_request_fits_nowhere_and_hinders_nobody(resource: str, amount: str) -> None:
+def test_huge_request_is_unschedulable_and_affects_no_other_pod(resource: str, amount: str) -> None:
     pods = [pending("huge", **{resource: amount}), pending("usual"), pending("again", memory="1Gi")]
-    plan = both(scene(there(), provisioner()), pods)
+    plan = solve_with_both(build_state(node_with(), provisioner()), pods)
 
-    assert {name for _, name in plan.refused} == {"huge"}
+    assert {name for _, name in plan.unschedulable} == {"huge"}
     assert {name for _, name in plan.placements} == {"usual", "again"}
 
 
 @pytest.mark.parametrize("amount", HUGE)
-def test_a_huge_node_takes_what_can_be_counted(amount: str) -> None:
-    on = scene(there(cpu=amount, memory=amount), provisioner())
+def test_huge_node_fits_representable_requests(amount: str) -> None:
+    state = build_state(node_with(cpu=amount, memory=amount), provisioner())
     pods = [pending(f"p{number}", cpu="1000000", memory="1Ei") for number in range(3)]
-    plan = both(on, [*pods, pending("huge", cpu=amount)])
+    plan = solve_with_both(state, [*pods, pending("huge", cpu=amount)])
 
     assert len(plan.placements) == 3
-    assert {name for _, name in plan.refused} == {"huge"}
+    assert {name for _, name in plan.unschedulable} == {"huge"}
 
 
 @pytest.mark.parametrize("amount", [*HUGE, "4Ei"])
 def test_sums_do_not_wrap_around(amount: str) -> None:
-    """Each of the pods there has as much as can be counted: what is left is less than nothing."""
-    running = [asking(builders.pod(f"r{number}", on="a"), cpu=amount) for number in range(4)]
-    plan = both(scene(there(), *running), [pending("usual")])
+    """Each bound pod has the maximum amount, so the free capacity is negative."""
+    running = [with_requests(builders.pod(f"r{number}", on="a"), cpu=amount) for number in range(4)]
+    plan = solve_with_both(build_state(node_with(), *running), [pending("usual")])
 
     assert not plan.placements
 
 
 @pytest.mark.parametrize("amount", ["-1", "-1e30", "-9Ei", "-0"])
 @pytest.mark.parametrize("resource", ["cpu", "memory", "pods", GPU])
-def test_less_than_nothing_takes_nobody(resource: str, amount: str) -> None:
-    plan = both(scene(there(**{resource: amount}), provisioner()), [pending("usual")])
+def test_negative_allocatable_fits_no_pod(resource: str, amount: str) -> None:
+    plan = solve_with_both(
+        build_state(node_with(**{resource: amount}), provisioner()), [pending("usual")]
+    )
     is_enough = amount == "-0" and resource in {"memory", GPU}
 
     assert bool(plan.machines) is not is_enough
 
 
 @pytest.mark.parametrize("amount", [2**62 - 1, 2**62, 2**63, 10**30])
-def test_huge_types_are_types(amount: int) -> None:
-    """A cloud says whole numbers, of any size."""
+def test_huge_instance_types_are_usable(amount: int) -> None:
+    """A cloud may report integers of any size."""
     huge = instance_type("m.huge", cpu=8)
     vast = InstanceType(
         name=huge.name,
@@ -99,31 +110,32 @@ def test_huge_types_are_types(amount: int) -> None:
     )
     limited = with_spec(provisioner(), limits={"memory": "3Ei", "cpu": "100"})
     pods = [pending(f"p{number}", memory="1Ei") for number in range(2)]
-    unlimited = both(scene(provisioner(), types=(vast, instance_type())), pods)
-    plan = both(scene(limited, types=(vast, instance_type())), pods)
+    unlimited = solve_with_both(build_state(provisioner(), types=(vast, instance_type())), pods)
+    plan = solve_with_both(build_state(limited, types=(vast, instance_type())), pods)
 
     assert len(unlimited.placements) == 2
     assert not plan.placements
 
 
 @pytest.mark.parametrize("amount", HUGE)
-def test_daemons_and_limits_may_be_huge(amount: str) -> None:
-    large = daemon_set("agent", spec_of({"cpu": amount, "memory": amount}))
+def test_huge_daemon_overhead_and_limits(amount: str) -> None:
+    large = daemon_set("agent", make_pod_spec({"cpu": amount, "memory": amount}))
     limited = with_spec(provisioner(), limits={"cpu": amount, GPU: f"-{amount}"})
-    plan = both(scene(there(), machine("m-a"), large, limited), [pending("usual")])
+    plan = solve_with_both(
+        build_state(node_with(), machine("m-a"), large, limited), [pending("usual")]
+    )
 
-    assert {name for _, name in plan.refused} == {"usual"}
+    assert {name for _, name in plan.unschedulable} == {"usual"}
 
 
 @pytest.mark.parametrize("amount", HUGE)
-def test_a_node_may_be_taken_away_from_a_huge_cluster(amount: str) -> None:
-    """And put back: the rows are what they were."""
-    nodes = [there(cpu=amount), changed(there(cpu=amount), metadata__name="b")]
-    running = [asking(builders.pod(f"r{number}", on="a"), cpu="1000") for number in range(2)]
-    asked = WhatIf(scene(*nodes, *running))
-    plans = [asked.without(["a"])]
-    asked.follow(asked.scene)  # It keeps the rows, and forgets what it has answered.
-    plans.append(asked.without(["a"]))
+def test_node_removal_is_undone_with_huge_amounts(amount: str) -> None:
+    nodes = [node_with(cpu=amount), replace_fields(node_with(cpu=amount), metadata__name="b")]
+    running = [with_requests(builders.pod(f"r{number}", on="a"), cpu="1000") for number in range(2)]
+    simulator = RemovalSimulator(build_state(*nodes, *running))
+    plans = [simulator.simulate_removal(["a"])]
+    simulator.update(simulator.state)  # Keeps the arrays and drops the cached results.
+    plans.append(simulator.simulate_removal(["a"]))
 
     assert plans[0] is not plans[1]
     assert plans[0].placements == plans[1].placements

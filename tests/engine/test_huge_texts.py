@@ -1,4 +1,4 @@
-"""However much a pod asks for, what is said of it stays a sentence."""
+"""Failure messages stay short for arbitrarily large pod specs."""
 
 from __future__ import annotations
 
@@ -6,9 +6,17 @@ from typing import Any
 
 import pytest
 
-from tests.engine.scenes import ZONES, instance_type, place, pod, scene, solve, template
+from tests.engine.scenes import (
+    ZONES,
+    instance_type,
+    make_state,
+    make_state_node,
+    pod,
+    solve,
+    template,
+)
 from unmoor.model import names
-from unmoor.model.wording import JOINED_CHARS_MAX
+from unmoor.model.wording import MAX_JOINED_CHARS
 
 MANY = [f"value-{number:05}" for number in range(10_000)]
 TYPES = (instance_type("t", cpu=4),)
@@ -19,10 +27,10 @@ def required(*terms: Any) -> Any:
     return {"nodeAffinity": {must: {"nodeSelectorTerms": list(terms)}}}
 
 
-def expressions(*those: tuple[str, str, list[str]]) -> Any:
+def expressions(*items: tuple[str, str, list[str]]) -> Any:
     return {
         "matchExpressions": [
-            {"key": key, "operator": operator, "values": values} for key, operator, values in those
+            {"key": key, "operator": operator, "values": values} for key, operator, values in items
         ]
     }
 
@@ -32,23 +40,23 @@ HUGE: dict[str, Any] = {
     "zones": {"affinity": required(expressions((names.ZONE, "In", MANY)))},
     "a bound": {"affinity": required(expressions(("rack", "Gt", MANY)))},
     "expressions": {
-        "affinity": required(expressions(*((one, "In", MANY[:20]) for one in MANY[:200])))
+        "affinity": required(expressions(*((value, "In", MANY[:20]) for value in MANY[:200])))
     },
-    "terms": {"affinity": required(*(expressions(("rack", "In", [one])) for one in MANY[:60]))},
+    "terms": {"affinity": required(*(expressions(("rack", "In", [value])) for value in MANY[:60]))},
     "one value": {"affinity": required(expressions((names.ZONE, "In", ["x" * 1_000_000])))},
-    "resources": {"requests": {f"example.com/{one}": "1" for one in MANY[:2000]}},
+    "resources": {"requests": {f"example.com/{value}": "1" for value in MANY[:2000]}},
     "a claim": {
         "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "x" * 1_000_000}}]
     },
 }
 
 
-@pytest.mark.parametrize("what", HUGE)
-def test_a_refusal_says_the_first_and_counts_the_others(what: str) -> None:
-    pods = [pod("p", **HUGE[what])]
+@pytest.mark.parametrize("case", HUGE)
+def test_failure_message_is_truncated(case: str) -> None:
+    pods = [pod("p", **HUGE[case])]
 
-    for on in (scene(template(types=TYPES)), scene(place("n", ZONES[0]))):
-        (refusals,) = solve(on, pods).refused.values()
-        longest = max(len(str(one)) for one in refusals)
+    for state in (make_state(template(types=TYPES)), make_state(make_state_node("n", ZONES[0]))):
+        (failures,) = solve(state, pods).unschedulable.values()
+        longest = max(len(str(failure)) for failure in failures)
 
-        assert longest <= 3 * JOINED_CHARS_MAX
+        assert longest <= 3 * MAX_JOINED_CHARS

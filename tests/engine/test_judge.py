@@ -3,9 +3,9 @@ from collections.abc import Iterable, Mapping
 import pytest
 
 from unmoor.engine import judge, requests
-from unmoor.engine.places import Sources, made_of
+from unmoor.engine.places import NodeSources, build_state_node
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.sites import Standing
+from unmoor.engine.sites import ExistingNode
 from unmoor.model.base import ObjectMeta
 from unmoor.model.node import Node, NodeSpec, NodeStatus
 from unmoor.model.node_selector import NodeSelector, NodeSelectorTerm
@@ -19,7 +19,7 @@ from unmoor.model.taint import Taint, Toleration
 CORDON = Taint(key="node.kubernetes.io/unschedulable", effect="NoSchedule")
 DEDICATED = Taint(key="dedicated", value="db", effect="NoSchedule")
 ROTTEN = Taint(key="rotten", effect="NoExecute")
-RATHER_NOT = Taint(key="old", effect="PreferNoSchedule")
+SOFT_TAINT = Taint(key="old", effect="PreferNoSchedule")
 ANY_TAINT = Toleration(operator="Exists")
 
 
@@ -47,12 +47,14 @@ def pod(spec: PodSpec = PodSpec(containers=(container("1"),)), phase: str = "Run
     return Pod(metadata=ObjectMeta(name="p"), spec=spec, status=PodStatus(phase=phase))
 
 
-def free_on(on: Node, there: Iterable[Pod]) -> Mapping[str, int]:
-    place = made_of(Sources(node=on, machine=None, pods=tuple(there)), ()).place
-    return Standing(place, View.of()).free
+def free_on(target: Node, existing: Iterable[Pod]) -> Mapping[str, int]:
+    state_node = build_state_node(
+        NodeSources(node=target, machine=None, pods=tuple(existing)), ()
+    ).state_node
+    return ExistingNode(state_node, View.from_objects()).free
 
 
-def wants(*terms: tuple[tuple[str, str, tuple[str, ...]], ...]) -> PodSpec:
+def with_node_affinity(*terms: tuple[tuple[str, str, tuple[str, ...]], ...]) -> PodSpec:
     selector = NodeSelector(
         node_selector_terms=tuple(
             NodeSelectorTerm(
@@ -67,15 +69,15 @@ def wants(*terms: tuple[tuple[str, str, tuple[str, ...]], ...]) -> PodSpec:
     return PodSpec(affinity=Affinity(node_affinity=NodeAffinity(required=selector)))
 
 
-def refused(spec: PodSpec, on: Node, *there: Pod) -> list[tuple[Constraint, str]]:
-    asked = requests.requests_of(pod(spec))
-    found = judge.placement_refusals(pod(spec), on)
-    found += judge.room_refusals(asked, free_on(on, there))
-    return [(one.constraint, one.subject) for one in found]
+def run_filters(spec: PodSpec, target: Node, *existing: Pod) -> list[tuple[Constraint, str]]:
+    amounts = requests.pod_requests(pod(spec))
+    failures = judge.filter_daemon_pod(pod(spec), target)
+    failures += judge.filter_resources(amounts, free_on(target, existing))
+    return [(failure.constraint, failure.subject) for failure in failures]
 
 
 @pytest.mark.parametrize(
-    ("spec", "on", "expected"),
+    ("spec", "target", "expected"),
     [
         pytest.param(PodSpec(), node(), [], id="an open node takes anybody"),
         pytest.param(
@@ -101,7 +103,7 @@ def refused(spec: PodSpec, on: Node, *there: Pod) -> list[tuple[Constraint, str]
         ),
         pytest.param(
             PodSpec(),
-            node(taints=(DEDICATED, RATHER_NOT, ROTTEN)),
+            node(taints=(DEDICATED, SOFT_TAINT, ROTTEN)),
             [(Constraint.TAINT, "dedicated:NoSchedule"), (Constraint.TAINT, "rotten:NoExecute")],
             id="every hard taint is named, a preference is none",
         ),
@@ -113,20 +115,22 @@ def refused(spec: PodSpec, on: Node, *there: Pod) -> list[tuple[Constraint, str]
             id="selector disagrees twice",
         ),
         pytest.param(
-            wants((("disk", "In", ("hdd",)),), (("cores", "Gt", ("3",)),)),
+            with_node_affinity((("disk", "In", ("hdd",)),), (("cores", "Gt", ("3",)),)),
             node(),
             [],
             id="one term of the affinity is enough",
         ),
         pytest.param(
-            wants((("disk", "In", ("ssd",)), ("cores", "Gt", ("4",)))),
+            with_node_affinity((("disk", "In", ("ssd",)), ("cores", "Gt", ("4",)))),
             node(),
             [(Constraint.NODE_AFFINITY, "a")],
             id="all expressions of a term must hold",
         ),
-        pytest.param(wants(), node(), [(Constraint.NODE_AFFINITY, "a")], id="no term, no node"),
         pytest.param(
-            wants((("disk", "Sounds", ("good",)),)),
+            with_node_affinity(), node(), [(Constraint.NODE_AFFINITY, "a")], id="no term, no node"
+        ),
+        pytest.param(
+            with_node_affinity((("disk", "Sounds", ("good",)),)),
             node(),
             [(Constraint.NODE_AFFINITY, "a")],
             id="an affinity that means nothing",
@@ -143,20 +147,20 @@ def refused(spec: PodSpec, on: Node, *there: Pod) -> list[tuple[Constraint, str]
         ),
     ],
 )
-def test_refusals(spec: PodSpec, on: Node, expected: list[tuple[Constraint, str]]) -> None:
-    assert refused(spec, on) == expected
+def test_node_filters(spec: PodSpec, target: Node, expected: list[tuple[Constraint, str]]) -> None:
+    assert run_filters(spec, target) == expected
 
 
-def test_a_refusal_says_by_how_much() -> None:
-    there = pod(PodSpec(containers=(container("3"),)))
-    free = free_on(node(), [there])
+def test_resource_failure_reports_shortfall() -> None:
+    existing = pod(PodSpec(containers=(container("3"),)))
+    free = free_on(node(), [existing])
 
-    asked = requests.requests_of(pod(PodSpec(containers=(container("1500m"),))))
+    amounts = requests.pod_requests(pod(PodSpec(containers=(container("1500m"),))))
 
-    (refusal,) = judge.room_refusals(asked, free)
+    (failure,) = judge.filter_resources(amounts, free)
 
-    assert refusal.short == 500
-    assert str(refusal) == "resources: cpu: 500m short"
+    assert failure.shortfall == 500
+    assert str(failure) == "resources: cpu: 500m short"
 
 
 @pytest.mark.parametrize(
@@ -217,7 +221,7 @@ def test_a_refusal_says_by_how_much() -> None:
     ],
 )
 def test_requests(spec: PodSpec, cpu_milli: int) -> None:
-    assert requests.requests_of(pod(spec)) == {"cpu": cpu_milli, "pods": 1}
+    assert requests.pod_requests(pod(spec)) == {"cpu": cpu_milli, "pods": 1}
 
 
 @pytest.mark.parametrize(
@@ -229,18 +233,18 @@ def test_requests(spec: PodSpec, cpu_milli: int) -> None:
         PodSpec(resources=ResourceRequirements(requests={"cpu": "-1"})),
     ],
 )
-def test_nobody_makes_room_for_others_by_asking_for_less_than_nothing(spec: PodSpec) -> None:
+def test_negative_requests_are_rejected(spec: PodSpec) -> None:
     with pytest.raises(QuantityError, match=r"'-\w+' .* resource cpu; ask for 0 or more"):
-        requests.requests_of(pod(spec))
+        requests.pod_requests(pod(spec))
 
 
-def test_finished_pods_hold_nothing() -> None:
+def test_terminal_pods_use_no_resources() -> None:
     done = pod(PodSpec(containers=(container("3"),)), phase="Succeeded")
 
     assert free_on(node(), [done])["cpu"] == 4000
 
 
-def test_a_daemon_asks_only_for_what_room_cannot_change() -> None:
+def test_daemon_filter_ignores_resources() -> None:
     large = pod(PodSpec(containers=(container("64"),)))
 
-    assert judge.placement_refusals(large, node()) == ()
+    assert judge.filter_daemon_pod(large, node()) == ()

@@ -1,7 +1,6 @@
-"""Every kind of constraint is one that random scenes have, and that facts are told about.
+"""Every constraint kind occurs in the random states and in the conformance cases.
 
-So whoever adds one and forgets the facts, of which random scenes are drawn, hears of it here, and
-the fast engine is held to the oracle with it.
+A new kind without conformance cases fails here, since random states are drawn from those.
 """
 
 from __future__ import annotations
@@ -11,107 +10,118 @@ from collections.abc import Callable, Iterator
 from random import Random
 
 from tests.engine import census
-from tests.engine.crowds import Dice, some_pods, some_promises, some_scene
-from tests.engine.test_facts import view_of
+from tests.engine.crowds import ByteChooser, random_pods, random_state, with_random_nominations
+from tests.engine.test_facts import case_view
 from tests.facts import reading
-from tests.facts.table import FACTS
+from tests.facts.table import CASES
 from unmoor.engine import judge, oracle
-from unmoor.engine.held import KINDS, Held, collisions
-from unmoor.engine.oracle import Run
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.scene import Scene
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.held import RESOURCE_GETTERS, ExclusiveResource, find_conflicts
+from unmoor.engine.oracle import ReferenceScheduler
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.scene import ClusterState
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model.pod import Pod
 
-SCENES_MAX = 400
-LEAST = 4
-"""Each kind is in so many of them at least: enough that `make thorough` has it many times."""
-OF_MACHINES = {
+STATE_COUNT = 400
+MIN_OCCURRENCES = 4
+"""Enough that `make thorough` sees each kind many times."""
+MACHINE_ONLY = {
     Constraint.REQUIREMENTS,
     Constraint.INSTANCE_TYPE,
     Constraint.LIMITS,
     Constraint.PROVISIONER,
     Constraint.ON_HOLD,
 }
-"""Those that no node knows, so that there is no fact about them."""
-OF_PODS = {Constraint.DEVICE, Constraint.GATE}
-"""Those for which no node is asked."""
-OF_OURS = {Constraint.INVALID}
-"""What the API server would not have let in, or is too much for us alone."""
+"""No node fails these, so they have no conformance case."""
+POD_ONLY = {Constraint.DEVICE, Constraint.GATE}
+"""These fail before any node is filtered."""
+ENGINE_ONLY = {Constraint.INVALID}
+"""Input that the API server rejects, or that exceeds the engine's own limits."""
 
 
-def scenes() -> Iterator[tuple[Scene, list[Pod]]]:
-    for seed in range(SCENES_MAX):
-        dice = Dice(Random(seed).randbytes(400))
-        scene, pods = some_scene(dice), some_pods(dice)
-        yield some_promises(dice, scene, pods), pods
+def random_states() -> Iterator[tuple[ClusterState, list[Pod]]]:
+    for seed in range(STATE_COUNT):
+        rng = ByteChooser(Random(seed).randbytes(400))
+        state, pods = random_state(rng), random_pods(rng)
+        yield with_random_nominations(rng, state, pods), pods
 
 
-def refusals_at(scene: Scene, pod: Pod) -> Iterator[Refusal]:
-    """All that speaks against a pod anywhere, on nodes that have only what they had."""
-    run = Run(scene)
-    wish = run.wish(pod, 0)
-    company = run.company(wish)
-    yield from judge.own_refusals(wish)
-    for site in run.standing:
-        yield from oracle.standing_refusals(wish, company, site)
+def all_failures(state: ClusterState, pod: Pod) -> Iterator[FilterFailure]:
+    """Yield the pod's failures on every node of the initial state."""
+    scheduler = ReferenceScheduler(state)
+    pod_info = scheduler.get_pod_info(pod, 0)
+    topology = scheduler.get_topology(pod_info)
+    yield from judge.prefilter_pod(pod_info)
+    for node_info in scheduler.existing:
+        yield from oracle.filter_existing_node(pod_info, topology, node_info)
 
 
-def test_random_scenes_have_every_kind_often_enough() -> None:
-    met = Counter[str]()
+def test_random_states_cover_every_kind() -> None:
+    seen = Counter[str]()
 
-    for scene, pods in scenes():
-        kinds = census.kinds_in(scene, pods, oracle.solve(scene, pods))
-        kinds |= {one.constraint.value for pod in pods for one in refusals_at(scene, pod)}
-        met.update(kinds)
+    for state, pods in random_states():
+        kinds = census.kinds_in(state, pods, oracle.solve(state, pods))
+        kinds |= {failure.constraint.value for pod in pods for failure in all_failures(state, pod)}
+        seen.update(kinds)
 
-    assert census.rare(met, LEAST) == {}
-
-
-def test_a_kind_that_no_scene_has_is_told() -> None:
-    met = dict.fromkeys(census.KINDS, LEAST) | {"volumes.ephemeral": LEAST - 1}
-
-    assert census.rare(met, LEAST) == {"volumes.ephemeral": LEAST - 1}
+    assert census.find_rare(seen, MIN_OCCURRENCES) == {}
 
 
-def test_random_scenes_break_every_rule_of_nodes_and_collide_over_everything_held() -> None:
-    rules, kinds = set(judge.NODE_RULES), set(KINDS)
+def test_rare_kind_is_reported() -> None:
+    seen = dict.fromkeys(census.KINDS, MIN_OCCURRENCES) | {"volumes.ephemeral": MIN_OCCURRENCES - 1}
 
-    for scene, pods in scenes():
-        run = Run(scene)
-        for wish in (run.wish(pod, 0) for pod in pods):
-            for place in scene.places:
-                rules -= {rule for rule in rules if tuple(rule.refusals(wish, place))}
-                kinds -= {kind for kind in kinds if _collide(kind, wish.pod, place.pods)}
-        if not rules and not kinds:
+    assert census.find_rare(seen, MIN_OCCURRENCES) == {"volumes.ephemeral": MIN_OCCURRENCES - 1}
+
+
+def test_random_states_fail_every_node_filter_and_exclusive_resource() -> None:
+    node_filters, kinds = set(judge.NODE_FILTERS), set(RESOURCE_GETTERS)
+
+    for state, pods in random_states():
+        scheduler = ReferenceScheduler(state)
+        for pod_info in (scheduler.get_pod_info(pod, 0) for pod in pods):
+            for state_node in state.nodes:
+                node_filters -= {
+                    node_filter
+                    for node_filter in node_filters
+                    if tuple(node_filter.check(pod_info, state_node))
+                }
+                kinds -= {
+                    kind for kind in kinds if _has_conflict(kind, pod_info.pod, state_node.pods)
+                }
+        if not node_filters and not kinds:
             break
 
-    assert (rules, kinds) == (set(), set())
+    assert (node_filters, kinds) == (set(), set())
 
 
-def _collide(kind: Callable[[Pod], tuple[Held, ...]], pod: Pod, others: tuple[Pod, ...]) -> bool:
-    return bool(collisions(kind(pod), [one for other in others for one in kind(other)]))
+def _has_conflict(
+    kind: Callable[[Pod], tuple[ExclusiveResource, ...]], pod: Pod, others: tuple[Pod, ...]
+) -> bool:
+    return bool(
+        find_conflicts(kind(pod), [resource for other in others for resource in kind(other)])
+    )
 
 
-def test_there_are_facts_about_every_kind() -> None:
-    found = {one.constraint for name in FACTS for one in _refusals_of_fact(name)}
+def test_conformance_cases_cover_every_constraint() -> None:
+    result = {failure.constraint for name in CASES for failure in _case_failures(name)}
 
-    assert found == set(Constraint) - OF_MACHINES - OF_OURS
+    assert result == set(Constraint) - MACHINE_ONLY - ENGINE_ONLY
 
 
-def test_the_words_of_every_kind_are_those_of_a_fact() -> None:
-    told = {
-        one.constraint
-        for name in FACTS
-        for one in _refusals_of_fact(name)
-        if (because := FACTS[name]().because) and because in one.constraint.said
+def test_scheduler_messages_match_conformance_cases() -> None:
+    matched = {
+        failure.constraint
+        for name in CASES
+        for failure in _case_failures(name)
+        if (expected_message := CASES[name]().message)
+        and expected_message in failure.constraint.scheduler_message
     }
-    by_nodes = set(Constraint) - OF_MACHINES - OF_OURS - OF_PODS
+    by_nodes = set(Constraint) - MACHINE_ONLY - ENGINE_ONLY - POD_ONLY
 
-    assert told == by_nodes - {Constraint.RESOURCES}
+    assert matched == by_nodes - {Constraint.RESOURCES}
 
 
-def _refusals_of_fact(name: str) -> Iterator[Refusal]:
-    fact = FACTS[name]()
-    scene = scene_of(view_of(fact), ())
-    yield from refusals_at(scene, reading.read_pod(fact.pod))
+def _case_failures(name: str) -> Iterator[FilterFailure]:
+    case = CASES[name]()
+    state = build_cluster_state(case_view(case), ())
+    yield from all_failures(state, reading.read_pod(case.pod))

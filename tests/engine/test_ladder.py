@@ -1,4 +1,4 @@
-"""The price of the first type that has room is the one that trying them in turn finds."""
+"""A price list lookup equals a linear scan."""
 
 from __future__ import annotations
 
@@ -8,29 +8,29 @@ from random import Random
 import numpy as np
 import pytest
 
-from unmoor.engine.bulk.prices import Ladder
+from unmoor.engine.bulk.prices import PriceList
 
 
-def tried_in_turn(rooms: list[list[int]], costs: list[float], row: list[int]) -> float:
-    for room, cost in zip(rooms, costs, strict=True):
-        if all(has >= asked for has, asked in zip(room, row, strict=True)):
+def linear_scan(allocatable: list[list[int]], costs: list[float], row: list[int]) -> float:
+    for capacity, cost in zip(allocatable, costs, strict=True):
+        if all(available >= requested for available, requested in zip(capacity, row, strict=True)):
             return cost
     return inf
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_types_that_are_dearer_and_smaller_are_no_obstacle(seed: int) -> None:
-    dice = Random(seed)
-    rooms = [[dice.randint(0, 9) for _ in range(3)] for _ in range(dice.randint(1, 12))]
-    costs = sorted(float(dice.randint(1, 9)) for _ in rooms)
-    rows = [[dice.randint(0, 10) for _ in range(3)] for _ in range(50)]
+def test_lookup_handles_smaller_more_expensive_types(seed: int) -> None:
+    rng = Random(seed)
+    allocatable = [[rng.randint(0, 9) for _ in range(3)] for _ in range(rng.randint(1, 12))]
+    costs = sorted(float(rng.randint(1, 9)) for _ in allocatable)
+    rows = [[rng.randint(0, 10) for _ in range(3)] for _ in range(50)]
 
-    found = Ladder(np.array(rooms), np.array(costs)).costs_of(np.array(rows))
+    result = PriceList(np.array(allocatable), np.array(costs)).lookup(np.array(rows))
 
-    assert found.tolist() == [tried_in_turn(rooms, costs, row) for row in rows]
+    assert result.tolist() == [linear_scan(allocatable, costs, row) for row in rows]
 
 
-def test_without_types_there_is_no_price() -> None:
-    ladder = Ladder(np.zeros((0, 3), dtype=np.int64), np.zeros(0))
+def test_empty_list_has_infinite_price() -> None:
+    price_list = PriceList(np.zeros((0, 3), dtype=np.int64), np.zeros(0))
 
-    assert ladder.costs_of(np.array([[1, 1, 1], [0, 0, 0]])).tolist() == [inf, inf]
+    assert price_list.lookup(np.array([[1, 1, 1], [0, 0, 0]])).tolist() == [inf, inf]

@@ -1,11 +1,11 @@
-"""Limits: up to them is allowed, beyond is not; limits that mean nothing allow nothing."""
+"""Provisioner limits may be reached but not exceeded; invalid limits allow nothing."""
 
 from typing import Any
 
 import msgspec
 import pytest
 
-from unmoor.engine.limits import Left, left_by
+from unmoor.engine.limits import RemainingLimits, compute_remaining
 from unmoor.engine.refusal import Constraint
 from unmoor.model import resources
 from unmoor.model.provisioner import Provisioner
@@ -14,21 +14,21 @@ from unmoor.model.resources import Quantities
 MACHINE = {"cpu": "4", "memory": "16Gi", "pods": "110"}
 
 
-def left(limits: Any, **used: str) -> Left:
+def remaining_after(limits: Any, **used: str) -> RemainingLimits:
     raw = {"metadata": {"name": "default"}, "spec": {"limits": limits}}
     used_up = {name.replace("_", "-"): value for name, value in used.items()}
-    return left_by(msgspec.convert(raw, Provisioner), resources.parse_resources(used_up))
+    return compute_remaining(msgspec.convert(raw, Provisioner), resources.parse_resources(used_up))
 
 
-def refused(found: Left, capacity: Quantities = MACHINE) -> list[tuple[str, int]]:
-    """Which limits refuse, and by how much; nothing else may."""
-    reasons = found.refusals(resources.parse_resources(capacity))
-    assert {one.constraint for one in reasons} <= {Constraint.LIMITS}
-    return [(one.subject, one.short) for one in reasons]
+def exceeded(remaining: RemainingLimits, capacity: Quantities = MACHINE) -> list[tuple[str, int]]:
+    """Return the exceeded limits with their shortfalls; no other constraint may fail."""
+    reasons = remaining.check(resources.parse_resources(capacity))
+    assert {failure.constraint for failure in reasons} <= {Constraint.LIMITS}
+    return [(failure.subject, failure.shortfall) for failure in reasons]
 
 
 @pytest.mark.parametrize(
-    ("used", "short"),
+    ("used", "expected"),
     [
         pytest.param("15", [], id="below"),
         pytest.param("16", [], id="equal"),
@@ -36,77 +36,79 @@ def refused(found: Left, capacity: Quantities = MACHINE) -> list[tuple[str, int]
         pytest.param("17", [("cpu", 1000)], id="far above"),
     ],
 )
-def test_t371_up_to_the_limit_is_allowed_beyond_is_not(used: str, short: Any) -> None:
-    assert refused(left({"resources": {"cpu": "20"}}, cpu=used)) == short
+def test_t371_limit_may_be_reached_but_not_exceeded(used: str, expected: Any) -> None:
+    assert exceeded(remaining_after({"resources": {"cpu": "20"}}, cpu=used)) == expected
 
 
 @pytest.mark.parametrize("limits", [None, {}, {"resources": {}}], ids=["absent", "none", "empty"])
 def test_without_limits_everything_is_allowed(limits: Any) -> None:
-    found = left(limits, cpu="100000")
+    remaining = remaining_after(limits, cpu="100000")
 
-    assert (found.amounts, found.problem, refused(found)) == ({}, "", [])
+    assert (remaining.amounts, remaining.problem, exceeded(remaining)) == ({}, "", [])
 
 
-def test_a_limit_on_any_resource_holds_and_no_other() -> None:
-    found = left({"resources": {"nvidia.com/gpu": 2, "memory": "20Gi"}}, cpu="100000")
+def test_limit_applies_only_to_its_resource() -> None:
+    remaining = remaining_after(
+        {"resources": {"nvidia.com/gpu": 2, "memory": "20Gi"}}, cpu="100000"
+    )
 
-    assert refused(found, {**MACHINE, "nvidia.com/gpu": 2}) == []
-    assert refused(found, {**MACHINE, "nvidia.com/gpu": 3}) == [("nvidia.com/gpu", 1)]
-    assert refused(found, {"nvidia.com/gpu": 4, "memory": "21Gi"}) == [
+    assert exceeded(remaining, {**MACHINE, "nvidia.com/gpu": 2}) == []
+    assert exceeded(remaining, {**MACHINE, "nvidia.com/gpu": 3}) == [("nvidia.com/gpu", 1)]
+    assert exceeded(remaining, {"nvidia.com/gpu": 4, "memory": "21Gi"}) == [
         ("memory", 2**30),
         ("nvidia.com/gpu", 2),
     ]
 
 
-def test_a_limit_of_zero_allows_only_what_has_nothing_of_it() -> None:
-    assert refused(left({"resources": {"cpu": 0}})) == [("cpu", 4000)]
-    assert refused(left({"resources": {"nvidia.com/gpu": "0"}})) == []
+def test_zero_limit_allows_only_machines_without_the_resource() -> None:
+    assert exceeded(remaining_after({"resources": {"cpu": 0}})) == [("cpu", 4000)]
+    assert exceeded(remaining_after({"resources": {"nvidia.com/gpu": "0"}})) == []
 
 
-def test_once_exceeded_a_limit_allows_nothing_more() -> None:
-    found = left({"resources": {"nvidia.com/gpu": 1}}, **{"nvidia.com/gpu": "3"})
+def test_exceeded_limit_blocks_all_machines() -> None:
+    remaining = remaining_after({"resources": {"nvidia.com/gpu": 1}}, **{"nvidia.com/gpu": "3"})
 
-    assert found.amounts == {"nvidia.com/gpu": -2}
-    assert refused(found) == [("nvidia.com/gpu", 2)]
-    assert "may have 1 (spec.limits.resources), 3 already in use" in found.refusals({})[0].missing
+    assert remaining.amounts == {"nvidia.com/gpu": -2}
+    assert exceeded(remaining) == [("nvidia.com/gpu", 2)]
+    assert "may have 1 (spec.limits.resources), 3 already in use" in remaining.check({})[0].message
 
 
-def test_a_refusal_says_what_is_missing_and_where() -> None:
-    found = left({"resources": {"memory": "20Gi"}}, memory="10Gi")
-    (reason,) = found.refusals(resources.parse_resources(MACHINE))
+def test_failure_names_amounts_and_provisioner() -> None:
+    remaining = remaining_after({"resources": {"memory": "20Gi"}}, memory="10Gi")
+    (reason,) = remaining.check(resources.parse_resources(MACHINE))
 
     assert str(reason) == (
         "limits: memory: provisioner default may have 20Gi (spec.limits.resources), 10Gi in use, "
         "this machine 16Gi"
     )
-    assert reason.where == "default"
+    assert reason.destination == "default"
 
 
 @pytest.mark.parametrize(
-    ("used", "said"), [("10Gi", "10Gi in use"), ("21Gi", "21Gi already in use")]
+    ("used", "message"), [("10Gi", "10Gi in use"), ("21Gi", "21Gi already in use")]
 )
-def test_what_is_on_order_is_said_to_count_as_the_largest(used: str, said: str) -> None:
-    found = left({"resources": {"memory": "20Gi"}}, memory=used)
-    ordered = msgspec.structs.replace(found, is_on_order=True)
-    (reason,) = ordered.refusals(resources.parse_resources(MACHINE))
+def test_failure_explains_in_flight_accounting(used: str, message: str) -> None:
+    remaining = remaining_after({"resources": {"memory": "20Gi"}}, memory=used)
+    with_in_flight = msgspec.structs.replace(remaining, has_in_flight=True)
+    (reason,) = with_in_flight.check(resources.parse_resources(MACHINE))
 
-    why = "until it is launched, a machine counts as the largest that it may become"
-    assert f"{said} or on order ({why})" in str(reason)
+    note = "until it is launched, a machine counts as the largest that it may become"
+    assert f"{message} or on order ({note})" in str(reason)
 
 
 @pytest.mark.parametrize("value", ["lots", "", "-1", -1, "1e30", "x" * 10_000])
-def test_limits_that_mean_nothing_allow_nothing_and_say_so(value: Any) -> None:
-    found = left({"resources": {"cpu": value, "memory": "1Ti"}})
-    (reason,) = found.refusals({})
+def test_invalid_limits_allow_nothing(value: Any) -> None:
+    remaining = remaining_after({"resources": {"cpu": value, "memory": "1Ti"}})
+    (reason,) = remaining.check({})
 
-    assert found.problem.startswith("provisioner/default: spec.limits.resources.cpu")
-    assert (reason.constraint, reason.where) == (Constraint.PROVISIONER, "default")
-    assert reason.missing == found.problem
+    assert remaining.problem.startswith("provisioner/default: spec.limits.resources.cpu")
+    assert (reason.constraint, reason.destination) == (Constraint.PROVISIONER, "default")
+    assert reason.message == remaining.problem
 
 
-def test_absurd_amounts_stay_countable() -> None:
-    most = str(resources.AMOUNT_LIMIT - 1)
-    found = left({"resources": {"memory": most}}, memory=most)
+def test_huge_limits_do_not_overflow() -> None:
+    maximum = str(resources.MAX_AMOUNT - 1)
+    remaining = remaining_after({"resources": {"memory": maximum}}, memory=maximum)
 
-    assert found.amounts == {"memory": 0}
-    assert refused(found, {"memory": 1}) == [("memory", 1)]
+    assert remaining.amounts == {"memory": 0}
+    assert exceeded(remaining, {"memory": 1}) == [("memory", 1)]

@@ -1,4 +1,4 @@
-"""The oracle, a row for each constraint: what it lets through, what it refuses, and why."""
+"""The reference scheduler, with a case for each constraint."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tests.engine.scenes import (
     as_object,
     counts,
     instance_type,
-    place,
+    make_pods,
+    make_state,
+    make_state_node,
     pod,
     preferred,
     reasons,
     required,
-    scene,
     solve,
-    some,
     spread,
     template,
     term,
@@ -36,10 +36,10 @@ from unmoor.model.storage import (
 from unmoor.model.taint import Taint
 
 DEDICATED = Taint(key="dedicated", value="db", effect="NoSchedule")
-RATHER_NOT = Taint(key="old", effect="PreferNoSchedule")
+SOFT_TAINT = Taint(key="old", effect="PreferNoSchedule")
 
 
-def wants(*expressions: tuple[str, ...], preferred: bool = False) -> Any:
+def node_affinity(*expressions: tuple[str, ...], preferred: bool = False) -> Any:
     listed = [
         {"key": key, "operator": op, "values": list(values)} for key, op, *values in expressions
     ]
@@ -66,7 +66,7 @@ CLASS = as_object(
         ],
     },
 )
-AT_ONCE = as_object(
+IMMEDIATE = as_object(
     StorageClass, {"metadata": {"name": "at-once"}, "provisioner": "disks.example.com"}
 )
 SSD = {"labels": {"disk": "ssd"}}
@@ -101,7 +101,7 @@ def claim(name: str, **spec: Any) -> Any:
 
 STORAGE = (
     CLASS,
-    AT_ONCE,
+    IMMEDIATE,
     VOLUME,
     claim("bound", volumeName="v"),
     claim("waiting", storageClassName="fast"),
@@ -125,16 +125,16 @@ STORAGE = (
 
 def using(*claims: str) -> Any:
     return [
-        {"name": f"v{at}", "persistentVolumeClaim": {"claimName": one}}
-        for at, one in enumerate(claims)
+        {"name": f"v{index}", "persistentVolumeClaim": {"claimName": claim_name}}
+        for index, claim_name in enumerate(claims)
     ]
 
 
 BIG = pod("big", cpu="40")
-ONE_PLACE: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] = [
+SINGLE_NODE_CASES: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] = [
     ("an open node takes anybody", {}, {}, None),
     ("a cordon", {}, {"is_cordoned": True}, Constraint.UNSCHEDULABLE),
-    ("a deletion", {}, {"is_going": True}, Constraint.UNSCHEDULABLE),
+    ("a deletion", {}, {"is_marked_for_deletion": True}, Constraint.UNSCHEDULABLE),
     ("a taint", {}, {"taints": (DEDICATED,)}, Constraint.TAINT),
     (
         "a taint that it tolerates",
@@ -142,7 +142,7 @@ ONE_PLACE: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] =
         {"taints": (DEDICATED,)},
         None,
     ),
-    ("a soft taint gives way", {}, {"taints": (RATHER_NOT,)}, None),
+    ("a soft taint gives way", {}, {"taints": (SOFT_TAINT,)}, None),
     ("a selector", {"nodeSelector": {"disk": "ssd"}}, {}, Constraint.NODE_SELECTOR),
     (
         "a selector that agrees",
@@ -150,19 +150,29 @@ ONE_PLACE: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] =
         {"labels": {"disk": "ssd"}},
         None,
     ),
-    ("Exists", {"affinity": wants(("disk", "Exists"))}, {}, Constraint.NODE_AFFINITY),
-    ("DoesNotExist", {"affinity": wants(("disk", "DoesNotExist"))}, {}, None),
-    ("NotIn an absent label", {"affinity": wants(("disk", "NotIn", "ssd"))}, {}, None),
-    ("Gt", {"affinity": wants(("cores", "Gt", "3"))}, FOUR_CORES, None),
+    ("Exists", {"affinity": node_affinity(("disk", "Exists"))}, {}, Constraint.NODE_AFFINITY),
+    ("DoesNotExist", {"affinity": node_affinity(("disk", "DoesNotExist"))}, {}, None),
+    ("NotIn an absent label", {"affinity": node_affinity(("disk", "NotIn", "ssd"))}, {}, None),
+    ("Gt", {"affinity": node_affinity(("cores", "Gt", "3"))}, FOUR_CORES, None),
     (
         "Lt",
-        {"affinity": wants(("cores", "Lt", "4"))},
+        {"affinity": node_affinity(("cores", "Lt", "4"))},
         {"labels": {"cores": "4"}},
         Constraint.NODE_AFFINITY,
     ),
-    ("a preference gives way", {"affinity": wants(("disk", "Exists"), preferred=True)}, {}, None),
+    (
+        "a preference gives way",
+        {"affinity": node_affinity(("disk", "Exists"), preferred=True)},
+        {},
+        None,
+    ),
     ("room", {"cpu": "33"}, {}, Constraint.RESOURCES),
-    ("room for daemons to come", {"cpu": "32"}, {"reserved": {"cpu": 1}}, Constraint.RESOURCES),
+    (
+        "room for daemons to come",
+        {"cpu": "32"},
+        {"daemon_reserved": {"cpu": 1}},
+        Constraint.RESOURCES,
+    ),
     ("a resource that it does not have", {"requests": {"fpga": "1"}}, {}, Constraint.RESOURCES),
     ("zero of it", {"requests": {"fpga": "0"}}, {}, None),
     ("a gate", {"schedulingGates": [{"name": "wait"}]}, {}, Constraint.GATE),
@@ -179,7 +189,7 @@ ONE_PLACE: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] =
     (
         "too many volumes",
         {"volumes": using("data-0", "data-1", "data-2")},
-        {"zone": ZONES[1], "volume_room": {"disks.example.com": 2}},
+        {"zone": ZONES[1], "volume_limits": {"disks.example.com": 2}},
         Constraint.VOLUME_LIMIT,
     ),
     (
@@ -216,19 +226,24 @@ ONE_PLACE: list[tuple[str, dict[str, Any], dict[str, Any], Constraint | None]] =
 
 
 @pytest.mark.parametrize(
-    ("asks", "there", "expected"),
-    [pytest.param(asks, there, expected, id=name) for name, asks, there, expected in ONE_PLACE],
+    ("pod_spec", "node_fields", "expected"),
+    [
+        pytest.param(pod_spec, existing, expected, id=name)
+        for name, pod_spec, existing, expected in SINGLE_NODE_CASES
+    ],
 )
 def test_one_pod_and_one_node(
-    asks: dict[str, Any], there: dict[str, Any], expected: Constraint | None
+    pod_spec: dict[str, Any], node_fields: dict[str, Any], expected: Constraint | None
 ) -> None:
-    zone = there.get("zone", ZONES[0])
-    on = scene(
-        place("a", zone, **{key: value for key, value in there.items() if key != "zone"}),
+    zone = node_fields.get("zone", ZONES[0])
+    state = make_state(
+        make_state_node(
+            "a", zone, **{key: value for key, value in node_fields.items() if key != "zone"}
+        ),
         objects=STORAGE,
     )
 
-    plan = solve(on, [pod("p", **asks)])
+    plan = solve(state, [pod("p", **pod_spec)])
 
     assert reasons(plan) == ({expected} if expected else set())
     assert plan.placements == ({} if expected else {("default", "p"): "a"})
@@ -237,26 +252,26 @@ def test_one_pod_and_one_node(
 @pytest.mark.parametrize(
     ("operator", "is_placed"), [("NotIn", True), ("In", False), ("Exists", False)]
 )
-def test_a_node_to_come_is_any_but_a_named_one(operator: str, *, is_placed: bool) -> None:
+def test_new_node_matches_only_not_in_on_name(operator: str, *, is_placed: bool) -> None:
     field = {"key": "metadata.name", "operator": operator, "values": ["node-a"]}
     listed = {"nodeSelectorTerms": [{"matchFields": [field]}]}
-    one = pod(
+    pending = pod(
         "one", affinity={"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": listed}}
     )
-    plan = solve(scene(place("node-a", is_cordoned=True), template()), [one])
+    plan = solve(make_state(make_state_node("node-a", is_cordoned=True), template()), [pending])
 
-    assert [machine.pods for machine in plan.machines] == ([(one.key,)] if is_placed else [])
-
-
-def test_equal_pods_fill_a_machine_before_the_next_is_opened() -> None:
-    plan = solve(scene(template()), some(8, cpu="1"))
-
-    assert [len(one.pods) for one in plan.machines] == [5, 3]
-    assert not plan.refused
+    assert [machine.pods for machine in plan.machines] == ([(pending.key,)] if is_placed else [])
 
 
-def test_a_machine_names_the_types_that_are_left_the_cheapest_first() -> None:
-    (machine,) = solve(scene(template()), [pod("p", cpu="3")]).machines
+def test_machine_is_filled_before_next_is_added() -> None:
+    plan = solve(make_state(template()), make_pods(8, cpu="1"))
+
+    assert [len(machine.pods) for machine in plan.machines] == [5, 3]
+    assert not plan.unschedulable
+
+
+def test_machine_lists_remaining_types_cheapest_first() -> None:
+    (machine,) = solve(make_state(template()), [pod("p", cpu="3")]).machines
 
     assert machine.instance_types == (
         "default-instance-type",
@@ -268,132 +283,138 @@ def test_a_machine_names_the_types_that_are_left_the_cheapest_first() -> None:
     assert machine.price_usd_per_h == pytest.approx(0.8294967296)
 
 
-def test_zones_are_filled_evenly_and_each_machine_is_in_one() -> None:
-    on = scene(template())
+def test_zone_spread_pins_each_machine_to_one_zone() -> None:
+    state = make_state(template())
 
-    plan = solve(on, some(4, labels=WEB, topologySpreadConstraints=[spread()]))
+    plan = solve(state, make_pods(4, labels=WEB, topologySpreadConstraints=[spread()]))
 
-    assert counts(plan, on) == [1, 1, 2]
+    assert counts(plan, state) == [1, 1, 2]
 
 
-def test_limits_count_the_largest_that_a_machine_may_become() -> None:
-    apart = {"podAntiAffinity": required(term())}
+def test_limits_count_largest_possible_type() -> None:
+    anti_affinity = {"podAntiAffinity": required(term())}
 
     plan = solve(
-        scene(template(remaining={"cpu": 3000})), some(2, cpu="1500m", labels=WEB, affinity=apart)
+        make_state(template(remaining={"cpu": 3000})),
+        make_pods(2, cpu="1500m", labels=WEB, affinity=anti_affinity),
     )
 
     assert len(plan.machines) == 1
     assert reasons(plan) == {Constraint.LIMITS}
-    ((reason,),) = plan.refused.values()
-    assert "in use or on order (until it is launched, " in reason.missing
+    ((reason,),) = plan.unschedulable.values()
+    assert "in use or on order (until it is launched, " in reason.message
 
 
-def test_limits_that_leave_no_type_say_how_much_the_nearest_one_lacks() -> None:
+def test_limit_failure_reports_smallest_shortfall() -> None:
     offered = (instance_type("large", cpu=8), instance_type("small", cpu=2))
-    plan = solve(scene(template(types=offered, remaining={"cpu": 1500, "pods": 500})), [pod("p")])
+    plan = solve(
+        make_state(template(types=offered, remaining={"cpu": 1500, "pods": 500})), [pod("p")]
+    )
 
-    ((reason,),) = plan.refused.values()
-    assert (reason.constraint, reason.subject, reason.short) == (Constraint.LIMITS, "cpu", 500)
-    assert reason.missing == (
+    ((reason,),) = plan.unschedulable.values()
+    assert (reason.constraint, reason.subject, reason.shortfall) == (Constraint.LIMITS, "cpu", 500)
+    assert reason.message == (
         "provisioner default may have 1.5 (spec.limits.resources), 0 in use, this machine 2"
     )
 
 
-def test_the_heaviest_provisioner_is_asked_first() -> None:
-    plan = solve(scene(template("light"), template("heavy", weight=10)), [pod("p")])
+def test_highest_weight_provisioner_is_tried_first() -> None:
+    plan = solve(make_state(template("light"), template("heavy", weight=10)), [pod("p")])
 
-    assert [one.provisioner for one in plan.machines] == ["heavy"]
+    assert [machine.provisioner for machine in plan.machines] == ["heavy"]
 
 
-def test_what_a_broken_provisioner_is_refused_for_is_said_and_another_is_used() -> None:
+def test_unusable_provisioner_is_skipped_and_reported() -> None:
     broken = template("broken", problem="spec.weight is 200", weight=10)
 
-    assert solve(scene(broken, template()), [pod("p")]).machines[0].provisioner == "default"
-    (why,) = solve(scene(broken), [pod("p")]).refused[("default", "p")]
-    assert (why.constraint, why.where, why.missing) == (
+    assert solve(make_state(broken, template()), [pod("p")]).machines[0].provisioner == "default"
+    (failure,) = solve(make_state(broken), [pod("p")]).unschedulable[("default", "p")]
+    assert (failure.constraint, failure.destination, failure.message) == (
         Constraint.PROVISIONER,
         "broken",
         "spec.weight is 200",
     )
 
 
-def test_who_waits_for_another_is_asked_again_when_that_one_has_a_place() -> None:
-    """The follower is larger, so it is looked at first."""
+def test_pod_is_retried_after_its_affinity_target_is_placed() -> None:
+    """The follower is larger, so it is tried first."""
     leader = pod("leader", cpu="1", labels=WEB)
     follower = pod("follower", cpu="2", affinity={"podAffinity": required(term())})
 
-    plan = solve(scene(template()), [leader, follower])
+    plan = solve(make_state(template()), [leader, follower])
 
     assert plan.placements[("default", "leader")] == plan.placements[("default", "follower")]
 
 
-def test_a_preference_is_kept_where_it_can_be_and_given_up_where_it_cannot() -> None:
-    apart = {"podAntiAffinity": preferred(term())}
-    pods = some(2, labels=WEB, affinity=apart)
+def test_preference_is_relaxed_only_when_needed() -> None:
+    anti_affinity = {"podAntiAffinity": preferred(term())}
+    pods = make_pods(2, labels=WEB, affinity=anti_affinity)
 
-    kept = solve(scene(place("a"), place("b")), pods)
-    given_up = solve(scene(place("a")), pods)
+    kept = solve(make_state(make_state_node("a"), make_state_node("b")), pods)
+    relaxed = solve(make_state(make_state_node("a")), pods)
 
     assert sorted(kept.placements.values()) == ["a", "b"]
-    assert not kept.given_up
-    assert set(given_up.placements.values()) == {"a"}
-    assert given_up.given_up == {
+    assert not kept.relaxed
+    assert set(relaxed.placements.values()) == {"a"}
+    assert relaxed.relaxed == {
         ("default", "web-01"): ("preferred pod anti-affinity on kubernetes.io/hostname",)
     }
 
 
-def test_a_volume_limit_counts_the_same_volume_once() -> None:
-    room = {"disks.example.com": 1}
-    on = scene(place("a", ZONES[1], volume_room=room), objects=STORAGE)
+def test_volume_limit_counts_shared_volume_once() -> None:
+    limits = {"disks.example.com": 1}
+    state = make_state(make_state_node("a", ZONES[1], volume_limits=limits), objects=STORAGE)
 
-    plan = solve(on, [pod("one", volumes=using("bound")), pod("two", volumes=using("bound"))])
+    plan = solve(state, [pod("one", volumes=using("bound")), pod("two", volumes=using("bound"))])
 
     assert len(plan.placements) == 2
 
 
-def test_nothing_to_place_is_an_empty_plan() -> None:
-    assert solve(scene(), []) == solve(scene(template()), [])
+def test_no_pods_give_empty_result() -> None:
+    assert solve(make_state(), []) == solve(make_state(template()), [])
 
 
-def test_without_nodes_and_provisioners_the_reason_is_said() -> None:
-    plan = solve(scene(), [pod("p")])
+def test_no_nodes_and_no_provisioners_is_reported() -> None:
+    plan = solve(make_state(), [pod("p")])
 
     assert reasons(plan) == {Constraint.PROVISIONER}
 
 
-def test_every_pod_is_answered_once() -> None:
-    pods: list[Pod] = [*some(3, cpu="1"), BIG, pod("bad", cpu="many")]
+def test_every_pod_is_placed_or_unschedulable() -> None:
+    pods: list[Pod] = [*make_pods(3, cpu="1"), BIG, pod("bad", cpu="many")]
 
-    plan = solve(scene(template(types=TYPES)), pods)
+    plan = solve(make_state(template(types=TYPES)), pods)
 
-    assert {*plan.placements, *plan.refused} == {one.key for one in pods}
-    assert not set(plan.placements) & set(plan.refused)
+    assert {*plan.placements, *plan.unschedulable} == {pending.key for pending in pods}
+    assert not set(plan.placements) & set(plan.unschedulable)
 
 
-def test_a_node_is_no_machine_to_come_whatever_it_is_called() -> None:
-    apart: dict[str, Any] = {"labels": WEB, "affinity": {"podAntiAffinity": required(term())}}
-    there = pod("there", node="machine-0", **apart)
-    on = scene(place("machine-0", ZONES[0], there, cpu="1"), template())
-    plan = solve(on, [pod("large", cpu="3", **apart)])
+def test_placeholder_name_never_collides_with_node() -> None:
+    anti_affinity: dict[str, Any] = {
+        "labels": WEB,
+        "affinity": {"podAntiAffinity": required(term())},
+    }
+    existing = pod("there", node="machine-0", **anti_affinity)
+    state = make_state(make_state_node("machine-0", ZONES[0], existing, cpu="1"), template())
+    plan = solve(state, [pod("large", cpu="3", **anti_affinity)])
 
     [machine] = plan.machines
     assert plan.placements["default", "large"] == machine.name
-    assert machine.name not in {one.name for one in on.places}
+    assert machine.name not in {node.name for node in state.nodes}
 
 
-def test_a_label_that_a_machine_has_for_one_pod_lets_in_another_that_was_refused_before() -> None:
-    """Whatever else a machine takes on, it suits fewer pods than before."""
-    away = {"key": "rack", "operator": "NotIn", "values": ["a"]}
-    terms = {"nodeSelectorTerms": [{"matchExpressions": [away]}]}
-    must = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
+def test_custom_label_added_for_one_pod_unblocks_another() -> None:
+    """Every other change to a machine makes it fit fewer pods."""
+    not_in = {"key": "rack", "operator": "NotIn", "values": ["a"]}
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [not_in]}]}
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
     pods = [
         pod("first", cpu="3"),
         pod("second", cpu="2", nodeSelector={"rack": "b"}),
-        pod("third", cpu="1", affinity=must),
+        pod("third", cpu="1", affinity=affinity),
     ]
 
-    plan = solve(scene(template(types=(instance_type("t", cpu=8),))), pods)
+    plan = solve(make_state(template(types=(instance_type("t", cpu=8),))), pods)
 
     assert set(plan.placements.values()) == {"machine#0"}
     assert len(plan.placements) == 3

@@ -1,8 +1,7 @@
-"""Bugs that somebody might write into the engine are found, each within as many examples as a test
-of the sound engine looks at.
+"""Injected engine bugs are detected within the regular number of examples.
 
-In the fast engine: by the oracle. In the oracle: by what is a fact about kube-scheduler, and where
-there is none, as of sums and limits, by sums. (tests/e2e asks kube-scheduler itself.)
+The reference scheduler detects bin packer bugs. Conformance cases and capacity sums detect bugs in
+the reference.
 """
 
 from __future__ import annotations
@@ -13,21 +12,21 @@ import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
 from tests.engine import planted, sums
-from tests.engine.crowds import BYTES, Dice, some_pods, some_scene
+from tests.engine.crowds import BYTES, ByteChooser, random_pods, random_state
 from tests.engine.planted import (
-    APART,
+    ANTI_AFFINITY,
+    BIN_PACKER_MUTATIONS,
     DAEMONS,
-    IN_THE_FAST_ENGINE,
     LIMIT,
     PORT,
     SPREAD,
     VOLUMES,
     Engine,
 )
-from tests.engine.test_agreement import EXAMPLES, hold_to_the_oracle
-from tests.engine.test_facts import fitting
+from tests.engine.test_agreement import EXAMPLES, assert_matches_reference
+from tests.engine.test_facts import feasible_nodes
 from tests.facts.exceptions import AGREED
-from tests.facts.table import FACTS
+from tests.facts.table import CASES
 
 AT_RANDOM = settings(
     max_examples=EXAMPLES,
@@ -39,47 +38,51 @@ AT_RANDOM = settings(
 )
 
 
-@pytest.mark.parametrize("bug", IN_THE_FAST_ENGINE)
-def test_a_bug_in_the_fast_engine_is_found_by_the_oracle(bug: str, tmp_path: Path) -> None:
-    with planted.fast_engine(bug, tmp_path) as engine:
+@pytest.mark.parametrize("bug", BIN_PACKER_MUTATIONS)
+def test_bin_packer_bug_is_detected_by_reference(bug: str, tmp_path: Path) -> None:
+    with planted.mutated_bin_packer(bug, tmp_path) as engine:
         solve = engine("bulk.greedy").solve
 
         @AT_RANDOM
         @given(BYTES)
-        def look(given_bytes: bytes) -> None:
-            hold_to_the_oracle(solve, given_bytes)
+        def check(data: bytes) -> None:
+            assert_matches_reference(solve, data)
 
         with pytest.raises(AssertionError):
-            look()
+            check()
 
 
-@pytest.mark.parametrize("bug", [SPREAD, APART, PORT, VOLUMES])
-def test_a_bug_in_the_oracle_is_found_by_facts(bug: str, tmp_path: Path) -> None:
-    with planted.oracle_of(bug, tmp_path) as engine:
-        wrong = [name for name in AGREED if fitting(FACTS[name](), engine) != FACTS[name]().fitting]
+@pytest.mark.parametrize("bug", [SPREAD, ANTI_AFFINITY, PORT, VOLUMES])
+def test_reference_bug_is_detected_by_conformance_cases(bug: str, tmp_path: Path) -> None:
+    with planted.mutated_reference(bug, tmp_path) as engine:
+        wrong = [
+            name
+            for name in AGREED
+            if feasible_nodes(CASES[name](), engine) != CASES[name]().feasible
+        ]
 
     assert wrong
 
 
 @pytest.mark.parametrize("bug", [DAEMONS, LIMIT])
-def test_a_bug_in_the_oracle_is_found_by_sums(bug: str, tmp_path: Path) -> None:
-    with planted.oracle_of(bug, tmp_path) as engine, pytest.raises(AssertionError):
-        sum_up(engine)
+def test_reference_bug_is_detected_by_capacity_check(bug: str, tmp_path: Path) -> None:
+    with planted.mutated_reference(bug, tmp_path) as engine, pytest.raises(AssertionError):
+        check_capacity(engine)
 
 
-def test_the_sums_of_the_oracle_are_right() -> None:
-    sum_up(planted.sound)
+def test_reference_passes_capacity_check() -> None:
+    check_capacity(planted.unmodified)
 
 
-def sum_up(engine: Engine) -> None:
+def check_capacity(engine: Engine) -> None:
     solve = engine("oracle").solve
 
     @AT_RANDOM
     @given(BYTES)
-    def look(given_bytes: bytes) -> None:
-        dice = Dice(given_bytes)
-        on, pods = some_scene(dice), some_pods(dice)
+    def check(data: bytes) -> None:
+        rng = ByteChooser(data)
+        state, pods = random_state(rng), random_pods(rng)
 
-        assert sums.problems(on, solve(on, pods), pods) == []
+        assert sums.find_overcommit(state, solve(state, pods), pods) == []
 
-    look()
+    check()

@@ -1,4 +1,4 @@
-"""Which types a new machine may be, and in which order."""
+"""Selection and order of a new machine's instance types."""
 
 from itertools import product
 from math import inf, nan
@@ -6,10 +6,10 @@ from math import inf, nan
 import msgspec
 import pytest
 
-from tests.builders import changed, instance
+from tests.builders import instance, replace_fields
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.engine import pricing
-from unmoor.engine.pricing import Choice, cheapest_first
+from unmoor.engine.pricing import OfferingChoice, cheapest_first
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.requirement import Requirement, Requirements
@@ -17,11 +17,11 @@ from unmoor.model.requirement import Requirement, Requirements
 GIB = 2**30
 SPOT, ON_DEMAND = names.SPOT, names.ON_DEMAND
 GPU_NAME = f"{names.INSTANCE_LABEL_PREFIX}gpu-name"
-Asked = tuple[str, str, str]
-"""Key, operator, and values, which are separated by blanks."""
+Expression = tuple[str, str, str]
+"""Key, operator and space-separated values."""
 
 
-def shape(
+def make_type(
     name: str,
     *offerings: str,
     arch: str = "amd64",
@@ -29,11 +29,13 @@ def shape(
     size: str = "large",
     devices: dict[str, int] | None = None,
 ) -> InstanceType:
-    """An offering is ``zone capacity-type price``; ``?`` is unknown, ``-`` before it: sold out."""
+    """An offering is ``zone capacity-type price``; ``?`` is unknown, a leading ``-``
+    unavailable.
+    """
     amounts = {"cpu": 4000, "memory": 8 * GIB, "pods": 20, **(devices or {})}
-    sold = []
-    for zone, capacity_type, price in (one.split() for one in offerings):
-        sold.append(
+    parsed = []
+    for zone, capacity_type, price in (text.split() for text in offerings):
+        parsed.append(
             Offering(
                 zone=zone,
                 capacity_type=capacity_type,
@@ -46,43 +48,50 @@ def shape(
         arch=arch,
         capacity=amounts,
         allocatable=amounts,
-        offerings=tuple(sold),
+        offerings=tuple(parsed),
         labels={names.OS: os, names.INSTANCE_SIZE: size} | ({GPU_NAME: "t4"} if devices else {}),
     )
 
 
-def wanted(*asked: Asked) -> Requirements:
-    return Requirements.all_of(Requirement.of(key, op, text.split()) for key, op, text in asked)
+def make_requirements(*expressions: Expression) -> Requirements:
+    return Requirements.all_of(
+        Requirement.parse(key, op, text.split()) for key, op, text in expressions
+    )
 
 
-def shown(ranked: tuple[Choice, ...]) -> list[str]:
-    return [f"{one.type.name} {one.offering.zone} {one.offering.capacity_type}" for one in ranked]
+def describe(ranked: tuple[OfferingChoice, ...]) -> list[str]:
+    return [
+        f"{choice.type.name} {choice.offering.zone} {choice.offering.capacity_type}"
+        for choice in ranked
+    ]
 
 
-CHEAP = shape("cheap", "a on-demand 0.1", "b on-demand 0.2")
-DEAR = shape("dear", "a on-demand 0.4", "a spot 0.05")
-TWIN = shape("a-twin", "a on-demand 0.1")
-UNKNOWN = shape("a-unknown", "a on-demand ?")
+CHEAP = make_type("cheap", "a on-demand 0.1", "b on-demand 0.2")
+EXPENSIVE = make_type("dear", "a on-demand 0.4", "a spot 0.05")
+TWIN = make_type("a-twin", "a on-demand 0.1")
+UNKNOWN = make_type("a-unknown", "a on-demand ?")
 LARGE_UNKNOWN = msgspec.structs.replace(
-    shape("a-12xlarge", "a on-demand ?"), capacity={"cpu": 48_000, "memory": 96 * GIB}
+    make_type("a-12xlarge", "a on-demand ?"), capacity={"cpu": 48_000, "memory": 96 * GIB}
 )
-METAL = shape("metal", "a on-demand 0.01", size="metal-24xl")
-GPU = shape("gpu", "a on-demand 0.02", devices={names.GPU: 1})
-NEURON = shape("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
+METAL = make_type("metal", "a on-demand 0.01", size="metal-24xl")
+GPU = make_type("gpu", "a on-demand 0.02", devices={names.GPU: 1})
+NEURON = make_type("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
 
 
 @pytest.mark.parametrize(
-    ("types", "asked", "expected"),
+    ("types", "expressions", "expected"),
     [
-        pytest.param([DEAR, CHEAP], [], ["dear a spot", "cheap a on-demand"], id="by the cheapest"),
         pytest.param(
-            [DEAR, CHEAP],
+            [EXPENSIVE, CHEAP], [], ["dear a spot", "cheap a on-demand"], id="by the cheapest"
+        ),
+        pytest.param(
+            [EXPENSIVE, CHEAP],
             [(names.CAPACITY_TYPE, "In", ON_DEMAND)],
             ["cheap a on-demand", "dear a on-demand"],
             id="by the cheapest that is allowed",
         ),
         pytest.param(
-            [DEAR, CHEAP],
+            [EXPENSIVE, CHEAP],
             [(names.CAPACITY_TYPE, "In", SPOT)],
             ["dear a spot"],
             id="only what is sold as that",
@@ -112,27 +121,29 @@ NEURON = shape("neuron", "a on-demand 0.03", devices={names.NEURON: 1})
             id="unknown: the smallest first",
         ),
         pytest.param(
-            [shape("half", "a on-demand ?", "b on-demand 9"), CHEAP],
+            [make_type("half", "a on-demand ?", "b on-demand 9"), CHEAP],
             [],
             ["cheap a on-demand", "half b on-demand"],
             id="of a type's offerings the known one counts",
         ),
         pytest.param(
-            [shape("out", "a on-demand -0.01", "b on-demand 0.3"), CHEAP],
+            [make_type("out", "a on-demand -0.01", "b on-demand 0.3"), CHEAP],
             [],
             ["cheap a on-demand", "out b on-demand"],
             id="what is sold out does not count",
         ),
-        pytest.param([shape("out", "a on-demand -0.01")], [], [], id="all of it sold out"),
-        pytest.param([shape("none")], [], [], id="no offering at all"),
+        pytest.param([make_type("out", "a on-demand -0.01")], [], [], id="all of it sold out"),
+        pytest.param([make_type("none")], [], [], id="no offering at all"),
     ],
 )
-def test_order(types: list[InstanceType], asked: list[Asked], expected: list[str]) -> None:
-    assert shown(cheapest_first(types, wanted(*asked))) == expected
+def test_order(
+    types: list[InstanceType], expressions: list[Expression], expected: list[str]
+) -> None:
+    assert describe(cheapest_first(types, make_requirements(*expressions))) == expected
 
 
 @pytest.mark.parametrize(
-    ("types", "asked", "expected"),
+    ("types", "expressions", "expected"),
     [
         pytest.param([METAL, GPU, NEURON, CHEAP], [], ["cheap"], id="all special ones go"),
         pytest.param([METAL, GPU, NEURON], [], ["metal", "gpu", "neuron"], id="no other is left"),
@@ -143,19 +154,21 @@ def test_order(types: list[InstanceType], asked: list[Asked], expected: list[str
             [METAL, CHEAP], [(names.INSTANCE_SIZE, "In", "metal-24xl")], ["metal"], id="metal is"
         ),
         pytest.param(
-            [GPU, shape("out", "a on-demand -0.5")], [], ["gpu"], id="the other is sold out"
+            [GPU, make_type("out", "a on-demand -0.5")], [], ["gpu"], id="the other is sold out"
         ),
         pytest.param([GPU, CHEAP], [(GPU_NAME, "DoesNotExist", "")], ["cheap"], id="absence"),
     ],
 )
-def test_special_types_only_if_nothing_else_would_do(
-    types: list[InstanceType], asked: list[Asked], expected: list[str]
+def test_exotic_types_are_last_resort(
+    types: list[InstanceType], expressions: list[Expression], expected: list[str]
 ) -> None:
-    assert [one.type.name for one in cheapest_first(types, wanted(*asked))] == expected
+    assert [
+        choice.type.name for choice in cheapest_first(types, make_requirements(*expressions))
+    ] == expected
 
 
 @pytest.mark.parametrize(
-    ("asked", "expected"),
+    ("expressions", "expected"),
     [
         pytest.param((names.INSTANCE_TYPE, "In", "cheap"), ["cheap"], id="name"),
         pytest.param((names.ARCH, "In", "arm64"), [], id="architecture"),
@@ -167,29 +180,31 @@ def test_special_types_only_if_nothing_else_would_do(
         pytest.param((names.INSTANCE_SIZE, "Exists", ""), ["cheap"], id="any size"),
     ],
 )
-def test_which_types_suit(asked: Asked, expected: list[str]) -> None:
-    assert [one.type.name for one in cheapest_first([CHEAP], wanted(asked))] == expected
+def test_type_compatibility(expressions: Expression, expected: list[str]) -> None:
+    assert [
+        choice.type.name for choice in cheapest_first([CHEAP], make_requirements(expressions))
+    ] == expected
 
 
-def test_no_more_than_sixty() -> None:
-    many = [shape(f"t{index:02}", f"a on-demand {1 + index}") for index in range(70)]
-    ranked = cheapest_first(reversed(many), wanted())
+def test_at_most_sixty_types() -> None:
+    many = [make_type(f"t{index:02}", f"a on-demand {1 + index}") for index in range(70)]
+    ranked = cheapest_first(reversed(many), make_requirements())
 
-    assert [one.type.name for one in ranked] == [f"t{index:02}" for index in range(60)]
-    assert pricing.TYPES_PER_MACHINE_MAX == 60
-
-
-def test_the_sixty_are_counted_after_the_special_ones_are_out() -> None:
-    many = [shape(f"m{i:02}", "a on-demand 0.01", size="metal") for i in range(70)]
-
-    assert shown(cheapest_first([*many, CHEAP], wanted())) == ["cheap a on-demand"]
+    assert [choice.type.name for choice in ranked] == [f"t{index:02}" for index in range(60)]
+    assert pricing.MAX_INSTANCE_TYPES == 60
 
 
-# Upstream's cases, on the types that upstream's cases have: each system in each zone.
+def test_exotic_types_are_dropped_before_truncation() -> None:
+    many = [make_type(f"m{i:02}", "a on-demand 0.01", size="metal") for i in range(70)]
+
+    assert describe(cheapest_first([*many, CHEAP], make_requirements())) == ["cheap a on-demand"]
+
+
+# Upstream's cases, on upstream's types: each OS and architecture in each zone.
 
 SYSTEMS = tuple(product(("amd64", "arm64"), ("linux", "windows")))
 ASSORTED = [
-    shape(
+    make_type(
         f"{arch}-{os}-{index}",
         *(
             f"{zone} {kind} {(number * 7 + index * 5) % 23 + 1}"
@@ -217,13 +232,13 @@ def test_t366_the_cheapest_under_every_combination(
     arch: str | None, os: str | None, zone: str | None, kind: str | None
 ) -> None:
     chosen = dict(zip(CHOICES, (arch, os, zone, kind), strict=True))
-    asked = [(key, "In", value) for key, value in chosen.items() if value]
-    (first, *_) = cheapest_first(ASSORTED, wanted(*asked))
+    expressions = [(key, "In", value) for key, value in chosen.items() if value]
+    (first, *_) = cheapest_first(ASSORTED, make_requirements(*expressions))
     prices = [
         offering.price_usd_per_h
-        for one in ASSORTED
-        if arch in {None, one.arch} and os in {None, one.labels[names.OS]}
-        for offering in one.offerings
+        for candidate in ASSORTED
+        if arch in {None, candidate.arch} and os in {None, candidate.labels[names.OS]}
+        for offering in candidate.offerings
         if zone in {None, offering.zone} and kind in {None, offering.capacity_type}
     ]
 
@@ -237,47 +252,49 @@ def test_t366_the_cheapest_under_every_combination(
 ONLY_ON_DEMAND = (names.CAPACITY_TYPE, "In", ON_DEMAND)
 
 
-def test_t368_the_cheapest_that_has_room() -> None:
-    """Real types, each step of the sweep on its own; metal and GPUs are for those who ask."""
-    ordinary = [one for one in ec2_types() if not pricing.is_special(one)]
+def test_t368_cheapest_fitting_type() -> None:
+    """Sweeps requests over the real types; exotic ones are excluded."""
+    ordinary = [candidate for candidate in ec2_types() if not pricing.is_exotic(candidate)]
     for cpu, gib in product((500, 1000, 4000, 16000, 60000), (1, 4, 30, 100, 500)):
         requests = {"cpu": cpu, "memory": gib * GIB, "pods": 1}
-        (first, *_) = cheapest_first(ec2_types(), wanted(ONLY_ON_DEMAND), requests)
+        (first, *_) = cheapest_first(ec2_types(), make_requirements(ONLY_ON_DEMAND), requests)
         prices = [
             offering.price_usd_per_h or 0
-            for one in ordinary
-            if all(one.allocatable[name] >= amount for name, amount in requests.items())
-            for offering in one.offerings
+            for candidate in ordinary
+            if all(candidate.allocatable[name] >= amount for name, amount in requests.items())
+            for offering in candidate.offerings
             if offering.capacity_type == ON_DEMAND
         ]
         assert resources.fits(requests, first.type.allocatable)
         assert first.offering.price_usd_per_h == min(prices)
 
 
-def test_t369_the_price_of_spot_means_nothing_to_who_wants_on_demand() -> None:
-    lure = shape("lure", "a on-demand 0.9", "a spot 0.001")
-    fair = shape("fair", "a on-demand 0.5", "a spot 0.4")
+def test_t369_spot_price_is_ignored_for_on_demand() -> None:
+    lure = make_type("lure", "a on-demand 0.9", "a spot 0.001")
+    fair = make_type("fair", "a on-demand 0.5", "a spot 0.4")
 
-    assert shown(cheapest_first([lure, fair], wanted(ONLY_ON_DEMAND))) == [
+    assert describe(cheapest_first([lure, fair], make_requirements(ONLY_ON_DEMAND))) == [
         "fair a on-demand",
         "lure a on-demand",
     ]
 
 
-def test_a_request_for_devices_finds_what_has_them() -> None:
+def test_device_request_selects_device_types() -> None:
     requests = {names.GPU: 1, "cpu": 1000}
 
-    assert shown(cheapest_first([CHEAP, GPU, METAL], wanted(), requests)) == ["gpu a on-demand"]
+    assert describe(cheapest_first([CHEAP, GPU, METAL], make_requirements(), requests)) == [
+        "gpu a on-demand"
+    ]
 
 
-def test_what_fits_nowhere_is_nothing() -> None:
-    assert cheapest_first([CHEAP], wanted(), {"cpu": 5000}) == ()
+def test_oversized_request_selects_nothing() -> None:
+    assert cheapest_first([CHEAP], make_requirements(), {"cpu": 5000}) == ()
 
 
 @pytest.mark.parametrize("price", [nan, inf, -inf, -0.01, 1e308, 1.1e9, 1e-300])
-def test_what_is_no_amount_of_money_is_no_known_price(price: float) -> None:
+def test_invalid_price_is_unknown(price: float) -> None:
     offering = Offering(zone="a", capacity_type="spot", price_usd_per_h=price)
 
     assert offering.price_usd_per_h is None
-    assert changed(instance(), price_usd_per_h=price).price_usd_per_h is None
+    assert replace_fields(instance(), price_usd_per_h=price).price_usd_per_h is None
     assert msgspec.structs.replace(offering, price_usd_per_h=0.0).price_usd_per_h == 0.0

@@ -1,4 +1,4 @@
-"""The reason that is given is the one to act on."""
+"""The reported failure is the actionable one."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import pytest
 from tests.engine.scenes import (
     WEB,
     instance_type,
-    place,
+    make_state,
+    make_state_node,
     pod,
     required,
-    scene,
     solve,
     spread,
     template,
@@ -26,7 +26,7 @@ LARGE_AND_SMALL = (instance_type("large", cpu=8), instance_type("small", cpu=2))
 
 
 @pytest.mark.parametrize(
-    ("wants", "constraint", "missing"),
+    ("pod_spec", "constraint", "expected"),
     [
         pytest.param(
             {"cpu": "64"},
@@ -48,43 +48,43 @@ LARGE_AND_SMALL = (instance_type("large", cpu=8), instance_type("small", cpu=2))
         ),
     ],
 )
-def test_what_no_limit_would_change_is_said_before_limits(
-    wants: Any, constraint: Constraint, missing: str
+def test_other_failures_are_reported_before_limits(
+    pod_spec: Any, constraint: Constraint, expected: str
 ) -> None:
-    for left in (0, 2000):
-        on = scene(template(types=LARGE_AND_SMALL, remaining={"cpu": left}))
-        plan = solve(on, [pod("p", **{"cpu": "1", **wants})])
+    for remaining in (0, 2000):
+        state = make_state(template(types=LARGE_AND_SMALL, remaining={"cpu": remaining}))
+        plan = solve(state, [pod("p", **{"cpu": "1", **pod_spec})])
 
-        ((reason,),) = plan.refused.values()
+        ((reason,),) = plan.unschedulable.values()
         assert reason.constraint is constraint
-        if left or constraint is not Constraint.LIMITS:
-            assert reason.missing.startswith(missing)
+        if remaining or constraint is not Constraint.LIMITS:
+            assert reason.message.startswith(expected)
 
 
-def test_a_provisioner_that_the_pod_wants_says_why_not_the_one_that_it_excludes() -> None:
-    on = scene(
+def test_only_selected_provisioner_is_reported() -> None:
+    state = make_state(
         template("tiny", types=LARGE_AND_SMALL, remaining={"cpu": 1000}),
         template("gpus", types=LARGE_AND_SMALL, remaining={"cpu": 0}),
     )
 
-    plan = solve(on, [pod("p", cpu="1", nodeSelector={names.PROVISIONER_NAME: "tiny"})])
+    plan = solve(state, [pod("p", cpu="1", nodeSelector={names.PROVISIONER_NAME: "tiny"})])
 
-    ((reason,),) = plan.refused.values()
-    assert (reason.where, reason.constraint) == ("tiny", Constraint.LIMITS)
+    ((reason,),) = plan.unschedulable.values()
+    assert (reason.destination, reason.constraint) == ("tiny", Constraint.LIMITS)
 
 
-def test_a_label_that_no_machine_will_have_is_what_affinity_misses_not_spreading() -> None:
-    on = scene(template(types=LARGE_AND_SMALL))
-    near = {"podAffinity": required(term("rack"))}
+def test_missing_topology_label_is_reported_as_affinity_failure() -> None:
+    state = make_state(template(types=LARGE_AND_SMALL))
+    pod_affinity = {"podAffinity": required(term("rack"))}
 
-    plan = solve(on, [pod("p", labels=WEB, affinity=near)])
+    plan = solve(state, [pod("p", labels=WEB, affinity=pod_affinity)])
 
-    ((reason,),) = plan.refused.values()
+    ((reason,),) = plan.unschedulable.values()
     assert str(reason) == "pod affinity: rack: a new node has no known value for it"
 
 
 @pytest.mark.parametrize(
-    ("wants", "said"),
+    ("pod_spec", "expected"),
     [
         pytest.param(
             {"affinity": {kind: required(term(""))}},
@@ -106,58 +106,59 @@ def test_a_label_that_no_machine_will_have_is_what_affinity_misses_not_spreading
         ),
     ],
 )
-def test_what_names_no_label_is_said_to_name_none(wants: Any, said: str) -> None:
-    plan = solve(scene(template(types=LARGE_AND_SMALL)), [pod("p", labels=WEB, **wants)])
+def test_invalid_topology_fields_are_named(pod_spec: Any, expected: str) -> None:
+    plan = solve(make_state(template(types=LARGE_AND_SMALL)), [pod("p", labels=WEB, **pod_spec)])
 
-    ((reason,),) = plan.refused.values()
-    assert str(reason) == said
+    ((reason,),) = plan.unschedulable.values()
+    assert str(reason) == expected
 
 
-def test_each_provisioner_says_its_own_reason_and_first_who_was_made_for_such_pods() -> None:
-    """A taint that could be tolerated is not hidden behind what another would have to allow."""
+def test_provisioner_failing_only_on_taint_is_reported_first() -> None:
     gpu = instance_type("g5.large", extra={"example.com/gpu": 1})
     taint = Taint(key="example.com/gpu", effect="NoSchedule")
-    on = scene(
+    state = make_state(
         template("general", types=LARGE_AND_SMALL, weight=10),
         template("gpus", types=(gpu,), taints=(taint,)),
     )
 
-    plan = solve(on, [pod("p", cpu="1", requests={"example.com/gpu": "1"})])
+    plan = solve(state, [pod("p", cpu="1", requests={"example.com/gpu": "1"})])
 
-    (reasons,) = plan.refused.values()
-    assert [(one.where, one.constraint) for one in reasons] == [
+    (reasons,) = plan.unschedulable.values()
+    assert [(failure.destination, failure.constraint) for failure in reasons] == [
         ("gpus", Constraint.TAINT),
         ("general", Constraint.INSTANCE_TYPE),
     ]
 
 
 @pytest.mark.parametrize(
-    ("asked", "hint"),
+    ("requested", "hint"),
     [("genral", "did you mean general?"), ("other", "there is general, special")],
 )
-def test_a_provisioner_that_is_not_there_is_said_not_to_be(asked: str, hint: str) -> None:
-    on = scene(template("general"), template("special"))
+def test_unknown_provisioner_name_is_reported(requested: str, hint: str) -> None:
+    state = make_state(template("general"), template("special"))
 
-    plan = solve(on, [pod("p", nodeSelector={names.PROVISIONER_NAME: asked})])
+    plan = solve(state, [pod("p", nodeSelector={names.PROVISIONER_NAME: requested})])
 
-    ((reason,),) = plan.refused.values()
-    assert reason.missing == f"no provisioner is called {asked}; {hint}"
+    ((reason,),) = plan.unschedulable.values()
+    assert reason.message == f"no provisioner is called {requested}; {hint}"
 
 
-def test_a_node_that_says_less_comes_before() -> None:
-    on = scene(place("full", cpu="0"), template(taints=(Taint(key="own", effect="NoSchedule"),)))
+def test_nearer_node_is_reported_before_provisioner() -> None:
+    state = make_state(
+        make_state_node("full", cpu="0"), template(taints=(Taint(key="own", effect="NoSchedule"),))
+    )
 
-    plan = solve(on, [pod("p", cpu="1")])
+    plan = solve(state, [pod("p", cpu="1")])
 
-    (reasons,) = plan.refused.values()
-    assert [(one.where, one.constraint) for one in reasons] == [
+    (reasons,) = plan.unschedulable.values()
+    assert [(failure.destination, failure.constraint) for failure in reasons] == [
         ("full", Constraint.RESOURCES),
         ("default", Constraint.TAINT),
     ]
 
 
 @pytest.mark.parametrize(
-    ("wants", "zones", "said"),
+    ("pod_spec", "zones", "expected"),
     [
         ({}, 2, "z1 has 1, the emptiest 0: one more is 1 above maxSkew 1"),
         (
@@ -179,23 +180,25 @@ def test_a_node_that_says_less_comes_before() -> None:
         ({"minDomains": 2}, 2, "z1 has 1, the emptiest 0: one more is 1 above maxSkew 1"),
     ],
 )
-def test_spreading_says_what_counts_as_the_emptiest(wants: Any, zones: int, said: str) -> None:
-    there = place("a", "z1", pod("w", node="a", labels=WEB), cpu="8")
-    others = [place(f"x{at}", f"z{at}", cpu="0") for at in range(2, zones + 1)]
-    asks = [spread(names.ZONE, **wants)]
+def test_spread_failure_explains_global_minimum(pod_spec: Any, zones: int, expected: str) -> None:
+    existing = make_state_node("a", "z1", pod("w", node="a", labels=WEB), cpu="8")
+    others = [make_state_node(f"x{index}", f"z{index}", cpu="0") for index in range(2, zones + 1)]
+    constraints = [spread(names.ZONE, **pod_spec)]
 
-    asked = pod("p", labels=WEB, cpu="1", topologySpreadConstraints=asks)
-    plan = solve(scene(there, *others), [asked])
+    pending = pod("p", labels=WEB, cpu="1", topologySpreadConstraints=constraints)
+    plan = solve(make_state(existing, *others), [pending])
 
-    (reasons,) = plan.refused.values()
-    assert said in [one.missing for one in reasons if one.constraint is Constraint.SPREAD]
+    (reasons,) = plan.unschedulable.values()
+    assert expected in [
+        failure.message for failure in reasons if failure.constraint is Constraint.SPREAD
+    ]
 
 
 OWN = Taint(key="own", effect="NoSchedule")
 
 
 @pytest.mark.parametrize(
-    ("wants", "others"),
+    ("pod_spec", "others"),
     [
         ({"cpu": "64"}, [Constraint.INSTANCE_TYPE]),
         ({"cpu": "1", "nodeSelector": {"team": "web"}}, [Constraint.REQUIREMENTS]),
@@ -203,41 +206,39 @@ OWN = Taint(key="own", effect="NoSchedule")
         ({"cpu": "1"}, []),
     ],
 )
-def test_beside_a_taint_is_said_what_would_be_in_the_way_if_it_were_tolerated(
-    wants: Any, others: list[Constraint]
-) -> None:
+def test_taint_failure_includes_remaining_failures(pod_spec: Any, others: list[Constraint]) -> None:
     tainted = template("special", types=LARGE_AND_SMALL, taints=(OWN,), remaining={"cpu": 2000})
 
-    plan = solve(scene(tainted), [pod("p", **wants)])
+    plan = solve(make_state(tainted), [pod("p", **pod_spec)])
 
-    (reasons,) = plan.refused.values()
-    assert [one.constraint for one in reasons] == [Constraint.TAINT, *others]
+    (reasons,) = plan.unschedulable.values()
+    assert [failure.constraint for failure in reasons] == [Constraint.TAINT, *others]
 
 
-def test_a_taint_that_alone_is_not_in_the_way_does_not_come_first() -> None:
-    on = scene(
+def test_tainted_provisioner_with_other_failures_is_not_first() -> None:
+    state = make_state(
         template("special", types=LARGE_AND_SMALL, taints=(OWN,), weight=9),
         template("general", types=LARGE_AND_SMALL),
     )
 
-    plan = solve(on, [pod("p", cpu="64")])
+    plan = solve(state, [pod("p", cpu="64")])
 
-    (reasons,) = plan.refused.values()
-    assert [(one.where, one.constraint) for one in reasons] == [
+    (reasons,) = plan.unschedulable.values()
+    assert [(failure.destination, failure.constraint) for failure in reasons] == [
         ("general", Constraint.INSTANCE_TYPE),
         ("special", Constraint.TAINT),
         ("special", Constraint.INSTANCE_TYPE),
     ]
 
 
-def test_a_provisioner_that_the_pod_did_not_choose_says_nothing() -> None:
-    on = scene(
+def test_unselected_provisioners_are_not_reported() -> None:
+    state = make_state(
         template("broken", problem="provisioner/broken: spec: it is wrong"),
         template("tainted", types=LARGE_AND_SMALL, taints=(OWN,)),
         template("chosen", types=LARGE_AND_SMALL),
     )
 
-    plan = solve(on, [pod("p", cpu="64", nodeSelector={names.PROVISIONER_NAME: "chosen"})])
+    plan = solve(state, [pod("p", cpu="64", nodeSelector={names.PROVISIONER_NAME: "chosen"})])
 
-    (reasons,) = plan.refused.values()
-    assert [one.where for one in reasons] == ["chosen"]
+    (reasons,) = plan.unschedulable.values()
+    assert [failure.destination for failure in reasons] == ["chosen"]

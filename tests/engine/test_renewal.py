@@ -1,4 +1,4 @@
-"""Rows that have followed a scene are those that would be made of it."""
+"""Incrementally updated arrays equal freshly built ones."""
 
 from __future__ import annotations
 
@@ -7,67 +7,72 @@ from typing import Any
 
 import pytest
 
-from tests.engine.crowds import Dice
-from tests.engine.test_whatif import a_full_scene, everybody, with_other_pods
-from unmoor.engine.bulk.greedy import Greedy
-from unmoor.engine.bulk.whatif import WhatIf
-from unmoor.engine.scene import differing
+from tests.engine.crowds import ByteChooser
+from tests.engine.test_whatif import move_all, random_full_state, with_other_pods
+from unmoor.engine.bulk.greedy import BinPacker
+from unmoor.engine.bulk.whatif import RemovalSimulator
+from unmoor.engine.scene import trim_common_pods
 
 
-def rows_of(compiled: Greedy, columns: tuple[str, ...]) -> list[Any]:
-    """What there is of each node, in these columns; in others nobody asks or has anything."""
-    ground = compiled.ground
-    at = [compiled.columns.index(one) for one in columns]
-    people = {
-        repr((person.sample.namespace, person.sample.metadata.labels, person.held)): dict(
-            zip(nodes.tolist(), times.tolist(), strict=True)
-        )
-        for person, nodes, times in ground.people.values()
+def snapshot_arrays(packer: BinPacker, columns: tuple[str, ...]) -> list[Any]:
+    """Return each node's data in these columns; the other columns are all zero."""
+    existing = packer.existing
+    index = [packer.columns.index(name) for name in columns]
+    signatures = {
+        repr(
+            (
+                signature.sample.namespace,
+                signature.sample.metadata.labels,
+                signature.anti_affinity_keys,
+            )
+        ): dict(zip(nodes.tolist(), counts.tolist(), strict=True))
+        for signature, nodes, counts in existing.signatures.values()
         if len(nodes)
     }
     return [
-        ground.free[:, at].tolist(),
-        ground._free_at_first[:, at].tolist(),
-        ground._is_overdrawn.tolist(),
-        ground.is_open.tolist(),
-        [vars(ground.site(at)) for at in range(ground.count)],
-        people,
+        existing.free[:, index].tolist(),
+        existing._initial_free[:, index].tolist(),
+        existing._is_overcommitted.tolist(),
+        existing.is_usable.tolist(),
+        [vars(existing.get_node(index)) for index in range(existing.count)],
+        signatures,
     ]
 
 
-def names_claimed(compiled: Greedy) -> list[bool]:
-    """Which of some claims are in use."""
+def claims_in_use(packer: BinPacker) -> list[bool]:
     claims = ("waiting", "mine", "here", "data", "shared")
-    return [compiled.ground.is_claimed("default", one) for one in claims]
+    return [packer.existing.is_claimed("default", name) for name in claims]
 
 
 @pytest.mark.parametrize("seed", range(60))
-def test_rows_that_followed_are_as_new(seed: int) -> None:
-    dice = Dice(Random(seed).randbytes(3000))
-    on = a_full_scene(dice)
-    asked = WhatIf(on, everybody)
-    for _ in range(4 if on.places else 0):
-        asked.without((on.places[0].name,))
-        if asked._compiled is not None:
-            names_claimed(asked._compiled[0])
-        on = with_other_pods(on, dice)
-        asked.follow(on)
-        if asked._compiled is not None:
-            followed, new = asked._compiled[0], Greedy(on, [])
+def test_updated_arrays_equal_rebuilt_arrays(seed: int) -> None:
+    rng = ByteChooser(Random(seed).randbytes(3000))
+    state = random_full_state(rng)
+    simulator = RemovalSimulator(state, move_all)
+    for _ in range(4 if state.nodes else 0):
+        simulator.simulate_removal((state.nodes[0].name,))
+        if simulator._compiled is not None:
+            claims_in_use(simulator._compiled[0])
+        state = with_other_pods(state, rng)
+        simulator.update(state)
+        if simulator._compiled is not None:
+            updated, new = simulator._compiled[0], BinPacker(state, [])
 
-            assert rows_of(followed, new.columns) == rows_of(new, new.columns)
-            assert names_claimed(followed) == names_claimed(new)
+            assert snapshot_arrays(updated, new.columns) == snapshot_arrays(new, new.columns)
+            assert claims_in_use(updated) == claims_in_use(new)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_who_is_in_one_only_differs(seed: int) -> None:
-    dice = Random(seed)
-    one = tuple(range(dice.randrange(6)))
-    other = tuple(at for at in (*one, 7, 8) if dice.random() < 0.6)
-    pods: Any = {at: object() for at in range(9)}
-    before, after = differing(tuple(pods[at] for at in one), tuple(pods[at] for at in other))
+def test_trim_common_pods_keeps_all_differences(seed: int) -> None:
+    rng = Random(seed)
+    first = tuple(range(rng.randrange(6)))
+    second = tuple(index for index in (*first, 7, 8) if rng.random() < 0.6)
+    pods: Any = {index: object() for index in range(9)}
+    before, after = trim_common_pods(
+        tuple(pods[index] for index in first), tuple(pods[index] for index in second)
+    )
 
     assert {id(pod) for pod in before} ^ {id(pod) for pod in after} == {
-        id(pods[at]) for at in set(one) ^ set(other)
+        id(pods[index]) for index in set(first) ^ set(second)
     }
     assert not before or not after or (before[0] is not after[0] and before[-1] is not after[-1])

@@ -1,7 +1,4 @@
-"""What a pod holds on its node while it is resized in place (KEP 1287).
-
-What it asks for is in ``test_judge``, with what comes of it.
-"""
+"""A pod's usage during an in-place resize (KEP 1287)."""
 
 from __future__ import annotations
 
@@ -11,108 +8,126 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.engine.pieces import view_of
+from tests.engine.pieces import make_view
 from unmoor.engine import requests
-from unmoor.engine.scenery import scene_of
-from unmoor.engine.sites import Standing
+from unmoor.engine.scenery import build_cluster_state
+from unmoor.engine.sites import ExistingNode
 from unmoor.model.pod import Pod, PodSpec
 from unmoor.model.scheduling import Container, ResourceRequirements
 
 
-def asks(cpu: str) -> ResourceRequirements:
+def cpu_request(cpu: str) -> ResourceRequirements:
     return ResourceRequirements(requests={"cpu": cpu})
 
 
-def runs_with(cpu: str, allocated: str = "", name: str = "main") -> dict[str, Any]:
+def container_status(cpu: str, allocated: str = "", name: str = "main") -> dict[str, Any]:
     granted = {"allocatedResources": {"cpu": allocated}} if allocated else {}
     return {"name": name, "resources": {"requests": {"cpu": cpu}}, **granted}
 
 
-MAIN = PodSpec(containers=(Container(name="main", resources=asks("1")),))
+MAIN = PodSpec(containers=(Container(name="main", resources=cpu_request("1")),))
 SIDECAR = PodSpec(
     containers=MAIN.containers,
-    init_containers=(Container(name="side", restart_policy="Always", resources=asks("1")),),
+    init_containers=(Container(name="side", restart_policy="Always", resources=cpu_request("1")),),
 )
-FIRST = PodSpec(
-    containers=MAIN.containers, init_containers=(Container(name="first", resources=asks("2")),)
+INIT = PodSpec(
+    containers=MAIN.containers,
+    init_containers=(Container(name="first", resources=cpu_request("2")),),
 )
-WHOLE = PodSpec(containers=MAIN.containers, resources=asks("2"))
-NEVER = {"type": "PodResizePending", "status": "True", "reason": "Infeasible"}
-LATER = {"type": "PodResizePending", "status": "True", "reason": "Deferred"}
-UNDER_WAY = {"type": "PodResizeInProgress", "status": "True"}
+POD_LEVEL = PodSpec(containers=MAIN.containers, resources=cpu_request("2"))
+INFEASIBLE = {"type": "PodResizePending", "status": "True", "reason": "Infeasible"}
+DEFERRED = {"type": "PodResizePending", "status": "True", "reason": "Deferred"}
+IN_PROGRESS = {"type": "PodResizeInProgress", "status": "True"}
 
 
 @pytest.mark.parametrize(
-    ("spec", "given", "cpu_milli"),
+    ("spec", "status", "cpu_milli"),
     [
         pytest.param(MAIN, {}, 1000, id="nobody says"),
-        pytest.param(MAIN, {"containerStatuses": [runs_with("1", "1")]}, 1000, id="as it asks"),
+        pytest.param(
+            MAIN, {"containerStatuses": [container_status("1", "1")]}, 1000, id="as it asks"
+        ),
         pytest.param(MAIN, {"containerStatuses": [{"name": "main"}]}, 1000, id="without amounts"),
         pytest.param(
-            MAIN, {"containerStatuses": [runs_with("9", name="other")]}, 1000, id="somebody else's"
+            MAIN,
+            {"containerStatuses": [container_status("9", name="other")]},
+            1000,
+            id="somebody else's",
         ),
         pytest.param(
             MAIN,
-            {"containerStatuses": [runs_with("3", "1")], "conditions": [UNDER_WAY]},
+            {"containerStatuses": [container_status("3", "1")], "conditions": [IN_PROGRESS]},
             3000,
             id="it runs with more: it is being made smaller",
         ),
         pytest.param(
             MAIN,
-            {"containerStatuses": [runs_with("500m", "4")], "conditions": [UNDER_WAY]},
+            {"containerStatuses": [container_status("500m", "4")], "conditions": [IN_PROGRESS]},
             4000,
             id="it is granted more, and is asked to be smaller again",
         ),
         pytest.param(
-            MAIN, {"containerStatuses": [runs_with("500m", "500m")]}, 1000, id="it asks for more"
+            MAIN,
+            {"containerStatuses": [container_status("500m", "500m")]},
+            1000,
+            id="it asks for more",
         ),
         pytest.param(
             MAIN,
-            {"containerStatuses": [runs_with("500m", "500m")], "conditions": [LATER]},
+            {"containerStatuses": [container_status("500m", "500m")], "conditions": [DEFERRED]},
             1000,
             id="it will get more, later",
         ),
         pytest.param(
             MAIN,
-            {"containerStatuses": [runs_with("250m", "500m")], "conditions": [NEVER]},
+            {"containerStatuses": [container_status("250m", "500m")], "conditions": [INFEASIBLE]},
             500,
             id="it will never get more",
         ),
         pytest.param(
-            SIDECAR, {"initContainerStatuses": [runs_with("3", name="side")]}, 4000, id="a sidecar"
+            SIDECAR,
+            {"initContainerStatuses": [container_status("3", name="side")]},
+            4000,
+            id="a sidecar",
         ),
         pytest.param(
-            FIRST, {"initContainerStatuses": [runs_with("9", name="first")]}, 2000, id="it is over"
+            INIT,
+            {"initContainerStatuses": [container_status("9", name="first")]},
+            2000,
+            id="it is over",
         ),
         pytest.param(
-            WHOLE,
+            POD_LEVEL,
             {"resources": {"requests": {"cpu": "3"}}, "allocatedResources": {"cpu": "2500m"}},
             3000,
             id="the pod as a whole is made smaller",
         ),
         pytest.param(
-            WHOLE,
-            {"resources": {"requests": {"cpu": "1500m"}}, "conditions": [NEVER]},
+            POD_LEVEL,
+            {"resources": {"requests": {"cpu": "1500m"}}, "conditions": [INFEASIBLE]},
             1500,
             id="the pod as a whole never gets more",
         ),
         pytest.param(
-            WHOLE,
-            {"containerStatuses": [runs_with("8")]},
+            POD_LEVEL,
+            {"containerStatuses": [container_status("8")]},
             2000,
             id="the whole says, whatever its containers have",
         ),
     ],
 )
-def test_a_pod_that_is_resized_holds_what_it_has(
-    spec: PodSpec, given: dict[str, Any], cpu_milli: int
+def test_resizing_pod_uses_effective_requests(
+    spec: PodSpec, status: dict[str, Any], cpu_milli: int
 ) -> None:
-    """KEP 1287; what its successor will ask for is in its spec."""
-    body = {"metadata": {"name": "p", "uid": "u"}, "status": {"phase": "Running", **given}}
+    """KEP 1287. A replacement pod requests what the spec has."""
+    body = {"metadata": {"name": "p", "uid": "u"}, "status": {"phase": "Running", **status}}
     spec = msgspec.structs.replace(spec, node_name="a")
     resized = msgspec.structs.replace(msgspec.convert(body, Pod, strict=False), spec=spec)
-    [place] = scene_of(view_of(builders.node("a"), resized), ()).places
+    [state_node] = build_cluster_state(make_view(builders.node("a"), resized), ()).nodes
 
-    assert requests.used_by(resized) == {"cpu": cpu_milli, "pods": 1}
-    assert requests.requests_of(resized) == requests.requests_of(Pod(spec=spec))
-    assert place.allocatable["cpu"] - Standing(place, view_of()).free["cpu"] == cpu_milli
+    assert requests.pod_usage(resized) == {"cpu": cpu_milli, "pods": 1}
+    assert requests.pod_requests(resized) == requests.pod_requests(Pod(spec=spec))
+    assert (
+        state_node.allocatable["cpu"] - ExistingNode(state_node, make_view()).free["cpu"]
+        == cpu_milli
+    )

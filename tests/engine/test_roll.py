@@ -1,4 +1,4 @@
-"""Whoever follows what has changed knows what somebody knows who looks at everything."""
+"""Incremental tracking equals reading the whole view."""
 
 from __future__ import annotations
 
@@ -9,162 +9,191 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import SCHEME, changed, machine, node, pod, provisioner
-from tests.engine.pieces import csi_node, daemon_pod, daemon_set, in_flight, spec_of, uninitialized
-from tests.engine.test_scenery_state import TYPES, State
-from unmoor.engine.daemons import Daemons
-from unmoor.engine.roll import Roll
-from unmoor.engine.scene import Doubts
-from unmoor.engine.scenery import Scenery, scene_of
+from tests.builders import SCHEME, machine, node, pod, provisioner, replace_fields
+from tests.engine.pieces import (
+    csi_node,
+    daemon_pod,
+    daemon_set,
+    in_flight,
+    make_pod_spec,
+    uninitialized,
+)
+from tests.engine.test_scenery_state import TYPES, StoreFixture
+from unmoor.engine.daemons import DaemonSetTracker
+from unmoor.engine.roll import ChangeTracker
+from unmoor.engine.scene import Exclusions
+from unmoor.engine.scenery import ClusterStateBuilder, build_cluster_state
 from unmoor.model.base import Object
 from unmoor.model.kinds import CSI_NODES, DAEMON_SETS, MACHINES, NODES, PODS, Resource
 from unmoor.model.provisioner import Limits
 from unmoor.model.snapshot import View
-from unmoor.runtime.ports import Broken
+from unmoor.runtime.ports import Undecodable
 
 NAMES = ("a", "b", "c")
-NOBODY = Doubts()
-LOST: tuple[Resource[Any], ...] = (CSI_NODES, DAEMON_SETS, MACHINES, NODES, PODS, PODS, PODS, PODS)
+NO_EXCLUSIONS = Exclusions()
+DELETABLE: tuple[Resource[Any], ...] = (
+    CSI_NODES,
+    DAEMON_SETS,
+    MACHINES,
+    NODES,
+    PODS,
+    PODS,
+    PODS,
+    PODS,
+)
 
 
-def anything(dice: random.Random) -> Object:
-    """Some object of a small world: names and instances meet, and do not belong together always."""
-    name, other = dice.choice(NAMES), dice.choice(NAMES)
-    instance = dice.choice(("", f"{SCHEME}:///{other}", f"{SCHEME}:///{name}"))
-    going = builders.NOW if dice.random() < 0.2 else None
-    number = {"number": str(dice.randrange(3))}
-    match dice.randrange(10):
+def random_object(rng: random.Random) -> Object:
+    """Return a random object; names and provider IDs collide and do not always match."""
+    name, other = rng.choice(NAMES), rng.choice(NAMES)
+    instance = rng.choice(("", f"{SCHEME}:///{other}", f"{SCHEME}:///{name}"))
+    deleted_at = builders.NOW if rng.random() < 0.2 else None
+    number = {"number": str(rng.randrange(3))}
+    match rng.randrange(10):
         case 0:
-            capacity: dict[str, str | int | float] = {"cpu": str(dice.randrange(3))}
+            capacity: dict[str, str | int | float] = {"cpu": str(rng.randrange(3))}
             return node(
-                name, labels=number, provider_id=instance, deleted_at=going, capacity=capacity
+                name, labels=number, provider_id=instance, deleted_at=deleted_at, capacity=capacity
             )
         case 1:
             return uninitialized(name, labels=number)
         case 2:
-            return machine(f"m-{name}", labels=number, provider_id=instance, deleted_at=going)
+            return machine(f"m-{name}", labels=number, provider_id=instance, deleted_at=deleted_at)
         case 3:
-            return in_flight(dice.choice((f"m-{name}", name)), provider_id=instance)
+            return in_flight(rng.choice((f"m-{name}", name)), provider_id=instance)
         case 4:
             return machine(
-                dice.choice((f"m-{name}", name)), is_new=True, labels=number, deleted_at=going
+                rng.choice((f"m-{name}", name)), is_new=True, labels=number, deleted_at=deleted_at
             )
         case 5:
-            return daemon_set("set", spec_of({"cpu": f"{dice.randrange(3)}"}))
+            return daemon_set("set", make_pod_spec({"cpu": f"{rng.randrange(3)}"}))
         case 6:
-            made = daemon_pod(f"daemon-{name}", on=other, owner="set")
-            return changed(
-                made,
-                metadata__creation_timestamp=builders.NOW - timedelta(dice.randrange(2)),
-                metadata__deletion_timestamp=going,
+            created = daemon_pod(f"daemon-{name}", on=other, owner="set")
+            return replace_fields(
+                created,
+                metadata__creation_timestamp=builders.NOW - timedelta(rng.randrange(2)),
+                metadata__deletion_timestamp=deleted_at,
                 metadata__labels=number,
-                status__phase=dice.choice(("Running", "Running", "Failed")),
-                spec__containers=spec_of({"cpu": f"{dice.randrange(3)}"}).containers,
+                status__phase=rng.choice(("Running", "Running", "Failed")),
+                spec__containers=make_pod_spec({"cpu": f"{rng.randrange(3)}"}).containers,
             )
         case 7:
-            return csi_node(name, ebs=dice.randrange(9))
+            return csi_node(name, ebs=rng.randrange(9))
         case _:
-            phase = dice.choice(("Running", "Running", "Failed"))
-            on = dice.choice(("", name, other))
-            return pod(f"pod-{dice.randrange(6)}", on=on, phase=phase, labels=number)
+            phase = rng.choice(("Running", "Running", "Failed"))
+            on = rng.choice(("", name, other))
+            return pod(f"pod-{rng.randrange(6)}", on=on, phase=phase, labels=number)
 
 
-def changes(state: State, dice: random.Random) -> None:
-    """Something comes, changes, goes, or can no longer be read."""
-    for _ in range(dice.randrange(4)):
-        kind = dice.choice(LOST)
-        known = state.store.sorted(kind)
-        match dice.randrange(5):
-            case 0 if known:
-                state.lose(dice.choice(known))
+def apply_random_changes(state: StoreFixture, rng: random.Random) -> None:
+    """Add, update, delete or corrupt a few objects."""
+    for _ in range(rng.randrange(4)):
+        kind = rng.choice(DELETABLE)
+        existing_items = state.store.sorted(kind)
+        match rng.randrange(5):
+            case 0 if existing_items:
+                state.delete(rng.choice(existing_items))
             case 1:
-                name = f"pod-{dice.randrange(6)}"
+                name = f"pod-{rng.randrange(6)}"
                 state.version += 1
-                broken = Broken(
+                broken = Undecodable(
                     ref=PODS.ref(name, "shop", f"uid-pod-shop-{name}"),
                     problem="odd",
                     resource_version=str(state.version),
-                    node=dice.choice((*NAMES, "")),
+                    node=rng.choice((*NAMES, "")),
                 )
-                state.store.mark_broken(PODS, broken)
+                state.store.mark_undecodable(PODS, broken)
             case _:
-                state.hear(anything(dice))
+                state.put(random_object(rng))
 
 
-def asked_of(view: View, dice: random.Random) -> tuple[set[tuple[str, str]], Doubts]:
-    """Who is placed anew, and which nodes are late, or linger if they go."""
-    placing = {key for key in sorted(view.all(PODS)) if dice.random() < 0.15}
-    late, lingering = (
-        frozenset(name for name in NAMES if dice.random() < share) for share in (0.15, 0.4)
+def random_arguments(view: View, rng: random.Random) -> tuple[set[tuple[str, str]], Exclusions]:
+    """Return random pods to reschedule, and random exclusions."""
+    rescheduling = {key for key in sorted(view.all(PODS)) if rng.random() < 0.15}
+    overdue, drained = (
+        frozenset(name for name in NAMES if rng.random() < share) for share in (0.15, 0.4)
     )
-    return placing, Doubts(late=late, lingering=lingering)
+    return rescheduling, Exclusions(overdue_taint_nodes=overdue, externally_drained=drained)
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_who_follows_knows_what_is_there(seed: int) -> None:
-    dice, state = random.Random(seed), State()
+def test_tracker_matches_full_read(seed: int) -> None:
+    rng, state = random.Random(seed), StoreFixture()
     last = state.store.freeze()
-    roll, asking = Roll.of(last, (), NOBODY), Daemons(last)
+    tracker, daemon_sets = ChangeTracker.from_view(last, (), NO_EXCLUSIONS), DaemonSetTracker(last)
     for _ in range(40):
-        changes(state, dice)
+        apply_random_changes(state, rng)
         view = state.store.freeze()
-        placing, doubts = asked_of(view, dice)
-        before = dict(roll.sources)
-        news = roll.follow(last, view, placing, doubts)
-        assert news is not None
-        asking.follow(last, view, news.left, news.come)
-        anew, last = Roll.of(view, placing, doubts), view
+        rescheduling, exclusions = random_arguments(view, rng)
+        before = dict(tracker.sources)
+        changes = tracker.update(last, view, rescheduling, exclusions)
+        assert changes is not None
+        daemon_sets.update(last, view, changes.old_pods, changes.new_pods)
+        fresh, last = ChangeTracker.from_view(view, rescheduling, exclusions), view
 
-        assert (roll.sources, roll.begun, roll.lost) == (anew.sources, anew.begun, anew.lost)
-        assert asking.all == Daemons(view).all
+        assert (tracker.sources, tracker.unlaunched, tracker.lost) == (
+            fresh.sources,
+            fresh.unlaunched,
+            fresh.lost,
+        )
+        assert daemon_sets.all == DaemonSetTracker(view).all
         others = [
             key
-            for key in before.keys() | roll.sources.keys()
-            if before.get(key) is not roll.sources.get(key)
+            for key in before.keys() | tracker.sources.keys()
+            if before.get(key) is not tracker.sources.get(key)
         ]
-        assert set(others) <= set(news.places)
+        assert set(others) <= set(changes.nodes)
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_a_scene_that_is_followed_is_the_one_that_would_be_made_from_scratch(seed: int) -> None:
+def test_incremental_state_equals_fresh_state(seed: int) -> None:
     limits = Limits(resources={"cpu": "9"})
-    limited = changed(provisioner(), spec__limits=limits)
-    dice, state, scenery = random.Random(seed), State(limited), Scenery()
+    limited = replace_fields(provisioner(), spec__limits=limits)
+    rng, state, builder = random.Random(seed), StoreFixture(limited), ClusterStateBuilder()
     for _ in range(40):
-        changes(state, dice)
+        apply_random_changes(state, rng)
         view = state.store.freeze()
-        placing, doubts = asked_of(view, dice)
-        without = [name for name in (*NAMES, "m-a") if dice.random() < 0.1]
-        found = scenery.scene_of(view, TYPES, without=without, placing=placing, doubts=doubts)
+        rescheduling, exclusions = random_arguments(view, rng)
+        without = [name for name in (*NAMES, "m-a") if rng.random() < 0.1]
+        result = builder.build(
+            view, TYPES, without=without, rescheduling=rescheduling, exclusions=exclusions
+        )
 
-        expected = scene_of(view, TYPES, without=without, placing=placing, doubts=doubts)
-        assert found == expected
+        expected = build_cluster_state(
+            view, TYPES, without=without, rescheduling=rescheduling, exclusions=exclusions
+        )
+        assert result == expected
 
 
-def test_who_follows_looks_only_at_what_has_changed() -> None:
-    state = State(*(node(name) for name in NAMES), *(machine(f"m-{name}") for name in NAMES))
+def test_update_visits_only_changed_nodes() -> None:
+    state = StoreFixture(*(node(name) for name in NAMES), *(machine(f"m-{name}") for name in NAMES))
     last = state.store.freeze()
-    roll = Roll.of(last, (), NOBODY)
-    state.hear(pod("new", on="b"))
-    news = roll.follow(last, state.store.freeze(), (), NOBODY)
+    tracker = ChangeTracker.from_view(last, (), NO_EXCLUSIONS)
+    state.put(pod("new", on="b"))
+    changes = tracker.update(last, state.store.freeze(), (), NO_EXCLUSIONS)
 
-    assert news is not None
-    assert (news.places, [one.name for one in news.come]) == ([(True, "b")], ["new"])
-
-
-def test_of_another_store_nobody_knows_what_has_changed() -> None:
-    last = State(node("a")).store.freeze()
-    roll = Roll.of(last, (), NOBODY)
-    before = dict(roll.sources)
-
-    assert roll.follow(last, State(node("b")).store.freeze(), (), NOBODY) is None
-    assert roll.sources == before
+    assert changes is not None
+    assert (changes.nodes, [added.name for added in changes.new_pods]) == ([(True, "b")], ["new"])
 
 
-def test_t175_the_node_of_a_deleted_machine_is_no_place() -> None:
-    state, scenery = State(machine("m-a", deleted_at=builders.NOW), machine("m-b")), Scenery()
-    scenery.scene_of(state.store.freeze(), TYPES)
+def test_views_of_different_stores_cannot_be_diffed() -> None:
+    last = StoreFixture(node("a")).store.freeze()
+    tracker = ChangeTracker.from_view(last, (), NO_EXCLUSIONS)
+    before = dict(tracker.sources)
+
+    assert tracker.update(last, StoreFixture(node("b")).store.freeze(), (), NO_EXCLUSIONS) is None
+    assert tracker.sources == before
+
+
+def test_t175_node_of_deleting_machine_is_omitted() -> None:
+    state, builder = (
+        StoreFixture(machine("m-a", deleted_at=builders.NOW), machine("m-b")),
+        ClusterStateBuilder(),
+    )
+    builder.build(state.store.freeze(), TYPES)
     for name in "ab":
-        state.hear(node(name))
+        state.put(node(name))
 
-    assert [one.name for one in scenery.scene_of(state.store.freeze(), TYPES).places] == ["b"]
+    assert [state_node.name for state_node in builder.build(state.store.freeze(), TYPES).nodes] == [
+        "b"
+    ]

@@ -1,4 +1,4 @@
-"""What the scene has while objects come, change and go, in whatever order they are heard of."""
+"""The state stays correct as objects are added, updated and deleted in any order."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import changed, machine, node, pod, provisioner
+from tests.builders import machine, node, pod, provisioner, replace_fields
 from tests.engine.pieces import (
-    asking,
     csi_node,
     daemon_pod,
     daemon_set,
     in_flight,
     instance_type,
-    spec_of,
+    make_pod_spec,
     uninitialized,
+    with_requests,
 )
 from unmoor.engine.oracle import solve
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.requests import requests_of
-from unmoor.engine.scene import Place
-from unmoor.engine.scenery import Scenery, scene_of
+from unmoor.engine.requests import pod_requests
+from unmoor.engine.scene import StateNode
+from unmoor.engine.scenery import ClusterStateBuilder, build_cluster_state
 from unmoor.model import names, resources
 from unmoor.model.base import Object
-from unmoor.model.kinds import KIND_OF, KINDS, PODS
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Limits
 from unmoor.model.scheduling import (
@@ -41,7 +41,7 @@ from unmoor.model.scheduling import (
 )
 from unmoor.model.selector import LabelSelector
 from unmoor.model.taint import Taint
-from unmoor.runtime.ports import Broken
+from unmoor.runtime.ports import Undecodable
 from unmoor.runtime.store import Store
 
 TYPES = (instance_type(),)
@@ -50,345 +50,357 @@ WITH_VOLUME = pod(
     "db",
     volumes=(Volume(name="data", persistent_volume_claim=ClaimSource(claim_name="data")),),
 )
-WITH_PORT = changed(pod("lb"), spec__containers=(Container(ports=(ContainerPort(host_port=80),)),))
+WITH_PORT = replace_fields(
+    pod("lb"), spec__containers=(Container(ports=(ContainerPort(host_port=80),)),)
+)
 
 
-class State:
-    """A store that numbers what it is told, as a server does, and its scenery."""
+class StoreFixture:
+    """A store that assigns resource versions, with a state builder."""
 
     def __init__(self, *objects: Object) -> None:
         self.store = Store(identity=builders.IDENTITY)
-        self.scenery = Scenery()
+        self.builder = ClusterStateBuilder()
         self.version = 0
-        self.hear(*objects)
+        self.put(*objects)
 
-    def hear(self, *objects: Object) -> None:
+    def put(self, *objects: Object) -> None:
         for obj in objects:
             self.version += 1
-            newer = changed(obj, metadata__resource_version=str(self.version))
-            self.store.put(KINDS[KIND_OF[type(obj)]], newer)
+            newer = replace_fields(obj, metadata__resource_version=str(self.version))
+            self.store.put(KINDS[KIND_BY_TYPE[type(obj)]], newer)
 
-    def lose(self, obj: Object) -> None:
+    def delete(self, obj: Object) -> None:
         self.version += 1
-        gone = changed(obj, metadata__resource_version=str(self.version))
-        self.store.drop(KINDS[KIND_OF[type(obj)]], gone)
+        gone = replace_fields(obj, metadata__resource_version=str(self.version))
+        self.store.drop(KINDS[KIND_BY_TYPE[type(obj)]], gone)
 
-    def places(self) -> dict[str, Place]:
-        """What the kept scenery says; one that was kept nowhere must say the same."""
+    def nodes(self) -> dict[str, StateNode]:
+        """Return the builder's nodes, checking them against a fresh build."""
         view = self.store.freeze()
-        kept = self.scenery.scene_of(view, TYPES)
-        assert kept.places == scene_of(view, TYPES).places
-        return {place.name: place for place in kept.places}
+        cached = self.builder.build(view, TYPES)
+        assert cached.nodes == build_cluster_state(view, TYPES).nodes
+        return {state_node.name: state_node for state_node in cached.nodes}
 
     def pods_on(self, name: str) -> list[str]:
-        return [one.name for one in self.places()[name].pods]
+        return [bound.name for bound in self.nodes()[name].pods]
 
     def used_on(self, name: str) -> dict[str, int]:
-        return resources.total(requests_of(one) for one in self.places()[name].pods)
+        return resources.total(pod_requests(bound) for bound in self.nodes()[name].pods)
 
 
 @pytest.mark.parametrize(
-    "using",
+    "user",
     [
         pytest.param(WITH_VOLUME, id="T158"),  # T158
         pytest.param(WITH_PORT, id="T161"),  # T161
     ],
 )
-def test_what_a_pod_holds_is_still_there_after_its_node_has_changed(using: Pod) -> None:
-    state = State(node("a"), csi_node("a", ebs=1), using)
-    before = state.places()["a"]
-    state.hear(node("a", labels={"new": "yes"}))
-    after = state.places()["a"]
+def test_pod_resources_survive_node_update(user: Pod) -> None:
+    state = StoreFixture(node("a"), csi_node("a", ebs=1), user)
+    before = state.nodes()["a"]
+    state.put(node("a", labels={"new": "yes"}))
+    after = state.nodes()["a"]
 
     assert after.labels["new"] == "yes"
-    assert [one.spec for one in after.pods] == [using.spec]
-    assert (after.pods, after.volume_room) == (before.pods, before.volume_room)
+    assert [bound.spec for bound in after.pods] == [user.spec]
+    assert (after.pods, after.volume_limits) == (before.pods, before.volume_limits)
 
 
 @pytest.mark.parametrize(
-    "using",
+    "user",
     [
         pytest.param(WITH_VOLUME, id="T159"),  # T159
         pytest.param(WITH_PORT, id="host port"),
     ],
 )
-def test_what_a_pod_holds_is_still_there_after_its_machine_has_changed(using: Pod) -> None:
-    state = State(node("a"), csi_node("a", ebs=1), using)
-    before = state.places()["a"]
-    state.hear(machine("m-a"))
-    state.hear(machine("m-a", annotations={"new": "yes"}))
+def test_pod_resources_survive_machine_update(user: Pod) -> None:
+    state = StoreFixture(node("a"), csi_node("a", ebs=1), user)
+    before = state.nodes()["a"]
+    state.put(machine("m-a"))
+    state.put(machine("m-a", annotations={"new": "yes"}))
 
-    assert state.places()["a"] == before
+    assert state.nodes()["a"] == before
 
 
 @pytest.mark.parametrize(
-    "using",
+    "user",
     [
         pytest.param(WITH_VOLUME, id="T160"),  # T160
         pytest.param(WITH_PORT, id="host port"),
     ],
 )
-def test_a_pod_that_is_heard_of_again_holds_nothing_twice(using: Pod) -> None:
-    """Although there is room for one of its kind only."""
-    state = State(node("a"), csi_node("a", ebs=1), using)
-    state.hear(using)
-    state.hear(changed(using, metadata__annotations={"new": "yes"}))
+def test_updated_pod_is_not_counted_twice(user: Pod) -> None:
+    state = StoreFixture(node("a"), csi_node("a", ebs=1), user)
+    state.put(user)
+    state.put(replace_fields(user, metadata__annotations={"new": "yes"}))
 
-    assert [one.spec for one in state.places()["a"].pods] == [using.spec]
-
-
-def test_t177_a_pod_without_a_node_is_nowhere() -> None:
-    assert State(node("a"), pod("new", on="")).pods_on("a") == []
+    assert [bound.spec for bound in state.nodes()["a"].pods] == [user.spec]
 
 
-def test_t178_a_pod_that_is_bound_is_on_its_node() -> None:
-    state = State(node("a"), pod("new", on=""))
-    state.hear(pod("new", on="a"))
+def test_t177_unbound_pod_is_on_no_node() -> None:
+    assert StoreFixture(node("a"), pod("new", on="")).pods_on("a") == []
+
+
+def test_t178_bound_pod_is_on_its_node() -> None:
+    state = StoreFixture(node("a"), pod("new", on=""))
+    state.put(pod("new", on="a"))
 
     assert state.pods_on("a") == ["new"]
 
 
-def test_t179_pods_that_were_bound_before_we_came_are_there() -> None:
-    assert State(pod("one"), pod("two"), node("a")).pods_on("a") == ["one", "two"]
+def test_t179_pods_bound_before_startup_are_included() -> None:
+    assert StoreFixture(pod("one"), pod("two"), node("a")).pods_on("a") == ["one", "two"]
 
 
-def test_t180_a_deleted_pod_holds_nothing() -> None:
-    first, second = asking(pod("one"), cpu="1"), asking(pod("two"), cpu="2")
-    state = State(node("a"), first, second)
+def test_t180_deleted_pod_frees_resources() -> None:
+    first, second = with_requests(pod("one"), cpu="1"), with_requests(pod("two"), cpu="2")
+    state = StoreFixture(node("a"), first, second)
     assert state.used_on("a") == {"cpu": 3000, "pods": 2}
-    state.lose(first)
+    state.delete(first)
 
     assert state.used_on("a") == {"cpu": 2000, "pods": 1}
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
-def test_t181_a_finished_pod_holds_nothing(phase: str) -> None:
-    state = State(node("a"), asking(pod("one"), cpu="1"))
-    state.hear(asking(pod("one", phase=phase), cpu="1"))
+def test_t181_terminal_pod_frees_resources(phase: str) -> None:
+    state = StoreFixture(node("a"), with_requests(pod("one"), cpu="1"))
+    state.put(with_requests(pod("one", phase=phase), cpu="1"))
 
     assert state.used_on("a") == {}
 
 
-def test_t182_a_deleted_node_is_forgotten() -> None:
-    state = State(node("a"), node("b"))
-    state.lose(node("a"))
+def test_t182_deleted_node_is_dropped() -> None:
+    state = StoreFixture(node("a"), node("b"))
+    state.delete(node("a"))
 
-    assert list(state.places()) == ["b"]
-    assert state.scenery.kept == 1
+    assert list(state.nodes()) == ["b"]
+    assert state.builder.cached_node_count == 1
 
 
-def test_t183_a_pod_made_again_elsewhere_takes_its_share_along() -> None:
-    """Nobody told us of the deletion in between."""
-    state = State(node("a"), node("b"), asking(pod("db-0", uid="first"), cpu="1"))
-    state.hear(asking(pod("db-0", uid="second", on="b"), cpu="1"))
+def test_t183_pod_recreated_on_other_node_moves_its_usage() -> None:
+    """The deletion in between was missed."""
+    state = StoreFixture(node("a"), node("b"), with_requests(pod("db-0", uid="first"), cpu="1"))
+    state.put(with_requests(pod("db-0", uid="second", on="b"), cpu="1"))
 
     assert state.used_on("a") == {}
     assert state.used_on("b") == {"cpu": 1000, "pods": 1}
 
 
-def test_t184_after_a_thousand_changes_the_sums_are_right() -> None:
-    dice = random.Random(184)
-    state = State(node("a"), node("b"))
-    there: dict[str, Pod] = {}
+def test_t184_usage_is_correct_after_a_thousand_changes() -> None:
+    rng = random.Random(184)
+    state = StoreFixture(node("a"), node("b"))
+    existing: dict[str, Pod] = {}
     for number in range(1000):
-        name = f"pod-{dice.randrange(40)}"
-        gone = there.pop(name, None)
+        name = f"pod-{rng.randrange(40)}"
+        gone = existing.pop(name, None)
         if gone is not None:
-            state.lose(gone)
+            state.delete(gone)
         else:
-            made = pod(name, uid=f"uid-{number}", on=dice.choice("ab"))
-            there[name] = asking(made, cpu=f"{dice.randrange(1, 900)}m")
-            state.hear(there[name])
+            created = pod(name, uid=f"uid-{number}", on=rng.choice("ab"))
+            existing[name] = with_requests(created, cpu=f"{rng.randrange(1, 900)}m")
+            state.put(existing[name])
         if number % 50 == 0:
-            assert_sums(state, there)
-    assert_sums(state, there)
+            assert_sums(state, existing)
+    assert_sums(state, existing)
 
 
-def assert_sums(state: State, there: dict[str, Pod]) -> None:
+def assert_sums(state: StoreFixture, existing: dict[str, Pod]) -> None:
     for name in "ab":
-        wanted = resources.total(
-            requests_of(one) for one in there.values() if one.node_name == name
+        desired = resources.total(
+            pod_requests(bound) for bound in existing.values() if bound.node_name == name
         )
-        assert state.used_on(name) == wanted
+        assert state.used_on(name) == desired
 
 
-def test_t193_what_is_heard_in_the_wrong_order_comes_out_right() -> None:
-    one, claimed = asking(pod("one"), cpu="1"), machine("m-a")
-    state = State(one)
-    assert state.places() == {}
-    state.hear(node("a"))
+def test_t193_out_of_order_events_converge() -> None:
+    first, claimed = with_requests(pod("one"), cpu="1"), machine("m-a")
+    state = StoreFixture(first)
+    assert state.nodes() == {}
+    state.put(node("a"))
     assert state.used_on("a") == {"cpu": 1000, "pods": 1}
-    state.lose(node("a"))
-    state.lose(one)
-    state.hear(claimed, changed(node("a"), metadata__uid="uid-next"))
+    state.delete(node("a"))
+    state.delete(first)
+    state.put(claimed, replace_fields(node("a"), metadata__uid="uid-next"))
 
     assert state.used_on("a") == {}
 
 
-def test_a_place_with_a_pod_that_cannot_be_read_offers_nothing() -> None:
-    """Nobody knows how much of it is left."""
-    state = State(node("a"), node("b"))
-    broken = Broken(
+def test_node_with_undecodable_pod_has_no_capacity() -> None:
+    """Its free capacity is unknown."""
+    state = StoreFixture(node("a"), node("b"))
+    broken = Undecodable(
         ref=PODS.ref("odd", "shop", "uid-odd"),
         problem="spec is a number",
         resource_version="9",
         node="a",
     )
-    state.store.mark_broken(PODS, broken)
+    state.store.mark_undecodable(PODS, broken)
 
-    assert state.places()["a"].allocatable == {}
-    assert state.places()["b"].allocatable["cpu"] == 4000
+    assert state.nodes()["a"].allocatable == {}
+    assert state.nodes()["b"].allocatable["cpu"] == 4000
 
 
-# ------------------------------------------------------------------------------- who keeps apart
+# Anti-affinity
 
 
 def web(name: str, **affinity: Any) -> Pod:
-    """A pod that wants no other such pod on its node."""
-    made = pod(name, on="", labels={"app": "web"})
-    apart = PodAffinity(**affinity) if affinity else None
-    return changed(made, spec__affinity=Affinity(pod_anti_affinity=apart))
+    """A web pod with this anti-affinity."""
+    created = pod(name, on="", labels={"app": "web"})
+    anti_affinity = PodAffinity(**affinity) if affinity else None
+    return replace_fields(created, spec__affinity=Affinity(pod_anti_affinity=anti_affinity))
 
 
 TERM = PodAffinityTerm(
     topology_key=names.HOSTNAME, label_selector=LabelSelector(match_labels={"app": "web"})
 )
-SHY = changed(web("shy", required=(TERM,)), spec__node_name="a")
+ANTI_AFFINE = replace_fields(web("shy", required=(TERM,)), spec__node_name="a")
 
 
-def against(state: State, newcomer: Pod) -> list[Constraint]:
-    plan = solve(scene_of(state.store.freeze(), ()), [newcomer])
-    return [one.constraint for one in plan.refused.get(newcomer.key, ())]
+def failed_constraints(state: StoreFixture, newcomer: Pod) -> list[Constraint]:
+    plan = solve(build_cluster_state(state.store.freeze(), ()), [newcomer])
+    return [failure.constraint for failure in plan.unschedulable.get(newcomer.key, ())]
 
 
-def test_t190_a_pod_that_must_be_apart_keeps_others_away() -> None:
-    state = State(node("a"), SHY)
+def test_t190_required_anti_affinity_blocks_other_pods() -> None:
+    state = StoreFixture(node("a"), ANTI_AFFINE)
 
-    assert against(state, web("new")) == [Constraint.POD_ANTI_AFFINITY]
-
-
-def test_t191_a_pod_that_would_rather_be_apart_does_not() -> None:
-    rather = (WeightedPodAffinityTerm(weight=1, pod_affinity_term=TERM),)
-    state = State(node("a"), changed(web("shy", preferred=rather), spec__node_name="a"))
-
-    assert against(state, web("new")) == []
+    assert failed_constraints(state, web("new")) == [Constraint.POD_ANTI_AFFINITY]
 
 
-def test_t192_when_it_is_gone_it_no_longer_does() -> None:
-    state = State(node("a"), SHY)
-    state.lose(SHY)
+def test_t191_preferred_anti_affinity_does_not_block_other_pods() -> None:
+    terms = (WeightedPodAffinityTerm(weight=1, pod_affinity_term=TERM),)
+    state = StoreFixture(
+        node("a"), replace_fields(web("shy", preferred=terms), spec__node_name="a")
+    )
 
-    assert against(state, web("new")) == []
+    assert failed_constraints(state, web("new")) == []
 
 
-# --------------------------------------------------------------------------------- what is kept
+def test_t192_deleted_pod_anti_affinity_stops_applying() -> None:
+    state = StoreFixture(node("a"), ANTI_AFFINE)
+    state.delete(ANTI_AFFINE)
+
+    assert failed_constraints(state, web("new")) == []
 
 
-def test_a_place_that_did_not_change_is_kept() -> None:
-    state = State(node("a"), node("b"), pod("one", on="a"), in_flight("m-c"))
-    before = state.places()
-    state.hear(pod("two", on="b"))
-    after = state.places()
+# Caching
+
+
+def test_unchanged_node_is_reused() -> None:
+    state = StoreFixture(node("a"), node("b"), pod("one", on="a"), in_flight("m-c"))
+    before = state.nodes()
+    state.put(pod("two", on="b"))
+    after = state.nodes()
 
     assert [name for name in before if after[name] is before[name]] == ["a", "m-c"]
 
 
-def test_a_place_that_was_left_out_is_kept() -> None:
-    view = State(node("a"), node("b")).store.freeze()
-    scenery = Scenery()
-    before = scenery.scene_of(view, TYPES).places
-    without = scenery.scene_of(view, TYPES, without=["a"]).places
-    after = scenery.scene_of(view, TYPES).places
+def test_excluded_node_stays_cached() -> None:
+    view = StoreFixture(node("a"), node("b")).store.freeze()
+    builder = ClusterStateBuilder()
+    before = builder.build(view, TYPES).nodes
+    without = builder.build(view, TYPES, without=["a"]).nodes
+    after = builder.build(view, TYPES).nodes
 
-    assert [one.name for one in without] == ["b"]
-    assert [one is other for one, other in zip(before, after, strict=True)] == [True, True]
-
-
-def test_another_daemon_set_changes_every_place() -> None:
-    state = State(node("a"), node("b"), in_flight("m-c"))
-    state.places()
-    state.hear(daemon_set("agent"))
-
-    assert [place.reserved["cpu"] for place in state.places().values()] == [1000, 1000, 1000]
-    state.hear(daemon_pod("agent-1", on="b"))
-    assert [place.reserved.get("cpu") for place in state.places().values()] == [1000, None, 1000]
+    assert [first.name for first in without] == ["b"]
+    assert [first is other for first, other in zip(before, after, strict=True)] == [True, True]
 
 
-def test_the_same_question_gets_the_same_answer() -> None:
-    objects: list[Any] = [node("b"), node("a"), pod("p", on="b"), daemon_set(), in_flight("m-z")]
-    one, other = State(*objects), State(*reversed(objects))
+def test_new_daemon_set_updates_every_node() -> None:
+    state = StoreFixture(node("a"), node("b"), in_flight("m-c"))
+    state.nodes()
+    state.put(daemon_set("agent"))
 
-    assert [place.name for place in one.places().values()] == ["a", "b", "m-z"]
-    assert [(p.name, p.reserved) for p in one.places().values()] == [
-        (p.name, p.reserved) for p in other.places().values()
+    assert [state_node.daemon_reserved["cpu"] for state_node in state.nodes().values()] == [
+        1000,
+        1000,
+        1000,
+    ]
+    state.put(daemon_pod("agent-1", on="b"))
+    assert [state_node.daemon_reserved.get("cpu") for state_node in state.nodes().values()] == [
+        1000,
+        None,
+        1000,
     ]
 
 
-# ---------------------------------------------------------------------- kept, and made from scratch
+def test_state_is_independent_of_event_order() -> None:
+    objects: list[Any] = [node("b"), node("a"), pod("p", on="b"), daemon_set(), in_flight("m-z")]
+    forward, backward = StoreFixture(*objects), StoreFixture(*reversed(objects))
+
+    assert [state_node.name for state_node in forward.nodes().values()] == ["a", "b", "m-z"]
+    assert [(p.name, p.daemon_reserved) for p in forward.nodes().values()] == [
+        (p.name, p.daemon_reserved) for p in backward.nodes().values()
+    ]
 
 
-def anything(dice: random.Random, number: int) -> Object:
-    """Some object of a small world, as it may be."""
-    name = dice.choice("abc")
-    match dice.randrange(11):
+# Cached and fresh builds
+
+
+def random_object(rng: random.Random, number: int) -> Object:
+    """Return a random object of a small cluster."""
+    name = rng.choice("abc")
+    match rng.randrange(11):
         case 9:
-            return machine(f"m-{name}", is_new=True, labels={"number": str(dice.randrange(2))})
+            return machine(f"m-{name}", is_new=True, labels={"number": str(rng.randrange(2))})
         case 10:
-            cores = dice.choice((None, "0", "8", "a lot"))
-            written = provisioner(name, weight=dice.choice((None, 1, 101)))
+            cores = rng.choice((None, "0", "8", "a lot"))
+            written = provisioner(name, weight=rng.choice((None, 1, 101)))
             limits = None if cores is None else Limits(resources={"cpu": cores})
-            return changed(written, spec__limits=limits)
+            return replace_fields(written, spec__limits=limits)
         case 0:
-            gone = builders.NOW if dice.random() < 0.2 else None
-            return node(name, deleted_at=gone, is_ready=dice.random() < 0.5)
+            gone = builders.NOW if rng.random() < 0.2 else None
+            return node(name, deleted_at=gone, is_ready=rng.random() < 0.5)
         case 1:
             return uninitialized(name, labels={"number": str(number)})
         case 2:
-            return machine(f"m-{name}", taints=(TAINT,) if dice.random() < 0.5 else ())
+            return machine(f"m-{name}", taints=(TAINT,) if rng.random() < 0.5 else ())
         case 3:
             return in_flight(f"m-{name}")
         case 4:
-            return daemon_set(f"set-{name}", spec_of({"cpu": f"{dice.randrange(9)}"}))
+            return daemon_set(f"set-{name}", make_pod_spec({"cpu": f"{rng.randrange(9)}"}))
         case 5:
-            return csi_node(name, ebs=dice.randrange(9))
+            return csi_node(name, ebs=rng.randrange(9))
         case 6:
-            return daemon_pod(f"daemon-{name}", on=dice.choice("abc"), owner=f"set-{name}")
+            return daemon_pod(f"daemon-{name}", on=rng.choice("abc"), owner=f"set-{name}")
         case _:
-            phase = dice.choice(("Running", "Running", "Failed"))
-            return pod(f"pod-{dice.randrange(6)}", on=dice.choice(("a", "b", "c", "")), phase=phase)
+            phase = rng.choice(("Running", "Running", "Failed"))
+            return pod(f"pod-{rng.randrange(6)}", on=rng.choice(("a", "b", "c", "")), phase=phase)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_what_is_kept_is_what_would_be_made_from_scratch(seed: int) -> None:
-    dice, state = random.Random(seed), State()
+def test_cached_state_equals_fresh_state(seed: int) -> None:
+    rng, state = random.Random(seed), StoreFixture()
     views = [state.store.freeze()]
     for number in range(60):
-        obj = anything(dice, number)
-        known = state.store.all(KINDS[KIND_OF[type(obj)]]).get(obj.key)
-        if known is not None and dice.random() < 0.3:
-            state.lose(known)
+        obj = random_object(rng, number)
+        existing_items = state.store.all(KINDS[KIND_BY_TYPE[type(obj)]]).get(obj.key)
+        if existing_items is not None and rng.random() < 0.3:
+            state.delete(existing_items)
         else:
-            state.hear(obj)
+            state.put(obj)
         views.append(state.store.freeze())
-        # Mostly the latest, now and then an earlier one once more.
-        view = views[-1] if dice.random() < 0.8 else dice.choice(views)
-        without = dice.sample(["a", "b", "m-c"], dice.randrange(2))
-        placing = set(dice.sample(sorted(view.all(PODS)), min(2, len(view.all(PODS)))))
-        types = TYPES if dice.random() < 0.8 else (instance_type(is_available=False),)
-        kept = state.scenery.scene_of(view, types, without=without, placing=placing)
-        if dice.random() < 0.1:
-            state.scenery.rest()
+        # Usually the latest view, sometimes an earlier one.
+        view = views[-1] if rng.random() < 0.8 else rng.choice(views)
+        without = rng.sample(["a", "b", "m-c"], rng.randrange(2))
+        rescheduling = set(rng.sample(sorted(view.all(PODS)), min(2, len(view.all(PODS)))))
+        types = TYPES if rng.random() < 0.8 else (instance_type(is_available=False),)
+        cached = state.builder.build(view, types, without=without, rescheduling=rescheduling)
+        if rng.random() < 0.1:
+            state.builder.release_view()
 
-        assert kept == scene_of(view, types, without=without, placing=placing)
+        assert cached == build_cluster_state(
+            view, types, without=without, rescheduling=rescheduling
+        )
 
 
-def test_after_a_failure_everything_is_made_again() -> None:
-    """Nothing half done is used again."""
-    state = State(node("a"), pod("one"))
-    state.places()
+def test_caches_are_discarded_after_exception() -> None:
+    state = StoreFixture(node("a"), pod("one"))
+    state.nodes()
     broken: Any = object()
     with pytest.raises(AttributeError):
-        state.scenery.scene_of(broken, TYPES)
-    state.hear(pod("two"))
+        state.builder.build(broken, TYPES)
+    state.put(pod("two"))
 
     assert state.pods_on("a") == ["one", "two"]

@@ -1,4 +1,4 @@
-"""Many types are asked as each is, and a node that is followed is as one that is new."""
+"""Batch type filters equal the per-type checks, and an updated node equals a rebuilt one."""
 
 from __future__ import annotations
 
@@ -8,10 +8,17 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.engine.pieces import instance_type, wants
-from tests.engine.scenes import place, pod
-from unmoor.engine.scene import Place
-from unmoor.engine.sites import Standing, Tenants, all_sold, all_suiting, offerings_of, suits
+from tests.engine.pieces import instance_type, make_requirement
+from tests.engine.scenes import make_state_node, pod
+from unmoor.engine.scene import StateNode
+from unmoor.engine.sites import (
+    ExistingNode,
+    PodUsageCache,
+    available_offerings,
+    filter_available,
+    filter_compatible,
+    is_compatible,
+)
 from unmoor.model import names
 from unmoor.model.pod import Pod
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
@@ -27,26 +34,42 @@ TYPES = (
 
 
 @pytest.mark.parametrize(
-    "asked",
+    "requested",
     [
         (),
-        (wants(names.INSTANCE_TYPE, "NotIn", "small"),),
-        (wants(names.INSTANCE_CATEGORY, "In", "c"), wants(names.ZONE, "In", "z1")),
-        (wants(names.INSTANCE_GENERATION, "Gt", "4"), wants(names.ARCH, "In", "amd64")),
-        (wants("example.org/disk", "In", "slow"),),
-        (wants("example.org/disk", "DoesNotExist"),),
-        (wants(names.ZONE, "NotIn", "z1", "z2"),),
-        (wants(names.CAPACITY_TYPE, "In", names.SPOT), wants(names.ZONE, "In", "z2", "z3")),
-        (wants(names.ZONE, "In", "z9"),),
-        (wants(names.PROVISIONER_NAME, "In", "default"), wants(names.INSTANCE_CPU, "Exists")),
+        (make_requirement(names.INSTANCE_TYPE, "NotIn", "small"),),
+        (
+            make_requirement(names.INSTANCE_CATEGORY, "In", "c"),
+            make_requirement(names.ZONE, "In", "z1"),
+        ),
+        (
+            make_requirement(names.INSTANCE_GENERATION, "Gt", "4"),
+            make_requirement(names.ARCH, "In", "amd64"),
+        ),
+        (make_requirement("example.org/disk", "In", "slow"),),
+        (make_requirement("example.org/disk", "DoesNotExist"),),
+        (make_requirement(names.ZONE, "NotIn", "z1", "z2"),),
+        (
+            make_requirement(names.CAPACITY_TYPE, "In", names.SPOT),
+            make_requirement(names.ZONE, "In", "z2", "z3"),
+        ),
+        (make_requirement(names.ZONE, "In", "z9"),),
+        (
+            make_requirement(names.PROVISIONER_NAME, "In", "default"),
+            make_requirement(names.INSTANCE_CPU, "Exists"),
+        ),
     ],
 )
-def test_many_are_asked_as_each_is(asked: tuple[NodeSelectorRequirement, ...]) -> None:
-    requirements = Requirements.from_api(asked)
+def test_batch_filters_match_per_type_checks(
+    requested: tuple[NodeSelectorRequirement, ...],
+) -> None:
+    requirements = Requirements.from_api(requested)
 
-    assert list(all_suiting(TYPES, requirements)) == [o for o in TYPES if suits(o, requirements)]
-    assert list(all_sold(TYPES, requirements)) == [
-        o for o in TYPES if offerings_of(o, requirements)
+    assert list(filter_compatible(TYPES, requirements)) == [
+        kind for kind in TYPES if is_compatible(kind, requirements)
+    ]
+    assert list(filter_available(TYPES, requirements)) == [
+        kind for kind in TYPES if available_offerings(kind, requirements)
     ]
 
 
@@ -63,40 +86,43 @@ REQUESTS: tuple[dict[str, Any], ...] = (
 RESERVED: tuple[Resources, ...] = ({}, {}, {"cpu": 100}, {"example.com/gpu": 1})
 
 
-def somebody(dice: random.Random, number: int) -> Pod:
-    """A pod that nearly never holds a port."""
-    ports = [{"hostPort": 80}] if dice.random() < 0.05 else []
-    made = pod(f"p{number}", node="a", requests=dice.choice(REQUESTS))
-    main = msgspec.convert({"name": "main", "ports": ports}, type(made.spec.containers[0]))
-    main = msgspec.structs.replace(main, resources=made.spec.containers[0].resources)
+def random_pod(rng: random.Random, number: int) -> Pod:
+    """Return a pod that rarely has a host port."""
+    ports = [{"hostPort": 80}] if rng.random() < 0.05 else []
+    created = pod(f"p{number}", node="a", requests=rng.choice(REQUESTS))
+    main = msgspec.convert({"name": "main", "ports": ports}, type(created.spec.containers[0]))
+    main = msgspec.structs.replace(main, resources=created.spec.containers[0].resources)
     return msgspec.structs.replace(
-        made, spec=msgspec.structs.replace(made.spec, containers=(main,))
+        created, spec=msgspec.structs.replace(created.spec, containers=(main,))
     )
 
 
-def a_little_later(
-    on: Place, dice: random.Random, number: int
-) -> tuple[Place, list[Pod], list[Pod]]:
-    """The same node, who has come, and who has gone."""
-    gone = [one for one in on.pods if dice.random() < 0.3]
-    come = [somebody(dice, 10 * number + at) for at in range(dice.randrange(3))]
-    left = [one for one in on.pods if one not in gone]
-    more: dict[str, Any] = {"reserved": dice.choice((on.reserved, *RESERVED))}
-    if dice.random() < 0.2:
-        more["allocatable"] = {**on.allocatable, "cpu": dice.randrange(9)}
-    return msgspec.structs.replace(on, pods=(*left, *come), **more), come, gone
+def random_change(
+    base: StateNode, rng: random.Random, number: int
+) -> tuple[StateNode, list[Pod], list[Pod]]:
+    """Return the changed node with its added and removed pods."""
+    removed = [bound for bound in base.pods if rng.random() < 0.3]
+    added = [random_pod(rng, 10 * number + index) for index in range(rng.randrange(3))]
+    remaining = [bound for bound in base.pods if bound not in removed]
+    extra: dict[str, Any] = {"reserved": rng.choice((base.daemon_reserved, *RESERVED))}
+    if rng.random() < 0.2:
+        extra["allocatable"] = {**base.allocatable, "cpu": rng.randrange(9)}
+    return msgspec.structs.replace(base, pods=(*remaining, *added), **extra), added, removed
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_node_that_is_followed_is_as_one_that_is_new(seed: int) -> None:
-    dice, view, known = random.Random(seed), View.of(), Tenants()
-    on = place("a")
-    site, times = Standing(on, view, known), 0
+def test_updated_node_equals_rebuilt_node(seed: int) -> None:
+    rng, view, usage_cache = random.Random(seed), View.from_objects(), PodUsageCache()
+    base = make_state_node("a")
+    node_info, update_count = ExistingNode(base, view, usage_cache), 0
     for number in range(40):
-        on, come, gone = a_little_later(on, dice, number)
-        followed, new = site.followed(on, come, gone, known), Standing(on, view, known)
-        site = followed or new
-        times += followed is not None
+        base, added, removed = random_change(base, rng, number)
+        updated, new = (
+            node_info.with_pod_changes(base, added, removed, usage_cache),
+            ExistingNode(base, view, usage_cache),
+        )
+        node_info = updated or new
+        update_count += updated is not None
 
-        assert vars(site) == vars(new)
-    assert times > 0
+        assert vars(node_info) == vars(new)
+    assert update_count > 0

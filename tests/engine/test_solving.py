@@ -1,4 +1,4 @@
-"""The same question gets the same answer, and any other one is answered anew."""
+"""The solver reuses its result only while the inputs are unchanged."""
 
 from __future__ import annotations
 
@@ -9,14 +9,24 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.engine.scenes import TYPES, ZONES, as_object, place, pod, required, scene, template, term
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Place, Scene, Started
-from unmoor.engine.sites import Tenants
+from tests.engine.scenes import (
+    TYPES,
+    ZONES,
+    as_object,
+    make_state,
+    make_state_node,
+    pod,
+    required,
+    template,
+    term,
+)
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState, InFlightMachine, StateNode
+from unmoor.engine.sites import PodUsageCache
 from unmoor.engine.solving import Solver, solve
 from unmoor.model import names
 from unmoor.model.cluster import Namespace
-from unmoor.model.kinds import KIND_OF, KINDS
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS
 from unmoor.model.pod import Pod
 from unmoor.model.storage import (
     PersistentVolume,
@@ -27,42 +37,46 @@ from unmoor.model.storage import (
 from unmoor.runtime.store import Store
 
 FAR = required(term(labels={"team": "blue"}, namespaceSelector={"matchLabels": {"team": "blue"}}))
-APART = pod("apart", affinity={"podAntiAffinity": FAR})
+ANTI_AFFINE = pod("apart", affinity={"podAntiAffinity": FAR})
 WITH_CLAIM = pod("db", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])
-ALONE = place("alone", ZONES[1], cpu="1", room="1")
-FULL = place("full", ZONES[0], pod("there", labels={"team": "blue"}, namespace="shop", node="full"))
+ALONE = make_state_node("alone", ZONES[1], cpu="1", room="1")
+FULL = make_state_node(
+    "full", ZONES[0], pod("there", labels={"team": "blue"}, namespace="shop", node="full")
+)
 BASE = template()
-STARTED = Started(name="new", provisioner="default", requirements=BASE.requirements, types=TYPES)
+IN_FLIGHT = InFlightMachine(
+    name="new", provisioner="default", requirements=BASE.requirements, types=TYPES
+)
 
 
-class Desk:
-    """A store, and one who is asked again and again about what it holds."""
+class SolverFixture:
+    """A store and a solver that is called repeatedly."""
 
     def __init__(self) -> None:
         self.store = Store(identity=builders.IDENTITY)
         self.solver = Solver()
-        self.on = scene(ALONE, FULL, BASE)
-        self.pods: tuple[Pod, ...] = (APART, WITH_CLAIM)
+        self.state = make_state(ALONE, FULL, BASE)
+        self.pods: tuple[Pod, ...] = (ANTI_AFFINE, WITH_CLAIM)
         self.version = 0
         self.put(namespace("red"), storage_class(), volume(ZONES[0]), claim("data"))
 
     def put(self, *objects: Any) -> None:
         for obj in objects:
             self.version += 1
-            newer = builders.changed(obj, metadata__resource_version=str(self.version))
-            self.store.put(KINDS[KIND_OF[type(obj)]], newer)
+            newer = builders.replace_fields(obj, metadata__resource_version=str(self.version))
+            self.store.put(KINDS[KIND_BY_TYPE[type(obj)]], newer)
 
-    def has(self, **parts: Any) -> None:
-        self.on = msgspec.structs.replace(self.on, **parts)
+    def update_state(self, **parts: Any) -> None:
+        self.state = msgspec.structs.replace(self.state, **parts)
 
-    def asked(self) -> Plan:
-        """What is answered; who knows nothing must answer the same."""
-        on: Scene = msgspec.structs.replace(self.on, view=self.store.freeze())
-        plan = self.solver.solve(on, self.pods)
-        fresh = solve(on, self.pods)
+    def solve_checked(self) -> SchedulingResult:
+        """Solve, checking the result against a fresh solver."""
+        state: ClusterState = msgspec.structs.replace(self.state, view=self.store.freeze())
+        plan = self.solver.solve(state, self.pods)
+        fresh = solve(state, self.pods)
         assert list(plan.placements.items()) == list(fresh.placements.items())
-        assert (plan.machines, plan.given_up) == (fresh.machines, fresh.given_up)
-        assert dict(plan.refused) == dict(fresh.refused)
+        assert (plan.machines, plan.relaxed) == (fresh.machines, fresh.relaxed)
+        assert dict(plan.unschedulable) == dict(fresh.unschedulable)
         return plan
 
 
@@ -77,8 +91,8 @@ def storage_class(binding: str = "WaitForFirstConsumer") -> Any:
 
 
 def volume(zone: str) -> Any:
-    wants = {"matchExpressions": [{"key": names.ZONE, "operator": "In", "values": [zone]}]}
-    spec = {"nodeAffinity": {"required": {"nodeSelectorTerms": [wants]}}}
+    selector_term = {"matchExpressions": [{"key": names.ZONE, "operator": "In", "values": [zone]}]}
+    spec = {"nodeAffinity": {"required": {"nodeSelectorTerms": [selector_term]}}}
     return as_object(PersistentVolume, {"metadata": {"name": "pv", "uid": "pv"}, "spec": spec})
 
 
@@ -96,68 +110,70 @@ def claim(name: str, volume_name: str = "pv") -> Any:
     return as_object(PersistentVolumeClaim, {"metadata": meta, "spec": spec})
 
 
-def fuller(one: Place) -> Place:
-    return msgspec.structs.replace(one, reserved=one.allocatable)
+def fill_node(state_node: StateNode) -> StateNode:
+    return msgspec.structs.replace(state_node, daemon_reserved=state_node.allocatable)
 
 
-CHANGES: dict[str, Callable[[Desk], None]] = {
-    "a pod comes": lambda desk: setattr(desk, "pods", (*desk.pods, pod("more"))),
-    "a pod goes": lambda desk: setattr(desk, "pods", desk.pods[:1]),
-    "a pod is another": lambda desk: setattr(desk, "pods", (APART, pod("db", cpu="64"))),
-    "a place is full": lambda desk: desk.has(places=(fuller(ALONE), FULL)),
-    "a place is gone": lambda desk: desk.has(places=(FULL,)),
-    "a machine is started": lambda desk: desk.has(started=(STARTED,)),
-    "a provisioner is gone": lambda desk: desk.has(templates=()),
-    "a namespace is others'": lambda desk: desk.put(namespace("blue")),
-    "a claim is not bound": lambda desk: desk.put(claim("data", "")),
-    "a volume is elsewhere": lambda desk: desk.put(volume(ZONES[1])),
-    "a volume is attached": lambda desk: desk.put(attachment()),
-    "a class does not wait": lambda desk: desk.put(storage_class("Immediate")),
+CHANGES: dict[str, Callable[[SolverFixture], None]] = {
+    "a pod comes": lambda fixture: setattr(fixture, "pods", (*fixture.pods, pod("more"))),
+    "a pod goes": lambda fixture: setattr(fixture, "pods", fixture.pods[:1]),
+    "a pod is another": lambda fixture: setattr(
+        fixture, "pods", (ANTI_AFFINE, pod("db", cpu="64"))
+    ),
+    "a place is full": lambda fixture: fixture.update_state(nodes=(fill_node(ALONE), FULL)),
+    "a place is gone": lambda fixture: fixture.update_state(nodes=(FULL,)),
+    "a machine is in_flight": lambda fixture: fixture.update_state(in_flight=(IN_FLIGHT,)),
+    "a provisioner is gone": lambda fixture: fixture.update_state(templates=()),
+    "a namespace is others'": lambda fixture: fixture.put(namespace("blue")),
+    "a claim is not bound": lambda fixture: fixture.put(claim("data", "")),
+    "a volume is elsewhere": lambda fixture: fixture.put(volume(ZONES[1])),
+    "a volume is attached": lambda fixture: fixture.put(attachment()),
+    "a class does not wait": lambda fixture: fixture.put(storage_class("Immediate")),
 }
 
 
-def test_the_same_question_is_not_answered_twice() -> None:
-    desk = Desk()
-    plan = desk.asked()
-    desk.put(builders.node("a"), pod("elsewhere", node="a"))
+def test_unchanged_input_reuses_result() -> None:
+    fixture = SolverFixture()
+    plan = fixture.solve_checked()
+    fixture.put(builders.node("a"), pod("elsewhere", node="a"))
 
-    assert desk.asked() is plan
+    assert fixture.solve_checked() is plan
     assert plan.placements[WITH_CLAIM.key] == "full"
 
 
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
-def test_another_question_is_answered_anew(change: Callable[[Desk], None]) -> None:
-    desk = Desk()
-    plan = desk.asked()
-    change(desk)
-    after = desk.asked()
+def test_changed_input_is_solved_again(change: Callable[[SolverFixture], None]) -> None:
+    fixture = SolverFixture()
+    plan = fixture.solve_checked()
+    change(fixture)
+    after = fixture.solve_checked()
 
     assert after is not plan
-    assert desk.asked() is after
+    assert fixture.solve_checked() is after
 
 
-def test_at_rest_no_view_is_kept() -> None:
-    desk = Desk()
-    plan = desk.asked()
-    desk.solver.rest()
+def test_release_view_drops_cached_result() -> None:
+    fixture = SolverFixture()
+    plan = fixture.solve_checked()
+    fixture.solver.release_view()
 
-    assert desk.asked() is not plan
+    assert fixture.solve_checked() is not plan
 
 
-def test_after_a_failure_nothing_is_kept() -> None:
-    desk = Desk()
-    plan = desk.asked()
+def test_exception_drops_cached_result() -> None:
+    fixture = SolverFixture()
+    plan = fixture.solve_checked()
     broken: Any = object()
     with pytest.raises(AttributeError):
-        desk.solver.solve(broken, desk.pods)
+        fixture.solver.solve(broken, fixture.pods)
 
-    assert desk.asked() is not plan
+    assert fixture.solve_checked() is not plan
 
 
-def test_a_remembered_pod_keeps_away_the_namespaces_that_it_selects_now() -> None:
-    solver, guarded = Solver(Tenants()), place("guarded", ZONES[0], APART)
-    coming = pod("coming", labels={"team": "blue"}, namespace="shop")
+def test_cached_anti_affinity_follows_namespace_changes() -> None:
+    solver, guarded = Solver(PodUsageCache()), make_state_node("guarded", ZONES[0], ANTI_AFFINE)
+    incoming = pod("coming", labels={"team": "blue"}, namespace="shop")
 
-    scenes = (scene(guarded, objects=[namespace(team)]) for team in ("red", "blue", "red"))
+    states = (make_state(guarded, objects=[namespace(team)]) for team in ("red", "blue", "red"))
 
-    assert [len(solver.solve(one, [coming]).refused) for one in scenes] == [0, 1, 0]
+    assert [len(solver.solve(state, [incoming]).unschedulable) for state in states] == [0, 1, 0]

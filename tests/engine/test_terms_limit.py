@@ -1,4 +1,4 @@
-"""How many terms of one kind a pod may have: a limit that is named, and not one below it."""
+"""The limit on a pod's terms of each kind."""
 
 from __future__ import annotations
 
@@ -6,23 +6,23 @@ from typing import Any
 
 import pytest
 
-from tests.engine.scenes import place, pod, scene, solve, spread, term
+from tests.engine.scenes import make_state, make_state_node, pod, solve, spread, term
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.wish import TERMS_MAX
+from unmoor.engine.wish import MAX_TERMS
 from unmoor.model import names
 
 
 def node_terms(count: int) -> dict[str, Any]:
-    one = {"matchExpressions": [{"key": names.OS, "operator": "DoesNotExist"}]}
-    required = {"nodeSelectorTerms": [one] * count}
+    selector_term = {"matchExpressions": [{"key": names.OS, "operator": "DoesNotExist"}]}
+    required = {"nodeSelectorTerms": [selector_term] * count}
     return {
         "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}
     }
 
 
 def pod_terms(kind: str, count: int) -> dict[str, Any]:
-    wish = {"weight": 1, "podAffinityTerm": term(names.HOSTNAME)}
-    listed = {"preferredDuringSchedulingIgnoredDuringExecution": [wish] * count}
+    weighted = {"weight": 1, "podAffinityTerm": term(names.HOSTNAME)}
+    listed = {"preferredDuringSchedulingIgnoredDuringExecution": [weighted] * count}
     return {"affinity": {kind: listed}}
 
 
@@ -31,7 +31,7 @@ def spreads(count: int) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("what", "fields"),
+    ("field", "fields"),
     [
         ("required node affinity terms", node_terms),
         ("pod affinity terms", lambda count: pod_terms("podAffinity", count)),
@@ -39,13 +39,13 @@ def spreads(count: int) -> dict[str, Any]:
         ("topologySpreadConstraints", spreads),
     ],
 )
-def test_one_more_than_allowed_is_refused_by_its_name(what: str, fields: Any) -> None:
-    on = scene(place("a"))
-    allowed, refused = pod("allowed", **fields(TERMS_MAX)), pod("refused", **fields(TERMS_MAX + 1))
+def test_exceeding_term_limit_is_reported_by_field(field: str, fields: Any) -> None:
+    state = make_state(make_state_node("a"))
+    allowed, rejected = pod("allowed", **fields(MAX_TERMS)), pod("refused", **fields(MAX_TERMS + 1))
 
-    plan = solve(on, [allowed, refused])
+    plan = solve(state, [allowed, rejected])
 
     assert dict(plan.placements) == {("default", "allowed"): "a"}
-    ((reason,),) = plan.refused.values()
-    assert (reason.constraint, reason.subject) == (Constraint.INVALID, what)
-    assert f"{TERMS_MAX + 1} {what}, more than {TERMS_MAX}" in reason.missing
+    ((reason,),) = plan.unschedulable.values()
+    assert (reason.constraint, reason.subject) == (Constraint.INVALID, field)
+    assert f"{MAX_TERMS + 1} {field}, more than {MAX_TERMS}" in reason.message

@@ -1,6 +1,6 @@
-"""Which kinds the engine looks at is said once, and is so: others rely on it.
+"""The engine reads exactly the kinds that it declares.
 
-Answers are kept while none of those has changed, and checkers of the rehearsals show it no others.
+Result caching and the simulator's invariants rely on these lists.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from random import Random
 from typing import Any
 
 from tests.builders import machine, node, pod, provisioner
-from tests.engine.crowds import Dice, some_pods, some_scene
+from tests.engine.crowds import ByteChooser, random_pods, random_state
 from tests.engine.pieces import daemon_set
 from unmoor.engine import oracle, solving
-from unmoor.engine.scene import ASKED_FOR
-from unmoor.engine.scenery import MADE_OF, Scenery
+from unmoor.engine.scene import VIEW_KINDS
+from unmoor.engine.scenery import STATE_KINDS, ClusterStateBuilder
 from unmoor.model.snapshot import INDEXES, View
 
-SCENES = 40
+STATE_COUNT = 40
 
 
-class Watched(Mapping[str, Any]):
-    """Notes which of these are looked at."""
+class RecordingMapping(Mapping[str, Any]):
+    """Records which keys are read."""
 
     def __init__(self, tables: Mapping[str, Any]) -> None:
         self.seen: set[str] = set()
@@ -38,35 +38,35 @@ class Watched(Mapping[str, Any]):
         return len(self._tables)
 
 
-def watched(view: View) -> tuple[Watched, Watched]:
+def record_reads(view: View) -> tuple[RecordingMapping, RecordingMapping]:
     """Objects by kind, and indexes by name."""
-    objects, indexes = Watched(view._objects), Watched(view._indexes)
+    objects, indexes = RecordingMapping(view._objects), RecordingMapping(view._indexes)
     view._objects = objects  # type: ignore[assignment]
     view._indexes = indexes  # type: ignore[assignment]
     return objects, indexes
 
 
-def kinds_seen(parts: tuple[Watched, Watched]) -> set[str]:
+def kinds_seen(parts: tuple[RecordingMapping, RecordingMapping]) -> set[str]:
     objects, indexes = parts
-    return objects.seen | {one.kind for one in INDEXES if one.name in indexes.seen}
+    return objects.seen | {index.kind for index in INDEXES if index.name in indexes.seen}
 
 
-def test_what_a_simulation_asks_its_view_for() -> None:
+def test_simulation_reads_only_view_kinds() -> None:
     seen: set[str] = set()
-    for seed in range(SCENES):
-        dice = Dice(Random(seed).randbytes(400))
-        scene, pods = some_scene(dice), some_pods(dice)
-        parts = watched(scene.view)
-        plans = (oracle.solve(scene, pods), solving.solve(scene, pods))
-        assert dict(plans[0].refused) == dict(plans[1].refused)
+    for seed in range(STATE_COUNT):
+        rng = ByteChooser(Random(seed).randbytes(400))
+        state, pods = random_state(rng), random_pods(rng)
+        parts = record_reads(state.view)
+        plans = (oracle.solve(state, pods), solving.solve(state, pods))
+        assert dict(plans[0].unschedulable) == dict(plans[1].unschedulable)
         seen |= kinds_seen(parts)
 
-    assert seen == set(ASKED_FOR)
+    assert seen == set(VIEW_KINDS)
 
 
-def test_what_a_scene_is_made_of() -> None:
-    view = View.of(node("a"), machine("m-a"), pod(on="a"), daemon_set(), provisioner())
-    parts = watched(view)
-    Scenery().scene_of(view, ())
+def test_builder_reads_only_state_kinds() -> None:
+    view = View.from_objects(node("a"), machine("m-a"), pod(on="a"), daemon_set(), provisioner())
+    parts = record_reads(view)
+    ClusterStateBuilder().build(view, ())
 
-    assert kinds_seen(parts) == set(MADE_OF)
+    assert kinds_seen(parts) == set(STATE_KINDS)

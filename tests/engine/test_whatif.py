@@ -1,4 +1,4 @@
-"""A scene that is asked many times says each time what the oracle says of a fresh one."""
+"""A reused removal simulator always matches the reference scheduler on a fresh state."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ import pytest
 from hypothesis import HealthCheck, Phase, assume, given, settings
 from hypothesis import strategies as st
 
-from tests.engine.crowds import Dice, some_pods, some_scene
-from tests.engine.scenes import ZONES, place, pod, scene, template
+from tests.engine.crowds import ByteChooser, random_pods, random_state
+from tests.engine.scenes import ZONES, make_state, make_state_node, pod, template
 from tests.engine.stored import DRIVER, OBJECTS
 from unmoor.engine import oracle
 from unmoor.engine.bulk import greedy
-from unmoor.engine.bulk.whatif import WhatIf
+from unmoor.engine.bulk.whatif import RemovalSimulator
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import Place, Scene
+from unmoor.engine.scene import ClusterState, StateNode
 from unmoor.model import names
 from unmoor.model.pod import Pod
 from unmoor.model.taint import Taint
@@ -26,375 +26,420 @@ from unmoor.model.taint import Taint
 PHASES = (Phase.explicit, Phase.reuse, Phase.generate, Phase.shrink)
 
 
-def everybody(pod: Pod) -> bool:
-    """Random pods have no owners: they all move."""
+def move_all(pod: Pod) -> bool:
+    """Random pods have no owners, so all are rescheduled."""
     del pod
     return True
 
 
-def a_full_scene(dice: Dice) -> Scene:
-    """A random scene whose nodes also have the pods that are pending elsewhere."""
-    on, pods = some_scene(dice), some_pods(dice)
-    places: list[Place] = []
-    for at, one in enumerate(on.places):
-        more = [
-            msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, node_name=one.name))
-            for pod in pods[at :: len(on.places)]
-        ]
-        capacity = {"cpu": 1000 * (1 + dice.number(3)), "pods": 5}
-        places.append(
+def random_full_state(rng: ByteChooser) -> ClusterState:
+    """Return a random state with the pending pods bound to its nodes."""
+    state, pods = random_state(rng), random_pods(rng)
+    state_nodes: list[StateNode] = []
+    for index, node in enumerate(state.nodes):
+        extra = [
             msgspec.structs.replace(
-                one,
-                pods=(*one.pods, *more),
-                provisioner=dice.one(("p0", "", "p1")),
+                pod, spec=msgspec.structs.replace(pod.spec, node_name=node.name)
+            )
+            for pod in pods[index :: len(state.nodes)]
+        ]
+        capacity = {"cpu": 1000 * (1 + rng.number(3)), "pods": 5}
+        state_nodes.append(
+            msgspec.structs.replace(
+                node,
+                pods=(*node.pods, *extra),
+                provisioner=rng.choice(("p0", "", "p1")),
                 capacity=capacity,
             )
         )
-    return msgspec.structs.replace(on, places=tuple(places))
+    return msgspec.structs.replace(state, nodes=tuple(state_nodes))
 
 
-def questions(on: Scene, dice: Dice) -> Iterator[tuple[str, ...]]:
-    """Each node alone, some together, in an order of their own, some twice."""
-    known = [*(one.name for one in on.places), *(one.name for one in on.started)]
-    if not known:
+def random_removals(state: ClusterState, rng: ByteChooser) -> Iterator[tuple[str, ...]]:
+    """Yield each node alone, some random sets, and each node again."""
+    all_names = [*(node.name for node in state.nodes), *(node.name for node in state.in_flight)]
+    if not all_names:
         return
-    yield from ((name,) for name in known)
+    yield from ((name,) for name in all_names)
     for _ in range(3):
-        yield tuple(dict.fromkeys(dice.one(known) for _ in range(1 + dice.number(2))))
-    yield from ((name,) for name in reversed(known))
+        yield tuple(dict.fromkeys(rng.choice(all_names) for _ in range(1 + rng.number(2))))
+    yield from ((name,) for name in reversed(all_names))
 
 
-def state_of(asked: WhatIf) -> list[Any]:
-    """All that a question changes, and must put back."""
-    if asked._compiled is None:  # Nothing was kept: the only questions were of another kind.
+def snapshot_internals(simulator: RemovalSimulator) -> list[Any]:
+    """Return everything that a simulation changes and must restore."""
+    if simulator._compiled is None:  # No query has used the arrays.
         return []
-    found = asked._compiled.greedy
-    ground = found.ground
-    tallies = [
+    packer = simulator._compiled.packer
+    existing = packer.existing
+    groups = [
         (
-            tally.number,
-            {name: (int(a), int(b), int(c)) for name, a, b, c in _counts(tally) if a or b or c},
-            tally.total,
-            tally.is_live,
+            group.number,
+            {name: (int(a), int(b), int(c)) for name, a, b, c in _counts(group) if a or b or c},
+            group.total,
+            group.is_active,
         )
-        for tally in found.counting._book.all
+        for group in packer.tracker._groups.all
     ]
-    sites = [
-        (site.name, [pod.key for pod in site.pods], site.free, site.held, site.attached)
-        for site in map(ground.site, range(ground.count))
+    node_infos = [
+        (
+            node_info.name,
+            [pod.key for pod in node_info.pods],
+            node_info.free,
+            node_info.exclusive_resources,
+            node_info.attached,
+        )
+        for node_info in map(existing.get_node, range(existing.count))
     ]
-    rows = (ground.free.tolist(), ground.is_open.tolist())
-    return [tallies, sites, rows, dict(ground.gone)]
+    rows = (existing.free.tolist(), existing.is_usable.tolist())
+    return [groups, node_infos, rows, dict(existing.removed)]
 
 
-def _counts(tally: Any) -> Iterator[tuple[str, Any, Any, Any]]:
-    tally.grow()
-    return zip(tally.domains.names, tally.certain, tally.possible, tally.sites, strict=False)
+def _counts(group: Any) -> Iterator[tuple[str, Any, Any, Any]]:
+    group.grow()
+    return zip(group.domains.names, group.certain, group.possible, group.node_counts, strict=False)
 
 
 SEEDS = st.integers(min_value=0, max_value=2**32)
-"""Bytes that hypothesis makes are mostly plain; here they are to be as different as can be."""
+"""Hypothesis bytes are mostly simple; seeds give more varied states."""
 
 
-def dice_of(seed: int) -> Dice:
-    """Enough bytes for a scene and questions."""
-    return Dice(Random(seed).randbytes(900))
+def make_chooser(seed: int) -> ByteChooser:
+    """Return enough bytes for a state and its queries."""
+    return ByteChooser(Random(seed).randbytes(900))
 
 
-def forget(asked: WhatIf) -> None:
-    """Have each question worked out anew, whatever was asked before."""
-    asked._answers.clear()
-    asked._stuck.clear()
+def clear_caches(simulator: RemovalSimulator) -> None:
+    """Force every query to be simulated again."""
+    simulator._results.clear()
+    simulator._blocking.clear()
 
 
-def answers_as_the_oracle(asked: WhatIf, on: Scene, gone: tuple[str, ...]) -> None:
-    forget(asked)
-    expected = oracle.solve(on.without(gone), asked.moved(gone))
-    hopeless = asked.hopeless(gone) if len(gone) == 1 else {}
-    found = asked.without(gone)
+def assert_matches_reference(
+    simulator: RemovalSimulator, state: ClusterState, removed: tuple[str, ...]
+) -> None:
+    clear_caches(simulator)
+    expected = oracle.solve(state.without(removed), simulator.pods_to_reschedule(removed))
+    unremovable = simulator.find_unremovable(removed) if len(removed) == 1 else {}
+    result = simulator.simulate_removal(removed)
 
-    assert {stuck.pod for stuck in hopeless.values()} <= expected.refused.keys()
-    assert list(found.placements.items()) == list(expected.placements.items())
-    assert found.machines == expected.machines
-    assert found.given_up == expected.given_up
-    assert list(found.refused) == list(expected.refused)
+    assert {blocking.pod for blocking in unremovable.values()} <= expected.unschedulable.keys()
+    assert list(result.placements.items()) == list(expected.placements.items())
+    assert result.machines == expected.machines
+    assert result.relaxed == expected.relaxed
+    assert list(result.unschedulable) == list(expected.unschedulable)
 
 
 @settings(max_examples=40, deadline=None, phases=PHASES, suppress_health_check=list(HealthCheck))
 @given(SEEDS)
-def test_each_question_is_answered_as_by_the_oracle(seed: int) -> None:
-    dice = dice_of(seed)
-    on = a_full_scene(dice)
-    asked = WhatIf(on, everybody)
+def test_every_removal_matches_reference(seed: int) -> None:
+    rng = make_chooser(seed)
+    state = random_full_state(rng)
+    simulator = RemovalSimulator(state, move_all)
 
-    for gone in questions(on, dice):
-        answers_as_the_oracle(asked, on, gone)
+    for removed in random_removals(state, rng):
+        assert_matches_reference(simulator, state, removed)
 
 
 @settings(max_examples=30, deadline=None, phases=PHASES, suppress_health_check=list(HealthCheck))
 @given(SEEDS)
-def test_after_a_question_everything_is_as_before(seed: int) -> None:
-    on = a_full_scene(dice_of(seed))
-    asked = WhatIf(on, everybody)
-    nodes = [one.name for one in on.places]
+def test_simulation_is_fully_undone(seed: int) -> None:
+    state = random_full_state(make_chooser(seed))
+    simulator = RemovalSimulator(state, move_all)
+    nodes = [node.name for node in state.nodes]
     for name in nodes:
-        asked.without([name])  # Makes every tally that is ever asked for.
-    before = state_of(asked)
+        simulator.simulate_removal([name])  # Creates every topology group that is needed.
+    before = snapshot_internals(simulator)
 
     for name in nodes:
-        forget(asked)
-        asked.without([name])
+        clear_caches(simulator)
+        simulator.simulate_removal([name])
 
-        assert state_of(asked) == before
+        assert snapshot_internals(simulator) == before
 
 
-def with_other_pods(on: Scene, dice: Dice) -> Scene:
-    """The scene a little later: pods have moved, come and gone."""
-    places = list(on.places)
-    for _ in range(1 + dice.number(2)):
-        at, to = dice.number(len(places) - 1), dice.number(len(places) - 1)
-        going = places[at].pods[: 1 + dice.number(1)]
-        coming = [_moved(pod, places[to].name) for pod in (*going, *some_pods(dice)[:2])]
-        places[at] = msgspec.structs.replace(
-            places[at], pods=tuple(pod for pod in places[at].pods if pod not in going)
+def with_other_pods(state: ClusterState, rng: ByteChooser) -> ClusterState:
+    """Return the state after some pods were moved, added and removed."""
+    state_nodes = list(state.nodes)
+    for _ in range(1 + rng.number(2)):
+        source, target = rng.number(len(state_nodes) - 1), rng.number(len(state_nodes) - 1)
+        outgoing = state_nodes[source].pods[: 1 + rng.number(1)]
+        incoming = [
+            _bind_to(pod, state_nodes[target].name) for pod in (*outgoing, *random_pods(rng)[:2])
+        ]
+        state_nodes[source] = msgspec.structs.replace(
+            state_nodes[source],
+            pods=tuple(pod for pod in state_nodes[source].pods if pod not in outgoing),
         )
-        taken = {pod.key for place in places for pod in place.pods}
-        by_key = {pod.key: pod for pod in coming if pod.key not in taken}
-        coming = list(by_key.values())
-        places[to] = msgspec.structs.replace(places[to], pods=(*places[to].pods, *coming))
-    return msgspec.structs.replace(on, places=tuple(places))
+        taken = {pod.key for state_node in state_nodes for pod in state_node.pods}
+        by_key = {pod.key: pod for pod in incoming if pod.key not in taken}
+        incoming = list(by_key.values())
+        state_nodes[target] = msgspec.structs.replace(
+            state_nodes[target], pods=(*state_nodes[target].pods, *incoming)
+        )
+    return msgspec.structs.replace(state, nodes=tuple(state_nodes))
 
 
-def _moved(one: Pod, where: str) -> Pod:
-    return msgspec.structs.replace(one, spec=msgspec.structs.replace(one.spec, node_name=where))
+def _bind_to(original: Pod, node_name: str) -> Pod:
+    return msgspec.structs.replace(
+        original, spec=msgspec.structs.replace(original.spec, node_name=node_name)
+    )
 
 
-def with_other_nodes(on: Scene, dice: Dice) -> Scene:
-    """The scene after one of the things that are not about pods."""
-    places, at = list(on.places), dice.number(len(on.places) - 1)
-    match dice.number(4):
+def with_other_nodes(state: ClusterState, rng: ByteChooser) -> ClusterState:
+    """Return the state after a change that is not about pods."""
+    state_nodes, index = list(state.nodes), rng.number(len(state.nodes) - 1)
+    match rng.number(4):
         case 0:
-            del places[at]
+            del state_nodes[index]
         case 1:
-            places[at] = msgspec.structs.replace(places[at], is_cordoned=True)
+            state_nodes[index] = msgspec.structs.replace(state_nodes[index], is_cordoned=True)
         case 2:
-            places[at] = msgspec.structs.replace(
-                places[at], labels={**places[at].labels, names.ZONE: dice.one(ZONES)}
+            state_nodes[index] = msgspec.structs.replace(
+                state_nodes[index],
+                labels={**state_nodes[index].labels, names.ZONE: rng.choice(ZONES)},
             )
         case 3:
-            return msgspec.structs.replace(on, templates=on.templates[1:])
+            return msgspec.structs.replace(state, templates=state.templates[1:])
         case _:
-            return msgspec.structs.replace(on, started=on.started[1:])
-    return msgspec.structs.replace(on, places=tuple(places))
+            return msgspec.structs.replace(state, in_flight=state.in_flight[1:])
+    return msgspec.structs.replace(state, nodes=tuple(state_nodes))
 
 
 @settings(max_examples=40, deadline=None, phases=PHASES, suppress_health_check=list(HealthCheck))
 @given(SEEDS)
-def test_a_scene_that_changes_is_answered_as_one_that_is_new(seed: int) -> None:
-    dice = Dice(Random(seed).randbytes(3000))
-    on = a_full_scene(dice)
-    assume(on.places)
-    asked = WhatIf(on, everybody)
+def test_updated_simulator_matches_fresh_one(seed: int) -> None:
+    rng = ByteChooser(Random(seed).randbytes(3000))
+    state = random_full_state(rng)
+    assume(state.nodes)
+    simulator = RemovalSimulator(state, move_all)
     for _ in range(4):
-        answers_as_the_oracle(asked, on, (on.places[0].name,))
-        is_about_pods = dice.number(4) > 0 or len(on.places) < 2
-        on = with_other_pods(on, dice) if is_about_pods else with_other_nodes(on, dice)
-        asked.follow(on)
+        assert_matches_reference(simulator, state, (state.nodes[0].name,))
+        is_pod_change = rng.number(4) > 0 or len(state.nodes) < 2
+        state = with_other_pods(state, rng) if is_pod_change else with_other_nodes(state, rng)
+        simulator.update(state)
 
-        for one in on.places[:3]:
-            answers_as_the_oracle(asked, on, (one.name,))
-        names_of = [one.name for one in on.places]
-        assert asked.hopeless(names_of) == WhatIf(on, everybody).hopeless(names_of)
+        for node in state.nodes[:3]:
+            assert_matches_reference(simulator, state, (node.name,))
+        node_names = [node.name for node in state.nodes]
+        assert simulator.find_unremovable(node_names) == RemovalSimulator(
+            state, move_all
+        ).find_unremovable(node_names)
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_who_waits_gets_the_place_that_whoever_looks_anew_finds(seed: int) -> None:
-    dice = Dice(Random(seed).randbytes(3000))
-    on = a_full_scene(dice)
-    asked = WhatIf(on, everybody)
-    for _ in range(4 if on.places else 0):
-        waiting = some_pods(dice)
-        found = asked.placed(waiting)
+def test_pending_placements_match_fresh_solve(seed: int) -> None:
+    rng = ByteChooser(Random(seed).randbytes(3000))
+    state = random_full_state(rng)
+    simulator = RemovalSimulator(state, move_all)
+    for _ in range(4 if state.nodes else 0):
+        pending = random_pods(rng)
+        result = simulator.place_pending(pending)
 
-        assert list(found.items()) == list(greedy.solve(on, waiting).placements.items())
-        on = with_other_pods(on, dice)
-        asked.follow(on)
-
-
-def test_only_rows_with_other_pods_are_made_anew() -> None:
-    on = scene(*(place(name, "", pod(f"on-{name}", node=name), cpu="8") for name in "abc"))
-    asked = WhatIf(on, everybody)
-    asked.without(["a"])
-    compiled = asked._compiled
-    assert compiled is not None
-    sites = [*map(compiled[0].ground.site, range(3))]
-    fuller = msgspec.structs.replace(on.places[1], pods=(*on.places[1].pods, pod("b", cpu="7")))
-
-    asked.follow(msgspec.structs.replace(on, places=(on.places[0], fuller, on.places[2])))
-
-    assert asked._compiled is compiled
-    now = [*map(compiled[0].ground.site, range(3))]
-    assert [one is other for one, other in zip(sites, now, strict=True)] == [True, False, True]
+        assert list(result.items()) == list(greedy.solve(state, pending).placements.items())
+        state = with_other_pods(state, rng)
+        simulator.update(state)
 
 
-@pytest.mark.parametrize("room_before", [{DRIVER: 1}, {}], ids=["full before", "told later"])
-def test_volumes_still_count_where_other_pods_have_changed(room_before: dict[str, int]) -> None:
+def test_update_rebuilds_only_changed_nodes() -> None:
+    state = make_state(
+        *(make_state_node(name, "", pod(f"on-{name}", node=name), cpu="8") for name in "abc")
+    )
+    simulator = RemovalSimulator(state, move_all)
+    simulator.simulate_removal(["a"])
+    cached = simulator._compiled
+    assert cached is not None
+    before = [*map(cached[0].existing.get_node, range(3))]
+    fuller = msgspec.structs.replace(state.nodes[1], pods=(*state.nodes[1].pods, pod("b", cpu="7")))
+
+    simulator.update(msgspec.structs.replace(state, nodes=(state.nodes[0], fuller, state.nodes[2])))
+
+    assert simulator._compiled is cached
+    after = [*map(cached[0].existing.get_node, range(3))]
+    assert [node is other for node, other in zip(before, after, strict=True)] == [True, False, True]
+
+
+@pytest.mark.parametrize("limits_before", [{DRIVER: 1}, {}], ids=["full before", "told later"])
+def test_volume_limits_apply_after_pod_update(limits_before: dict[str, int]) -> None:
     def using(name: str, claim: str, node: str) -> Pod:
         volume = {"name": "data", "persistentVolumeClaim": {"claimName": claim}}
         return pod(name, node=node, volumes=[volume])
 
-    there, mover = using("there", "waiting", "a"), using("mover", "mine", "b")
-    on = scene(
-        place("a", ZONES[0], there, volume_room=room_before),
-        place("b", ZONES[0], mover),
+    existing, mover = using("there", "waiting", "a"), using("mover", "mine", "b")
+    state = make_state(
+        make_state_node("a", ZONES[0], existing, volume_limits=limits_before),
+        make_state_node("b", ZONES[0], mover),
         objects=OBJECTS,
     )
-    asked = WhatIf(on, everybody)
-    asked.without(["b"])
-    later = place("a", ZONES[0], there, pod("new", node="a"), volume_room={DRIVER: 1})
-    on = msgspec.structs.replace(on, places=(later, on.places[1]))
-    asked.follow(on)
+    simulator = RemovalSimulator(state, move_all)
+    simulator.simulate_removal(["b"])
+    later = make_state_node(
+        "a", ZONES[0], existing, pod("new", node="a"), volume_limits={DRIVER: 1}
+    )
+    state = msgspec.structs.replace(state, nodes=(later, state.nodes[1]))
+    simulator.update(state)
 
-    assert asked.is_ready
-    assert list(asked.without(["b"]).refused) == [mover.key]
-    answers_as_the_oracle(asked, on, ("b",))
+    assert simulator.is_ready
+    assert list(simulator.simulate_removal(["b"]).unschedulable) == [mover.key]
+    assert_matches_reference(simulator, state, ("b",))
 
 
-def test_what_is_not_asked_for_yet_gets_a_column() -> None:
-    on = scene(place("a", "", pod("one", node="a"), cpu="8"), place("b", "", cpu="8"))
-    asked = WhatIf(on, everybody)
-    asked.without(["a"])
+def test_new_resource_name_gets_a_column() -> None:
+    state = make_state(
+        make_state_node("a", "", pod("one", node="a"), cpu="8"), make_state_node("b", "", cpu="8")
+    )
+    simulator = RemovalSimulator(state, move_all)
+    simulator.simulate_removal(["a"])
     gpu = pod("gpu", node="a", requests={"example.com/gpu": "1"})
     later = msgspec.structs.replace(
-        on, places=(msgspec.structs.replace(on.places[0], pods=(gpu,)), on.places[1])
+        state, nodes=(msgspec.structs.replace(state.nodes[0], pods=(gpu,)), state.nodes[1])
     )
-    asked.follow(later)
+    simulator.update(later)
 
-    assert list(asked.without(["a"]).refused) == [gpu.key]
+    assert list(simulator.simulate_removal(["a"]).unschedulable) == [gpu.key]
 
 
-def test_after_an_exception_in_the_middle_the_next_answer_is_right() -> None:
-    trouble = {"on-b"}
+def test_result_is_correct_after_exception_in_update() -> None:
+    failing = {"on-b"}
 
-    def moves(one: Pod) -> bool:
-        if one.name in trouble:
-            raise RuntimeError(one.name)
+    def is_reschedulable(candidate: Pod) -> bool:
+        if candidate.name in failing:
+            raise RuntimeError(candidate.name)
         return True
 
-    on = scene(*(place(name, "", pod(f"on-{name}", node=name), cpu="8") for name in "ac"))
-    asked = WhatIf(on, moves)
-    asked.without(["a"])
-    other = msgspec.structs.replace(on.places[1], pods=(pod("on-b", node="c", cpu="8"),))
-    later = msgspec.structs.replace(on, places=(on.places[0], other))
+    state = make_state(
+        *(make_state_node(name, "", pod(f"on-{name}", node=name), cpu="8") for name in "ac")
+    )
+    simulator = RemovalSimulator(state, is_reschedulable)
+    simulator.simulate_removal(["a"])
+    other = msgspec.structs.replace(state.nodes[1], pods=(pod("on-b", node="c", cpu="8"),))
+    later = msgspec.structs.replace(state, nodes=(state.nodes[0], other))
 
     with pytest.raises(RuntimeError, match="on-b"):
-        asked.follow(later)
-    trouble.clear()
+        simulator.update(later)
+    failing.clear()
 
-    answers_as_the_oracle(asked, later, ("a",))
-    answers_as_the_oracle(asked, later, ("c",))
+    assert_matches_reference(simulator, later, ("a",))
+    assert_matches_reference(simulator, later, ("c",))
 
 
-def test_reasons_are_those_of_the_oracle() -> None:
+def test_failures_match_reference() -> None:
     alone = pod("a", node="full", cpu="40")
-    on = scene(place("full", "", alone, cpu="48"), place("small", ""), place("other", "", cpu="8"))
-    asked = WhatIf(on, everybody)
+    state = make_state(
+        make_state_node("full", "", alone, cpu="48"),
+        make_state_node("small", ""),
+        make_state_node("other", "", cpu="8"),
+    )
+    simulator = RemovalSimulator(state, move_all)
 
-    found = asked.without(["full"]).refused
-    asked.without(["other"])
+    result = simulator.simulate_removal(["full"]).unschedulable
+    simulator.simulate_removal(["other"])
 
-    assert dict(found) == dict(oracle.solve(on.without(["full"]), [alone]).refused)
-    assert found[alone.key][0].constraint == Constraint.RESOURCES
+    assert dict(result) == dict(oracle.solve(state.without(["full"]), [alone]).unschedulable)
+    assert result[alone.key][0].constraint == Constraint.RESOURCES
     with pytest.raises(KeyError):
-        found["", "nobody"]
+        result["", "nobody"]
 
 
-def test_reasons_of_many_questions_keep_one_simulation() -> None:
-    nodes = [place(name, "", pod(f"on-{name}", node=name, cpu="40"), cpu="48") for name in "abc"]
-    on = scene(*nodes)
-    asked = WhatIf(on, everybody)
-    plans = {name: asked.without([name]) for name in "abc"}
-    assert asked._explaining is None, "until somebody reads a reason it costs nothing"
+def test_diagnoses_share_one_lazy_simulation() -> None:
+    nodes = [
+        make_state_node(name, "", pod(f"on-{name}", node=name, cpu="40"), cpu="48")
+        for name in "abc"
+    ]
+    state = make_state(*nodes)
+    simulator = RemovalSimulator(state, move_all)
+    plans = {name: simulator.simulate_removal([name]) for name in "abc"}
+    assert simulator._diagnoser is None, "until somebody reads a reason it costs nothing"
 
     for name, plan in plans.items():
-        expected = oracle.solve(on.without([name]), asked.moved([name])).refused
-        assert dict(plan.refused) == dict(expected)
-    kept = asked._explaining
+        expected = oracle.solve(
+            state.without([name]), simulator.pods_to_reschedule([name])
+        ).unschedulable
+        assert dict(plan.unschedulable) == dict(expected)
+    kept = simulator._diagnoser
 
-    assert [len(plan.refused[key]) for plan in plans.values() for key in plan.refused] == [1, 1, 1]
-    assert asked._explaining is kept, "what was read once is not worked out again"
-
-
-def test_only_the_latest_answers_are_remembered() -> None:
-    asked = WhatIf(scene(*(place(name) for name in "abc")), answers_max=2)
-    a, b = asked.without(["a"]), asked.without(["b"])
-    assert asked.without(["a"]) is a
-
-    asked.without(["c"])
-
-    assert asked.without(["b"]) is b
-    assert asked.without(["a"]) is not a
+    assert [
+        len(plan.unschedulable[key]) for plan in plans.values() for key in plan.unschedulable
+    ] == [1, 1, 1]
+    assert simulator._diagnoser is kept, "what was read once is not worked out again"
 
 
-def test_what_limits_leave_grows_by_what_goes() -> None:
-    web = pod("a", node="old", cpu="3")
-    old = place("old", ZONES[0], web, cpu="4", provisioner="default", capacity={"cpu": 4000})
-    on = scene(old, template(remaining={"cpu": 1000}))
-
-    found = WhatIf(on, everybody).without(["old"])
-
-    assert [one.pods for one in found.machines] == [(web.key,)]
-    assert found == oracle.solve(on.without(["old"]), [web])
-
-
-def test_the_last_soft_taint_goes_with_its_node() -> None:
-    soft = (Taint(key="old", effect="PreferNoSchedule"),)
-    on = scene(
-        place("soft", ZONES[0], pod("a", node="soft"), taints=soft),
-        place("plain", ZONES[0], pod("b", node="plain", cpu="31"), cpu="32"),
-        place("other", ZONES[0]),
+def test_only_latest_results_are_cached() -> None:
+    simulator = RemovalSimulator(
+        make_state(*(make_state_node(name) for name in "abc")), max_results=2
     )
-    asked = WhatIf(on, everybody)
+    a, b = simulator.simulate_removal(["a"]), simulator.simulate_removal(["b"])
+    assert simulator.simulate_removal(["a"]) is a
 
-    for gone in ("soft", "plain", "soft"):
-        forget(asked)
+    simulator.simulate_removal(["c"])
 
-        assert asked.without([gone]) == oracle.solve(on.without([gone]), asked.moved([gone]))
+    assert simulator.simulate_removal(["b"]) is b
+    assert simulator.simulate_removal(["a"]) is not a
 
 
-def test_an_exception_discards_what_was_kept_and_nothing_else() -> None:
+def test_removed_capacity_is_returned_to_limits() -> None:
+    web = pod("a", node="old", cpu="3")
+    old = make_state_node(
+        "old", ZONES[0], web, cpu="4", provisioner="default", capacity={"cpu": 4000}
+    )
+    state = make_state(old, template(remaining={"cpu": 1000}))
+
+    result = RemovalSimulator(state, move_all).simulate_removal(["old"])
+
+    assert [machine.pods for machine in result.machines] == [(web.key,)]
+    assert result == oracle.solve(state.without(["old"]), [web])
+
+
+def test_removing_last_soft_tainted_node_matches_reference() -> None:
+    soft = (Taint(key="old", effect="PreferNoSchedule"),)
+    state = make_state(
+        make_state_node("soft", ZONES[0], pod("a", node="soft"), taints=soft),
+        make_state_node("plain", ZONES[0], pod("b", node="plain", cpu="31"), cpu="32"),
+        make_state_node("other", ZONES[0]),
+    )
+    simulator = RemovalSimulator(state, move_all)
+
+    for removed in ("soft", "plain", "soft"):
+        clear_caches(simulator)
+
+        assert simulator.simulate_removal([removed]) == oracle.solve(
+            state.without([removed]), simulator.pods_to_reschedule([removed])
+        )
+
+
+def test_exception_discards_only_the_arrays() -> None:
     broken = pod("broken", node="b")
     spec = msgspec.structs.replace(broken.spec, topology_spread_constraints=cast("Any", 7))
-    on = scene(
-        place("a", "", pod("web", node="a")),
-        place("b", "", msgspec.structs.replace(broken, spec=spec)),
-        place("c"),
+    state = make_state(
+        make_state_node("a", "", pod("web", node="a")),
+        make_state_node("b", "", msgspec.structs.replace(broken, spec=spec)),
+        make_state_node("c"),
     )
-    asked = WhatIf(on, everybody)
-    before = asked.without(["a"])
+    simulator = RemovalSimulator(state, move_all)
+    before = simulator.simulate_removal(["a"])
     with pytest.raises(TypeError):
-        asked.without(["b"])
+        simulator.simulate_removal(["b"])
 
-    assert asked._compiled is None
-    forget(asked)
-    assert asked.without(["a"]) == before
+    assert simulator._compiled is None
+    clear_caches(simulator)
+    assert simulator.simulate_removal(["a"]) == before
 
 
-def test_pods_that_belong_to_their_node_do_not_move() -> None:
+def test_mirror_pods_are_not_rescheduled() -> None:
     static = pod("static", node="a")
     meta = msgspec.structs.replace(static.metadata, annotations={names.MIRROR_POD: "x"})
     mirror = msgspec.structs.replace(static, metadata=meta)
-    on = scene(place("a", "", mirror, pod("web", node="a")), place("b"))
+    state = make_state(make_state_node("a", "", mirror, pod("web", node="a")), make_state_node("b"))
 
-    assert list(WhatIf(on).without(["a"]).placements) == [("default", "web")]
+    assert list(RemovalSimulator(state).simulate_removal(["a"]).placements) == [("default", "web")]
 
 
-def test_a_node_and_a_machine_of_one_name_go_together_with_all_their_pods() -> None:
-    node = place("x", ZONES[0], pod("web", node="x"), cpu="2")
-    machine = place("x", ZONES[1], is_node=False, is_initialized=False)
-    on = scene(node, machine, place("b", cpu="8"))
-    asked = WhatIf(on)
+def test_node_and_machine_with_same_name_are_removed_together() -> None:
+    node = make_state_node("x", ZONES[0], pod("web", node="x"), cpu="2")
+    machine = make_state_node("x", ZONES[1], is_node=False, is_initialized=False)
+    state = make_state(node, machine, make_state_node("b", cpu="8"))
+    simulator = RemovalSimulator(state)
 
-    assert [one.name for one in asked.moved(["x", "x"])] == ["web"]
-    assert dict(asked.without(["x"]).placements) == {("default", "web"): "b"}
-    assert asked.hopeless(["x"]) == {}
+    assert [moved.name for moved in simulator.pods_to_reschedule(["x", "x"])] == ["web"]
+    assert dict(simulator.simulate_removal(["x"]).placements) == {("default", "web"): "b"}
+    assert simulator.find_unremovable(["x"]) == {}

@@ -1,4 +1,4 @@
-"""An answer outlives a change only where a new simulation would give the very same."""
+"""A cached result survives a change only if a new simulation would give the same."""
 
 from __future__ import annotations
 
@@ -8,33 +8,40 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from tests.builders import changed
-from tests.engine.crowds import Dice
-from tests.engine.scenes import place, pod, scene
-from tests.engine.test_whatif import a_full_scene, everybody, with_other_pods
-from unmoor.engine.bulk.whatif import WhatIf
-from unmoor.engine.scene import Scene
+from tests.builders import replace_fields
+from tests.engine.crowds import ByteChooser
+from tests.engine.scenes import make_state, make_state_node, pod
+from tests.engine.test_whatif import move_all, random_full_state, with_other_pods
+from unmoor.engine.bulk.whatif import RemovalSimulator
+from unmoor.engine.scene import ClusterState
 from unmoor.model import names
 from unmoor.model.pod import Pod
 
-APART = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
-SHY = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [APART]}}
+WEB_TERM = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
+ANTI_AFFINITY = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [WEB_TERM]}}
 PORT = [{"name": "c", "restartPolicy": "Always", "ports": [{"containerPort": 80, "hostPort": 80}]}]
 
 
-def with_pods(on: Scene, node: str, *pods: Pod) -> Scene:
-    places = (replace(one, pods=pods) if one.name == node else one for one in on.places)
-    return replace(on, places=tuple(places))
+def with_pods(state: ClusterState, node: str, *pods: Pod) -> ClusterState:
+    state_nodes = (
+        replace(state_node, pods=pods) if state_node.name == node else state_node
+        for state_node in state.nodes
+    )
+    return replace(state, nodes=tuple(state_nodes))
 
 
-def asked_again(movers: list[Pod], node: str, *pods: Pod) -> tuple[str, bool]:
-    """Node d goes, a is full. Return where its pods go after a change, and whether it was known."""
-    there = {"a": [pod("big", cpu="8")], "b": [], "c": [], "d": movers}
-    on = scene(*(place(name, "", *some, cpu="8") for name, some in there.items()))
-    asked = WhatIf(on, everybody)
-    assert set(asked.without(["d"]).placements.values()) == {"b"}
-    asked.follow(with_pods(on, node, *pods))
-    return "".join(asked.without(["d"]).placements.values()), asked.simulated == 1
+def simulate_after_change(movers: list[Pod], node: str, *pods: Pod) -> tuple[str, bool]:
+    """Remove node d while a is full; return the placements after a change, and if cached."""
+    pods_by_node = {"a": [pod("big", cpu="8")], "b": [], "c": [], "d": movers}
+    state = make_state(
+        *(make_state_node(name, "", *bound, cpu="8") for name, bound in pods_by_node.items())
+    )
+    simulator = RemovalSimulator(state, move_all)
+    assert set(simulator.simulate_removal(["d"]).placements.values()) == {"b"}
+    simulator.update(with_pods(state, node, *pods))
+    return "".join(
+        simulator.simulate_removal(["d"]).placements.values()
+    ), simulator.simulation_count == 1
 
 
 @pytest.mark.parametrize(
@@ -48,58 +55,68 @@ def asked_again(movers: list[Pod], node: str, *pods: Pod) -> tuple[str, bool]:
         pytest.param("d", "1", ("b", False), id="the node itself has other pods"),
     ],
 )
-def test_room(node: str, cpu: str, expected: tuple[str, bool]) -> None:
+def test_capacity_change_invalidates_only_affected_results(
+    node: str, cpu: str, expected: tuple[str, bool]
+) -> None:
     movers = [pod("one", cpu="2"), pod("two", cpu="2")]
 
-    assert asked_again(movers, node, pod("new", cpu=cpu)) == expected
+    assert simulate_after_change(movers, node, pod("new", cpu=cpu)) == expected
 
 
 @pytest.mark.parametrize(
     ("mover", "new"),
     [
-        pytest.param({"affinity": SHY}, {"labels": {"app": "web"}}, id="it avoids the new pod"),
-        pytest.param({"labels": {"app": "web"}}, {"affinity": SHY}, id="the new pod avoids it"),
+        pytest.param(
+            {"affinity": ANTI_AFFINITY}, {"labels": {"app": "web"}}, id="it avoids the new pod"
+        ),
+        pytest.param(
+            {"labels": {"app": "web"}}, {"affinity": ANTI_AFFINITY}, id="the new pod avoids it"
+        ),
         pytest.param({"initContainers": PORT}, {"initContainers": PORT}, id="the same host port"),
     ],
 )
-def test_what_is_not_room(mover: dict[str, Any], new: dict[str, Any]) -> None:
-    found = asked_again([pod("one", cpu="1", **mover)], "b", pod("new", cpu="1", **new))
+def test_affinity_and_port_changes_invalidate(mover: dict[str, Any], new: dict[str, Any]) -> None:
+    result = simulate_after_change([pod("one", cpu="1", **mover)], "b", pod("new", cpu="1", **new))
 
-    assert found == ("c", False)
+    assert result == ("c", False)
 
 
-def test_a_change_that_no_scheduler_reads_costs_no_simulation() -> None:
+def test_irrelevant_pod_update_keeps_result() -> None:
     mover = pod("one", cpu="1")
 
-    assert asked_again([mover], "d", changed(mover, metadata__annotations={"a": "b"})) == (
+    assert simulate_after_change(
+        [mover], "d", replace_fields(mover, metadata__annotations={"a": "b"})
+    ) == (
         "b",
         True,
     )
 
 
-def test_recalled_answers_are_those_of_a_new_engine() -> None:
-    recalled = 0
+def test_cached_results_match_fresh_simulator() -> None:
+    hits = 0
     for seed in range(40):
-        dice = Dice(Random(seed).randbytes(3000))
-        on = a_full_scene(dice)
-        asked = WhatIf(on, everybody)
-        for _ in range(4 if on.places else 0):
-            for one in on.places:
-                before = asked.simulated
-                found = asked.without([one.name])
-                if asked.simulated == before:
-                    recalled += bool(one.pods)
-                    assert found == WhatIf(on, everybody).without([one.name]), (seed, one.name)
-            on = with_other_pods(on, dice)
-            asked.follow(on)
+        rng = ByteChooser(Random(seed).randbytes(3000))
+        state = random_full_state(rng)
+        simulator = RemovalSimulator(state, move_all)
+        for _ in range(4 if state.nodes else 0):
+            for state_node in state.nodes:
+                before = simulator.simulation_count
+                result = simulator.simulate_removal([state_node.name])
+                if simulator.simulation_count == before:
+                    hits += bool(state_node.pods)
+                    assert result == RemovalSimulator(state, move_all).simulate_removal(
+                        [state_node.name]
+                    ), (seed, state_node.name)
+            state = with_other_pods(state, rng)
+            simulator.update(state)
 
-    assert recalled >= 20
+    assert hits >= 20
 
 
-def test_pods_that_are_gone_are_forgotten_while_nodes_keep_changing() -> None:
-    asked = WhatIf(scene(), everybody)
+def test_deleted_pods_are_released_while_nodes_change() -> None:
+    simulator = RemovalSimulator(make_state(), move_all)
     for number in range(20):
-        asked.follow(scene(place(f"node-{number}", "", pod(f"pod-{number}"))))
-        asked.without([f"node-{number}"])
+        simulator.update(make_state(make_state_node(f"node-{number}", "", pod(f"pod-{number}"))))
+        simulator.simulate_removal([f"node-{number}"])
 
-    assert 0 < asked.tenants.count <= 3
+    assert 0 < simulator.usage_cache.count <= 3

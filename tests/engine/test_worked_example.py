@@ -1,54 +1,54 @@
-"""The example in docs/engine.md is what the engine says."""
+"""The example in docs/engine.md matches the engine's output."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from tests.engine.scenes import solve
-from tests.engine.worked_example import BUYERS, BUYING, PODS, SCENE, TYPES
+from tests.engine.worked_example import PODS, PROVISIONING_PODS, PROVISIONING_STATE, STATE, TYPES
 from unmoor.engine import solving
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.model import names
-from unmoor.model.money import usd_per_h
+from unmoor.model.money import format_usd_per_h
 
 PAGE = Path(__file__).parents[2] / "docs" / "engine.md"
 
 
-def told(plan: Plan) -> list[str]:
-    """A line for each pod and each machine, as the page has them."""
-    lines = {name: where for (_, name), where in plan.placements.items()}
-    for (_, name), (refusal, *_) in plan.refused.items():
-        lines[name] = f"{refusal.where}: {refusal}"
+def render_lines(plan: SchedulingResult) -> list[str]:
+    """Render one line per pod and machine, as on the page."""
+    lines = {name: target for (_, name), target in plan.placements.items()}
+    for (_, name), (failure, *_) in plan.unschedulable.items():
+        lines[name] = f"{failure.destination}: {failure}"
     pods = [f"{name:<8}{line}" for name, line in lines.items()]
     machines = [
-        f"{one.name}  {one.requirements.get(names.ZONE).only_value}  "
-        f"{', '.join(one.instance_types)}  from {usd_per_h(one.price_usd_per_h)}"
-        for one in plan.machines
+        f"{machine.name}  {machine.requirements.get(names.ZONE).only_value}  "
+        f"{', '.join(machine.instance_types)}  from {format_usd_per_h(machine.price_usd_per_h)}"
+        for machine in plan.machines
     ]
     return pods + machines
 
 
-def test_the_page_tells_what_the_engine_says() -> None:
-    plan = solving.solve(SCENE, PODS)
+def test_page_matches_placements() -> None:
+    plan = solving.solve(STATE, PODS)
 
-    assert plan == solve(SCENE, list(PODS))
-    assert "\n".join(told(plan)) in PAGE.read_text()
+    assert plan == solve(STATE, list(PODS))
+    assert "\n".join(render_lines(plan)) in PAGE.read_text()
 
 
-def test_the_page_tells_whose_machines_are_bought() -> None:
-    plan = solving.solve(BUYING, BUYERS)
-    lines = [f"{name:<7}{where}" for (_, name), where in plan.placements.items()]
+def test_page_matches_new_machines() -> None:
+    plan = solving.solve(PROVISIONING_STATE, PROVISIONING_PODS)
+    lines = [f"{name:<7}{target}" for (_, name), target in plan.placements.items()]
     lines += [
-        f"{one.name}  {one.provisioner:<9}{', '.join(one.instance_types):<14}"
-        f"from {usd_per_h(one.price_usd_per_h)}"
-        for one in plan.machines
+        f"{machine.name}  {machine.provisioner:<9}{', '.join(machine.instance_types):<14}"
+        f"from {format_usd_per_h(machine.price_usd_per_h)}"
+        for machine in plan.machines
     ]
 
-    assert plan == solve(BUYING, list(BUYERS))
+    assert plan == solve(PROVISIONING_STATE, list(PROVISIONING_PODS))
     assert "\n".join(lines) in PAGE.read_text()
 
 
-def test_the_page_knows_the_prices() -> None:
-    for one in TYPES:
-        (price,) = {sold.price_usd_per_h for sold in one.offerings}
-        assert f"a `{one.name}` costs {usd_per_h(price)}" in PAGE.read_text()
+def test_page_matches_prices() -> None:
+    for kind in TYPES:
+        (price,) = {offering.price_usd_per_h for offering in kind.offerings}
+        assert f"a `{kind.name}` costs {format_usd_per_h(price)}" in PAGE.read_text()

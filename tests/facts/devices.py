@@ -1,20 +1,22 @@
-"""Facts about devices that pods ask for by a ResourceClaim. Every function is a row."""
+"""Conformance cases for ResourceClaims. Every public function is a case."""
 
 from __future__ import annotations
 
-from tests.facts.fact import Fact
+from tests.facts.fact import ConformanceCase
 from tests.facts.raw import node, pod
 from unmoor.model.base import JSON
 
 GROUP = "resource.k8s.io/v1"
 
 
-def _asks(claim: str) -> JSON:
+def _with_claim(claim: str) -> JSON:
     return {"resourceClaims": [{"name": "device", "resourceClaimName": claim}]}
 
 
 def _claim(name: str, *classes: str) -> JSON:
-    requests = [{"name": one, "exactly": {"deviceClassName": one}} for one in classes]
+    requests = [
+        {"name": class_name, "exactly": {"deviceClassName": class_name}} for class_name in classes
+    ]
     return {
         "apiVersion": GROUP,
         "kind": "ResourceClaim",
@@ -23,11 +25,11 @@ def _claim(name: str, *classes: str) -> JSON:
     }
 
 
-def a_claim_of_devices_that_no_node_has_refuses_every_node() -> Fact:
+def unallocatable_claim_fits_no_node() -> ConformanceCase:
     gpus = {"apiVersion": GROUP, "kind": "DeviceClass", "metadata": {"name": "gpus"}, "spec": {}}
     cluster = [node("a"), gpus, _claim("gpu", "gpus")]
-    return Fact(cluster, pod(**_asks("gpu")), "", "cannot allocate all claims")
+    return ConformanceCase(cluster, pod(**_with_claim("gpu")), "", "cannot allocate all claims")
 
 
-def a_claim_of_nothing_is_met_anywhere() -> Fact:
-    return Fact([node("a"), _claim("nothing")], pod(**_asks("nothing")), "a")
+def empty_claim_fits_any_node() -> ConformanceCase:
+    return ConformanceCase([node("a"), _claim("nothing")], pod(**_with_claim("nothing")), "a")

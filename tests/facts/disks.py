@@ -1,89 +1,93 @@
-"""Facts about disks that pods name themselves, without a claim. Every function is a row."""
+"""Conformance cases for inline disks. Every public function is a case."""
 
 from __future__ import annotations
 
-from tests.facts.fact import Fact
-from tests.facts.raw import ended, leaving, node, pod
+from tests.facts.fact import ConformanceCase
+from tests.facts.raw import as_terminal, as_terminating, node, pod
 from unmoor.model.base import JSON
 
-TAKEN = "node(s) had no available disk"
+DISK_CONFLICT = "node(s) had no available disk"
 
 
 def _disk(**source: object) -> JSON:
     return {"volumes": [{"name": "disk", **source}]}
 
 
-def _ebs(volume: str, **more: object) -> JSON:
-    return _disk(awsElasticBlockStore={"volumeID": volume, **more})
+def _ebs(volume: str, **extra: object) -> JSON:
+    return _disk(awsElasticBlockStore={"volumeID": volume, **extra})
 
 
-def _gce(disk: str, **more: object) -> JSON:
-    return _disk(gcePersistentDisk={"pdName": disk, **more})
+def _gce(disk: str, **extra: object) -> JSON:
+    return _disk(gcePersistentDisk={"pdName": disk, **extra})
 
 
-def _iscsi(iqn: str, **more: object) -> JSON:
-    return _disk(iscsi={"iqn": iqn, "targetPortal": "10.0.0.1", "lun": 0, **more})
+def _iscsi(iqn: str, **extra: object) -> JSON:
+    return _disk(iscsi={"iqn": iqn, "targetPortal": "10.0.0.1", "lun": 0, **extra})
 
 
-def _rbd(*monitors: str, **more: object) -> JSON:
-    return _disk(rbd={"monitors": list(monitors), "image": "i", **more})
+def _rbd(*monitors: str, **extra: object) -> JSON:
+    return _disk(rbd={"monitors": list(monitors), "image": "i", **extra})
 
 
-def _beside(old: JSON, new: JSON, fits: str = "b") -> Fact:
-    """Two nodes; on the first is a pod that has a disk."""
+def _with_existing(old: JSON, new: JSON, fits: str = "b") -> ConformanceCase:
+    """Two nodes, with a pod that has a disk on the first."""
     cluster = [node("a"), node("b"), pod("old", on="a", **old)]
-    return Fact(cluster, pod(**new), fits, TAKEN)
+    return ConformanceCase(cluster, pod(**new), fits, DISK_CONFLICT)
 
 
-def two_pods_of_a_node_do_not_share_a_disk() -> Fact:
-    return _beside(_gce("d"), _gce("d"))
+def same_disk_conflicts() -> ConformanceCase:
+    return _with_existing(_gce("d"), _gce("d"))
 
 
-def they_may_have_two() -> Fact:
-    return _beside(_gce("d"), _gce("e"), "a b")
+def different_disks_do_not_conflict() -> ConformanceCase:
+    return _with_existing(_gce("d"), _gce("e"), "a b")
 
 
-def who_only_reads_may_share() -> Fact:
-    return _beside(_gce("d", readOnly=True), _gce("d", readOnly=True), "a b")
+def read_only_disk_is_shared() -> ConformanceCase:
+    return _with_existing(_gce("d", readOnly=True), _gce("d", readOnly=True), "a b")
 
 
-def both_must_only_read() -> Fact:
-    return _beside(_gce("d", readOnly=True), _gce("d"))
+def one_writer_conflicts() -> ConformanceCase:
+    return _with_existing(_gce("d", readOnly=True), _gce("d"))
 
 
-def a_disk_of_ebs_is_not_shared_even_then() -> Fact:
-    return _beside(_ebs("vol", readOnly=True), _ebs("vol", readOnly=True))
+def read_only_ebs_disk_conflicts() -> ConformanceCase:
+    return _with_existing(_ebs("vol", readOnly=True), _ebs("vol", readOnly=True))
 
 
-def disks_of_two_kinds_are_two() -> Fact:
-    return _beside(_ebs("d"), _gce("d"), "a b")
+def different_volume_types_do_not_conflict() -> ConformanceCase:
+    return _with_existing(_ebs("d"), _gce("d"), "a b")
 
 
-def a_target_of_iscsi_is_a_disk_whatever_its_units() -> Fact:
-    return _beside(_iscsi("iqn.2024-05.com.example:d", lun=1), _iscsi("iqn.2024-05.com.example:d"))
+def iscsi_target_conflicts_regardless_of_lun() -> ConformanceCase:
+    return _with_existing(
+        _iscsi("iqn.2024-05.com.example:d", lun=1), _iscsi("iqn.2024-05.com.example:d")
+    )
 
 
-def an_image_of_ceph_is_a_disk() -> Fact:
-    return _beside(_rbd("m1", "m2"), _rbd("m2", "m3"))
+def rbd_image_with_shared_monitor_conflicts() -> ConformanceCase:
+    return _with_existing(_rbd("m1", "m2"), _rbd("m2", "m3"))
 
 
-def by_other_monitors_it_is_another() -> Fact:
-    return _beside(_rbd("m1", "m2"), _rbd("m3"), "a b")
+def rbd_image_with_other_monitors_does_not_conflict() -> ConformanceCase:
+    return _with_existing(_rbd("m1", "m2"), _rbd("m3"), "a b")
 
 
-def in_another_pool_it_is_another() -> Fact:
-    return _beside(_rbd("m1", pool="p"), _rbd("m1"), "a b")
+def rbd_image_in_other_pool_does_not_conflict() -> ConformanceCase:
+    return _with_existing(_rbd("m1", pool="p"), _rbd("m1"), "a b")
 
 
-def a_pod_that_has_ended_has_no_disks() -> Fact:
-    return Fact([node("a"), ended(pod("old", on="a", **_ebs("vol")))], pod(**_ebs("vol")), "a")
+def terminal_pod_frees_its_disks() -> ConformanceCase:
+    return ConformanceCase(
+        [node("a"), as_terminal(pod("old", on="a", **_ebs("vol")))], pod(**_ebs("vol")), "a"
+    )
 
 
-def a_pod_that_is_leaving_has_its_disks() -> Fact:
-    old = leaving(pod("old", on="a", **_ebs("vol")))
-    return Fact([node("a"), node("b"), old], pod(**_ebs("vol")), "b", TAKEN)
+def terminating_pod_keeps_its_disks() -> ConformanceCase:
+    old = as_terminating(pod("old", on="a", **_ebs("vol")))
+    return ConformanceCase([node("a"), node("b"), old], pod(**_ebs("vol")), "b", DISK_CONFLICT)
 
 
-def namespaces_share_disks() -> Fact:
+def disks_conflict_across_namespaces() -> ConformanceCase:
     old = pod("old", on="a", namespace="other", **_ebs("vol"))
-    return Fact([node("a"), node("b"), old], pod(**_ebs("vol")), "b", TAKEN)
+    return ConformanceCase([node("a"), node("b"), old], pod(**_ebs("vol")), "b", DISK_CONFLICT)

@@ -1,4 +1,4 @@
-"""One fact about the real kube-scheduler, in a form that both it and we can be asked about."""
+"""A scheduling case that runs against both the real kube-scheduler and the engine."""
 
 from __future__ import annotations
 
@@ -9,22 +9,22 @@ from unmoor.model.base import JSON
 
 
 @dataclass(frozen=True)
-class Fact:
-    """On which nodes of ``cluster`` may ``pod`` run? On those of ``fits``, and on no other.
+class ConformanceCase:
+    """``pod`` fits exactly the nodes of ``cluster`` that ``fits`` names.
 
-    ``because``: a part of what kube-scheduler says of the nodes that it refuses.
+    ``message`` is a substring of kube-scheduler's message for the other nodes.
     """
 
     cluster: Sequence[JSON]
     pod: JSON
     fits: str
-    because: str = ""
+    message: str = ""
 
     @property
-    def fitting(self) -> frozenset[str]:
+    def feasible(self) -> frozenset[str]:
         return frozenset(self.fits.split())
 
     @property
-    def refusing(self) -> frozenset[str]:
-        names = {one["metadata"]["name"] for one in self.cluster if one["kind"] == "Node"}
-        return frozenset(names - self.fitting)
+    def infeasible(self) -> frozenset[str]:
+        names = {body["metadata"]["name"] for body in self.cluster if body["kind"] == "Node"}
+        return frozenset(names - self.feasible)

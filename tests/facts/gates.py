@@ -1,15 +1,15 @@
-"""Facts about pods and clusters that are not even looked at. Every function is a row."""
+"""Conformance cases in which no node is filtered. Every public function is a case."""
 
 from __future__ import annotations
 
-from tests.facts.fact import Fact
+from tests.facts.fact import ConformanceCase
 from tests.facts.raw import node, pod
 
 
-def a_gated_pod_waits() -> Fact:
+def gated_pod_is_not_scheduled() -> ConformanceCase:
     gates = [{"name": "example.com/quota"}]
-    return Fact([node("a")], pod(schedulingGates=gates), "", "SchedulingGated")
+    return ConformanceCase([node("a")], pod(schedulingGates=gates), "", "SchedulingGated")
 
 
-def a_cluster_without_nodes_takes_no_pod() -> Fact:
-    return Fact([], pod(), "", "no nodes available to schedule pods")
+def empty_cluster_fits_no_pod() -> ConformanceCase:
+    return ConformanceCase([], pod(), "", "no nodes available to schedule pods")

@@ -1,4 +1,4 @@
-"""Objects as one would write them down, so short that a row of facts can be read at a glance."""
+"""Compact builders of raw API objects for the conformance cases."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from unmoor.model.base import JSON
 
 HOSTNAME: Final = "kubernetes.io/hostname"
 ZONE: Final = "topology.kubernetes.io/zone"
-ROOM: Final = {"cpu": "4", "memory": "8Gi", "pods": "110"}
+ALLOCATABLE: Final = {"cpu": "4", "memory": "8Gi", "pods": "110"}
 
 
 def node(
@@ -18,22 +18,22 @@ def node(
     zone: str = "",
     labels: Mapping[str, str] = {},
     taints: str = "",
-    room: Mapping[str, str] = {},
+    allocatable: Mapping[str, str] = {},
     **spec: object,
 ) -> JSON:
     """A node with 4 CPUs and its hostname; ``taints`` as ``key=value:Effect key:Effect``."""
-    own = {HOSTNAME: name} | ({ZONE: zone} if zone else {})
+    base = {HOSTNAME: name} | ({ZONE: zone} if zone else {})
     return {
         "kind": "Node",
-        "metadata": {"name": name, "labels": {**own, **labels}},
-        "spec": {"taints": [_taint(one) for one in taints.split()], **spec},
-        "status": {"allocatable": {**ROOM, **room}},
+        "metadata": {"name": name, "labels": {**base, **labels}},
+        "spec": {"taints": [_taint(text) for text in taints.split()], **spec},
+        "status": {"allocatable": {**ALLOCATABLE, **allocatable}},
     }
 
 
 def _taint(text: str) -> JSON:
-    what, _, effect = text.rpartition(":")
-    key, _, value = what.partition("=")
+    key_value, _, effect = text.rpartition(":")
+    key, _, value = key_value.partition("=")
     return {"key": key, "value": value, "effect": effect}
 
 
@@ -46,23 +46,23 @@ def pod(
     cpu: str = "",
     **spec: object,
 ) -> JSON:
-    """A pod to come, or one that runs ``on`` a node; the rest of its spec in the API's words."""
-    where = {"nodeName": on} if on else {}
+    """A pending pod, or one bound ``on`` a node; other spec fields are in API spelling."""
+    binding = {"nodeName": on} if on else {}
     containers = [container(cpu=cpu) if cpu else {}]
     return {
         "kind": "Pod",
         "metadata": {"name": name, "namespace": namespace, "labels": dict(labels)},
-        "spec": {"containers": containers, **where, **spec},
+        "spec": {"containers": containers, **binding, **spec},
     }
 
 
-def ended(body: JSON) -> JSON:
-    """The pod has done its work and stays as a record."""
+def as_terminal(body: JSON) -> JSON:
+    """Return the pod in phase Succeeded."""
     return {**body, "status": {"phase": "Succeeded"}}
 
 
-def leaving(body: JSON) -> JSON:
-    """The pod is being deleted and still there."""
+def as_terminating(body: JSON) -> JSON:
+    """Return the pod with a deletion timestamp."""
     return {**body, "metadata": {**body["metadata"], "deletionTimestamp": "2024-05-01T12:00:00Z"}}
 
 
@@ -76,8 +76,8 @@ def namespace(name: str, **labels: str) -> JSON:
     return {"kind": "Namespace", "metadata": {"name": name, "labels": labels}}
 
 
-def tolerations(*all_of: Mapping[str, str]) -> JSON:
-    return {"tolerations": list(all_of)}
+def tolerations(*items: Mapping[str, str]) -> JSON:
+    return {"tolerations": list(items)}
 
 
 def expression(key: str, operator: str, *values: str) -> JSON:
@@ -85,7 +85,7 @@ def expression(key: str, operator: str, *values: str) -> JSON:
     return {"key": key, "operator": operator, **({"values": list(values)} if values else {})}
 
 
-def wants(*terms: Sequence[JSON]) -> JSON:
+def required_node_affinity(*terms: Sequence[JSON]) -> JSON:
     """Required node affinity: one of the terms, each of which is a list of expressions."""
     selector = {"nodeSelectorTerms": [{"matchExpressions": list(term)} for term in terms]}
     return {"affinity": {"nodeAffinity": {REQUIRED: selector}}}
@@ -100,14 +100,14 @@ def selecting(**labels: str) -> JSON:
     return {"matchLabels": labels}
 
 
-def spread(key: str = ZONE, selector: JSON | None = None, **more: object) -> JSON:
+def spread(key: str = ZONE, selector: JSON | None = None, **extra: object) -> JSON:
     """A hard spread constraint of skew 1 over pods with app=web."""
     return {
         "topologyKey": key,
         "maxSkew": 1,
         "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": selecting(app="web") if selector is None else selector,
-        **more,
+        **extra,
     }
 
 
@@ -115,18 +115,18 @@ def spreads(*constraints: JSON) -> JSON:
     return {"topologySpreadConstraints": list(constraints)}
 
 
-def term(key: str = ZONE, selector: JSON | None = None, **more: object) -> JSON:
+def term(key: str = ZONE, selector: JSON | None = None, **extra: object) -> JSON:
     """A pod affinity term that selects pods with app=db."""
     selector = selecting(app="db") if selector is None else selector
-    return {"topologyKey": key, "labelSelector": selector, **more}
+    return {"topologyKey": key, "labelSelector": selector, **extra}
 
 
-def near(*terms: JSON) -> JSON:
+def required_pod_affinity(*terms: JSON) -> JSON:
     """Required pod affinity."""
     return {"affinity": {"podAffinity": {REQUIRED: list(terms)}}}
 
 
-def apart(*terms: JSON) -> JSON:
+def required_anti_affinity(*terms: JSON) -> JSON:
     """Required pod anti-affinity."""
     return {"affinity": {"podAntiAffinity": {REQUIRED: list(terms)}}}
 
@@ -137,11 +137,11 @@ def claim(name: str, *, volume: str = "", storage_class: str = "", **annotations
     return {
         "kind": "PersistentVolumeClaim",
         "metadata": {"name": name, "annotations": {**bound, **annotations}},
-        "spec": {**_asked(storage_class), **({"volumeName": volume} if volume else {})},
+        "spec": {**_claim_spec(storage_class), **({"volumeName": volume} if volume else {})},
     }
 
 
-def _asked(storage_class: str) -> JSON:
+def _claim_spec(storage_class: str) -> JSON:
     return {
         "accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}},
@@ -158,8 +158,8 @@ def volume(
     labels: Mapping[str, str] = {},
     driver: str = "disks.example.com",
 ) -> JSON:
-    """A volume, ``claimed`` or free; with ``zone`` it can be reached from there only."""
-    reach = {"nodeSelectorTerms": [{"matchExpressions": [expression(ZONE, "In", zone)]}]}
+    """A volume, ``claimed`` or available, optionally restricted to ``zone``."""
+    selector = {"nodeSelectorTerms": [{"matchExpressions": [expression(ZONE, "In", zone)]}]}
     return {
         "kind": "PersistentVolume",
         "metadata": {"name": name, "labels": dict(labels)},
@@ -168,7 +168,7 @@ def volume(
             "capacity": {"storage": "1Gi"},
             "csi": {"driver": driver, "volumeHandle": name},
             "storageClassName": storage_class,
-            **({"nodeAffinity": {"required": reach}} if zone else {}),
+            **({"nodeAffinity": {"required": selector}} if zone else {}),
             **({"claimRef": {"namespace": "default", "name": claimed}} if claimed else {}),
         },
         "status": {"phase": "Bound" if claimed else "Available"},
@@ -178,7 +178,7 @@ def volume(
 def storage_class(
     name: str, *, waits: bool = True, provisioner: str = "disks.example.com", zones: str = ""
 ) -> JSON:
-    """A class; ``zones``: where its volumes may be made, all of them in one term."""
+    """A StorageClass; ``zones`` are its allowed topologies, in one term."""
     allowed = [{"matchLabelExpressions": [{"key": ZONE, "values": zones.split()}]}]
     return {
         "apiVersion": "storage.k8s.io/v1",
@@ -191,18 +191,18 @@ def storage_class(
 
 
 def csi_node(name: str, *, count: int, driver: str = "disks.example.com") -> JSON:
-    """How many volumes of a driver the node can have."""
-    told = {"name": driver, "nodeID": name, "allocatable": {"count": count}}
+    """A CSINode with an attach limit for one driver."""
+    entry = {"name": driver, "nodeID": name, "allocatable": {"count": count}}
     return {
         "apiVersion": "storage.k8s.io/v1",
         "kind": "CSINode",
         "metadata": {"name": name},
-        "spec": {"drivers": [told]},
+        "spec": {"drivers": [entry]},
     }
 
 
 def attachment(volume: str, *, on: str, driver: str = "disks.example.com") -> JSON:
-    """The volume is attached to the node, or is on its way off."""
+    """A VolumeAttachment of the volume to the node."""
     source = {"persistentVolumeName": volume}
     return {
         "apiVersion": "storage.k8s.io/v1",
@@ -216,7 +216,7 @@ def mounts(*claims: str) -> JSON:
     """Volumes that are claims."""
     return {
         "volumes": [
-            {"name": f"v{at}", "persistentVolumeClaim": {"claimName": name}}
-            for at, name in enumerate(claims)
+            {"name": f"v{index}", "persistentVolumeClaim": {"claimName": name}}
+            for index, name in enumerate(claims)
         ]
     }

@@ -1,7 +1,7 @@
-"""Plain objects as our own structs, read as from the server that has them.
+"""Decodes raw objects into model structs.
 
-Done here is what a real API server and its controllers would have done to them, as far as it
-matters where a pod may run.
+It applies the defaulting of a real API server and its controllers, as far as scheduling depends on
+it.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from unmoor.model.snapshot import View
 NAME_LABEL = "kubernetes.io/metadata.name"
 
 
-def view_of(objects: Iterable[JSON], coming: Iterable[JSON] = ()) -> View:
-    """What a watch would have told of these objects; kinds that we do not watch are left out.
+def build_view(objects: Iterable[JSON], incoming: Iterable[JSON] = ()) -> View:
+    """Return a view of these objects, without unwatched kinds.
 
-    ``coming``: pods of which only the claims of their own volumes are there.
+    For the ``incoming`` pods, only their ephemeral claims are added.
     """
-    known = [one for one in objects if one["kind"] in KINDS]
-    return View.of(*map(read, (*known, *_missing_claims(known, coming))))
+    watched = [body for body in objects if body["kind"] in KINDS]
+    return View.from_objects(*map(read, (*watched, *_missing_claims(watched, incoming))))
 
 
 def read(body: JSON) -> Any:
     """One object as its struct."""
-    metadata = {"uid": uid_of(body), **body["metadata"]}
+    metadata = {"uid": get_uid(body), **body["metadata"]}
     kind = KINDS[body["kind"]]
     if kind.is_namespaced:
         metadata.setdefault("namespace", "default")
@@ -39,24 +39,24 @@ def read(body: JSON) -> Any:
     return msgspec.convert({**body, "metadata": metadata}, kind.type, strict=False)
 
 
-def uid_of(body: JSON) -> str:
-    """The uid of an object: its own, or one after its kind and name."""
+def get_uid(body: JSON) -> str:
+    """Return the object's UID, or one derived from its kind and name."""
     return str(body["metadata"].get("uid") or f"uid-{body['kind']}-{body['metadata']['name']}")
 
 
 def read_pod(body: JSON) -> Pod:
     """A pod."""
-    found: Pod = read(body)
-    return found
+    pod: Pod = read(body)
+    return pod
 
 
-def own_claims(pod: JSON) -> Iterator[JSON]:
-    """The claims that are made for a pod's ephemeral volumes."""
+def ephemeral_claims(pod: JSON) -> Iterator[JSON]:
+    """Yield the claims of a pod's ephemeral volumes."""
     for volume in pod["spec"].get("volumes", ()):
         if "ephemeral" in volume:
             name = f"{pod['metadata']['name']}-{volume['name']}"
             namespace = pod["metadata"].get("namespace") or "default"
-            owner = {"kind": "Pod", "name": pod["metadata"]["name"], "uid": uid_of(pod)}
+            owner = {"kind": "Pod", "name": pod["metadata"]["name"], "uid": get_uid(pod)}
             owners = [{"apiVersion": "v1", **owner, "controller": True}]
             yield {
                 "kind": "PersistentVolumeClaim",
@@ -65,19 +65,19 @@ def own_claims(pod: JSON) -> Iterator[JSON]:
             }
 
 
-def is_made_for(claim: JSON, pod: JSON) -> bool:
-    """True when a claim is controlled by the pod: it is not just called so."""
+def is_controlled_by(claim: JSON, pod: JSON) -> bool:
+    """Check that the pod is the claim's controller."""
     owners = claim["metadata"].get("ownerReferences", ())
-    return any(one.get("controller") and one["uid"] == uid_of(pod) for one in owners)
+    return any(owner.get("controller") and owner["uid"] == get_uid(pod) for owner in owners)
 
 
-def _missing_claims(known: Iterable[JSON], coming: Iterable[JSON]) -> Iterator[JSON]:
-    """Claims of ephemeral volumes that are not told of: their controller makes them."""
-    known = list(known)
-    there = {_key(one) for one in known if one["kind"] == CLAIMS.kind}
-    for one in (*known, *coming):
-        if one["kind"] == PODS.kind:
-            yield from (claim for claim in own_claims(one) if _key(claim) not in there)
+def _missing_claims(watched: Iterable[JSON], incoming: Iterable[JSON]) -> Iterator[JSON]:
+    """Yield the ephemeral claims that their controller would create."""
+    watched = list(watched)
+    existing = {_key(body) for body in watched if body["kind"] == CLAIMS.kind}
+    for body in (*watched, *incoming):
+        if body["kind"] == PODS.kind:
+            yield from (claim for claim in ephemeral_claims(body) if _key(claim) not in existing)
 
 
 def _key(body: JSON) -> tuple[str, str]:

@@ -1,4 +1,4 @@
-"""All facts, by name: ``<module>.<function>``."""
+"""All conformance cases, keyed by ``<module>.<function>``."""
 
 from __future__ import annotations
 
@@ -18,20 +18,20 @@ from tests.facts import (
     spreading,
     volumes,
 )
-from tests.facts.fact import Fact
+from tests.facts.fact import ConformanceCase
 
 MODULES: Final = (rooms, nodes, host_ports, disks, spreading, neighbours, volumes, devices, gates)
 
 
-def _rows(module: ModuleType) -> dict[str, Callable[[], Fact]]:
+def _collect_cases(module: ModuleType) -> dict[str, Callable[[], ConformanceCase]]:
     kind = module.__name__.rpartition(".")[2]
     return {
-        f"{kind}.{name}": row
-        for name, row in inspect.getmembers(module, inspect.isfunction)
-        if row.__module__ == module.__name__ and not name.startswith("_")
+        f"{kind}.{name}": build
+        for name, build in inspect.getmembers(module, inspect.isfunction)
+        if build.__module__ == module.__name__ and not name.startswith("_")
     }
 
 
-FACTS: Final[dict[str, Callable[[], Fact]]] = {
-    name: row for module in MODULES for name, row in _rows(module).items()
+CASES: Final[dict[str, Callable[[], ConformanceCase]]] = {
+    name: build for module in MODULES for name, build in _collect_cases(module).items()
 }

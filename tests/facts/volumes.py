@@ -1,17 +1,17 @@
-"""Facts about volumes. Every function is a row."""
+"""Conformance cases for volumes. Every public function is a case."""
 
 from __future__ import annotations
 
-from tests.facts.fact import Fact
+from tests.facts.fact import ConformanceCase
 from tests.facts.raw import (
     HOSTNAME,
     ZONE,
+    as_terminal,
+    as_terminating,
     attachment,
     claim,
     csi_node,
-    ended,
     expression,
-    leaving,
     mounts,
     node,
     pod,
@@ -20,7 +20,7 @@ from tests.facts.raw import (
 )
 from unmoor.model.base import JSON
 
-REACH = "didn't match PersistentVolume's node affinity"
+VOLUME_AFFINITY = "didn't match PersistentVolume's node affinity"
 COUNT = "exceed max volume count"
 NO_ZONE = "no available volume zone"
 NONE_FREE = "didn't find available persistent volumes to bind"
@@ -31,144 +31,157 @@ def _zones() -> list[JSON]:
     return [node("a", zone="1"), node("b", zone="2"), node("c")]
 
 
-def a_bound_claim_ties_a_pod_to_where_its_volume_can_be_reached() -> Fact:
+def bound_volume_affinity_restricts_nodes() -> ConformanceCase:
     cluster = [*_zones(), claim("data", volume="v"), volume("v", claimed="data", zone="1")]
-    return Fact(cluster, pod(**mounts("data")), "a", REACH)
+    return ConformanceCase(cluster, pod(**mounts("data")), "a", VOLUME_AFFINITY)
 
 
-def a_volume_that_can_be_reached_from_anywhere_ties_to_nothing() -> Fact:
+def volume_without_affinity_fits_any_node() -> ConformanceCase:
     cluster = [*_zones(), claim("data", volume="v"), volume("v", claimed="data")]
-    return Fact(cluster, pod(**mounts("data")), "a b c")
+    return ConformanceCase(cluster, pod(**mounts("data")), "a b c")
 
 
-def all_volumes_must_be_reached() -> Fact:
+def all_volume_affinities_must_match() -> ConformanceCase:
     cluster = [*_zones(), claim("x", volume="v"), volume("v", claimed="x", zone="1")]
     cluster += [claim("y", volume="w"), volume("w", claimed="y", zone="2")]
-    return Fact(cluster, pod(**mounts("x", "y")), "", REACH)
+    return ConformanceCase(cluster, pod(**mounts("x", "y")), "", VOLUME_AFFINITY)
 
 
-def the_zone_of_a_volume_may_be_a_label() -> Fact:
-    """The way before node affinity of volumes. Node c, which is in no zone at all, can reach it."""
-    held = volume("v", claimed="data", labels={ZONE: "1"})
-    return Fact([*_zones(), claim("data", volume="v"), held], pod(**mounts("data")), "a c", NO_ZONE)
+def volume_zone_label_restricts_nodes() -> ConformanceCase:
+    """This predates volume node affinity. Node c, which has no zone, is accepted too."""
+    obj = volume("v", claimed="data", labels={ZONE: "1"})
+    return ConformanceCase(
+        [*_zones(), claim("data", volume="v"), obj], pod(**mounts("data")), "a c", NO_ZONE
+    )
 
 
-def such_a_label_may_name_several_zones() -> Fact:
-    held = volume("v", claimed="data", labels={ZONE: "1__2"})
-    cluster = [*_zones(), node("d", zone="3"), claim("data", volume="v"), held]
-    return Fact(cluster, pod(**mounts("data")), "a b c", NO_ZONE)
+def volume_zone_label_may_list_several_zones() -> ConformanceCase:
+    obj = volume("v", claimed="data", labels={ZONE: "1__2"})
+    cluster = [*_zones(), node("d", zone="3"), claim("data", volume="v"), obj]
+    return ConformanceCase(cluster, pod(**mounts("data")), "a b c", NO_ZONE)
 
 
-def a_volume_on_the_disk_of_a_node_ties_to_that_node() -> Fact:
-    held = volume("v", claimed="data")
+def local_volume_pins_to_its_node() -> ConformanceCase:
+    obj = volume("v", claimed="data")
     terms = [{"matchExpressions": [expression(HOSTNAME, "In", "b")]}]
-    held["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
-    return Fact([*_zones(), claim("data", volume="v"), held], pod(**mounts("data")), "b", REACH)
+    obj["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
+    return ConformanceCase(
+        [*_zones(), claim("data", volume="v"), obj], pod(**mounts("data")), "b", VOLUME_AFFINITY
+    )
 
 
-def a_volume_that_names_its_node_is_reached_from_every_node() -> Fact:
-    """Only labels are looked at."""
-    held = volume("v", claimed="data")
+def volume_match_fields_are_ignored() -> ConformanceCase:
+    """Only labels are matched."""
+    obj = volume("v", claimed="data")
     terms = [{"matchFields": [expression("metadata.name", "In", "b")]}]
-    held["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
-    return Fact([*_zones(), claim("data", volume="v"), held], pod(**mounts("data")), "a b c")
+    obj["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
+    return ConformanceCase(
+        [*_zones(), claim("data", volume="v"), obj], pod(**mounts("data")), "a b c"
+    )
 
 
-def a_volume_may_be_reached_by_several_ways() -> Fact:
-    held = volume("v", claimed="data")
-    ways = [expression(HOSTNAME, "In", "c"), expression(ZONE, "In", "1")]
-    terms = [{"matchExpressions": [one]} for one in ways]
-    held["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
-    return Fact([*_zones(), claim("data", volume="v"), held], pod(**mounts("data")), "a c", REACH)
+def volume_affinity_terms_are_alternatives() -> ConformanceCase:
+    obj = volume("v", claimed="data")
+    expressions = [expression(HOSTNAME, "In", "c"), expression(ZONE, "In", "1")]
+    terms = [{"matchExpressions": [entry]} for entry in expressions]
+    obj["spec"]["nodeAffinity"] = {"required": {"nodeSelectorTerms": terms}}
+    return ConformanceCase(
+        [*_zones(), claim("data", volume="v"), obj], pod(**mounts("data")), "a c", VOLUME_AFFINITY
+    )
 
 
-def a_claim_that_only_names_its_volume_is_not_bound() -> Fact:
-    """Its controller has to agree, and marks it then."""
+def claim_without_bind_annotation_is_unbound() -> ConformanceCase:
+    """The PV controller sets the annotation when the binding is complete."""
     cluster = [*_zones(), claim("data", volume="v"), volume("v", claimed="data")]
     del cluster[3]["metadata"]["annotations"]["pv.kubernetes.io/bind-completed"]
     message = "pod has unbound immediate PersistentVolumeClaims"
-    return Fact(cluster, pod(**mounts("data")), "", message)
+    return ConformanceCase(cluster, pod(**mounts("data")), "", message)
 
 
-def a_claim_that_is_not_there_refuses_every_node() -> Fact:
-    return Fact(_zones(), pod(**mounts("data")), "", 'persistentvolumeclaim "data" not found')
+def missing_claim_fits_no_node() -> ConformanceCase:
+    return ConformanceCase(
+        _zones(), pod(**mounts("data")), "", 'persistentvolumeclaim "data" not found'
+    )
 
 
-def a_claim_bound_to_a_volume_that_is_not_there_refuses_every_node() -> Fact:
+def missing_volume_fits_no_node() -> ConformanceCase:
     cluster = [*_zones(), claim("data", volume="v")]
-    return Fact(cluster, pod(**mounts("data")), "", 'persistentvolume "v" not found')
+    return ConformanceCase(cluster, pod(**mounts("data")), "", 'persistentvolume "v" not found')
 
 
-def a_claim_that_is_bound_at_once_refuses_until_it_is() -> Fact:
+def unbound_immediate_claim_fits_no_node() -> ConformanceCase:
     cluster = [*_zones(), storage_class("now", waits=False), claim("data", storage_class="now")]
     message = "pod has unbound immediate PersistentVolumeClaims"
-    return Fact(cluster, pod(**mounts("data")), "", message)
+    return ConformanceCase(cluster, pod(**mounts("data")), "", message)
 
 
-def a_claim_without_class_is_bound_at_once() -> Fact:
+def claim_without_class_is_immediate() -> ConformanceCase:
     message = "pod has unbound immediate PersistentVolumeClaims"
-    return Fact([*_zones(), claim("data")], pod(**mounts("data")), "", message)
+    return ConformanceCase([*_zones(), claim("data")], pod(**mounts("data")), "", message)
 
 
-def a_claim_of_a_class_that_is_not_there_is_taken_to_be_bound_at_once() -> Fact:
+def claim_with_missing_class_is_immediate() -> ConformanceCase:
     cluster = [*_zones(), claim("data", storage_class="none")]
     message = "pod has unbound immediate PersistentVolumeClaims"
-    return Fact(cluster, pod(**mounts("data")), "", message)
+    return ConformanceCase(cluster, pod(**mounts("data")), "", message)
 
 
-def a_claim_that_waits_gets_its_volume_anywhere() -> Fact:
+def wait_for_first_consumer_claim_fits_any_node() -> ConformanceCase:
     cluster = [*_zones(), storage_class("later"), claim("data", storage_class="later")]
-    return Fact(cluster, pod(**mounts("data")), "a b c")
+    return ConformanceCase(cluster, pod(**mounts("data")), "a b c")
 
 
-def a_class_may_say_where_its_volumes_are_made() -> Fact:
+def allowed_topologies_restrict_nodes() -> ConformanceCase:
     cluster = [*_zones(), storage_class("later", zones="1 3"), claim("data", storage_class="later")]
-    return Fact(cluster, pod(**mounts("data")), "a", NONE_FREE)
+    return ConformanceCase(cluster, pod(**mounts("data")), "a", NONE_FREE)
 
 
-def it_may_say_so_in_several_ways() -> Fact:
-    held = storage_class("later")
-    held["allowedTopologies"] = [
+def allowed_topology_terms_are_alternatives() -> ConformanceCase:
+    obj = storage_class("later")
+    obj["allowedTopologies"] = [
         {"matchLabelExpressions": [{"key": ZONE, "values": ["1"]}]},
         {"matchLabelExpressions": [{"key": HOSTNAME, "values": ["c"]}]},
     ]
-    cluster = [*_zones(), held, claim("data", storage_class="later")]
-    return Fact(cluster, pod(**mounts("data")), "a c", NONE_FREE)
+    cluster = [*_zones(), obj, claim("data", storage_class="later")]
+    return ConformanceCase(cluster, pod(**mounts("data")), "a c", NONE_FREE)
 
 
-def a_claim_that_waits_on_a_chosen_node_is_tied_to_it() -> Fact:
-    """kube-scheduler chose it for another pod, or before; until the volume is there, that holds."""
-    held = claim("data", storage_class="later", **{"volume.kubernetes.io/selected-node": "b"})
-    return Fact([*_zones(), storage_class("later"), held], pod(**mounts("data")), "b", NONE_FREE)
+def selected_node_annotation_pins_claim() -> ConformanceCase:
+    """An earlier scheduling attempt selected the node, which holds until the volume exists."""
+    obj = claim("data", storage_class="later", **{"volume.kubernetes.io/selected-node": "b"})
+    return ConformanceCase(
+        [*_zones(), storage_class("later"), obj], pod(**mounts("data")), "b", NONE_FREE
+    )
 
 
-def a_class_without_provisioner_needs_a_free_volume() -> Fact:
-    held = storage_class("local", provisioner="kubernetes.io/no-provisioner")
-    cluster = [*_zones(), held, claim("data", storage_class="local")]
+def no_provisioner_class_needs_available_volume() -> ConformanceCase:
+    obj = storage_class("local", provisioner="kubernetes.io/no-provisioner")
+    cluster = [*_zones(), obj, claim("data", storage_class="local")]
     free = volume("v", zone="2", storage_class="local")
-    return Fact([*cluster, free], pod(**mounts("data")), "b", NONE_FREE)
+    return ConformanceCase([*cluster, free], pod(**mounts("data")), "b", NONE_FREE)
 
 
-def a_volume_of_another_class_is_not_free() -> Fact:
-    held = storage_class("local", provisioner="kubernetes.io/no-provisioner")
-    cluster = [*_zones(), held, claim("data", storage_class="local")]
-    return Fact(
+def volume_of_other_class_is_not_available() -> ConformanceCase:
+    obj = storage_class("local", provisioner="kubernetes.io/no-provisioner")
+    cluster = [*_zones(), obj, claim("data", storage_class="local")]
+    return ConformanceCase(
         [*cluster, volume("v", storage_class="other")], pod(**mounts("data")), "", NONE_FREE
     )
 
 
-def two_claims_need_two_free_volumes() -> Fact:
-    held = storage_class("local", provisioner="kubernetes.io/no-provisioner")
+def two_claims_need_two_free_volumes() -> ConformanceCase:
+    obj = storage_class("local", provisioner="kubernetes.io/no-provisioner")
     cluster = [
         *_zones(),
-        held,
+        obj,
         claim("x", storage_class="local"),
         claim("y", storage_class="local"),
     ]
     cluster += [
-        volume(f"v{zone}{at}", zone=zone, storage_class="local") for zone, at in ("1a", "2a", "2b")
+        volume(f"v{zone}{index}", zone=zone, storage_class="local")
+        for zone, index in ("1a", "2a", "2b")
     ]
-    return Fact(cluster, pod(**mounts("x", "y")), "b", NONE_FREE)
+    return ConformanceCase(cluster, pod(**mounts("x", "y")), "b", NONE_FREE)
 
 
 # ------------------------------------------------------------------------------------------- limits
@@ -179,92 +192,98 @@ def _bound(*names: str, driver: str = "disks.example.com") -> list[JSON]:
     return claims + [volume(f"v-{name}", claimed=name, driver=driver) for name in names]
 
 
-def a_node_can_have_so_many_volumes_of_a_driver() -> Fact:
+def attach_limit_filters() -> ConformanceCase:
     cluster = [*_zones(), csi_node("a", count=1), csi_node("b", count=2), *_bound("x", "y")]
     cluster += [pod("old", on="a", **mounts("x")), pod("older", on="b", **mounts("x"))]
-    return Fact(cluster, pod(**mounts("y")), "b c", COUNT)
+    return ConformanceCase(cluster, pod(**mounts("y")), "b c", COUNT)
 
 
-def a_volume_that_the_node_has_counts_once() -> Fact:
+def shared_volume_counts_once() -> ConformanceCase:
     cluster = [node("a"), csi_node("a", count=1), *_bound("x"), pod("old", on="a", **mounts("x"))]
-    return Fact(cluster, pod(**mounts("x")), "a")
+    return ConformanceCase(cluster, pod(**mounts("x")), "a")
 
 
-def volumes_of_other_drivers_do_not_count() -> Fact:
+def volumes_of_other_drivers_do_not_count() -> ConformanceCase:
     cluster = [
         node("a"),
         csi_node("a", count=1),
         *_bound("x"),
         *_bound("y", driver="nfs.example.com"),
     ]
-    return Fact([*cluster, pod("old", on="a", **mounts("x"))], pod(**mounts("y")), "a")
+    return ConformanceCase([*cluster, pod("old", on="a", **mounts("x"))], pod(**mounts("y")), "a")
 
 
-def a_pod_that_has_ended_has_no_volumes() -> Fact:
+def terminal_pod_frees_its_volumes() -> ConformanceCase:
     cluster = [node("a"), csi_node("a", count=1), *_bound("x", "y")]
-    return Fact([*cluster, ended(pod("old", on="a", **mounts("x")))], pod(**mounts("y")), "a")
+    return ConformanceCase(
+        [*cluster, as_terminal(pod("old", on="a", **mounts("x")))], pod(**mounts("y")), "a"
+    )
 
 
-def a_pod_that_is_leaving_has_its_volumes() -> Fact:
+def terminating_pod_keeps_its_volumes() -> ConformanceCase:
     cluster = [node("a"), csi_node("a", count=1), *_bound("x", "y")]
-    cluster += [node("b"), leaving(pod("old", on="a", **mounts("x")))]
-    return Fact(cluster, pod(**mounts("y")), "b", COUNT)
+    cluster += [node("b"), as_terminating(pod("old", on="a", **mounts("x")))]
+    return ConformanceCase(cluster, pod(**mounts("y")), "b", COUNT)
 
 
-def a_volume_that_is_attached_counts_though_its_pod_is_gone() -> Fact:
+def orphaned_attachment_counts() -> ConformanceCase:
     cluster = [node("a"), node("b"), csi_node("a", count=1), *_bound("x", "y")]
-    return Fact([*cluster, attachment("v-x", on="a")], pod(**mounts("y")), "b", COUNT)
+    return ConformanceCase([*cluster, attachment("v-x", on="a")], pod(**mounts("y")), "b", COUNT)
 
 
-def it_counts_once_while_a_pod_has_it() -> Fact:
+def attachment_in_use_counts_once() -> ConformanceCase:
     cluster = [node("a"), csi_node("a", count=2), *_bound("x", "y"), attachment("v-x", on="a")]
-    return Fact([*cluster, pod("old", on="a", **mounts("x"))], pod(**mounts("y")), "a")
+    return ConformanceCase([*cluster, pod("old", on="a", **mounts("x"))], pod(**mounts("y")), "a")
 
 
-def it_counts_beside_itself_for_a_pod_that_comes_back() -> Fact:
+def orphaned_attachment_counts_twice_for_returning_pod() -> ConformanceCase:
     cluster = [node("a"), node("b"), csi_node("a", count=1), *_bound("x")]
-    return Fact([*cluster, attachment("v-x", on="a")], pod(**mounts("x")), "b", COUNT)
+    return ConformanceCase([*cluster, attachment("v-x", on="a")], pod(**mounts("x")), "b", COUNT)
 
 
-def a_full_node_takes_a_pod_that_brings_nothing_new_to_attach() -> Fact:
-    """Even one that has more than it may: kube-scheduler looks only at drivers with new volumes."""
+def limit_is_skipped_without_new_volumes() -> ConformanceCase:
+    """kube-scheduler checks only drivers with new volumes, even on a node over its limit."""
     cluster = [node("a"), csi_node("a", count=1), *_bound("x", "y")]
-    return Fact([*cluster, pod("old", on="a", **mounts("x", "y"))], pod(**mounts("x")), "a")
+    return ConformanceCase(
+        [*cluster, pod("old", on="a", **mounts("x", "y"))], pod(**mounts("x")), "a"
+    )
 
 
-def a_volume_of_another_driver_that_is_attached_does_not_count() -> Fact:
+def attachments_of_other_drivers_do_not_count() -> ConformanceCase:
     cluster = [node("a"), csi_node("a", count=1), *_bound("x", driver="nfs.example.com")]
     cluster += [*_bound("y"), attachment("v-x", on="a", driver="nfs.example.com")]
-    return Fact(cluster, pod(**mounts("y")), "a")
+    return ConformanceCase(cluster, pod(**mounts("y")), "a")
 
 
-def a_volume_that_is_still_to_be_made_counts() -> Fact:
+def unprovisioned_volume_counts() -> ConformanceCase:
     cluster = [node("a"), node("b"), csi_node("a", count=1), *_bound("x")]
     cluster += [storage_class("later"), claim("y", storage_class="later")]
-    return Fact([*cluster, pod("old", on="a", **mounts("x"))], pod(**mounts("y")), "b", COUNT)
+    return ConformanceCase(
+        [*cluster, pod("old", on="a", **mounts("x"))], pod(**mounts("y")), "b", COUNT
+    )
 
 
-def a_driver_that_names_no_number_takes_any() -> Fact:
-    silent = csi_node("a", count=1)
-    del silent["spec"]["drivers"][0]["allocatable"]
-    cluster = [node("a"), silent, *_bound("x", "y"), pod("old", on="a", **mounts("x"))]
-    return Fact(cluster, pod(**mounts("y")), "a")
+def driver_without_limit_is_unlimited() -> ConformanceCase:
+    unlimited = csi_node("a", count=1)
+    del unlimited["spec"]["drivers"][0]["allocatable"]
+    cluster = [node("a"), unlimited, *_bound("x", "y"), pod("old", on="a", **mounts("x"))]
+    return ConformanceCase(cluster, pod(**mounts("y")), "a")
 
 
-def several_volumes_of_one_pod_count_together() -> Fact:
+def several_volumes_of_one_pod_count_together() -> ConformanceCase:
     cluster = [node("a"), node("b"), csi_node("a", count=1), csi_node("b", count=2)]
-    return Fact([*cluster, *_bound("x", "y")], pod(**mounts("x", "y")), "b", COUNT)
+    return ConformanceCase([*cluster, *_bound("x", "y")], pod(**mounts("x", "y")), "b", COUNT)
 
 
-def no_volumes_at_all_is_a_limit() -> Fact:
+def zero_limit_applies() -> ConformanceCase:
     cluster = [node("a"), node("b"), csi_node("a", count=0), *_bound("x")]
-    return Fact(cluster, pod(**mounts("x")), "b", COUNT)
+    return ConformanceCase(cluster, pod(**mounts("x")), "b", COUNT)
 
 
-def a_volume_made_inline_by_a_driver_does_not_count() -> Fact:
+def inline_csi_volume_does_not_count() -> ConformanceCase:
     inline = {"name": "v", "csi": {"driver": "disks.example.com"}}
     cluster = [node("a"), csi_node("a", count=1), *_bound("x"), pod("old", on="a", **mounts("x"))]
-    return Fact(cluster, pod(volumes=[inline]), "a")
+    return ConformanceCase(cluster, pod(volumes=[inline]), "a")
 
 
 # ---------------------------------------------------------------------------------------- ephemeral
@@ -275,74 +294,83 @@ def _ephemeral(storage: str = "later") -> JSON:
     return {"volumes": [{"name": "tmp", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]}
 
 
-ALIKE = ("new-tmp", "wrong-tmp")
-"""The claim of a pod's own volume, under each name that the pod has when it is asked about."""
-ALIEN = "(pod is not owner)"
+EPHEMERAL_CLAIM_NAMES = ("new-tmp", "wrong-tmp")
+"""The ephemeral claim's name for each name that the pod has in a trial."""
+NOT_OWNER = "(pod is not owner)"
 
 
-def _called_alike(**metadata: object) -> list[JSON]:
-    claims = [claim(name, storage_class="later") for name in ALIKE]
-    return [{**one, "metadata": {**one["metadata"], **metadata}} for one in claims]
+def _unowned_claims(**metadata: object) -> list[JSON]:
+    claims = [claim(name, storage_class="later") for name in EPHEMERAL_CLAIM_NAMES]
+    return [{**entry, "metadata": {**entry["metadata"], **metadata}} for entry in claims]
 
 
-def a_volume_of_the_pods_own_is_made_where_its_class_says() -> Fact:
-    return Fact([*_zones(), storage_class("later", zones="2")], pod(**_ephemeral()), "b", NONE_FREE)
-
-
-def a_volume_of_the_pods_own_counts() -> Fact:
-    cluster = [node("a"), node("b"), csi_node("a", count=1), csi_node("b", count=2)]
-    cluster += [storage_class("later"), pod("old", on="a", **_ephemeral())]
-    return Fact([*cluster, pod("older", on="b", **_ephemeral())], pod(**_ephemeral()), "b", COUNT)
-
-
-def a_claim_that_is_only_called_like_the_pods_own_refuses_every_node() -> Fact:
-    """The pod is not its owner, so it is somebody else's."""
-    return Fact(
-        [*_zones(), storage_class("later"), *_called_alike()], pod(**_ephemeral()), "", ALIEN
+def ephemeral_volume_follows_allowed_topologies() -> ConformanceCase:
+    return ConformanceCase(
+        [*_zones(), storage_class("later", zones="2")], pod(**_ephemeral()), "b", NONE_FREE
     )
 
 
-def a_claim_of_an_earlier_pod_of_the_same_name_refuses_every_node() -> Fact:
-    """Until it is gone, and the controller makes one for the pod that is there now."""
+def ephemeral_volume_counts() -> ConformanceCase:
+    cluster = [node("a"), node("b"), csi_node("a", count=1), csi_node("b", count=2)]
+    cluster += [storage_class("later"), pod("old", on="a", **_ephemeral())]
+    return ConformanceCase(
+        [*cluster, pod("older", on="b", **_ephemeral())], pod(**_ephemeral()), "b", COUNT
+    )
+
+
+def unowned_ephemeral_claim_fits_no_node() -> ConformanceCase:
+    return ConformanceCase(
+        [*_zones(), storage_class("later"), *_unowned_claims()], pod(**_ephemeral()), "", NOT_OWNER
+    )
+
+
+def ephemeral_claim_of_earlier_pod_fits_no_node() -> ConformanceCase:
+    """Until the claim is deleted and recreated for the current pod."""
     before = {"apiVersion": "v1", "kind": "Pod", "name": "new", "uid": "of-an-earlier-pod"}
-    claims = _called_alike(ownerReferences=[{**before, "controller": True}])
-    return Fact([*_zones(), storage_class("later"), *claims], pod(**_ephemeral()), "", ALIEN)
+    claims = _unowned_claims(ownerReferences=[{**before, "controller": True}])
+    return ConformanceCase(
+        [*_zones(), storage_class("later"), *claims], pod(**_ephemeral()), "", NOT_OWNER
+    )
 
 
-def a_claim_of_which_the_pod_is_an_owner_and_not_the_controller_refuses_every_node() -> Fact:
-    """No uid that it could name would do, so the fact may name any."""
-    one = {"apiVersion": "v1", "kind": "Pod", "name": "new", "uid": "uid-Pod-new"}
-    claims = _called_alike(ownerReferences=[one])
-    return Fact([*_zones(), storage_class("later"), *claims], pod(**_ephemeral()), "", ALIEN)
+def ephemeral_claim_needs_controller_reference() -> ConformanceCase:
+    """No UID would match, so the case may use any."""
+    entry = {"apiVersion": "v1", "kind": "Pod", "name": "new", "uid": "uid-Pod-new"}
+    claims = _unowned_claims(ownerReferences=[entry])
+    return ConformanceCase(
+        [*_zones(), storage_class("later"), *claims], pod(**_ephemeral()), "", NOT_OWNER
+    )
 
 
-def a_bound_claim_of_somebody_else_refuses_every_node_too() -> Fact:
-    claims = [claim(name, volume=f"v-{name}") for name in ALIKE]
-    held = [volume(f"v-{name}", claimed=name) for name in ALIKE]
-    return Fact([*_zones(), storage_class("later"), *claims, *held], pod(**_ephemeral()), "", ALIEN)
+def bound_unowned_ephemeral_claim_fits_no_node() -> ConformanceCase:
+    claims = [claim(name, volume=f"v-{name}") for name in EPHEMERAL_CLAIM_NAMES]
+    obj = [volume(f"v-{name}", claimed=name) for name in EPHEMERAL_CLAIM_NAMES]
+    return ConformanceCase(
+        [*_zones(), storage_class("later"), *claims, *obj], pod(**_ephemeral()), "", NOT_OWNER
+    )
 
 
-def somebody_elses_claim_can_be_used_by_its_name() -> Fact:
-    """As a claim that is shared, which asks for no owner."""
+def unowned_claim_can_be_mounted_by_name() -> ConformanceCase:
+    """An ordinary claim reference has no owner check."""
     cluster = [*_zones(), storage_class("later", zones="2"), claim("x-tmp", storage_class="later")]
-    return Fact(cluster, pod(**mounts("x-tmp")), "b", NONE_FREE)
+    return ConformanceCase(cluster, pod(**mounts("x-tmp")), "b", NONE_FREE)
 
 
-# ------------------------------------------------------------------------------------ one at a time
+# Access modes
 
 
-def a_volume_for_one_pod_is_for_one_pod() -> Fact:
+def read_write_once_pod_claim_is_exclusive() -> ConformanceCase:
     cluster = [node("a"), *_bound("x")]
-    for one in cluster[1:]:
-        one["spec"]["accessModes"] = ["ReadWriteOncePod"]
+    for entry in cluster[1:]:
+        entry["spec"]["accessModes"] = ["ReadWriteOncePod"]
     message = (
         "PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod"
     )
     cluster += [pod("old", on="a", **mounts("x"))]
-    return Fact(cluster, pod(**mounts("x")), "", message)
+    return ConformanceCase(cluster, pod(**mounts("x")), "", message)
 
 
-def a_volume_for_one_node_may_be_asked_for_on_another() -> Fact:
-    """ReadWriteOnce is not kube-scheduler's matter: the pod is bound, and waits for the volume."""
+def read_write_once_is_not_enforced() -> ConformanceCase:
+    """kube-scheduler binds the pod, which then waits for the volume."""
     cluster = [node("a"), node("b"), *_bound("x"), pod("old", on="a", **mounts("x"))]
-    return Fact(cluster, pod(**mounts("x")), "a b")
+    return ConformanceCase(cluster, pod(**mounts("x")), "a b")

@@ -1,4 +1,4 @@
-"""``unmoor agent`` between a real logind and an API server. Tests play the kubelet."""
+"""Runs ``unmoor agent`` between a real logind and an API server. Tests act as the kubelet."""
 
 from __future__ import annotations
 
@@ -14,26 +14,26 @@ from typing import Any
 
 import aiohttp
 
-from tests.host.rig import DIES_WITH_US, Rig, real_logind, until
+from tests.host.rig import KILL_WITH_PARENT, LogindHarness, real_logind, until
 from unmoor.model.base import JSON
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.node import Node
 from unmoor.policy.shutdown import published
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, DeleteOptions
-from unmoor.sim.apiserver import Server
+from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.http import HttpFace
+from unmoor.sim.http import HttpApiServer
 
 UNMOOR = Path(sys.executable).with_name("unmoor")
 PERIODS = ("--shutdown-grace-period=300s", "--shutdown-grace-period-critical-pods=100s")
 """So long that no phase ends unless a test ends it."""
 
 
-class Machine:
+class AgentHost:
     """Node "a". ``api`` is an administrator's, ``kubeconfig`` the agent's."""
 
-    def __init__(self, rig: Rig, api: Api, kubeconfig: JSON) -> None:
+    def __init__(self, rig: LogindHarness, api: Api, kubeconfig: JSON) -> None:
         self.rig, self.api = rig, api
         self.processes: list[Process] = []
         self.ports: dict[str, int] = {}
@@ -46,7 +46,7 @@ class Machine:
         env = {"DBUS_SYSTEM_BUS_ADDRESS": self.rig.address, "NOTIFY_SOCKET": f"{root}/notify"}
         with self.log.open("a") as log:
             process = await asyncio.create_subprocess_exec(
-                *(*DIES_WITH_US, UNMOOR, "agent", "--node-name=a", "--metrics-port=0"),
+                *(*KILL_WITH_PARENT, UNMOOR, "agent", "--node-name=a", "--metrics-port=0"),
                 *(f"--host-root={root}", f"--kubeconfig={root}/kubeconfig", *PERIODS, *flags),
                 env=os.environ | env,
                 stdout=PIPE,
@@ -72,17 +72,19 @@ class Machine:
         return process
 
     async def get(self, port: str, path: str) -> str:
-        async with aiohttp.request("GET", f"http://127.0.0.1:{self.ports[port]}/{path}") as answer:
-            return await answer.text()
+        async with aiohttp.request(
+            "GET", f"http://127.0.0.1:{self.ports[port]}/{path}"
+        ) as response:
+            return await response.text()
 
     async def gauges(self) -> list[float]:
         lines = (await self.get("metrics_port", "metrics")).splitlines()
-        found = dict(line.split() for line in lines if not line.startswith("#"))
-        named = "kubelet_graceful_shutdown_{}_time_seconds"
-        return [float(found[named.format(which)]) for which in ("start", "end")]
+        samples = dict(line.split() for line in lines if not line.startswith("#"))
+        metric = "kubelet_graceful_shutdown_{}_time_seconds"
+        return [float(samples[metric.format(edge)]) for edge in ("start", "end")]
 
-    async def logged(self, words: str, times: int = 1) -> None:
-        await until(lambda: self.log.read_text().count(words) >= times)
+    async def wait_logged(self, text: str, times: int = 1) -> None:
+        await until(lambda: self.log.read_text().count(text) >= times)
 
     async def add_node(self, name: str) -> None:
         """With a label: the API server keeps no managedFields for an object created empty."""
@@ -90,16 +92,16 @@ class Machine:
         body = {"apiVersion": "v1", "kind": "Node", "metadata": meta}
         await self.api.create(NODES.ref(name), body)
 
-    async def add_pod(self, name: str, **more: Any) -> None:
-        spec = {"nodeName": "a", "containers": [{"name": "main", "image": "none"}], **more}
+    async def add_pod(self, name: str, **extra: Any) -> None:
+        spec = {"nodeName": "a", "containers": [{"name": "main", "image": "none"}], **extra}
         body = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
         await self.api.create(PODS.ref(name, "default"), body)
 
     async def node(self) -> Node:
         return (await self.api.list(NODES)).items[0]
 
-    async def settings(self) -> published.Published | None:
-        return published.of_node(await self.node())
+    async def settings(self) -> published.AgentAnnotation | None:
+        return published.read_agent_annotation(await self.node())
 
     async def is_marked(self) -> bool:
         node = await self.node()
@@ -119,23 +121,26 @@ class Machine:
 
 
 @asynccontextmanager
-async def machine_in(api: Api, kubeconfig: JSON) -> AsyncIterator[Machine]:
+async def agent_host(api: Api, kubeconfig: JSON) -> AsyncIterator[AgentHost]:
     async with real_logind() as rig:
-        machine = Machine(rig, api, kubeconfig)
-        await machine.add_node("a")
+        host = AgentHost(rig, api, kubeconfig)
+        await host.add_node("a")
         try:
-            yield machine
+            yield host
         finally:
-            for process in machine.processes:
+            for process in host.processes:
                 with suppress(ProcessLookupError):
                     process.kill()
                 await process.communicate()
-            sys.stderr.write(machine.log.read_text())
-        assert "Traceback" not in machine.log.read_text()
+            sys.stderr.write(host.log.read_text())
+        assert "Traceback" not in host.log.read_text()
 
 
 @asynccontextmanager
-async def embedded_machine() -> AsyncIterator[Machine]:
-    server = Server(lambda: SystemClock().now().wall, seed=1)
-    async with HttpFace(server) as face, machine_in(DirectApi(server), face.kubeconfig()) as made:
-        yield made
+async def embedded_agent_host() -> AsyncIterator[AgentHost]:
+    server = ApiServer(lambda: SystemClock().now().wall, seed=1)
+    async with (
+        HttpApiServer(server) as http,
+        agent_host(DirectApi(server), http.kubeconfig()) as host,
+    ):
+        yield host

@@ -1,7 +1,7 @@
 """A real systemd-logind that cannot shut anything down.
 
-It runs on a private dbus-daemon, on which this module plays systemd: a reboot is a recorded
-``StartUnit`` call. It also has user, mount, PID and network namespaces of its own, in which /run,
+It runs on a private dbus-daemon, on which this module stubs systemd: a reboot is a recorded
+``StartUnit`` call. It also has its own user, mount, PID and network namespaces, in which /run,
 /var, /dev and systemd's configuration are private. Without namespaces it is not started.
 """
 
@@ -20,16 +20,16 @@ from typing import Any
 from dbus_fast import Message, MessageType, Variant
 from dbus_fast.aio import MessageBus
 
-from tests.tools import refuse, require
+from tests.tools import require, skip_or_fail
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
 
 LOGIN, SYSTEMD, DBUS = (f"org.freedesktop.{name}" for name in ("login1", "systemd1", "DBus"))
 POLKIT = "org.freedesktop.PolicyKit1"
-"""logind asks it when the tests do not run as root."""
+"""logind calls it when the tests do not run as root."""
 JOB = "/org/freedesktop/systemd1/job/1"
-PATIENCE_S, POLL_S = 40.0, 0.02
-DIES_WITH_US = ("setpriv", "--pdeathsig", "KILL")
+TIMEOUT_S, POLL_S = 40.0, 0.02
+KILL_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 UNSHARE = ("unshare", "--map-root-user", "--mount", "--net", "--pid", "--kill-child")
 BUS_CONFIG = """<busconfig><listen>{address}</listen><auth>EXTERNAL</auth>
 <policy context="default"><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/>
@@ -46,21 +46,21 @@ exec "$2"
 
 
 async def until(probe: Callable[[], Any]) -> Any:
-    """Ask until the answer, awaited if need be, is true; return it."""
-    async with asyncio.timeout(PATIENCE_S):
+    """Poll until the probe's result, awaited if necessary, is true; return it."""
+    async with asyncio.timeout(TIMEOUT_S):
         while True:
-            answer = probe()
-            if answer := (await answer if isinstance(answer, Awaitable) else answer):
-                return answer
+            result = probe()
+            if result := (await result if isinstance(result, Awaitable) else result):
+                return result
             await asyncio.sleep(POLL_S)
 
 
-def path_of(service: str) -> str:
+def object_path(service: str) -> str:
     return "/" + service.replace(".", "/")
 
 
-class Rig:
-    """``root``: the machine's file system. ``started``: the units that logind asked for."""
+class LogindHarness:
+    """``root``: the host's file system. ``started``: the units that logind started."""
 
     bus: MessageBus
 
@@ -81,7 +81,7 @@ class Rig:
         daemon = require("dbus-daemon", "install the package dbus")
         self._spawn(daemon, "--nofork", "--nosyslog", f"--config-file={self.root}/bus.conf")
         self.bus = await until(self._connect)
-        self.bus.add_message_handler(self._play_systemd)
+        self.bus.add_message_handler(self._stub_systemd)
         await self.bus.request_name(SYSTEMD)
         await self.bus.request_name(POLKIT)
 
@@ -127,22 +127,24 @@ class Rig:
         interface = DBUS if service == DBUS else f"{service}.Manager"
         interface = f"{DBUS}.Properties" if member == "Get" else interface
         reply = await self.bus.call(
-            Message(service, path_of(service), interface, member, signature=signature, body=[*body])
+            Message(
+                service, object_path(service), interface, member, signature=signature, body=[*body]
+            )
         )
         assert reply.message_type is MessageType.METHOD_RETURN, reply.body
         return reply.body[0] if reply.body else None
 
     async def emit(self, service: str, member: str, signature: str, *body: Any) -> None:
-        where = (path_of(service), f"{service}.Manager")
-        await self.bus.send(Message.new_signal(*where, member, signature, list(body)))
+        target = (object_path(service), f"{service}.Manager")
+        await self.bus.send(Message.new_signal(*target, member, signature, list(body)))
 
     async def locks(self) -> list[tuple[str, str, str]]:
-        """What, who and mode of each inhibitor lock."""
-        return [(one[0], one[1], one[3]) for one in await self.call(LOGIN, "ListInhibitors")]
+        """The operations, holder and mode of each inhibitor lock."""
+        return [(lock[0], lock[1], lock[3]) for lock in await self.call(LOGIN, "ListInhibitors")]
 
     async def limit_s(self) -> float:
-        found = await self.call(LOGIN, "Get", "ss", f"{LOGIN}.Manager", "InhibitDelayMaxUSec")
-        return float(found.value / 1e6)
+        variant = await self.call(LOGIN, "Get", "ss", f"{LOGIN}.Manager", "InhibitDelayMaxUSec")
+        return float(variant.value / 1e6)
 
     async def set_limit(self, limit_s: float, name: str = "zz-test.conf") -> None:
         """Write a drop-in and wait until it is in force."""
@@ -165,8 +167,8 @@ class Rig:
     async def count_locks(self) -> int:
         return len(await self.locks())
 
-    async def is_going_down(self) -> bool:
-        await self.limit_s()  # logind answers after all that it has sent before
+    async def is_shutting_down(self) -> bool:
+        await self.limit_s()  # logind replies only after its earlier calls
         return self.started == ["reboot.target"]
 
     async def request_reboot(self) -> None:
@@ -193,10 +195,10 @@ class Rig:
             "SYSTEMD_LOG_TARGET": "console",
         }
         with self._log.open("a") as log:  # "The system will reboot now!" would alarm a reader
-            started = subprocess.Popen(
-                [*DIES_WITH_US, *command], env=env, stdin=subprocess.DEVNULL, stderr=log
+            process = subprocess.Popen(
+                [*KILL_WITH_PARENT, *command], env=env, stdin=subprocess.DEVNULL, stderr=log
             )
-        self._processes.append(started)
+        self._processes.append(process)
 
     def _kill_last(self) -> None:
         self._logind_pid = 0
@@ -204,7 +206,7 @@ class Rig:
         process.kill()
         process.wait()
 
-    def _play_systemd(self, call: Message) -> Message | bool | None:
+    def _stub_systemd(self, call: Message) -> Message | bool | None:
         if call.destination not in {SYSTEMD, POLKIT}:
             return None
         if not self._processes:
@@ -228,16 +230,16 @@ class Rig:
 def _logind() -> Path:
     require("unshare", "install the package util-linux")
     if subprocess.run([*UNSHARE, "--mount-proc", "true"], check=False).returncode:
-        refuse("permission to create namespaces", "allow user namespaces")
+        skip_or_fail("permission to create namespaces", "allow user namespaces")
     return require("/lib/systemd/systemd-logind", "install the package systemd")
 
 
 @asynccontextmanager
-async def private_bus() -> AsyncIterator[Rig]:
+async def private_bus() -> AsyncIterator[LogindHarness]:
     """The bus and the stub of systemd, without logind."""
     require("setpriv", "install the package util-linux")
     with tempfile.TemporaryDirectory(prefix="unmoor-") as root:  # a socket needs a short path
-        rig = Rig(Path(root))
+        rig = LogindHarness(Path(root))
         try:
             await rig.start_bus()
             yield rig
@@ -246,7 +248,7 @@ async def private_bus() -> AsyncIterator[Rig]:
 
 
 @asynccontextmanager
-async def real_logind() -> AsyncIterator[Rig]:
+async def real_logind() -> AsyncIterator[LogindHarness]:
     async with private_bus() as rig:
         await rig.start_logind()
         yield rig

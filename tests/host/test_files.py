@@ -10,14 +10,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from unmoor.host.drop_ins import INFINITY_S, DropIns, limit_in
+from unmoor.host.drop_ins import INFINITY_S, DropIns, parse_limit_s
 from unmoor.host.files import write_atomically
 from unmoor.host.logind import DbusLogind
 from unmoor.host.state_file import CorruptState, StateFile
 from unmoor.lifecycle.shutdown.protocol import Record
 from unmoor.runtime.shutdown_ports import LogindError
 
-SETS = b"[Login]\nInhibitDelayMaxSec="
+ASSIGNMENT = b"[Login]\nInhibitDelayMaxSec="
 NOW = datetime(2026, 1, 5, 8, 0, 10, 250_000, UTC)
 
 
@@ -30,14 +30,14 @@ def test_bus_5_the_drop_in_has_whole_seconds_and_is_readable_by_all(tmp_path: Pa
     file = drop_ins.ours
 
     assert file.read_text().splitlines()[1:] == ["[Login]", "InhibitDelayMaxSec=90"]
-    assert [one.stat().st_mode & 0o777 for one in (file, file.parent)] == [0o644, 0o755]
+    assert [path.stat().st_mode & 0o777 for path in (file, file.parent)] == [0o644, 0o755]
     assert [drop_ins.remove(), drop_ins.remove()] == [True, False]
 
 
-async def test_reg_6_the_drop_in_that_wins_is_named_with_both_values(tmp_path: Path) -> None:
+async def test_overriding_drop_in_is_reported_with_both_values(tmp_path: Path) -> None:
     drop_ins = DropIns(tmp_path)
     other = tmp_path / "usr/lib/systemd/logind.conf.d/unattended-upgrades-logind-maxdelay.conf"
-    write_atomically(other, SETS + b"30")
+    write_atomically(other, ASSIGNMENT + b"30")
 
     with pytest.raises(LogindError, match=f"{other} sets .* to 30s .* need 45s"):
         await DbusLogind(drop_ins).override(45)
@@ -47,7 +47,7 @@ async def test_reg_6_the_drop_in_that_wins_is_named_with_both_values(tmp_path: P
     assert drop_ins.conflict(45) == ""
 
 
-def test_files_are_ordered_by_name_and_odd_ones_are_skipped(tmp_path: Path) -> None:
+def test_files_are_ordered_by_name_and_invalid_ones_are_skipped(tmp_path: Path) -> None:
     for seconds, path in enumerate(
         (
             "etc/systemd/logind.conf",
@@ -60,22 +60,24 @@ def test_files_are_ordered_by_name_and_odd_ones_are_skipped(tmp_path: Path) -> N
             "etc/systemd/logind.conf.d/directory.conf/z.conf",
         )
     ):
-        write_atomically(tmp_path / path, SETS + b"%d" % seconds)
+        write_atomically(tmp_path / path, ASSIGNMENT + b"%d" % seconds)
     drop_ins = DropIns(tmp_path)
     os.mkfifo(drop_ins.ours.with_name("fifo.conf"))
 
-    assert [one.limit_s for one in drop_ins.assignments()] == [0, 1, 2, 3]
+    assert [entry.limit_s for entry in drop_ins.assignments()] == [0, 1, 2, 3]
     assert drop_ins.overriding() is None
 
 
 @given(
-    st.lists(st.binary(max_size=4) | st.sampled_from([SETS, b"9" * 400, b"1", b".", b"m", b"\\"]))
+    st.lists(
+        st.binary(max_size=4) | st.sampled_from([ASSIGNMENT, b"9" * 400, b"1", b".", b"m", b"\\"])
+    )
 )
 def test_any_drop_in_has_a_sane_limit_or_none(parts: list[bytes]) -> None:
-    content = SETS + b"".join(parts)
+    content = ASSIGNMENT + b"".join(parts)
 
-    assert 0 <= (limit_in(content) or 0) <= INFINITY_S
-    assert limit_in(content + b"\n\n" + SETS + b"1min 30s") == 90
+    assert 0 <= (parse_limit_s(content) or 0) <= INFINITY_S
+    assert parse_limit_s(content + b"\n\n" + ASSIGNMENT + b"1min 30s") == 90
 
 
 def test_a_failed_write_leaves_no_temporary_file(tmp_path: Path) -> None:
@@ -83,7 +85,7 @@ def test_a_failed_write_leaves_no_temporary_file(tmp_path: Path) -> None:
 
     with pytest.raises(IsADirectoryError):
         write_atomically(tmp_path / "taken", b"")
-    assert [one.name for one in tmp_path.iterdir()] == ["taken"]
+    assert [path.name for path in tmp_path.iterdir()] == ["taken"]
 
 
 @pytest.mark.parametrize(
@@ -107,7 +109,7 @@ async def test_sto_2_no_file_is_an_empty_record(tmp_path: Path) -> None:
 
 @given(st.integers(0, 42), st.binary(max_size=3) | st.sampled_from([b"0", b"9", b'Z"}']))
 @example(1, b'"x":' + b"[" * 100_000)
-def test_a_damaged_state_file_is_refused_or_usable(at: int, damage: bytes) -> None:
+def test_damaged_state_file_is_rejected_or_usable(at: int, damage: bytes) -> None:
     good = b'{"startTime":"9999-12-31T23:59:59-01:00"}'
     with TemporaryDirectory() as directory:
         file = StateFile(Path(directory))

@@ -1,4 +1,4 @@
-"""The D-Bus client on a private bus, against a logind that says whatever a test wants."""
+"""The D-Bus client on a private bus, against a scripted logind."""
 
 import asyncio
 import os
@@ -12,7 +12,7 @@ import pytest
 from dbus_fast import Message, Variant
 from dbus_fast.aio import MessageBus
 
-from tests.host.rig import DBUS, LOGIN, Rig, path_of, private_bus, until
+from tests.host.rig import DBUS, LOGIN, LogindHarness, object_path, private_bus, until
 from unmoor.host.drop_ins import DropIns
 from unmoor.host.logind import DbusLogind
 from unmoor.runtime.shutdown_ports import LogindError
@@ -20,15 +20,15 @@ from unmoor.runtime.shutdown_ports import LogindError
 SIGNAL = "PrepareForShutdown"
 
 
-class Scripted:
-    """``reply``: signature, body and descriptors of each answer; None: an error."""
+class ScriptedLogind:
+    """``reply``: signature, body and descriptors of each reply; None: an error."""
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: LogindHarness) -> None:
         self.rig, self.client = rig, rig.client()
         self.reply: tuple[str, list[Any], list[int]] | None = None
         self.calls: list[Message] = []
 
-    def answer(self, call: Message) -> Message | None:
+    def handle(self, call: Message) -> Message | None:
         if call.destination != LOGIN:
             return None
         self.calls.append(call)
@@ -38,10 +38,10 @@ class Scripted:
 
 
 @pytest.fixture
-async def logind() -> AsyncIterator[Scripted]:
+async def logind() -> AsyncIterator[ScriptedLogind]:
     async with private_bus() as rig:
-        scripted = Scripted(rig)
-        rig.bus.add_message_handler(scripted.answer)
+        scripted = ScriptedLogind(rig)
+        rig.bus.add_message_handler(scripted.handle)
         await rig.bus.request_name(LOGIN)
         await scripted.client.connect()
         yield scripted
@@ -52,7 +52,7 @@ def is_released(pipe: int) -> bool:
     return bool(select.select([pipe], [], [], 0)[0])
 
 
-async def test_bus_1_the_limit_is_a_uint64_of_microseconds(logind: Scripted) -> None:
+async def test_bus_1_the_limit_is_a_uint64_of_microseconds(logind: ScriptedLogind) -> None:
     with pytest.raises(LogindError, match="InhibitDelayMaxUSec"):
         await logind.client.delay_limit_s()
     logind.reply = ("v", [Variant("x", 30_000_000)], [])
@@ -62,41 +62,41 @@ async def test_bus_1_the_limit_is_a_uint64_of_microseconds(logind: Scripted) -> 
     assert await logind.client.delay_limit_s() == 30
 
 
-async def test_bus_2_the_lock_is_the_descriptor_of_the_reply(logind: Scripted) -> None:
-    ours, theirs = os.pipe()
-    logind.reply = ("h", [0], [theirs])
+async def test_bus_2_the_lock_is_the_descriptor_of_the_reply(logind: ScriptedLogind) -> None:
+    read_fd, write_fd = os.pipe()
+    logind.reply = ("h", [0], [write_fd])
     lock = await logind.client.inhibit()
 
-    assert os.fstat(lock).st_ino == os.fstat(theirs).st_ino
+    assert os.fstat(lock).st_ino == os.fstat(write_fd).st_ino
     assert not os.get_inheritable(lock)
-    os.close(theirs)
+    os.close(write_fd)
     logind.client.release(lock)
-    await until(lambda: is_released(ours))
-    os.close(ours)
+    await until(lambda: is_released(read_fd))
+    os.close(read_fd)
 
 
-async def test_a_lock_that_comes_too_late_is_closed_with_the_connection(logind: Scripted) -> None:
-    ours, theirs = os.pipe()
-    logind.reply = ("h", [0], [theirs])
+async def test_late_lock_is_closed_with_the_connection(logind: ScriptedLogind) -> None:
+    read_fd, write_fd = os.pipe()
+    logind.reply = ("h", [0], [write_fd])
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0):
             await logind.client.inhibit()
-    await logind.client.reload()  # answered after the lock
-    os.close(theirs)
+    await logind.client.reload()  # its reply follows the lock's
+    os.close(write_fd)
 
-    assert not is_released(ours)
+    assert not is_released(read_fd)
     logind.client.disconnect()
-    await until(lambda: is_released(ours))
-    os.close(ours)
+    await until(lambda: is_released(read_fd))
+    os.close(read_fd)
 
 
-async def test_bus_3_a_reload_is_a_sighup_through_systemd(logind: Scripted) -> None:
+async def test_bus_3_a_reload_is_a_sighup_through_systemd(logind: ScriptedLogind) -> None:
     await logind.client.reload()
 
     assert logind.rig.reloads == [["systemd-logind.service", "all", 1]]
 
 
-async def test_bus_4_signals_are_delivered_until_logind_leaves(logind: Scripted) -> None:
+async def test_bus_4_signals_are_delivered_until_logind_leaves(logind: ScriptedLogind) -> None:
     signals = await logind.client.subscribe()
     for value in (True, False):
         await logind.rig.emit(LOGIN, SIGNAL, "b", value)
@@ -105,37 +105,37 @@ async def test_bus_4_signals_are_delivered_until_logind_leaves(logind: Scripted)
     assert [value async for value in signals] == [True, False]
 
 
-async def test_a_forged_signal_starts_no_shutdown(logind: Scripted) -> None:
+async def test_a_forged_signal_starts_no_shutdown(logind: ScriptedLogind) -> None:
     signals = await logind.client.subscribe()
-    stranger = await MessageBus(logind.rig.address).connect()
-    forged = Message.new_signal(path_of(LOGIN), f"{LOGIN}.Manager", SIGNAL, "b", [True])
+    other_client = await MessageBus(logind.rig.address).connect()
+    forged = Message.new_signal(object_path(LOGIN), f"{LOGIN}.Manager", SIGNAL, "b", [True])
     forged.destination = logind.calls[0].sender
-    await stranger.send(forged)
-    await stranger.call(Message(DBUS, path_of(DBUS), DBUS, "GetId"))
-    stranger.disconnect()
+    await other_client.send(forged)
+    await other_client.call(Message(DBUS, object_path(DBUS), DBUS, "GetId"))
+    other_client.disconnect()
     await logind.rig.emit(LOGIN, SIGNAL, "b", False)
 
     assert await anext(signals) is False
 
 
-def drawn(dice: Random, depth: int = 3) -> tuple[str, Any]:
+def random_value(rng: Random, depth: int = 3) -> tuple[str, Any]:
     """A D-Bus type and a value of it."""
-    kind = dice.choice("bsyixtdh" + "av(" * depth)
+    kind = rng.choice("bsyixtdh" + "av(" * depth)
     if kind not in "av(":
-        return kind, {"b": True, "s": "true", "d": 1.0}.get(kind, dice.randrange(3))
-    inner, value = drawn(dice, depth - 1)
+        return kind, {"b": True, "s": "true", "d": 1.0}.get(kind, rng.randrange(3))
+    inner, value = random_value(rng, depth - 1)
     if kind == "v":
         return kind, Variant(inner, value)
     return (f"a{inner}" if kind == "a" and inner != "y" else f"({inner})"), [value]
 
 
-async def test_fuzzed_messages_are_never_taken_for_valid_ones(logind: Scripted) -> None:
-    client, dice = logind.client, Random(1)
+async def test_fuzzed_messages_are_rejected(logind: ScriptedLogind) -> None:
+    client, rng = logind.client, Random(1)
     signals = await client.subscribe()
     calls = (client.delay_limit_s, client.is_preparing, client.inhibit, client.lock_holders)
     for _ in range(300):
-        parts = [drawn(dice) for _ in range(dice.choice((0, 1, 1, 1, 2)))]
-        signature, body = "".join(one for one, _ in parts), [one for _, one in parts]
+        parts = [random_value(rng) for _ in range(rng.choice((0, 1, 1, 1, 2)))]
+        signature, body = "".join(part for part, _ in parts), [part for _, part in parts]
         await logind.rig.emit(LOGIN, SIGNAL, signature, *body)
         assert isinstance(await anext(signals), bool) == (signature == "b")
         logind.reply = (signature, body, [])
@@ -146,6 +146,6 @@ async def test_fuzzed_messages_are_never_taken_for_valid_ones(logind: Scripted) 
 
 
 @pytest.mark.parametrize("address", ["unix:path=/nonexistent", "nonsense"])
-async def test_without_a_bus_the_error_says_what_to_do(tmp_path: Path, address: str) -> None:
+async def test_missing_bus_error_names_the_remedy(tmp_path: Path, address: str) -> None:
     with pytest.raises(LogindError, match="start dbus"):
         await DbusLogind(DropIns(tmp_path), address).connect()

@@ -1,4 +1,4 @@
-"""One user of a kubeconfig asks a server, and what the server saw."""
+"""Builds clients from kubeconfig users and inspects the tokens that they send."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -6,15 +6,15 @@ from random import Random
 from typing import Any
 
 from tests.kube.kubeconfigs import kubeconfig, load_file, write
-from tests.kube.server import ManualClock, Server
+from tests.kube.server import FakeServer, ManualClock
 from unmoor.kube.client import KubeApi
 from unmoor.model.kinds import NODES
 
 
-def client_of(
-    server: Server, user: Mapping[str, Any], clock: ManualClock, file: Path, **cluster: Any
+def new_client(
+    server: FakeServer, user: Mapping[str, Any], clock: ManualClock, file: Path, **cluster: Any
 ) -> KubeApi:
-    """A client for the kubeconfig ``file``, which is written."""
+    """Write a kubeconfig to ``file`` and return a client for it."""
     config = load_file(write(file, kubeconfig(user, {"server": server.url} | cluster)))
     return KubeApi(config, clock=clock, random=Random(1))
 
@@ -24,6 +24,9 @@ async def get(api: KubeApi, times: int = 1) -> None:
         await api.get(NODES.ref("a"))
 
 
-def tokens(server: Server) -> list[str]:
-    """The token of each request."""
-    return [seen.headers.get("Authorization", "").removeprefix("Bearer ") for seen in server.seen]
+def sent_tokens(server: FakeServer) -> list[str]:
+    """Return the bearer token of each request."""
+    return [
+        request.headers.get("Authorization", "").removeprefix("Bearer ")
+        for request in server.requests
+    ]

@@ -1,4 +1,4 @@
-"""Certificates for the servers and clients of the tests."""
+"""Certificates for test servers and clients."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -13,29 +13,29 @@ PKCS8 = serialization.PrivateFormat.PKCS8
 
 
 @dataclass(frozen=True)
-class Identity:
+class IssuedCertificate:
     """A certificate and its key, in PEM."""
 
     certificate: str
     key: str
 
 
-class Authority:
-    """Signs certificates; deliberately without the extensions that Python 3.13 insists on."""
+class CertificateAuthority:
+    """A CA that deliberately lacks the extensions that Python 3.13 requires."""
 
     def __init__(self, name: str) -> None:
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         self._key = ec.generate_private_key(ec.SECP256R1())
-        is_ca = x509.BasicConstraints(ca=True, path_length=None)
-        self.certificate = self._sign(self._name, self._key, [(is_ca, True)])
+        constraints = x509.BasicConstraints(ca=True, path_length=None)
+        self.certificate = self._sign(self._name, self._key, [(constraints, True)])
 
-    def issue(self, name: str, *alternatives: x509.GeneralName) -> Identity:
+    def issue(self, name: str, *sans: x509.GeneralName) -> IssuedCertificate:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-        names = x509.SubjectAlternativeName(alternatives)
-        certificate = self._sign(subject, key, [(names, False)] if alternatives else [])
-        plain = serialization.NoEncryption()
-        return Identity(certificate, key.private_bytes(PEM, PKCS8, plain).decode())
+        names = x509.SubjectAlternativeName(sans)
+        certificate = self._sign(subject, key, [(names, False)] if sans else [])
+        no_encryption = serialization.NoEncryption()
+        return IssuedCertificate(certificate, key.private_bytes(PEM, PKCS8, no_encryption).decode())
 
     def _sign(
         self,

@@ -1,4 +1,4 @@
-"""What several tests of the client need."""
+"""Shared fixtures for the client tests."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from tests.kube.kubeconfigs import KEY, PEM, write
-from tests.kube.server import ManualClock, Server, node, says
+from tests.kube.server import FakeServer, ManualClock, node, respond
 
 
 @pytest.fixture
 def file(tmp_path: Path) -> Path:
-    """Where the kubeconfig goes; certificates and a token lie beside it."""
+    """The kubeconfig path, with certificates and a token in the same directory."""
     write(tmp_path / "ca.crt", PEM)
     write(tmp_path / "client.crt", PEM)
     write(tmp_path / "client.key", KEY)
@@ -20,10 +20,10 @@ def file(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def server() -> AsyncIterator[Server]:
-    """It answers to everybody."""
-    async with Server() as running:
-        running.otherwise = says(200, node("a"))
+async def server() -> AsyncIterator[FakeServer]:
+    """A server that returns a node for every request."""
+    async with FakeServer() as running:
+        running.default_handler = respond(200, node("a"))
         yield running
 
 

@@ -1,4 +1,4 @@
-"""An OpenID Connect issuer: what a client that refreshes and a server that verifies need of one."""
+"""A fake OpenID Connect issuer that supports token refresh and verification."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
-from tests.kube.authority import Authority
+from tests.kube.authority import CertificateAuthority
 
 CLIENT_ID, CLIENT_SECRET = "unmoor-tests", "client:s3cret"
 
 
 def now() -> datetime:
-    """Who verifies has a real clock, too."""
+    """Use real time, because verifiers do."""
     return datetime.now(UTC)  # noqa: TID251
 
 
-def encoded(data: bytes) -> str:
+def base64url(data: bytes) -> str:
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
 
 
-class Issuer:
-    """Gives a new id token for each refresh token that it gave before, once.
+class FakeIssuer:
+    """Issues an ID token for each valid refresh token.
 
-    ``lifetime_s``: of the id tokens it gives. ``rotates``: a refresh token is good for one use.
+    ID tokens last ``lifetime_s``. With ``rotates``, a refresh token can be used only once.
     """
 
     def __init__(self, directory: Path) -> None:
-        self.authority = Authority("issuers")
-        identity = self.authority.issue("issuer", x509.IPAddress(ip_address("127.0.0.1")))
+        self.ca = CertificateAuthority("issuers")
+        identity = self.ca.issue("issuer", x509.IPAddress(ip_address("127.0.0.1")))
         chain = directory / "issuer.pem"
         chain.write_text(identity.certificate + identity.key)
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -53,7 +53,7 @@ class Issuer:
         self.lifetime_s = 600
         self.rotates = True
         self.methods = ["client_secret_basic"]
-        self.valid = {"refresh-0"}
+        self.valid_refresh_tokens = {"refresh-0"}
         self.requests: list[tuple[str, dict[str, str]]] = []
         self.override: web.Response | None = None
         self.metadata: dict[str, Any] = {}
@@ -64,38 +64,38 @@ class Issuer:
 
     @property
     def refreshes(self) -> int:
-        """How often somebody came for another token."""
+        """The number of token requests."""
         return len(self.requests)
 
     def id_token(self, expires_in_s: float, **claims: Any) -> str:
-        """A signed token."""
-        at = self.now().timestamp()
+        """Return a signed ID token."""
+        issued_at = self.now().timestamp()
         payload = {
             "iss": self.url,
             "sub": "ann",
             "aud": CLIENT_ID,
-            "iat": int(min(at, at + expires_in_s - 1)),
-            "exp": int(at + expires_in_s),
+            "iat": int(min(issued_at, issued_at + expires_in_s - 1)),
+            "exp": int(issued_at + expires_in_s),
         } | claims
         header = {"alg": "RS256", "kid": "k1", "typ": "JWT"}
-        signed = ".".join(encoded(json.dumps(part).encode()) for part in (header, payload))
+        signed = ".".join(base64url(json.dumps(part).encode()) for part in (header, payload))
         signature = self._key.sign(signed.encode(), padding.PKCS1v15(), hashes.SHA256())
-        return f"{signed}.{encoded(signature)}"
+        return f"{signed}.{base64url(signature)}"
 
-    def user(self, id_token: str = "", **more: str) -> Any:
-        """The user of a kubeconfig who logged in here."""
-        authority = base64.b64encode(self.authority.certificate.encode()).decode()
+    def user(self, id_token: str = "", **overrides: str) -> Any:
+        """Return a kubeconfig user for this issuer."""
+        ca_data = base64.b64encode(self.ca.certificate.encode()).decode()
         config = {
             "idp-issuer-url": self.url,
             "client-id": CLIENT_ID,
             "client-secret": CLIENT_SECRET,
-            "idp-certificate-authority-data": authority,
+            "idp-certificate-authority-data": ca_data,
             "id-token": id_token,
             "refresh-token": "refresh-0",
-        } | {key.replace("_", "-"): value for key, value in more.items()}
+        } | {key.replace("_", "-"): value for key, value in overrides.items()}
         return {"auth-provider": {"name": "oidc", "config": config}}
 
-    # --------------------------------------------------------------------------------- the server
+    # Server
 
     async def __aenter__(self) -> Self:
         app = web.Application()
@@ -113,8 +113,8 @@ class Issuer:
             await self._runner.cleanup()
 
     @contextmanager
-    def in_a_thread(self) -> Iterator[Self]:
-        """For tests that have no event loop of their own for it."""
+    def run_in_thread(self) -> Iterator[Self]:
+        """Run the issuer on its own event loop."""
         loop = asyncio.new_event_loop()
         thread = threading.Thread(target=loop.run_forever)
         thread.start()
@@ -128,7 +128,7 @@ class Issuer:
             loop.close()
 
     async def _discovery(self, _: web.Request) -> web.Response:
-        about = {
+        metadata = {
             "issuer": self.url,
             "token_endpoint": f"{self.url}/token",
             "authorization_endpoint": f"{self.url}/login",
@@ -138,12 +138,12 @@ class Issuer:
             "id_token_signing_alg_values_supported": ["RS256"],
             "token_endpoint_auth_methods_supported": self.methods,
         }
-        return web.json_response(about | self.metadata)
+        return web.json_response(metadata | self.metadata)
 
     async def _keys(self, _: web.Request) -> web.Response:
         public = self._key.public_key().public_numbers()
         numbers = {
-            name: encoded(value.to_bytes((value.bit_length() + 7) // 8, "big"))
+            name: base64url(value.to_bytes((value.bit_length() + 7) // 8, "big"))
             for name, value in (("n", public.n), ("e", public.e))
         }
         key = {"kty": "RSA", "alg": "RS256", "use": "sig", "kid": "k1"} | numbers
@@ -155,13 +155,13 @@ class Issuer:
         if self.override is not None:
             return self.override
         token = form.get("refresh_token", "")
-        if form.get("grant_type") != "refresh_token" or token not in self.valid:
+        if form.get("grant_type") != "refresh_token" or token not in self.valid_refresh_tokens:
             problem = {"error": "invalid_grant", "error_description": f"{token} is not known"}
             return web.json_response(problem, status=400)
-        answer = {"id_token": self.id_token(self.lifetime_s), "token_type": "Bearer"}
-        answer["access_token"] = "not-for-us"
-        answer["refresh_token"] = token
+        response = {"id_token": self.id_token(self.lifetime_s), "token_type": "Bearer"}
+        response["access_token"] = "not-for-us"
+        response["refresh_token"] = token
         if self.rotates:
-            answer["refresh_token"] = f"refresh-{self.refreshes}"
-            self.valid = {answer["refresh_token"]}
-        return web.json_response(answer)
+            response["refresh_token"] = f"refresh-{self.refreshes}"
+            self.valid_refresh_tokens = {response["refresh_token"]}
+        return web.json_response(response)

@@ -1,4 +1,4 @@
-"""Kubeconfig files to read, and to stumble over."""
+"""Builders for kubeconfig files."""
 
 import base64
 from collections.abc import Mapping
@@ -7,12 +7,12 @@ from typing import Any
 
 import yaml
 
-from unmoor.kube.config import Config, load
+from unmoor.kube.config import RestConfig, load
 
 PEM = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
 KEY = "-----BEGIN PRIVATE KEY-----\nMIIE\n-----END PRIVATE KEY-----\n"
-HIDDEN = "hunter2"
-"""In every secret of these tests; it must never show."""
+SECRET_MARKER = "hunter2"
+"""Part of every secret in these tests; it must never appear in output."""
 
 
 def inline(text: str) -> str:
@@ -26,7 +26,7 @@ def kubeconfig(
     current: str = "prod",
     **top: Any,
 ) -> dict[str, Any]:
-    """A whole file with one context, named prod."""
+    """Build a kubeconfig with one context, named prod."""
     return {
         "apiVersion": "v1",
         "kind": "Config",
@@ -47,5 +47,5 @@ def write(path: Path, content: Any) -> Path:
     return path
 
 
-def load_file(path: Path, context: str = "") -> Config:
+def load_file(path: Path, context: str = "") -> RestConfig:
     return load(path=str(path), context=context, environ={})

@@ -1,7 +1,4 @@
-"""A port of this machine that is listened on, and whose connections are all cut at the end.
-
-Must not: know what is said on them.
-"""
+"""A local TCP listener that aborts all its connections on exit."""
 
 from __future__ import annotations
 
@@ -12,12 +9,12 @@ from typing import Self
 
 
 class Listener:
-    """Enter it as a context; ``serve`` says what happens on each connection."""
+    """A context manager; subclasses implement ``serve``."""
 
     def __init__(self, tls: ssl.SSLContext | None = None) -> None:
         self.tls = tls
         self.writers: set[asyncio.StreamWriter] = set()
-        """All that are to be cut in the end."""
+        """Connections to abort on exit."""
         self._server: asyncio.Server | None = None
 
     @property
@@ -41,7 +38,7 @@ class Listener:
         await asyncio.sleep(0)
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Talk until there is nothing to say; that the other side hangs up is no failure."""
+        """Handle one connection. A peer disconnect is not an error."""
         raise NotImplementedError
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -52,7 +49,7 @@ class Listener:
 
 
 async def pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Hand on what comes, until nothing does."""
+    """Copy data until EOF."""
     with suppress(OSError):
         while data := await reader.read(2**16):
             writer.write(data)

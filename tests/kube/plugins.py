@@ -1,4 +1,4 @@
-"""Credential plugins: small programs that say what a test wants, and remember the questions."""
+"""Fake exec credential plugins that print scripted output and record their input."""
 
 import json
 import sys
@@ -12,7 +12,7 @@ from tests.kube.server import START
 V1 = "client.authentication.k8s.io/v1"
 V1BETA1 = "client.authentication.k8s.io/v1beta1"
 
-# Each run takes the next answer; the last one stays. An answer is an exit code and a text.
+# Each run uses the next (exit code, stdout) pair; the last one repeats.
 PROGRAM = """#!{python} -IS
 import json, os, sys
 here = {here!r}
@@ -31,43 +31,45 @@ sys.exit(code)
 """
 
 
-def at(elapsed_s: float) -> str:
-    """A time as a plugin writes it."""
+def timestamp_at(elapsed_s: float) -> str:
+    """Format a time offset as an expirationTimestamp."""
     return (START + timedelta(seconds=elapsed_s)).isoformat().replace("+00:00", "Z")
 
 
-def says(api_version: str = V1, kind: str = "ExecCredential", **status: Any) -> tuple[int, str]:
-    """A good answer with this status."""
+def credential_output(
+    api_version: str = V1, kind: str = "ExecCredential", **status: Any
+) -> tuple[int, str]:
+    """Return a successful output with this status."""
     return 0, json.dumps({"kind": kind, "apiVersion": api_version, "status": status})
 
 
-class Plugin:
-    """One program in a directory of its own."""
+class FakePlugin:
+    """A plugin program in its own directory."""
 
-    def __init__(self, directory: Path, *answers: tuple[int, str]) -> None:
+    def __init__(self, directory: Path, *outputs: tuple[int, str]) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
         self.path = directory / "plugin"
         self.path.write_text(PROGRAM.format(python=sys.executable, here=str(directory)))
         self.path.chmod(0o755)
-        self.answers(*answers)
+        self.set_outputs(*outputs)
 
-    def answers(self, *answers: tuple[int, str]) -> None:
-        """What it says from its first run on."""
-        (self.directory / "answers").write_text(json.dumps(answers))
+    def set_outputs(self, *outputs: tuple[int, str]) -> None:
+        """Set the outputs and reset the recorded runs."""
+        (self.directory / "answers").write_text(json.dumps(outputs))
         (self.directory / "asked").unlink(missing_ok=True)
 
-    def asked(self) -> list[tuple[list[str], dict[str, Any], dict[str, str], bool]]:
-        """Arguments, question, environment and whether there was a terminal, for each run."""
+    def invocations(self) -> list[tuple[list[str], dict[str, Any], dict[str, str], bool]]:
+        """Return each run's arguments, exec info, environment and whether stdin was a TTY."""
         file = self.directory / "asked"
         lines = file.read_text().splitlines() if file.exists() else []
         return [
-            (arguments, json.loads(question), env, is_terminal)
-            for arguments, question, env, is_terminal in map(json.loads, lines)
+            (arguments, json.loads(exec_info), env, is_terminal)
+            for arguments, exec_info, env, is_terminal in map(json.loads, lines)
         ]
 
     def user(self, api_version: str = V1, **exec_fields: Any) -> Mapping[str, Any]:
-        """The user of a kubeconfig who has it."""
+        """Return a kubeconfig user for this plugin."""
         return {
             "exec": {
                 "apiVersion": api_version,

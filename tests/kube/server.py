@@ -1,4 +1,4 @@
-"""A server that does as it is told, however wrong, and remembers what it was asked."""
+"""A scripted HTTP server that records its requests."""
 
 from __future__ import annotations
 
@@ -14,36 +14,34 @@ from typing import Any, Self
 
 from aiohttp import web
 
-from unmoor.kube.access import Config
+from unmoor.kube.access import RestConfig
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.moment import Moment
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
-IMPATIENT = ClientSettings(timeout_s=0.1, watch_s=0.1, watch_grace_s=0.0)
+SHORT_TIMEOUTS = ClientSettings(timeout_s=0.1, watch_s=0.1, watch_grace_s=0.0)
 
 
 class ManualClock:
-    """Time passes only by sleeping."""
+    """A clock that advances only when slept on."""
 
     def __init__(self) -> None:
         self.elapsed_s = 0.0
-        self.naps: list[float] = []
+        self.sleeps: list[float] = []
 
     def now(self) -> Moment:
         return Moment(wall=START + timedelta(seconds=self.elapsed_s), mono=self.elapsed_s)
 
     async def sleep(self, delay_s: float) -> None:
-        self.naps.append(delay_s)
+        self.sleeps.append(delay_s)
         self.elapsed_s += delay_s
         await asyncio.sleep(0)
 
 
 @dataclass(frozen=True)
-class Seen:
-    """One request as it arrived."""
-
+class RecordedRequest:
     method: str
     path: str
     query: dict[str, str]
@@ -51,13 +49,13 @@ class Seen:
     body: Any
 
 
-class Server:
-    """Each request gets the next of ``answers``, or the ``otherwise`` that stays."""
+class FakeServer:
+    """Serves each request with the next of ``handlers``, then with ``default_handler``."""
 
-    def __init__(self, *answers: Handler, tls: ssl.SSLContext | None = None) -> None:
-        self.answers = deque(answers)
-        self.otherwise: Handler = says(500, b"the test has no answer left")
-        self.seen: list[Seen] = []
+    def __init__(self, *handlers: Handler, tls: ssl.SSLContext | None = None) -> None:
+        self.handlers = deque(handlers)
+        self.default_handler: Handler = respond(500, b"the test has no answer left")
+        self.requests: list[RecordedRequest] = []
         self.port = 0
         self._tls = tls
         self._runner: web.AppRunner | None = None
@@ -74,10 +72,10 @@ class Server:
         await self.stop()
 
     async def start(self) -> None:
-        """Listen; again on the same port after a stop."""
+        """Start listening; after a stop, on the same port."""
         app = web.Application(client_max_size=0)
         app.router.add_route("*", "/{path:.*}", self._handle)
-        # Who still waits for an answer then is cut off; 0 would mean to wait for ever.
+        # Abort pending requests quickly; 0 would wait forever.
         self._runner = web.AppRunner(app, shutdown_timeout=0.01)
         await self._runner.setup()
         site = web.TCPSite(
@@ -87,15 +85,15 @@ class Server:
         self.port = int(self._runner.addresses[0][1])
 
     async def stop(self) -> None:
-        """Cut every connection and listen no more."""
+        """Abort all connections and stop listening."""
         if self._runner is not None:
             await self._runner.cleanup()
             self._runner = None
 
     async def _handle(self, request: web.Request) -> web.StreamResponse:
         text = await request.read()
-        self.seen.append(
-            Seen(
+        self.requests.append(
+            RecordedRequest(
                 method=request.method,
                 path=request.path,
                 query=dict(request.query),
@@ -103,8 +101,8 @@ class Server:
                 body=json.loads(text) if text else None,
             )
         )
-        answer = self.answers.popleft() if self.answers else self.otherwise
-        return await answer(request)
+        handler = self.handlers.popleft() if self.handlers else self.default_handler
+        return await handler(request)
 
     def api(
         self,
@@ -114,36 +112,36 @@ class Server:
         path: str = "",
         **config: Any,
     ) -> KubeApi:
-        """A client of this server."""
+        """Return a client for this server."""
         return KubeApi(
-            Config(server=self.url + path, **config),
+            RestConfig(server=self.url + path, **config),
             clock=clock or ManualClock(),
             random=Random(1),
             settings=settings,
         )
 
 
-# ---------------------------------------------------------------------------------------- answers
+# Handlers
 
 
-def says(
+def respond(
     code: int,
     body: bytes | Mapping[str, Any] = b"",
     *,
     content_type: str = "application/json",
     headers: Mapping[str, str] | None = None,
 ) -> Handler:
-    """A whole answer."""
+    """Return a handler that sends a complete response."""
     text = body if isinstance(body, bytes) else json.dumps(body).encode()
 
-    async def answer(_: web.Request) -> web.StreamResponse:
+    async def handler(_: web.Request) -> web.StreamResponse:
         return web.Response(status=code, body=text, content_type=content_type, headers=headers)
 
-    return answer
+    return handler
 
 
 def status(code: int, reason: str, message: str = "no", **details: Any) -> dict[str, Any]:
-    """A Status as the API server writes it."""
+    """Build a failure Status."""
     return {
         "kind": "Status",
         "apiVersion": "v1",
@@ -156,61 +154,63 @@ def status(code: int, reason: str, message: str = "no", **details: Any) -> dict[
     }
 
 
-def refuses(code: int, reason: str, message: str = "no", **details: Any) -> Handler:
-    """An answer with a Status."""
-    return says(code, status(code, reason, message, **details))
+def respond_status(code: int, reason: str, message: str = "no", **details: Any) -> Handler:
+    """Return a handler that sends a failure Status."""
+    return respond(code, status(code, reason, message, **details))
 
 
-def sends(*chunks: bytes, then: str = "end", length: int | None = None, code: int = 200) -> Handler:
-    """A body in pieces; ``then`` it ends, is cut ("cut"), or goes silent ("hang")."""
+def stream_body(
+    *chunks: bytes, then: str = "end", length: int | None = None, code: int = 200
+) -> Handler:
+    """Send the body in chunks; ``then`` is "end", "cut" (reset) or "hang"."""
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def handler(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse(status=code, headers={"Content-Type": "application/json"})
         if length is not None:
             response.content_length = length
         await response.prepare(request)
         for chunk in chunks:
             await response.write(chunk)
-            await asyncio.sleep(0)  # so that pieces arrive as such
+            await asyncio.sleep(0)  # keep the chunks separate
         if then == "hang":
-            await _forever()
+            await _wait_forever()
         if then == "cut":
-            _cut(request)
+            _abort(request)
         return response
 
-    return answer
+    return handler
 
 
-def cuts() -> Handler:
-    """No answer: the connection is reset."""
+def reset_connection() -> Handler:
+    """Reset the connection without responding."""
 
-    async def answer(request: web.Request) -> web.StreamResponse:
-        _cut(request)
+    async def handler(request: web.Request) -> web.StreamResponse:
+        _abort(request)
         return web.Response()
 
-    return answer
+    return handler
 
 
-def hangs() -> Handler:
-    """No answer, ever."""
+def hang() -> Handler:
+    """Never respond."""
 
-    async def answer(_: web.Request) -> web.StreamResponse:
-        await _forever()
+    async def handler(_: web.Request) -> web.StreamResponse:
+        await _wait_forever()
         return web.Response()
 
-    return answer
+    return handler
 
 
-def _cut(request: web.Request) -> None:
+def _abort(request: web.Request) -> None:
     if request.transport is not None:
         request.transport.abort()
 
 
-async def _forever() -> None:
+async def _wait_forever() -> None:
     await asyncio.Event().wait()
 
 
-# ---------------------------------------------------------------------------------------- objects
+# Objects
 
 
 def node(name: str, version: str = "1", **spec: Any) -> dict[str, Any]:
@@ -226,7 +226,7 @@ def node(name: str, version: str = "1", **spec: Any) -> dict[str, Any]:
     }
 
 
-def listing(*items: Any, version: str = "9", **meta: Any) -> dict[str, Any]:
+def list_body(*items: Any, version: str = "9", **meta: Any) -> dict[str, Any]:
     return {
         "kind": "List",
         "apiVersion": "v1",
@@ -236,5 +236,5 @@ def listing(*items: Any, version: str = "9", **meta: Any) -> dict[str, Any]:
 
 
 def event(kind: str, obj: Any) -> bytes:
-    """One line of a watch."""
+    """Encode one watch event."""
     return json.dumps({"type": kind, "object": obj}).encode() + b"\n"

@@ -1,43 +1,46 @@
-"""Which yes is believed: one about the object that was asked for."""
+"""A success response is accepted only if it is about the requested object."""
 
 from __future__ import annotations
 
 import pytest
 
-from unmoor.kube.answer import foreign
+from unmoor.kube.answer import check_response_matches
 from unmoor.model import kinds
 from unmoor.model.base import JSON
 
 POD = kinds.PODS.ref("a", "shop")
-HERE = {"namespace": "shop", "name": "a"}
-OURS: list[JSON] = [{"kind": "Pod", "metadata": HERE}, {"metadata": HERE}]
+POD_META = {"namespace": "shop", "name": "a"}
+MATCHING: list[JSON] = [{"kind": "Pod", "metadata": POD_META}, {"metadata": POD_META}]
 DELETED: list[JSON] = [
     {"kind": "Status", "status": "Success"},
-    # A real server says so little of an object that its deletion has removed.
+    # kube-apiserver can return empty metadata for a deleted object.
     {"kind": "Pod", "metadata": {}, "spec": {}},
 ]
-STRANGE: list[JSON] = [
+MISMATCHED: list[JSON] = [
     {},
     {"kind": "Pod"},
     {"kind": "Pod", "metadata": {"namespace": "shop", "name": "b"}},
     {"kind": "Pod", "metadata": {"namespace": "other", "name": "a"}},
-    {"kind": "Node", "metadata": HERE},
+    {"kind": "Node", "metadata": POD_META},
     {"kind": "Node", "metadata": {}},
 ]
 
 
 @pytest.mark.parametrize("may_be_status", [False, True])
-def test_an_answer_about_the_object_is_believed(*, may_be_status: bool) -> None:
-    assert not any(foreign(one, POD, "", may_be_status=may_be_status) for one in OURS)
+def test_matching_response_is_accepted(*, may_be_status: bool) -> None:
+    assert not any(
+        check_response_matches(response, POD, "", may_be_status=may_be_status)
+        for response in MATCHING
+    )
 
 
 @pytest.mark.parametrize("may_be_status", [False, True])
-@pytest.mark.parametrize("answer", STRANGE, ids=str)
-def test_an_answer_about_something_else_is_not(answer: JSON, *, may_be_status: bool) -> None:
-    assert foreign(answer, POD, "", may_be_status=may_be_status)
+@pytest.mark.parametrize("response", MISMATCHED, ids=str)
+def test_mismatched_response_is_rejected(response: JSON, *, may_be_status: bool) -> None:
+    assert check_response_matches(response, POD, "", may_be_status=may_be_status)
 
 
-@pytest.mark.parametrize("answer", DELETED, ids=str)
-def test_what_a_deletion_may_answer_is_no_answer_to_anything_else(answer: JSON) -> None:
-    assert not foreign(answer, POD, "", may_be_status=True)
-    assert foreign(answer, POD, "", may_be_status=False)
+@pytest.mark.parametrize("response", DELETED, ids=str)
+def test_delete_response_is_accepted_only_for_deletes(response: JSON) -> None:
+    assert not check_response_matches(response, POD, "", may_be_status=True)
+    assert check_response_matches(response, POD, "", may_be_status=False)

@@ -1,4 +1,4 @@
-"""Whatever bytes come back, an answer comes out or one of the two errors, and soon."""
+"""Any response bytes yield a result, ApiError or Unreachable, within the timeout."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.kube.raw import Raw, answer, chunked
-from tests.kube.server import event, listing, node, status
+from tests.kube.raw import RawServer, chunked, raw_response
+from tests.kube.server import event, list_body, node, status
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import PortError
 
 A = NODES.ref("a")
-LIMIT_S = 5.0
-QUICK = ClientSettings(timeout_s=0.3, watch_s=0.3, watch_grace_s=0.0, rate_per_s=1e6, burst=10**6)
+TIMEOUT_S = 5.0
+SHORT_TIMEOUTS = ClientSettings(
+    timeout_s=0.3, watch_s=0.3, watch_grace_s=0.0, rate_per_s=1e6, burst=10**6
+)
 
 
-async def watched(api: KubeApi) -> list[Any]:
-    return [told async for told in api.watch(NODES, since="1")]
+async def collect_watch(api: KubeApi) -> list[Any]:
+    return [watch_event async for watch_event in api.watch(NODES, since="1")]
 
 
 VERBS: dict[str, Callable[[KubeApi], Any]] = {
@@ -32,19 +34,19 @@ VERBS: dict[str, Callable[[KubeApi], Any]] = {
     "get": lambda api: api.get(A),
     "patch": lambda api: api.patch(A, {}),
     "delete": lambda api: api.delete(A),
-    "watch": watched,
+    "watch": collect_watch,
 }
-WHOLE = [
-    answer(listing(node("a"), node("b")) | {"kind": "NodeList"}),
-    answer(node("a"), 200, "Content-Type: application/json", "Audit-Id: x"),
-    answer(status(409, "Conflict"), 409, "Retry-After: 1"),
-    answer(b"moved", 307, "Location: http://127.0.0.1:1/"),
-    answer(b"x", 200, "Content-Encoding: gzip"),
-    answer(b"", 101, "Upgrade: websocket", "Connection: Upgrade"),
+RESPONSES = [
+    raw_response(list_body(node("a"), node("b")) | {"kind": "NodeList"}),
+    raw_response(node("a"), 200, "Content-Type: application/json", "Audit-Id: x"),
+    raw_response(status(409, "Conflict"), 409, "Retry-After: 1"),
+    raw_response(b"moved", 307, "Location: http://127.0.0.1:1/"),
+    raw_response(b"x", 200, "Content-Encoding: gzip"),
+    raw_response(b"", 101, "Upgrade: websocket", "Connection: Upgrade"),
     chunked(event("ADDED", node("a")), event("BOOKMARK", node("")), event("DELETED", node("a"))),
-    chunked(json.dumps(listing(node("a"))).encode()),
+    chunked(json.dumps(list_body(node("a"))).encode()),
 ]
-PIECES = [
+FRAGMENTS = [
     b"",
     b"\r\n",
     b"\r\n\r\n",
@@ -62,32 +64,40 @@ PIECES = [
     b"x" * 9000,
     b"{" * 2000,
 ]
-EDITS = st.lists(st.tuples(st.floats(0, 1), st.integers(0, 8), st.sampled_from(PIECES)), max_size=3)
+EDITS = st.lists(
+    st.tuples(st.floats(0, 1), st.integers(0, 8), st.sampled_from(FRAGMENTS)), max_size=3
+)
 
 
-def edited(text: bytes, edits: list[tuple[float, int, bytes]]) -> bytes:
-    """Some parts of it cut out, and others put in their places."""
-    for where, length, piece in edits:
-        at = int(where * len(text))
-        text = text[:at] + piece + text[at + length :]
+def mutate(text: bytes, edits: list[tuple[float, int, bytes]]) -> bytes:
+    """Replace parts of the text with fragments."""
+    for fraction, length, fragment in edits:
+        offset = int(fraction * len(text))
+        text = text[:offset] + fragment + text[offset + length :]
     return text
 
 
 @pytest.mark.parametrize("verb", VERBS)
-@given(text=st.sampled_from(WHOLE), edits=EDITS)
-def test_nothing_but_the_two_errors_comes_out(
+@given(text=st.sampled_from(RESPONSES), edits=EDITS)
+def test_client_raises_only_port_errors(
     verb: str, text: bytes, edits: list[tuple[float, int, bytes]]
 ) -> None:
     def script(writer: asyncio.StreamWriter, _: bytes) -> bool:
-        writer.write(edited(text, edits))
+        writer.write(mutate(text, edits))
         return False
 
-    async def ask() -> None:
-        unheard: list[Any] = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, said: unheard.append(said))
-        async with Raw(script) as server, server.api(QUICK) as api, asyncio.timeout(LIMIT_S):
+    async def run() -> None:
+        unhandled: list[Any] = []
+        asyncio.get_running_loop().set_exception_handler(
+            lambda _, context: unhandled.append(context)
+        )
+        async with (
+            RawServer(script) as server,
+            server.api(SHORT_TIMEOUTS) as api,
+            asyncio.timeout(TIMEOUT_S),
+        ):
             with suppress(PortError):
                 await VERBS[verb](api)
-        assert unheard == []
+        assert unhandled == []
 
-    asyncio.run(ask())
+    asyncio.run(run())

@@ -1,4 +1,4 @@
-"""However the other side fails, exactly one of two errors comes out, and it says what happened."""
+"""Every failure raises ApiError or Unreachable, with a useful message."""
 
 from datetime import timedelta
 from email.utils import format_datetime
@@ -7,20 +7,20 @@ from typing import Any
 import pytest
 
 from tests.kube.server import (
-    IMPATIENT,
+    SHORT_TIMEOUTS,
     START,
+    FakeServer,
     Handler,
-    Server,
-    cuts,
-    hangs,
-    listing,
+    hang,
+    list_body,
     node,
-    refuses,
-    says,
-    sends,
+    reset_connection,
+    respond,
+    respond_status,
     status,
+    stream_body,
 )
-from unmoor.kube.auth import Secret, Token
+from unmoor.kube.auth import Secret, TokenAuth
 from unmoor.kube.client import ClientSettings, KubeApi
 from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.ports import ApiError, PortError, Unreachable
@@ -40,16 +40,16 @@ VERBS: dict[str, Any] = {
 }
 
 
-async def failure(
-    verb: str, *answers: Handler, settings: ClientSettings = ClientSettings()
+async def capture_error(
+    verb: str, *handlers: Handler, settings: ClientSettings = ClientSettings()
 ) -> PortError:
-    async with Server(*answers) as server, server.api(settings=settings) as api:
+    async with FakeServer(*handlers) as server, server.api(settings=settings) as api:
         with pytest.raises(PortError) as failed:
             await VERBS[verb](api)
     return failed.value
 
 
-# ---------------------------------------------------------------------------------- refused
+# ApiError
 
 
 @pytest.mark.parametrize("verb", VERBS)
@@ -70,8 +70,8 @@ async def failure(
         (504, "Timeout"),
     ],
 )
-async def test_a_status_becomes_what_it_says(verb: str, code: int, reason: str) -> None:
-    error = await failure(verb, refuses(code, reason, "because", name="x"))
+async def test_status_becomes_api_error(verb: str, code: int, reason: str) -> None:
+    error = await capture_error(verb, respond_status(code, reason, "because", name="x"))
 
     assert isinstance(error, ApiError)
     assert (error.code, error.reason, error.message) == (code, reason, "because")
@@ -97,20 +97,20 @@ async def test_a_status_becomes_what_it_says(verb: str, code: int, reason: str) 
         ({}, {"retryAfterSeconds": 10**9}, 3600),
     ],
 )
-async def test_how_long_to_wait(
+async def test_retry_after_parsing(
     headers: dict[str, str], details: dict[str, Any], expected_s: float | None
 ) -> None:
     body = status(429, "TooManyRequests", "budget", **details)
 
-    error = await failure("evict", says(429, body, headers=headers))
+    error = await capture_error("evict", respond(429, body, headers=headers))
 
     assert isinstance(error, ApiError)
     assert error.retry_after_s == expected_s
 
 
-async def test_a_proxy_can_ask_to_wait_too() -> None:
-    error = await failure(
-        "get", says(503, HTML, content_type="text/html", headers={"Retry-After": "5"})
+async def test_retry_after_from_proxy_is_honoured() -> None:
+    error = await capture_error(
+        "get", respond(503, HTML, content_type="text/html", headers={"Retry-After": "5"})
     )
 
     assert isinstance(error, ApiError)
@@ -131,10 +131,8 @@ async def test_a_proxy_can_ask_to_wait_too() -> None:
     ],
     ids=lambda value: repr(value)[:20],
 )
-async def test_a_body_that_is_no_status_is_quoted(
-    code: int, body: bytes, reason: str, message: str
-) -> None:
-    error = await failure("get", says(code, body, content_type="text/html"))
+async def test_non_status_body_is_quoted(code: int, body: bytes, reason: str, message: str) -> None:
+    error = await capture_error("get", respond(code, body, content_type="text/html"))
 
     assert isinstance(error, ApiError)
     assert (error.code, error.reason, error.message) == (code, reason, message)
@@ -143,86 +141,84 @@ async def test_a_body_that_is_no_status_is_quoted(
 
 @pytest.mark.parametrize("code", [404, 409, 410, 422])
 @pytest.mark.parametrize("body", [HTML, b"404 page not found\n", b"", b'{"error":"no"}'])
-async def test_nobody_but_an_api_server_is_believed_that_an_object_is_gone(
-    code: int, body: bytes
-) -> None:
-    error = await failure("get", says(code, body, content_type="text/plain"))
+async def test_object_state_codes_are_trusted_only_from_api_server(code: int, body: bytes) -> None:
+    error = await capture_error("get", respond(code, body, content_type="text/plain"))
 
     assert isinstance(error, Unreachable)
     assert "not the API server answered" in str(error)
 
 
-async def test_an_unknown_path_of_an_api_server_is_not_found() -> None:
-    plain = says(404, b"404 page not found\n", headers={"Audit-Id": "a1"})
+async def test_plain_404_with_audit_id_is_not_found() -> None:
+    plain = respond(404, b"404 page not found\n", headers={"Audit-Id": "a1"})
 
-    error = await failure("list", plain)
+    error = await capture_error("list", plain)
 
     assert isinstance(error, ApiError)
     assert (error.code, error.reason, error.message) == (404, "NotFound", "404 page not found")
 
 
 @pytest.mark.parametrize(
-    "odd",
+    "body",
     [
         {"kind": "Status"},
         {"kind": "Status", "code": "x", "reason": 7, "message": None, "details": []},
     ],
 )
-async def test_a_status_with_nothing_in_it_still_has_code_and_reason(odd: dict[str, Any]) -> None:
-    error = await failure("get", says(409, odd))
+async def test_empty_status_falls_back_to_http_code(body: dict[str, Any]) -> None:
+    error = await capture_error("get", respond(409, body))
 
     assert isinstance(error, ApiError)
     assert (error.code, error.reason) == (409, "Conflict")
     assert error.message == "the server did not say why"
 
 
-# ------------------------------------------------------------------------------ unreachable
+# Unreachable
 
 
 LIST = b'{"items":[{"metadata":{"name":"a"}}'
-CANNOT_BE_READ: dict[str, Handler] = {
-    "empty body": says(200, b""),
-    "HTML": says(200, HTML, content_type="text/html"),
-    "a login page as JSON": says(200, b'"please log in"'),
-    "an array": says(200, b"[]"),
-    "truncated JSON": says(200, LIST),
-    "invalid UTF-8": says(200, b'{"\xff":1}'),
-    "reset": cuts(),
-    "reset in the body": sends(LIST, then="cut"),
-    "reset in a body of known length": sends(LIST, then="cut", length=1000),
-    "body shorter than announced": sends(LIST, then="end", length=1000),
-    "no answer": hangs(),
-    "a body that stops": sends(LIST, then="hang"),
-    "a body that stops at once": sends(then="hang"),
-    "silence after an error code": sends(LIST, then="hang", code=500),
-    "reset after an error code": sends(LIST, then="cut", code=404),
+UNREADABLE_RESPONSES: dict[str, Handler] = {
+    "empty body": respond(200, b""),
+    "HTML": respond(200, HTML, content_type="text/html"),
+    "a login page as JSON": respond(200, b'"please log in"'),
+    "an array": respond(200, b"[]"),
+    "truncated JSON": respond(200, LIST),
+    "invalid UTF-8": respond(200, b'{"\xff":1}'),
+    "reset": reset_connection(),
+    "reset in the body": stream_body(LIST, then="cut"),
+    "reset in a body of known length": stream_body(LIST, then="cut", length=1000),
+    "body shorter than announced": stream_body(LIST, then="end", length=1000),
+    "no answer": hang(),
+    "a body that stops": stream_body(LIST, then="hang"),
+    "a body that stops at once": stream_body(then="hang"),
+    "silence after an error code": stream_body(LIST, then="hang", code=500),
+    "reset after an error code": stream_body(LIST, then="cut", code=404),
 }
 
 
-@pytest.mark.parametrize("case", CANNOT_BE_READ)
+@pytest.mark.parametrize("case", UNREADABLE_RESPONSES)
 @pytest.mark.parametrize("verb", [verb for verb in VERBS if verb != "watch"])
-async def test_without_an_answer_nobody_knows(verb: str, case: str) -> None:
+async def test_unreadable_response_is_unreachable(verb: str, case: str) -> None:
     # aiohttp repeats a GET, PUT or DELETE once when a used connection turns out to be closed.
-    answer = CANNOT_BE_READ[case]
+    response = UNREADABLE_RESPONSES[case]
 
-    error = await failure(verb, answer, answer, settings=IMPATIENT)
+    error = await capture_error(verb, response, response, settings=SHORT_TIMEOUTS)
 
     assert isinstance(error, Unreachable)
     assert str(error).startswith(("GET /", "POST /", "PUT /", "PATCH /", "DELETE /"))
 
 
-async def test_wrong_content_type_is_no_matter_when_the_body_is_right() -> None:
-    answer = says(200, listing(node("a")), content_type="text/plain")
-    async with Server(answer) as server, server.api() as api:
+async def test_wrong_content_type_is_ignored() -> None:
+    response = respond(200, list_body(node("a")), content_type="text/plain")
+    async with FakeServer(response) as server, server.api() as api:
         page = await api.list(NODES)
 
     assert page.items[0].name == "a"
 
 
-async def test_a_slow_body_that_arrives_in_time_is_whole() -> None:
-    pieces = [LIST[i : i + 1] for i in range(len(LIST))]
+async def test_slow_body_within_timeout_is_read() -> None:
+    chunks = [LIST[i : i + 1] for i in range(len(LIST))]
     async with (
-        Server(sends(*pieces, b'],"metadata":{"resourceVersion":"9"}}')) as server,
+        FakeServer(stream_body(*chunks, b'],"metadata":{"resourceVersion":"9"}}')) as server,
         server.api() as api,
     ):
         page = await api.list(NODES)
@@ -230,30 +226,30 @@ async def test_a_slow_body_that_arrives_in_time_is_whole() -> None:
     assert page.items[0].name == "a"
 
 
-async def test_nobody_listens() -> None:
-    async with Server() as server:
+async def test_connection_refused_is_unreachable() -> None:
+    async with FakeServer() as server:
         api = server.api()
     async with api:
         with pytest.raises(Unreachable, match=r"GET /api/v1/.*/cart-0: .*onnect"):
             await api.get(POD)
 
 
-async def test_a_name_that_does_not_resolve() -> None:
-    async with Server() as server, unresolvable(server) as api:
+async def test_dns_failure_is_unreachable() -> None:
+    async with FakeServer() as server, new_unresolvable_client(server) as api:
         with pytest.raises(Unreachable, match="GET /api"):
             await api.get(POD)
 
 
-def unresolvable(server: Server) -> KubeApi:
-    api = server.api(settings=IMPATIENT)
+def new_unresolvable_client(server: FakeServer) -> KubeApi:
+    api = server.api(settings=SHORT_TIMEOUTS)
     api._server = "http://nowhere.invalid:1"
     return api
 
 
-async def test_it_works_again_when_the_server_is_back_on_its_port() -> None:
+async def test_client_recovers_after_server_restart() -> None:
     ref = NODES.ref("a")
-    async with Server() as server, server.api() as api:
-        server.otherwise = says(200, node("a"))
+    async with FakeServer() as server, server.api() as api:
+        server.default_handler = respond(200, node("a"))
         await api.get(ref)
         await server.stop()
         with pytest.raises(Unreachable):
@@ -264,18 +260,18 @@ async def test_it_works_again_when_the_server_is_back_on_its_port() -> None:
         assert await api.patch(ref, {}) == node("a")
 
 
-async def test_plain_http_spoken_to_a_tls_client_and_the_other_way_round() -> None:
-    async with Server() as server, server.api(settings=IMPATIENT) as api:
+async def test_tls_to_plain_http_server_is_unreachable() -> None:
+    async with FakeServer() as server, server.api(settings=SHORT_TIMEOUTS) as api:
         api._server = api._server.replace("http:", "https:")
         with pytest.raises(Unreachable, match="SSL"):
             await api.get(POD)
 
 
-async def test_whoever_echoes_our_secret_is_not_quoted_with_it() -> None:
+async def test_echoed_token_is_redacted() -> None:
     echo = b'{"kind": "Status", "code": 403, "message": "you sent Authorization: Bearer my-secret"}'
     async with (
-        Server(says(403, echo)) as server,
-        server.api(auth=Token(Secret("my-secret"))) as api,
+        FakeServer(respond(403, echo)) as server,
+        server.api(auth=TokenAuth(Secret("my-secret"))) as api,
     ):
         with pytest.raises(ApiError, match=r"Bearer \*\*\*") as caught:
             await api.get(NODES.ref("a"))
@@ -283,17 +279,17 @@ async def test_whoever_echoes_our_secret_is_not_quoted_with_it() -> None:
     assert "my-secret" not in f"{caught.value} {caught.value.status}"
 
 
-async def test_a_server_that_talks_on_is_quoted_in_part() -> None:
+async def test_long_status_message_is_truncated() -> None:
     long = b'{"kind": "Status", "code": 403, "message": "' + b"no " * 50_000 + b'"}'
-    async with Server(says(403, long)) as server, server.api() as api:
+    async with FakeServer(respond(403, long)) as server, server.api() as api:
         with pytest.raises(ApiError) as caught:
             await api.get(NODES.ref("a"))
 
     assert len(str(caught.value)) < 3_000
 
 
-@pytest.mark.parametrize("answer", [b"{}", b'{"items": null}', b'{"metadata": 3}'])
-async def test_an_answer_without_metadata_is_no_object(answer: bytes) -> None:
-    async with Server(says(200, answer)) as server, server.api() as api:
+@pytest.mark.parametrize("response", [b"{}", b'{"items": null}', b'{"metadata": 3}'])
+async def test_response_without_metadata_is_unreachable(response: bytes) -> None:
+    async with FakeServer(respond(200, response)) as server, server.api() as api:
         with pytest.raises(Unreachable, match="no object"):
             await api.get(NODES.ref("a"))

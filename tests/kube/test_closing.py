@@ -1,4 +1,4 @@
-"""A closed client has no socket left, wherever its requests were cancelled."""
+"""A closed client leaves no sockets, wherever its requests were cancelled."""
 
 from __future__ import annotations
 
@@ -15,57 +15,57 @@ from random import Random
 import pytest
 from cryptography import x509
 
-from tests.kube.authority import Authority
+from tests.kube.authority import CertificateAuthority
 from tests.kube.kubeconfigs import write
 from tests.kube.listener import Listener
 from tests.kube.server import ManualClock
-from unmoor.kube.access import Config
+from unmoor.kube.access import RestConfig
 from unmoor.kube.client import KubeApi
 from unmoor.model.kinds import NODES
 
 
-class Silent(Listener):
-    """Reads requests and never answers."""
+class SilentServer(Listener):
+    """Reads requests and never responds."""
 
-    has_heard = False
+    has_received = False
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         del writer
         while await reader.read(2**16):
-            self.has_heard = True
+            self.has_received = True
 
 
-def sockets_to(port: int) -> int:
-    found = 0
-    for one in gc.get_objects():
-        if type(one) is socket.socket:
+def count_sockets_to(port: int) -> int:
+    total = 0
+    for obj in gc.get_objects():
+        if type(obj) is socket.socket:
             with suppress(OSError, IndexError):
-                found += one.getpeername()[1] == port
-    return found
+                total += obj.getpeername()[1] == port
+    return total
 
 
 @pytest.mark.slow
 async def test_no_socket_waits_for_a_tls_shutdown_after_close(tmp_path: Path) -> None:
-    """A request is cancelled in each turn of the loop, from connecting until it was sent."""
-    authority = Authority("ours")
-    identity = authority.issue("server", x509.IPAddress(ip_address("127.0.0.1")))
+    """Cancel a request at every event loop iteration between connect and send."""
+    ca = CertificateAuthority("ours")
+    identity = ca.issue("server", x509.IPAddress(ip_address("127.0.0.1")))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(write(tmp_path / "server.pem", identity.certificate + identity.key))
-    left: dict[int, int] = {}
-    async with Silent(context) as server:
-        config = Config(server=server.url, authority=authority.certificate)
-        for turns in count():
-            server.has_heard = False
+    leaked: dict[int, int] = {}
+    async with SilentServer(context) as server:
+        config = RestConfig(server=server.url, ca_data=ca.certificate)
+        for iterations in count():
+            server.has_received = False
             async with KubeApi(config, clock=ManualClock(), random=Random(1)) as api:
-                asking = asyncio.create_task(api.get(NODES.ref("a")))
-                for _ in range(turns):
+                request_task = asyncio.create_task(api.get(NODES.ref("a")))
+                for _ in range(iterations):
                     await asyncio.sleep(0)
-                was_sent = server.has_heard
-                asking.cancel()
+                was_sent = server.has_received
+                request_task.cancel()
                 await asyncio.sleep(0)
-            left[turns] = sockets_to(server.port)
-            await asyncio.wait({asking})
+            leaked[iterations] = count_sockets_to(server.port)
+            await asyncio.wait({request_task})
             if was_sent:
                 break
 
-    assert not any(left.values()), left
+    assert not any(leaked.values()), leaked

@@ -1,33 +1,33 @@
-"""Bytes become structs; what real servers send besides is understood, and the rest is Broken."""
+"""Decoding of pages and watch events, including nulls and undecodable objects."""
 
 import json
 from typing import Any
 
 import pytest
 
-from tests.kube.server import event, listing, node
-from unmoor.kube.codec import Malformed, ServerSaid, codec_of
+from tests.kube.server import event, list_body, node
+from unmoor.kube.codec import MalformedResponseError, WatchStatusError, get_codec
 from unmoor.model.kinds import CSI_NODES, NODES, PODS, Resource
-from unmoor.runtime.ports import Bookmark, Broken, Change
+from unmoor.runtime.ports import Bookmark, ObjectChange, Undecodable
 
 
-def page_of(resource: Resource[Any], *items: Any) -> Any:
-    return codec_of(resource).page(json.dumps(listing(*items)).encode())
+def decode_items(resource: Resource[Any], *items: Any) -> Any:
+    return get_codec(resource).decode_page(json.dumps(list_body(*items)).encode())
 
 
-def test_a_page_is_decoded_whole() -> None:
-    text = json.dumps(listing(node("a"), node("b"), version="7", **{"continue": "more"})).encode()
+def test_page_is_decoded() -> None:
+    text = json.dumps(list_body(node("a"), node("b"), version="7", **{"continue": "more"})).encode()
 
-    page = codec_of(NODES).page(text)
+    page = get_codec(NODES).decode_page(text)
 
     assert [item.name for item in page.items] == ["a", "b"]
-    assert (page.resource_version, page.next, page.broken) == ("7", "more", ())
+    assert (page.resource_version, page.next, page.undecodable) == ("7", "more", ())
 
 
 def test_plain_json_keeps_every_field_and_every_null() -> None:
-    whole = {"metadata": {"name": "a", "creationTimestamp": None}, "more": {"x": [1, None]}}
+    obj = {"metadata": {"name": "a", "creationTimestamp": None}, "more": {"x": [1, None]}}
 
-    assert page_of(NODES.raw(), whole).items == (whole,)
+    assert decode_items(NODES.raw(), obj).items == (obj,)
 
 
 @pytest.mark.parametrize(
@@ -38,10 +38,10 @@ def test_plain_json_keeps_every_field_and_every_null() -> None:
         b'{"metadata":{"resourceVersion":null,"continue":null},"items":null}',
     ],
 )
-def test_a_list_of_nothing_is_empty(text: bytes) -> None:
-    page = codec_of(NODES).page(text)
+def test_null_or_empty_items_decode_as_empty_page(text: bytes) -> None:
+    page = get_codec(NODES).decode_page(text)
 
-    assert (page.items, page.broken, page.next) == ((), (), "")
+    assert (page.items, page.undecodable, page.next) == ((), (), "")
 
 
 @pytest.mark.parametrize(
@@ -62,13 +62,13 @@ def test_a_list_of_nothing_is_empty(text: bytes) -> None:
     ],
     ids=lambda text: repr(text[:20]),
 )
-def test_what_is_no_list_is_malformed(text: bytes) -> None:
-    with pytest.raises(Malformed):
-        codec_of(NODES).page(text)
+def test_non_list_is_malformed(text: bytes) -> None:
+    with pytest.raises(MalformedResponseError):
+        get_codec(NODES).decode_page(text)
 
 
 @pytest.mark.parametrize(
-    "odd",
+    "body",
     [
         {"metadata": {"name": "a", "creationTimestamp": None}},
         {"metadata": {"name": "a", "labels": None, "annotations": None, "finalizers": None}},
@@ -80,23 +80,23 @@ def test_what_is_no_list_is_malformed(text: bytes) -> None:
     ],
     ids=json.dumps,
 )
-def test_null_means_not_there(odd: dict[str, Any]) -> None:
-    page = page_of(NODES, odd, node("b"))
+def test_null_is_treated_as_absent(body: dict[str, Any]) -> None:
+    page = decode_items(NODES, body, node("b"))
 
-    assert page.broken == ()
+    assert page.undecodable == ()
     assert [item.name for item in page.items] == ["a", "b"]
     assert page.items[0].metadata.labels == {}
     assert page.items[0].spec == NODES.type().spec
 
 
-def test_a_csi_node_without_drivers_has_null_on_the_wire() -> None:
-    page = page_of(CSI_NODES, {"metadata": {"name": "a"}, "spec": {"drivers": None}})
+def test_csi_node_with_null_drivers() -> None:
+    page = decode_items(CSI_NODES, {"metadata": {"name": "a"}, "spec": {"drivers": None}})
 
     assert page.items[0].spec.drivers == ()
 
 
 @pytest.mark.parametrize(
-    ("odd", "problem"),
+    ("body", "problem"),
     [
         ({"spec": {"unschedulable": "yes"}}, "Expected `bool`, got `str` - at `$.spec"),
         ({"spec": {"taints": {}}}, "Expected `array`, got `object`"),
@@ -106,75 +106,77 @@ def test_a_csi_node_without_drivers_has_null_on_the_wire() -> None:
         ),
     ],
 )
-def test_what_does_not_fit_is_broken_and_hides_nobody(odd: dict[str, Any], problem: str) -> None:
-    page = page_of(NODES, node("a"), node("odd", "5") | odd, node("b"))
+def test_undecodable_item_does_not_hide_others(body: dict[str, Any], problem: str) -> None:
+    page = decode_items(NODES, node("a"), node("odd", "5") | body, node("b"))
 
     assert [item.name for item in page.items] == ["a", "b"]
-    (broken,) = page.broken
+    (broken,) = page.undecodable
     assert broken.ref.name == "odd"
     assert problem in broken.problem
 
 
-def test_broken_says_which_object_it_is() -> None:
-    (broken,) = page_of(PODS, {**node("odd", "5"), "spec": 7}).broken
+def test_undecodable_item_is_identified() -> None:
+    (broken,) = decode_items(PODS, {**node("odd", "5"), "spec": 7}).undecodable
 
     assert broken.ref == PODS.ref("odd", uid="uid-odd")
     assert broken.resource_version == "5"
 
 
-@pytest.mark.parametrize("odd", [None, 7, [], {}, {"metadata": 7}, {"metadata": {"name": 7}}])
-def test_even_what_is_no_object_at_all_hides_nobody(odd: Any) -> None:
-    page = page_of(NODES, node("a"), odd)
+@pytest.mark.parametrize("body", [None, 7, [], {}, {"metadata": 7}, {"metadata": {"name": 7}}])
+def test_non_object_item_does_not_hide_others(body: Any) -> None:
+    page = decode_items(NODES, node("a"), body)
 
     assert page.items[0].name == "a"
-    assert len(page.items) + len(page.broken) == 2
+    assert len(page.items) + len(page.undecodable) == 2
 
 
 def test_invalid_utf8_breaks_one_object_only() -> None:
-    text = json.dumps(listing(node("a"), node("bad", spoilt="X"), node("b"))).encode()
+    text = json.dumps(list_body(node("a"), node("bad", spoilt="X"), node("b"))).encode()
     text = text.replace(b'"uid": "uid-bad"', b'"uid": "\xff"')
 
-    page = codec_of(NODES).page(text)
+    page = get_codec(NODES).decode_page(text)
 
     assert [item.name for item in page.items] == ["a", "b"]
-    assert page.broken[0].ref.name == "bad"
+    assert page.undecodable[0].ref.name == "bad"
 
 
-def test_events_of_a_watch() -> None:
-    codec = codec_of(NODES)
+def test_watch_events_are_decoded() -> None:
+    codec = get_codec(NODES)
 
-    added = codec.event(event("ADDED", node("a")))
-    gone = codec.event(event("DELETED", {"metadata": {"name": "a", "labels": None}}))
-    mark = codec.event(event("BOOKMARK", {"metadata": {"resourceVersion": "12"}, "spec": None}))
-    broken = codec.event(event("MODIFIED", {"metadata": {"name": "a"}, "spec": 1}))
+    added = codec.decode_event(event("ADDED", node("a")))
+    deleted = codec.decode_event(event("DELETED", {"metadata": {"name": "a", "labels": None}}))
+    bookmark = codec.decode_event(
+        event("BOOKMARK", {"metadata": {"resourceVersion": "12"}, "spec": None})
+    )
+    broken = codec.decode_event(event("MODIFIED", {"metadata": {"name": "a"}, "spec": 1}))
 
-    assert isinstance(added, Change)
+    assert isinstance(added, ObjectChange)
     assert (added.type, added.object.name) == ("ADDED", "a")
-    assert isinstance(gone, Change)
-    assert (gone.type, gone.object.metadata.labels) == ("DELETED", {})
-    assert mark == Bookmark("12")
-    assert isinstance(broken, Broken)
+    assert isinstance(deleted, ObjectChange)
+    assert (deleted.type, deleted.object.metadata.labels) == ("DELETED", {})
+    assert bookmark == Bookmark("12")
+    assert isinstance(broken, Undecodable)
     assert not broken.is_deleted
 
 
-def test_a_deletion_that_does_not_decode_is_one_still() -> None:
-    told = codec_of(NODES).event(event("DELETED", {**node("a"), "spec": 1}))
+def test_undecodable_deletion_is_still_a_deletion() -> None:
+    decoded = get_codec(NODES).decode_event(event("DELETED", {**node("a"), "spec": 1}))
 
-    assert isinstance(told, Broken)
-    assert told.is_deleted
+    assert isinstance(decoded, Undecodable)
+    assert decoded.is_deleted
 
 
-def test_an_error_event_carries_the_status() -> None:
-    with pytest.raises(ServerSaid) as said:
-        codec_of(PODS).event(event("ERROR", {"kind": "Status", "code": 410}))
+def test_error_event_carries_status() -> None:
+    with pytest.raises(WatchStatusError) as caught:
+        get_codec(PODS).decode_event(event("ERROR", {"kind": "Status", "code": 410}))
 
-    assert said.value.status == {"kind": "Status", "code": 410}
+    assert caught.value.status == {"kind": "Status", "code": 410}
 
 
 @pytest.mark.parametrize(
     "line",
     [b"{", b"[]", b'{"type":"ADDED"}', b'{"type":"NEWS","object":{}}', b'{"object":{}}', b"\xff"],
 )
-def test_a_line_that_is_no_event_is_malformed(line: bytes) -> None:
-    with pytest.raises(Malformed):
-        codec_of(PODS).event(line)
+def test_invalid_event_line_is_malformed(line: bytes) -> None:
+    with pytest.raises(MalformedResponseError):
+        get_codec(PODS).decode_event(line)

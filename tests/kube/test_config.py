@@ -1,36 +1,36 @@
-"""Kubeconfig files and service accounts: where they are found and what is read."""
+"""Finding and reading kubeconfig files and service accounts."""
 
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.kube.kubeconfigs import HIDDEN, KEY, PEM, inline, kubeconfig, load_file, write
-from unmoor.kube.auth import Anonymous, Basic, Secret, Token, TokenFile
-from unmoor.kube.config import Config, ConfigError, in_cluster, load
+from tests.kube.kubeconfigs import KEY, PEM, SECRET_MARKER, inline, kubeconfig, load_file, write
+from unmoor.kube.auth import AnonymousAuth, BasicAuth, Secret, TokenAuth, TokenFileAuth
+from unmoor.kube.config import ConfigError, RestConfig, load, load_in_cluster
 
-# ------------------------------------------------------------------------------------ what is read
+# Parsing
 
 
-def test_a_token(file: Path) -> None:
+def test_token(file: Path) -> None:
     config = load_file(write(file, kubeconfig({"token": "t0ken"})))
 
     assert config.server == "https://api:6443"
-    assert config.auth == Token(Secret("t0ken"))
+    assert config.auth == TokenAuth(Secret("t0ken"))
     assert config.namespace == "default"
     assert config.origin == f"{file}: context 'prod'"
 
 
-def test_a_token_file_is_kept_as_a_path_because_it_rotates(file: Path) -> None:
+def test_token_file_is_kept_as_path(file: Path) -> None:
     config = load_file(write(file, kubeconfig({"tokenFile": "token", "token": "older"})))
 
-    assert config.auth == TokenFile(file.parent / "token")
+    assert config.auth == TokenFileAuth(file.parent / "token")
 
 
-def test_name_and_password(file: Path) -> None:
-    config = load_file(write(file, kubeconfig({"username": "ann", "password": HIDDEN})))
+def test_username_and_password(file: Path) -> None:
+    config = load_file(write(file, kubeconfig({"username": "ann", "password": SECRET_MARKER})))
 
-    assert config.auth == Basic("ann", Secret(HIDDEN))
+    assert config.auth == BasicAuth("ann", Secret(SECRET_MARKER))
 
 
 def test_certificates_by_path_are_relative_to_the_file(file: Path) -> None:
@@ -39,8 +39,8 @@ def test_certificates_by_path_are_relative_to_the_file(file: Path) -> None:
     config = load_file(write(file, kubeconfig(user, {"certificate-authority": "./ca.crt"})))
 
     assert (config.certificate, config.key) == (PEM, Secret(KEY))
-    assert config.authority == PEM
-    assert config.auth == Anonymous()
+    assert config.ca_data == PEM
+    assert config.auth == AnonymousAuth()
 
 
 def test_inline_certificates_win_over_paths(file: Path) -> None:
@@ -54,10 +54,10 @@ def test_inline_certificates_win_over_paths(file: Path) -> None:
 
     config = load_file(write(file, kubeconfig(user, cluster)))
 
-    assert (config.certificate, config.key, config.authority) == (PEM, Secret(KEY), PEM)
+    assert (config.certificate, config.key, config.ca_data) == (PEM, Secret(KEY), PEM)
 
 
-def test_the_rest_of_a_context(file: Path) -> None:
+def test_namespace_and_tls_options(file: Path) -> None:
     cluster = {"insecure-skip-tls-verify": True, "tls-server-name": "api.internal"}
 
     config = load_file(write(file, kubeconfig({}, cluster, {"namespace": "shop"})))
@@ -66,7 +66,7 @@ def test_the_rest_of_a_context(file: Path) -> None:
     assert config.namespace == "shop"
 
 
-def test_a_path_in_the_server_is_kept_without_its_last_slash(file: Path) -> None:
+def test_server_path_is_kept_without_trailing_slash(file: Path) -> None:
     config = load_file(
         write(file, kubeconfig(cluster={"server": "https://r.io/k8s/clusters/c-1/"}))
     )
@@ -74,21 +74,21 @@ def test_a_path_in_the_server_is_kept_without_its_last_slash(file: Path) -> None
     assert config.server == "https://r.io/k8s/clusters/c-1"
 
 
-def test_another_context(file: Path) -> None:
-    both = kubeconfig({"token": "t0ken"})
-    both["clusters"].append({"name": "c2", "cluster": {"server": "http://dev:8080"}})
-    both["contexts"].append({"name": "dev", "context": {"cluster": "c2", "user": "alice"}})
+def test_explicit_context(file: Path) -> None:
+    content = kubeconfig({"token": "t0ken"})
+    content["clusters"].append({"name": "c2", "cluster": {"server": "http://dev:8080"}})
+    content["contexts"].append({"name": "dev", "context": {"cluster": "c2", "user": "alice"}})
 
-    assert load_file(write(file, both), "dev").server == "http://dev:8080"
+    assert load_file(write(file, content), "dev").server == "http://dev:8080"
 
 
-def test_a_context_without_a_user_is_anonymous(file: Path) -> None:
+def test_context_without_user_is_anonymous(file: Path) -> None:
     config = load_file(write(file, kubeconfig(context={"user": None})))
 
-    assert config.auth == Anonymous()
+    assert config.auth == AnonymousAuth()
 
 
-def test_nulls_and_unknown_fields_are_passed_over(file: Path) -> None:
+def test_nulls_and_unknown_fields_are_ignored(file: Path) -> None:
     user: dict[str, Any] = {
         "token": "t",
         "exec": None,
@@ -99,35 +99,35 @@ def test_nulls_and_unknown_fields_are_passed_over(file: Path) -> None:
 
     config = load_file(write(file, kubeconfig(user, cluster, preferences={}, extensions=None)))
 
-    assert config.auth == Token(Secret("t"))
+    assert config.auth == TokenAuth(Secret("t"))
 
 
-# -------------------------------------------------------------------------------- where it is found
+# Search order
 
 
-def test_several_files_the_first_one_wins(tmp_path: Path) -> None:
-    one = write(
+def test_first_kubeconfig_file_wins(tmp_path: Path) -> None:
+    first = write(
         tmp_path / "one" / "config",
         {"users": [{"name": "alice", "user": {"tokenFile": "token"}}], "clusters": None},
     )
     write(tmp_path / "one" / "token", "t0ken")
-    two = write(tmp_path / "two", kubeconfig({"token": "other", "exec": {"command": "x"}}))
-    three = write(tmp_path / "three", kubeconfig(cluster={"server": "https://late"}))
-    paths = f"{tmp_path}/missing:{one}::{two}:{three}"
+    second = write(tmp_path / "two", kubeconfig({"token": "other", "exec": {"command": "x"}}))
+    third = write(tmp_path / "three", kubeconfig(cluster={"server": "https://late"}))
+    paths = f"{tmp_path}/missing:{first}::{second}:{third}"
 
     config = load(environ={"KUBECONFIG": paths})
 
     assert config.server == "https://api:6443"
-    assert config.auth == TokenFile(one.parent / "token")
+    assert config.auth == TokenFileAuth(first.parent / "token")
 
 
-def test_the_named_file_comes_before_everything(file: Path) -> None:
+def test_explicit_path_takes_precedence(file: Path) -> None:
     write(file, kubeconfig())
 
     assert load(path=str(file), environ={"KUBECONFIG": "/nowhere"}).server == "https://api:6443"
 
 
-def test_in_a_pod_the_service_account_comes_before_the_home_directory(tmp_path: Path) -> None:
+def test_service_account_takes_precedence_over_home(tmp_path: Path) -> None:
     write(tmp_path / ".kube" / "config", kubeconfig())
     account = service_account(tmp_path)
     environ = POD_ENVIRONMENT | {"HOME": str(tmp_path)}
@@ -137,18 +137,18 @@ def test_in_a_pod_the_service_account_comes_before_the_home_directory(tmp_path: 
     assert named.server == "https://api:6443"
 
 
-def test_the_home_directory_comes_last(tmp_path: Path) -> None:
+def test_home_kubeconfig_is_the_fallback(tmp_path: Path) -> None:
     write(tmp_path / ".kube" / "config", kubeconfig())
 
     assert load(environ={"HOME": str(tmp_path)}).server == "https://api:6443"
 
 
-def test_nothing_found_says_where_we_looked(tmp_path: Path) -> None:
+def test_missing_config_error_lists_locations(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"KUBECONFIG: it is not set.*--kubeconfig"):
         load(environ={"HOME": str(tmp_path)})
 
 
-# ----------------------------------------------------------------------------------- in a cluster
+# In-cluster
 
 POD_ENVIRONMENT = {"KUBERNETES_SERVICE_HOST": "10.0.0.1", "KUBERNETES_SERVICE_PORT": "443"}
 
@@ -161,41 +161,41 @@ def service_account(tmp_path: Path) -> Path:
     return directory
 
 
-def test_a_service_account(tmp_path: Path) -> None:
+def test_service_account(tmp_path: Path) -> None:
     directory = service_account(tmp_path)
 
-    config = in_cluster(POD_ENVIRONMENT, directory)
+    config = load_in_cluster(POD_ENVIRONMENT, directory)
 
-    assert config == Config(
+    assert config == RestConfig(
         server="https://10.0.0.1:443",
         origin="service account of this pod",
         namespace="kube-system",
-        auth=TokenFile(directory / "token"),
-        authority=PEM,
-        authority_file=directory / "ca.crt",
+        auth=TokenFileAuth(directory / "token"),
+        ca_data=PEM,
+        ca_file=directory / "ca.crt",
     )
 
 
-def test_a_service_account_on_ipv6(tmp_path: Path) -> None:
+def test_service_account_with_ipv6_host(tmp_path: Path) -> None:
     environ = POD_ENVIRONMENT | {"KUBERNETES_SERVICE_HOST": "fd00::1"}
 
-    assert in_cluster(environ, service_account(tmp_path)).server == "https://[fd00::1]:443"
+    assert load_in_cluster(environ, service_account(tmp_path)).server == "https://[fd00::1]:443"
 
 
 @pytest.mark.parametrize("missing", ["token", "ca.crt", "namespace"])
-def test_a_service_account_with_a_hole(tmp_path: Path, missing: str) -> None:
+def test_service_account_with_missing_file(tmp_path: Path, missing: str) -> None:
     directory = service_account(tmp_path)
     (directory / missing).unlink()
     if missing == "namespace":
-        assert in_cluster(POD_ENVIRONMENT, directory).namespace == "default"
+        assert load_in_cluster(POD_ENVIRONMENT, directory).namespace == "default"
         return
 
     with pytest.raises(
         ConfigError, match=f"service account of this pod: {missing}: .*No such file"
     ):
-        in_cluster(POD_ENVIRONMENT, directory)
+        load_in_cluster(POD_ENVIRONMENT, directory)
 
 
-def test_not_in_a_cluster(tmp_path: Path) -> None:
+def test_incomplete_in_cluster_environment_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="KUBERNETES_SERVICE_HOST"):
-        in_cluster({"KUBERNETES_SERVICE_HOST": "10.0.0.1"}, tmp_path)
+        load_in_cluster({"KUBERNETES_SERVICE_HOST": "10.0.0.1"}, tmp_path)

@@ -1,7 +1,6 @@
-"""The official client's loader understands the same files in the same way.
+"""The official Python client loads the same kubeconfigs in the same way.
 
-It differs from kubectl in one point, where we follow kubectl: with several files, its
-``current-context`` is the last one's.
+One difference: with several files it uses the last ``current-context``; unmoor follows kubectl.
 """
 
 import asyncio
@@ -14,19 +13,19 @@ import pytest
 from kubernetes import client
 from kubernetes.config import kube_config
 
-from tests.kube.authority import Authority
-from tests.kube.issuer import Issuer
-from tests.kube.plugins import V1, V1BETA1, Plugin
-from tests.kube.plugins import says as prints
+from tests.kube.authority import CertificateAuthority
+from tests.kube.issuer import FakeIssuer
+from tests.kube.plugins import V1, V1BETA1, FakePlugin
+from tests.kube.plugins import credential_output as prints
 from tests.kube.server import START, ManualClock
-from unmoor.kube.config import Config, load
-from unmoor.kube.credentials import credentials
-from unmoor.kube.renewal import Proof
+from unmoor.kube.config import RestConfig, load
+from unmoor.kube.credentials import new_credential_source
+from unmoor.kube.renewal import RequestCredentials
 
 PEM = "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----\n"
 DATA = base64.b64encode(PEM.encode()).decode()
 
-FORMS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {  # a cluster, a user
+CASES: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {  # cluster, user
     "nobody": ({}, {}),
     "token": ({}, {"token": "t0ken"}),
     "token file": ({}, {"tokenFile": "token"}),
@@ -54,64 +53,63 @@ FORMS: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {  # a cluster, a user
 }
 
 
-def official(paths: str, context: str | None) -> Any:
+def load_official(paths: str, context: str | None) -> Any:
     configuration = client.Configuration()
     load_kube_config: Any = kube_config.load_kube_config
     load_kube_config(paths, context, configuration, persist_config=False)
     return configuration
 
 
-async def proof_of(config: Config) -> Proof:
-    """What the first request carries."""
-    found = credentials(config, ManualClock())
+async def get_credentials(config: RestConfig) -> RequestCredentials:
+    """Return the credentials of the first request."""
+    source = new_credential_source(config, ManualClock())
     try:
-        return await found.proof()
+        return await source.get()
     finally:
-        await found.close()
+        await source.close()
 
 
 def contents(path: str | None) -> str:
     return Path(path).read_text() if path else ""
 
 
-async def facts_of_ours(config: Config) -> dict[str, Any]:
-    proof = await proof_of(config)
+async def summarize_unmoor(config: RestConfig) -> dict[str, Any]:
+    current = await get_credentials(config)
     return {
         "server": config.server,
-        "header": proof.header.reveal() or None,
+        "header": current.header.reveal() or None,
         "verify": not config.is_insecure,
-        "authority": config.authority if config.server.startswith("https") else "",
-        "certificate": proof.certificate,
-        "key": proof.key.reveal(),
+        "authority": config.ca_data if config.server.startswith("https") else "",
+        "certificate": current.certificate,
+        "key": current.key.reveal(),
         "name": config.tls_server_name or None,
         "proxy": config.proxy.url if config.proxy else None,
     }
 
 
-def facts_of_theirs(theirs: Any) -> dict[str, Any]:
+def summarize_official(reference: Any) -> dict[str, Any]:
     return {
-        "server": theirs.host,
-        "header": header_of_theirs(theirs),
-        "verify": theirs.verify_ssl,
-        "authority": contents(theirs.ssl_ca_cert),
-        "certificate": contents(theirs.cert_file),
-        "key": contents(theirs.key_file),
-        "name": theirs.tls_server_name or None,
-        "proxy": theirs.proxy,
+        "server": reference.host,
+        "header": official_auth_header(reference),
+        "verify": reference.verify_ssl,
+        "authority": contents(reference.ssl_ca_cert),
+        "certificate": contents(reference.cert_file),
+        "key": contents(reference.key_file),
+        "name": reference.tls_server_name or None,
+        "proxy": reference.proxy,
     }
 
 
-def header_of_theirs(theirs: Any) -> str | None:
-    """The header that a request would carry."""
-    settings = theirs.auth_settings()
+def official_auth_header(reference: Any) -> str | None:
+    settings = reference.auth_settings()
     return settings["BearerToken"]["value"] if "BearerToken" in settings else None
 
 
 def write(directory: Path, name: str, cluster: dict[str, Any], user: dict[str, Any]) -> Path:
-    for beside in ("a.crt", "sub/a.key", "ca.crt"):
-        path = directory / beside
+    for sibling in ("a.crt", "sub/a.key", "ca.crt"):
+        path = directory / sibling
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(f"{PEM}# {beside} of {directory.name}\n")
+        path.write_text(f"{PEM}# {sibling} of {directory.name}\n")
     (directory / "token").write_text(f"token-of-{directory.name}")
     content = {
         "clusters": [{"name": f"c-{name}", "cluster": {"server": "https://api:6443"} | cluster}],
@@ -124,39 +122,39 @@ def write(directory: Path, name: str, cluster: dict[str, Any], user: dict[str, A
     return file
 
 
-@pytest.mark.parametrize("form", FORMS)
-async def test_each_form_alone(tmp_path: Path, form: str) -> None:
-    file = write(tmp_path, "prod", *FORMS[form])
+@pytest.mark.parametrize("case", CASES)
+async def test_single_file_matches(tmp_path: Path, case: str) -> None:
+    file = write(tmp_path, "prod", *CASES[case])
 
-    ours = load(path=str(file), environ={})
+    actual = load(path=str(file), environ={})
 
-    assert await facts_of_ours(ours) == facts_of_theirs(official(str(file), None))
+    assert await summarize_unmoor(actual) == summarize_official(load_official(str(file), None))
 
 
 @pytest.mark.parametrize("context", ["one", "two"])
-async def test_two_files_together(tmp_path: Path, context: str) -> None:
+async def test_merged_files_match(tmp_path: Path, context: str) -> None:
     relative = ({"certificate-authority": "ca.crt"}, {"tokenFile": "token"})
     paths = ":".join(str(write(tmp_path / name, name, *relative)) for name in ("one", "two"))
 
-    ours = load(context=context, environ={"KUBECONFIG": paths})
+    actual = load(context=context, environ={"KUBECONFIG": paths})
 
-    assert await facts_of_ours(ours) == facts_of_theirs(official(paths, context))
-
-
-# ------------------------------------------------------------------------- plugins and issuers
+    assert await summarize_unmoor(actual) == summarize_official(load_official(paths, context))
 
 
-async def both_with(tmp_path: Path, user: Any, **cluster: Any) -> tuple[Any, Any]:
-    """What both make of one file, ours first."""
+# Exec plugins and OIDC
+
+
+async def load_with_both(tmp_path: Path, user: Any, **cluster: Any) -> tuple[Any, Any]:
+    """Load one file with unmoor and with the official client."""
     file = write(tmp_path, "prod", cluster, user)
-    ours = await facts_of_ours(load(path=str(file), environ={}))
-    theirs = await asyncio.to_thread(official, str(file), None)  # it blocks
-    return ours, facts_of_theirs(theirs)
+    actual = await summarize_unmoor(load(path=str(file), environ={}))
+    reference = await asyncio.to_thread(load_official, str(file), None)  # it blocks
+    return actual, summarize_official(reference)
 
 
 @pytest.mark.parametrize("version", [V1, V1BETA1])
-async def test_a_plugin_is_asked_alike(tmp_path: Path, version: str) -> None:
-    plugin = Plugin(tmp_path / "bin", prints(version, token="t1"))
+async def test_exec_plugin_gets_same_input(tmp_path: Path, version: str) -> None:
+    plugin = FakePlugin(tmp_path / "bin", prints(version, token="t1"))
     extension = {"name": "client.authentication.k8s.io/exec", "extension": {"audience": "x"}}
     cluster = {"certificate-authority-data": DATA, "extensions": [extension]}
     user = plugin.user(
@@ -167,46 +165,48 @@ async def test_a_plugin_is_asked_alike(tmp_path: Path, version: str) -> None:
         provideClusterInfo=True,
     )
 
-    ours, theirs = await both_with(tmp_path, user, **cluster)
+    actual, reference = await load_with_both(tmp_path, user, **cluster)
 
-    assert ours == theirs
-    first, second = plugin.asked()
+    assert actual == reference
+    first, second = plugin.invocations()
     assert first[0] == second[0]
     assert first[2]["REGION"] == second[2]["REGION"]
-    # They also pass on the extensions as they stand in the file.
+    # The official client also passes the raw extensions.
     del second[1]["spec"]["cluster"]["extensions"]
     assert first[1] == second[1]
 
 
-async def test_a_plugin_may_give_a_certificate(tmp_path: Path) -> None:
-    pair = Authority("ours").issue("ann")
-    answer = prints(clientCertificateData=pair.certificate, clientKeyData=pair.key)
-    plugin = Plugin(tmp_path / "bin", answer)
+async def test_exec_plugin_certificate_matches(tmp_path: Path) -> None:
+    pair = CertificateAuthority("ours").issue("ann")
+    output = prints(clientCertificateData=pair.certificate, clientKeyData=pair.key)
+    plugin = FakePlugin(tmp_path / "bin", output)
 
-    ours, theirs = await both_with(tmp_path, plugin.user())
+    actual, reference = await load_with_both(tmp_path, plugin.user())
 
-    assert ours == theirs
-    assert ours["certificate"] == pair.certificate
+    assert actual == reference
+    assert actual["certificate"] == pair.certificate
 
 
-async def test_a_valid_id_token(tmp_path: Path) -> None:
-    issuer = Issuer(tmp_path)
+async def test_valid_id_token_matches(tmp_path: Path) -> None:
+    issuer = FakeIssuer(tmp_path)
     issuer.port = 1
 
-    ours, theirs = await both_with(tmp_path, issuer.user(issuer.id_token(10**9)))
+    actual, reference = await load_with_both(tmp_path, issuer.user(issuer.id_token(10**9)))
 
-    assert ours == theirs
-    assert ours["header"].startswith("Bearer ey")
+    assert actual == reference
+    assert actual["header"].startswith("Bearer ey")
 
 
-async def test_an_expired_id_token_is_renewed_by_the_same_request(tmp_path: Path) -> None:
-    async with Issuer(tmp_path) as issuer:
+async def test_expired_id_token_is_refreshed_with_same_request(tmp_path: Path) -> None:
+    async with FakeIssuer(tmp_path) as issuer:
         issuer.now, issuer.rotates = (lambda: START), False
-        ours, theirs = await both_with(tmp_path, issuer.user(issuer.id_token(-100)))
+        actual, reference = await load_with_both(tmp_path, issuer.user(issuer.id_token(-100)))
 
-    assert ours["header"].startswith("Bearer ey")
-    (our_login, our_form), (their_login, their_form) = issuer.requests
-    assert {key: our_form[key] for key in our_form} == {key: their_form[key] for key in our_form}
-    # Theirs does not escape the colon in the secret, which RFC 6749 asks for.
-    assert our_login.split()[0] == their_login.split()[0] == "Basic"
-    assert theirs["header"].startswith("Bearer ey")
+    assert actual["header"].startswith("Bearer ey")
+    (actual_auth, actual_form), (reference_auth, reference_form) = issuer.requests
+    assert {key: actual_form[key] for key in actual_form} == {
+        key: reference_form[key] for key in actual_form
+    }
+    # The official client does not escape the colon in the secret, contrary to RFC 6749.
+    assert actual_auth.split()[0] == reference_auth.split()[0] == "Basic"
+    assert reference["header"].startswith("Bearer ey")

@@ -1,11 +1,11 @@
-"""Plugins, providers, impersonation and proxies that we cannot use: which field, and what to do."""
+"""Errors for invalid exec plugins, auth providers, impersonation and proxies."""
 
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.kube.kubeconfigs import HIDDEN, inline, kubeconfig, load_file, write
+from tests.kube.kubeconfigs import SECRET_MARKER, inline, kubeconfig, load_file, write
 from unmoor.kube.config import ConfigError
 
 V1 = "client.authentication.k8s.io/v1"
@@ -13,28 +13,28 @@ JWT = "e30.eyJleHAiOjF9.x"
 
 
 def plugin(**fields: Any) -> dict[str, Any]:
-    secret = {"args": ["--secret", HIDDEN], "env": [{"name": "KEY", "value": HIDDEN}]}
-    given = {"apiVersion": V1, "command": "/bin/true", "interactiveMode": "Never"}
-    return kubeconfig({"exec": secret | given | fields})
+    secret = {"args": ["--secret", SECRET_MARKER], "env": [{"name": "KEY", "value": SECRET_MARKER}]}
+    defaults = {"apiVersion": V1, "command": "/bin/true", "interactiveMode": "Never"}
+    return kubeconfig({"exec": secret | defaults | fields})
 
 
 def oidc(name: str = "oidc", **fields: Any) -> dict[str, Any]:
     config = {
         "idp-issuer-url": "https://issuer",
         "client-id": "unmoor",
-        "client-secret": HIDDEN,
-        "refresh-token": HIDDEN,
+        "client-secret": SECRET_MARKER,
+        "refresh-token": SECRET_MARKER,
         "id-token": JWT,
     } | {key.replace("_", "-"): value for key, value in fields.items()}
     return kubeconfig({"auth-provider": {"name": name, "config": config}})
 
 
-def via(url: Any) -> dict[str, Any]:
+def with_proxy(url: Any) -> dict[str, Any]:
     return kubeconfig(cluster={"proxy-url": url})
 
 
 CONFIG = "auth-provider.config."
-REFUSED: dict[str, tuple[Any, str, str, str]] = {
+INVALID_CONFIGS: dict[str, tuple[Any, str, str, str]] = {
     # name: (file, field, part of the problem, part of the remedy)
     "plugin without version": (plugin(apiVersion=""), "exec.apiVersion", "not set", V1),
     "plugin of an old version": (
@@ -70,7 +70,7 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
         "Never, IfAvailable, Always",
     ),
     "plugin with a nameless variable": (
-        plugin(env=[{"name": "A"}, {"value": HIDDEN}]),
+        plugin(env=[{"name": "A"}, {"value": SECRET_MARKER}]),
         "exec.env[1].name",
         "no variable",
         "name",
@@ -88,20 +88,23 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
         "quotes",
     ),
     "plugin with arguments that are a text": (
-        plugin(args=HIDDEN),
+        plugin(args=SECRET_MARKER),
         "exec.args",
         "Expected `array | null`",
         "quotes",
     ),
     "plugin that is a text": (
-        kubeconfig({"exec": HIDDEN}),
+        kubeconfig({"exec": SECRET_MARKER}),
         "exec",
         "Expected `object | null`, got `str`",
         "quotes",
     ),
     "plugin and provider": (
         kubeconfig(
-            {"exec": {"command": "x"}, "auth-provider": {"name": "oidc", "config": {"x": HIDDEN}}}
+            {
+                "exec": {"command": "x"},
+                "auth-provider": {"name": "oidc", "config": {"x": SECRET_MARKER}},
+            }
         ),
         "exec",
         "contradicts auth-provider",
@@ -118,7 +121,7 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
         "https://",
     ),
     "issuer with a user": (
-        oidc(idp_issuer_url=f"https://u:{HIDDEN}@issuer"),
+        oidc(idp_issuer_url=f"https://u:{SECRET_MARKER}@issuer"),
         f"{CONFIG}idp-issuer-url",
         "not an https URL",
         "https://",
@@ -136,9 +139,14 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
         "neither it nor id-token",
         "log in",
     ),
-    "id token that is none": (oidc(id_token=HIDDEN), f"{CONFIG}id-token", "not a JWT", "log in"),
+    "id token that is none": (
+        oidc(id_token=SECRET_MARKER),
+        f"{CONFIG}id-token",
+        "not a JWT",
+        "log in",
+    ),
     "id token without an end": (
-        oidc(id_token=f"e30.e30.{HIDDEN}"),
+        oidc(id_token=f"e30.e30.{SECRET_MARKER}"),
         f"{CONFIG}id-token",
         "not a JWT that expires",
         "log in",
@@ -199,32 +207,37 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
         "quotes",
     ),
     "socks": (
-        via("socks5://proxy:1080"),
+        with_proxy("socks5://proxy:1080"),
         "proxy-url",
         "socks5 proxies are not supported",
         "ssh -L",
     ),
-    "socks with a user": (via(f"socks5h://u:{HIDDEN}@proxy"), "proxy-url", "socks5h", "http proxy"),
-    "proxy without a scheme": (via("proxy:3128"), "proxy-url", "'proxy:3128'", "http://"),
+    "socks with a user": (
+        with_proxy(f"socks5h://u:{SECRET_MARKER}@proxy"),
+        "proxy-url",
+        "socks5h",
+        "http proxy",
+    ),
+    "proxy without a scheme": (with_proxy("proxy:3128"), "proxy-url", "'proxy:3128'", "http://"),
     "proxy of another scheme": (
-        via(f"ftp://u:{HIDDEN}@proxy"),
+        with_proxy(f"ftp://u:{SECRET_MARKER}@proxy"),
         "proxy-url",
         "not the URL of a proxy",
         "http://",
     ),
     "proxy with a bad port": (
-        via(f"http://u:{HIDDEN}@proxy:x"),
+        with_proxy(f"http://u:{SECRET_MARKER}@proxy:x"),
         "proxy-url",
         "not a URL",
         "http://",
     ),
     "proxy with a path": (
-        via("http://proxy/x"),
+        with_proxy("http://proxy/x"),
         "proxy-url",
         "'http://proxy/x': it has a path",
         "http://",
     ),
-    "proxy that is a number": (via(7), "proxy-url", "Expected `str | null`", "quotes"),
+    "proxy that is a number": (with_proxy(7), "proxy-url", "Expected `str | null`", "quotes"),
     "server name with a port": (
         kubeconfig(cluster={"tls-server-name": "api:6443"}),
         "tls-server-name",
@@ -238,7 +251,7 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
         "quotes",
     ),
     "extensions that are a text": (
-        kubeconfig(cluster={"extensions": HIDDEN}),
+        kubeconfig(cluster={"extensions": SECRET_MARKER}),
         "extensions",
         "Expected `array | null`",
         "quotes",
@@ -246,23 +259,23 @@ REFUSED: dict[str, tuple[Any, str, str, str]] = {
 }
 
 
-@pytest.mark.parametrize("case", REFUSED)
-def test_what_is_refused_names_file_context_field_value_and_remedy(file: Path, case: str) -> None:
-    content, field, problem, remedy = REFUSED[case]
+@pytest.mark.parametrize("case", INVALID_CONFIGS)
+def test_error_names_file_context_field_value_and_remedy(file: Path, case: str) -> None:
+    content, field, problem, remedy = INVALID_CONFIGS[case]
 
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(ConfigError) as caught:
         load_file(write(file, content))
 
-    error = refused.value
+    error = caught.value
     assert error.field == field
     assert problem in error.problem
     assert remedy in error.remedy
-    assert f"{file}: context 'prod': " in error.where
-    for secret in (HIDDEN, inline(HIDDEN), JWT):
+    assert f"{file}: context 'prod': " in error.location
+    for secret in (SECRET_MARKER, inline(SECRET_MARKER), JWT):
         assert secret not in str(error)
 
 
-def test_a_version_of_its_time_needs_no_mode(file: Path) -> None:
+def test_v1beta1_defaults_interactive_mode(file: Path) -> None:
     content = plugin(apiVersion=f"{V1}beta1", interactiveMode=None)
 
     assert "IfAvailable" in repr(load_file(write(file, content)).auth)

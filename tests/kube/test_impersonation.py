@@ -1,17 +1,17 @@
-"""Acting as somebody else: the header lines, on every request."""
+"""Impersonation headers."""
 
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.kube.asking import client_of
+from tests.kube.asking import new_client
 from tests.kube.kubeconfigs import kubeconfig, load_file, write
-from tests.kube.server import ManualClock, Server, event, node, sends
+from tests.kube.server import FakeServer, ManualClock, event, node, stream_body
 from unmoor.kube.impersonation import Impersonation
 from unmoor.model.kinds import NODES
 
-EVERYTHING: dict[str, Any] = {
+FULL_IMPERSONATION: dict[str, Any] = {
     "token": "t",
     "as": "system:serviceaccount:ops:ann",
     "as-uid": "u-1",
@@ -20,17 +20,23 @@ EVERYTHING: dict[str, Any] = {
 }
 
 
-async def test_every_request_says_as_whom(server: Server, clock: ManualClock, file: Path) -> None:
-    async with client_of(server, EVERYTHING, clock, file) as api:
+async def test_every_request_has_impersonation_headers(
+    server: FakeServer, clock: ManualClock, file: Path
+) -> None:
+    async with new_client(server, FULL_IMPERSONATION, clock, file) as api:
         await api.get(NODES.ref("a"))
         await api.patch(NODES.ref("a"), {})
-        server.answers.append(sends(event("ADDED", node("b"))))
+        server.handlers.append(stream_body(event("ADDED", node("b"))))
         [_ async for _ in api.watch(NODES, since="1")]
 
-    assert len(server.seen) == 3
-    for seen in server.seen:
-        lines = [(n, v) for n, v in seen.headers.items() if n.startswith("Impersonate")]
-        assert lines == [
+    assert len(server.requests) == 3
+    for request in server.requests:
+        headers = [
+            (name, value)
+            for name, value in request.headers.items()
+            if name.startswith("Impersonate")
+        ]
+        assert headers == [
             ("Impersonate-User", "system:serviceaccount:ops:ann"),
             ("Impersonate-Uid", "u-1"),
             ("Impersonate-Group", "admins"),
@@ -40,19 +46,19 @@ async def test_every_request_says_as_whom(server: Server, clock: ManualClock, fi
             ("Impersonate-Extra-scopes", "b"),
             ("Impersonate-Extra-%C3%BC", "ö"),
         ]
-        assert seen.headers["Authorization"] == "Bearer t"
+        assert request.headers["Authorization"] == "Bearer t"
 
 
-def test_only_a_user(file: Path) -> None:
+def test_user_only(file: Path) -> None:
     config = load_file(write(file, kubeconfig({"as": "ann"})))
 
     assert config.impersonation == Impersonation(user="ann")
     assert config.impersonation.headers() == [("Impersonate-User", "ann")]
 
 
-@pytest.mark.parametrize("nobody", [{}, {"as": ""}, {"as": None, "as-groups": []}])
-def test_nobody_else(file: Path, nobody: dict[str, Any]) -> None:
-    assert load_file(write(file, kubeconfig(nobody))).impersonation is None
+@pytest.mark.parametrize("user", [{}, {"as": ""}, {"as": None, "as-groups": []}])
+def test_no_impersonation_without_user(file: Path, user: dict[str, Any]) -> None:
+    assert load_file(write(file, kubeconfig(user))).impersonation is None
 
 
 @pytest.mark.parametrize(
@@ -64,7 +70,7 @@ def test_nobody_else(file: Path, nobody: dict[str, Any]) -> None:
         ("a\r\nb", "a%0D%0Ab"),
     ],
 )
-def test_the_name_of_an_extra_field_is_escaped(name: str, header: str) -> None:
-    acting = Impersonation(user="ann", extra=((name, ("x",)),))
+def test_extra_field_name_is_escaped(name: str, header: str) -> None:
+    impersonation = Impersonation(user="ann", extra=((name, ("x",)),))
 
-    assert acting.headers()[1] == (f"Impersonate-Extra-{header}", "x")
+    assert impersonation.headers()[1] == (f"Impersonate-Extra-{header}", "x")

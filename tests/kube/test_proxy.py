@@ -1,4 +1,4 @@
-"""Proxies: which one is meant, and requests that really go through one."""
+"""Proxy selection, and requests through a proxy."""
 
 import base64
 import ssl
@@ -11,21 +11,21 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from tests.kube.authority import Authority
-from tests.kube.kubeconfigs import HIDDEN, inline, kubeconfig, load_file, write
-from tests.kube.server import ManualClock, Server, event, node, says, sends
-from tests.kube.tunnel import Tunnel
+from tests.kube.authority import CertificateAuthority
+from tests.kube.kubeconfigs import SECRET_MARKER, inline, kubeconfig, load_file, write
+from tests.kube.server import FakeServer, ManualClock, event, node, respond, stream_body
+from tests.kube.tunnel import FakeProxy
 from unmoor.kube.auth import Secret
 from unmoor.kube.client import KubeApi
-from unmoor.kube.config import Config, ConfigError, in_cluster, load
-from unmoor.kube.proxy import Proxy, of_environment, parse
+from unmoor.kube.config import ConfigError, RestConfig, load, load_in_cluster
+from unmoor.kube.proxy import Proxy, parse_proxy_url, proxy_from_environment
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import Unreachable
 
-OURS = Authority("ours")
-LOGIN = "Basic " + base64.b64encode(f"ann:{HIDDEN}".encode()).decode()
+CA = CertificateAuthority("ours")
+LOGIN = "Basic " + base64.b64encode(f"ann:{SECRET_MARKER}".encode()).decode()
 
-# ------------------------------------------------------------------------------ which one is meant
+# Selection
 
 
 @pytest.mark.parametrize(
@@ -39,8 +39,8 @@ LOGIN = "Basic " + base64.b64encode(f"ann:{HIDDEN}".encode()).decode()
         ("http://ann@proxy:1", "http://proxy:1", "ann", ""),
     ],
 )
-def test_a_proxy_out_of_a_url(text: str, url: str, username: str, password: str) -> None:
-    assert parse(text, "here", "proxy-url") == Proxy(url, username, Secret(password))
+def test_parse_proxy_url(text: str, url: str, username: str, password: str) -> None:
+    assert parse_proxy_url(text, "here", "proxy-url") == Proxy(url, username, Secret(password))
 
 
 SQUID = {"HTTPS_PROXY": "http://squid:3128"}
@@ -64,16 +64,14 @@ SQUID = {"HTTPS_PROXY": "http://squid:3128"}
         ("https://[::1]:6443", SQUID, None),
     ],
 )
-def test_a_proxy_out_of_the_environment(
-    target: str, environ: dict[str, str], url: str | None
-) -> None:
-    found = of_environment(target, environ)
+def test_proxy_from_environment(target: str, environ: dict[str, str], url: str | None) -> None:
+    selected = proxy_from_environment(target, environ)
 
-    assert (found.url if found else None) == url
+    assert (selected.url if selected else None) == url
 
 
 @pytest.mark.parametrize(
-    ("host", "exceptions", "is_direct"),
+    ("host", "no_proxy", "is_direct"),
     [
         ("api.example.com", "*", True),
         ("api.example.com", "example.com", True),
@@ -103,14 +101,14 @@ def test_a_proxy_out_of_the_environment(
         ("[fd00::1]", "10.0.0.0/8", False),
     ],
 )
-def test_where_no_proxy_is_wanted(host: str, exceptions: str, *, is_direct: bool) -> None:
+def test_no_proxy_matching(host: str, no_proxy: str, *, is_direct: bool) -> None:
     for name in ("NO_PROXY", "no_proxy"):
-        found = of_environment(f"https://{host}:6443", SQUID | {name: exceptions})
+        selected = proxy_from_environment(f"https://{host}:6443", SQUID | {name: no_proxy})
 
-        assert (found is None) == is_direct
+        assert (selected is None) == is_direct
 
 
-def test_a_proxy_in_the_file_comes_before_the_environment(file: Path) -> None:
+def test_kubeconfig_proxy_takes_precedence_over_environment(file: Path) -> None:
     write(file, kubeconfig(cluster={"proxy-url": "http://mine:1"}))
 
     config = load(path=str(file), environ=SQUID | {"NO_PROXY": "*"})
@@ -118,127 +116,130 @@ def test_a_proxy_in_the_file_comes_before_the_environment(file: Path) -> None:
     assert config.proxy == Proxy("http://mine:1")
 
 
-@pytest.mark.parametrize("text", [f"socks5://u:{HIDDEN}@h:1", f"http://u:{HIDDEN}@h:x"])
-def test_a_wrong_proxy_in_the_environment_is_told_by_its_name(file: Path, text: str) -> None:
+@pytest.mark.parametrize(
+    "text", [f"socks5://u:{SECRET_MARKER}@h:1", f"http://u:{SECRET_MARKER}@h:x"]
+)
+def test_invalid_environment_proxy_error_names_variable(file: Path, text: str) -> None:
     write(file, kubeconfig())
 
-    with pytest.raises(ConfigError, match="environment: HTTPS_PROXY: ") as refused:
+    with pytest.raises(ConfigError, match="environment: HTTPS_PROXY: ") as caught:
         load(path=str(file), environ={"HTTPS_PROXY": text})
 
-    assert HIDDEN not in str(refused.value)
+    assert SECRET_MARKER not in str(caught.value)
 
 
-def test_a_pod_may_have_a_proxy_too(tmp_path: Path) -> None:
+def test_in_cluster_config_uses_environment_proxy(tmp_path: Path) -> None:
     write(tmp_path / "token", "t")
-    write(tmp_path / "ca.crt", OURS.certificate)
+    write(tmp_path / "ca.crt", CA.certificate)
     pod = {"KUBERNETES_SERVICE_HOST": "10.0.0.1", "KUBERNETES_SERVICE_PORT": "443"} | SQUID
 
-    assert in_cluster(pod, tmp_path).proxy == Proxy("http://squid:3128")
-    assert in_cluster(pod | {"NO_PROXY": "10.0.0.0/8"}, tmp_path).proxy is None
+    assert load_in_cluster(pod, tmp_path).proxy == Proxy("http://squid:3128")
+    assert load_in_cluster(pod | {"NO_PROXY": "10.0.0.0/8"}, tmp_path).proxy is None
 
 
-# ---------------------------------------------------------------------------------- through one
+# Requests through a proxy
 
 
-def tls_of(tmp_path: Path, name: str) -> ssl.SSLContext:
-    here = OURS.issue(name, x509.IPAddress(ip_address("127.0.0.1")), x509.DNSName(name))
+def server_tls_context(tmp_path: Path, name: str) -> ssl.SSLContext:
+    cert = CA.issue(name, x509.IPAddress(ip_address("127.0.0.1")), x509.DNSName(name))
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(write(tmp_path / f"{name}.pem", here.certificate + here.key))
+    context.load_cert_chain(write(tmp_path / f"{name}.pem", cert.certificate + cert.key))
     return context
 
 
 @pytest.fixture
-async def secure(tmp_path: Path) -> AsyncIterator[Server]:
-    async with Server(tls=tls_of(tmp_path, "api.internal")) as running:
-        running.otherwise = says(200, node("a"))
+async def tls_server(tmp_path: Path) -> AsyncIterator[FakeServer]:
+    async with FakeServer(tls=server_tls_context(tmp_path, "api.internal")) as running:
+        running.default_handler = respond(200, node("a"))
         yield running
 
 
-def client_of(config: Config) -> KubeApi:
+def new_client(config: RestConfig) -> KubeApi:
     return KubeApi(config, clock=ManualClock(), random=Random(1))
 
 
-def config_of(file: Path, proxy_url: str, **cluster: Any) -> Config:
+def proxied_config(file: Path, proxy_url: str, **cluster: Any) -> RestConfig:
     content = {
         "server": "https://api.internal:6443",
-        "certificate-authority-data": inline(OURS.certificate),
+        "certificate-authority-data": inline(CA.certificate),
         "proxy-url": proxy_url,
     }
     return load_file(write(file, kubeconfig({"token": "t"}, content | cluster)))
 
 
-async def test_requests_and_watches_go_through_a_tunnel(secure: Server, file: Path) -> None:
-    async with Tunnel(secure.port) as tunnel, client_of(config_of(file, tunnel.url)) as api:
+async def test_requests_and_watches_use_connect_tunnel(tls_server: FakeServer, file: Path) -> None:
+    async with (
+        FakeProxy(tls_server.port) as proxy,
+        new_client(proxied_config(file, proxy.url)) as api,
+    ):
         for _ in range(2):
             assert await api.get(NODES.ref("a")) == node("a")
-        secure.answers.append(sends(event("ADDED", node("b"))))
-        seen = [change async for change in api.watch(NODES, since="1")]
+        tls_server.handlers.append(stream_body(event("ADDED", node("b"))))
+        events = [change async for change in api.watch(NODES, since="1")]
 
-    assert len(seen) == 1
-    assert set(tunnel.asked) == {"CONNECT api.internal:6443 HTTP/1.1"}
-    assert {request.headers["Host"] for request in secure.seen} == {"api.internal:6443"}
-    assert "Proxy-Authorization" not in secure.seen[0].headers
+    assert len(events) == 1
+    assert set(proxy.request_lines) == {"CONNECT api.internal:6443 HTTP/1.1"}
+    assert {request.headers["Host"] for request in tls_server.requests} == {"api.internal:6443"}
+    assert "Proxy-Authorization" not in tls_server.requests[0].headers
 
 
-async def test_a_proxy_that_knows_us(secure: Server, file: Path) -> None:
-    async with Tunnel(secure.port, login=LOGIN) as tunnel:
-        url = tunnel.url.replace("//", f"//ann:{HIDDEN}@")
-        async with client_of(config_of(file, url)) as api:
+async def test_proxy_authentication_succeeds(tls_server: FakeServer, file: Path) -> None:
+    async with FakeProxy(tls_server.port, login=LOGIN) as proxy:
+        url = proxy.url.replace("//", f"//ann:{SECRET_MARKER}@")
+        async with new_client(proxied_config(file, url)) as api:
             await api.get(NODES.ref("a"))
 
-    assert "Proxy-Authorization" not in secure.seen[0].headers
+    assert "Proxy-Authorization" not in tls_server.requests[0].headers
 
 
-async def test_a_proxy_that_does_not_know_us(secure: Server, file: Path) -> None:
-    async with Tunnel(secure.port, login=LOGIN) as tunnel:
-        url = tunnel.url.replace("//", f"//bob:{HIDDEN}@")
-        async with client_of(config_of(file, url)) as api:
-            with pytest.raises(Unreachable, match="407") as refused:
+async def test_proxy_authentication_fails(tls_server: FakeServer, file: Path) -> None:
+    async with FakeProxy(tls_server.port, login=LOGIN) as proxy:
+        url = proxy.url.replace("//", f"//bob:{SECRET_MARKER}@")
+        async with new_client(proxied_config(file, url)) as api:
+            with pytest.raises(Unreachable, match="407") as caught:
                 await api.get(NODES.ref("a"))
 
-    assert HIDDEN not in str(refused.value)
-    assert secure.seen == []
+    assert SECRET_MARKER not in str(caught.value)
+    assert tls_server.requests == []
 
 
-async def test_nobody_listens_at_the_proxy(secure: Server, file: Path) -> None:
-    async with Tunnel(secure.port) as tunnel:
-        url = tunnel.url
-    async with client_of(config_of(file, url.replace("//", f"//u:{HIDDEN}@"))) as api:
-        with pytest.raises(Unreachable, match=r"GET .*onnect") as refused:
+async def test_proxy_connection_refused(tls_server: FakeServer, file: Path) -> None:
+    async with FakeProxy(tls_server.port) as proxy:
+        url = proxy.url
+    async with new_client(proxied_config(file, url.replace("//", f"//u:{SECRET_MARKER}@"))) as api:
+        with pytest.raises(Unreachable, match=r"GET .*onnect") as caught:
             await api.get(NODES.ref("a"))
 
-    assert HIDDEN not in str(refused.value)
+    assert SECRET_MARKER not in str(caught.value)
 
 
-async def test_a_proxy_with_tls_of_its_own(secure: Server, file: Path, tmp_path: Path) -> None:
+async def test_https_proxy(tls_server: FakeServer, file: Path, tmp_path: Path) -> None:
     async with (
-        Tunnel(secure.port, tls=tls_of(tmp_path, "proxy.internal")) as tunnel,
-        client_of(config_of(file, tunnel.url)) as api,
+        FakeProxy(tls_server.port, tls=server_tls_context(tmp_path, "proxy.internal")) as proxy,
+        new_client(proxied_config(file, proxy.url)) as api,
     ):
         assert await api.get(NODES.ref("a")) == node("a")
 
-    assert tunnel.asked == ["CONNECT api.internal:6443 HTTP/1.1"]
+    assert proxy.request_lines == ["CONNECT api.internal:6443 HTTP/1.1"]
 
 
-async def test_the_server_is_known_by_another_name_behind_a_tunnel(
-    secure: Server, file: Path
-) -> None:
-    async with Tunnel(secure.port) as tunnel:
-        elsewhere = {"server": "https://elsewhere:6443"}
-        async with client_of(config_of(file, tunnel.url, **elsewhere)) as api:
+async def test_tls_server_name_applies_through_tunnel(tls_server: FakeServer, file: Path) -> None:
+    async with FakeProxy(tls_server.port) as proxy:
+        cluster = {"server": "https://elsewhere:6443"}
+        async with new_client(proxied_config(file, proxy.url, **cluster)) as api:
             with pytest.raises(Unreachable, match="Hostname mismatch"):
                 await api.get(NODES.ref("a"))
-        elsewhere["tls-server-name"] = "api.internal"
-        async with client_of(config_of(file, tunnel.url, **elsewhere)) as api:
+        cluster["tls-server-name"] = "api.internal"
+        async with new_client(proxied_config(file, proxy.url, **cluster)) as api:
             assert await api.get(NODES.ref("a")) == node("a")
 
 
-async def test_plain_http_goes_through_a_proxy_too(server: Server, file: Path) -> None:
-    async with Tunnel(server.port, login=LOGIN) as tunnel:
-        url = tunnel.url.replace("//", f"//ann:{HIDDEN}@")
+async def test_plain_http_uses_proxy(server: FakeServer, file: Path) -> None:
+    async with FakeProxy(server.port, login=LOGIN) as proxy:
+        url = proxy.url.replace("//", f"//ann:{SECRET_MARKER}@")
         plain = {"server": "http://api:8080", "proxy-url": url}
         config = load_file(write(file, kubeconfig({"token": "t"}, plain)))
-        async with client_of(config) as api:
+        async with new_client(config) as api:
             assert await api.get(NODES.ref("a")) == node("a")
 
-    assert tunnel.asked == ["GET http://api:8080/api/v1/nodes/a HTTP/1.1"]
+    assert proxy.request_lines == ["GET http://api:8080/api/v1/nodes/a HTTP/1.1"]

@@ -1,4 +1,4 @@
-"""Certificates that are replaced while we run: ours, and those of whom we trust."""
+"""Rotation of client certificates and CA files at run time."""
 
 import ssl
 from collections.abc import Callable
@@ -10,60 +10,64 @@ from typing import Any
 import pytest
 from cryptography import x509
 
-from tests.kube.authority import Authority, Identity
+from tests.kube.authority import CertificateAuthority, IssuedCertificate
 from tests.kube.kubeconfigs import inline, kubeconfig, load_file, write
-from tests.kube.server import ManualClock, Server, node, refuses, says
-from unmoor.kube.access import Config
+from tests.kube.server import FakeServer, ManualClock, node, respond, respond_status
+from unmoor.kube.access import RestConfig
 from unmoor.kube.client import KubeApi
-from unmoor.kube.config import in_cluster
-from unmoor.kube.rotating import REREAD_AFTER_S, SIZE_LIMIT_BYTES, read_small
+from unmoor.kube.config import load_in_cluster
+from unmoor.kube.rotating import MAX_FILE_BYTES, RELOAD_INTERVAL_S, read_small_file
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import Unreachable
 
-OURS, STRANGERS = Authority("ours"), Authority("strangers")
-HERE = x509.IPAddress(ip_address("127.0.0.1"))
+CA, OTHER_CA = CertificateAuthority("ours"), CertificateAuthority("strangers")
+LOOPBACK = x509.IPAddress(ip_address("127.0.0.1"))
 
 
-class Gate(Server):
-    """A server that lets in whoever has a certificate, and notes the name on it."""
+class MutualTlsServer(FakeServer):
+    """Records the common name of each request's client certificate."""
 
     def __init__(self, directory: Path) -> None:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.verify_mode = ssl.CERT_OPTIONAL
-        self.context.load_verify_locations(cadata=OURS.certificate)
+        self.context.load_verify_locations(cadata=CA.certificate)
         self.directory = directory
-        self.shows(OURS)
+        self.use_ca(CA)
         super().__init__(tls=self.context)
-        self.names: list[str] = []
-        self.refused: set[str] = set()
-        self.otherwise = self.answer
+        self.client_names: list[str] = []
+        self.rejected_names: set[str] = set()
+        self.default_handler = self.handle
 
-    def shows(self, authority: Authority) -> None:
-        """From the next handshake on it is vouched for by this one."""
-        here = authority.issue("server", HERE)
-        chain = write(self.directory / "server.pem", here.certificate + here.key)
+    def use_ca(self, ca: CertificateAuthority) -> None:
+        """Serve a certificate signed by this CA from the next handshake on."""
+        cert = ca.issue("server", LOOPBACK)
+        chain = write(self.directory / "server.pem", cert.certificate + cert.key)
         self.context.load_cert_chain(chain)
 
-    async def answer(self, request: Any) -> Any:
+    async def handle(self, request: Any) -> Any:
         subject = (request.transport.get_extra_info("peercert") or {}).get("subject", ())
         name = dict(part[0] for part in subject).get("commonName", "")
-        self.names.append(name)
-        reply = refuses(401, "Unauthorized") if name in self.refused else says(200, node("a"))
+        self.client_names.append(name)
+        reply = (
+            respond_status(401, "Unauthorized")
+            if name in self.rejected_names
+            else respond(200, node("a"))
+        )
         return await reply(request)
 
 
-def place(directory: Path, identity: Identity) -> None:
+def write_key_pair(directory: Path, identity: IssuedCertificate) -> None:
     write(directory / "client.crt", identity.certificate)
     write(directory / "client.key", identity.key)
 
 
-def config_of(gate: Gate, **user: str) -> Config:
-    cluster = {"server": gate.url, "certificate-authority-data": inline(OURS.certificate)}
+def load_config(tls_server: MutualTlsServer, **user: str) -> RestConfig:
+    cluster = {"server": tls_server.url, "certificate-authority-data": inline(CA.certificate)}
     by_path = {"client-certificate": "client.crt", "client-key": "client.key"}
-    return load_file(write(gate.directory / "config", kubeconfig(by_path | user, cluster)))
+    return load_file(write(tls_server.directory / "config", kubeconfig(by_path | user, cluster)))
 
 
-def client_of(config: Config, clock: ManualClock) -> KubeApi:
+def new_client(config: RestConfig, clock: ManualClock) -> KubeApi:
     return KubeApi(config, clock=clock, random=Random(1))
 
 
@@ -71,137 +75,150 @@ async def get(api: KubeApi) -> None:
     await api.get(NODES.ref("a"))
 
 
-async def test_a_new_certificate_is_shown_after_a_while(tmp_path: Path, clock: ManualClock) -> None:
-    place(tmp_path, OURS.issue("first"))
-    async with Gate(tmp_path) as gate, client_of(config_of(gate), clock) as api:
+async def test_new_certificate_is_used_after_reload_interval(
+    tmp_path: Path, clock: ManualClock
+) -> None:
+    write_key_pair(tmp_path, CA.issue("first"))
+    async with (
+        MutualTlsServer(tmp_path) as tls_server,
+        new_client(load_config(tls_server), clock) as api,
+    ):
         await get(api)
-        place(tmp_path, OURS.issue("second"))
-        for elapsed_s in (REREAD_AFTER_S - 1, REREAD_AFTER_S):
+        write_key_pair(tmp_path, CA.issue("second"))
+        for elapsed_s in (RELOAD_INTERVAL_S - 1, RELOAD_INTERVAL_S):
             clock.elapsed_s = elapsed_s
             await get(api)
 
-    assert gate.names == ["first", "first", "second"]
+    assert tls_server.client_names == ["first", "first", "second"]
 
 
-async def test_a_new_certificate_is_shown_at_once_when_the_old_one_is_refused(
+async def test_new_certificate_is_used_immediately_after_401(
     tmp_path: Path, clock: ManualClock
 ) -> None:
-    place(tmp_path, OURS.issue("first"))
-    async with Gate(tmp_path) as gate, client_of(config_of(gate), clock) as api:
+    write_key_pair(tmp_path, CA.issue("first"))
+    async with (
+        MutualTlsServer(tmp_path) as tls_server,
+        new_client(load_config(tls_server), clock) as api,
+    ):
         await get(api)
-        place(tmp_path, OURS.issue("second"))
-        gate.refused = {"first"}
+        write_key_pair(tmp_path, CA.issue("second"))
+        tls_server.rejected_names = {"first"}
         await get(api)
 
-    assert gate.names == ["first", "first", "second"]
+    assert tls_server.client_names == ["first", "first", "second"]
 
 
-async def test_a_token_beside_a_certificate(tmp_path: Path, clock: ManualClock) -> None:
-    place(tmp_path, OURS.issue("first"))
+async def test_token_and_certificate_rotate_together(tmp_path: Path, clock: ManualClock) -> None:
+    write_key_pair(tmp_path, CA.issue("first"))
     write(tmp_path / "token", "t1")
     async with (
-        Gate(tmp_path) as gate,
-        client_of(config_of(gate, tokenFile="token"), clock) as api,
+        MutualTlsServer(tmp_path) as tls_server,
+        new_client(load_config(tls_server, tokenFile="token"), clock) as api,
     ):
         await get(api)
         write(tmp_path / "token", "t2")
-        gate.refused = {"first"}
-        place(tmp_path, OURS.issue("second"))
+        tls_server.rejected_names = {"first"}
+        write_key_pair(tmp_path, CA.issue("second"))
         await get(api)
 
-    assert gate.names == ["first", "first", "second"]
-    assert [seen.headers["Authorization"] for seen in gate.seen] == [
+    assert tls_server.client_names == ["first", "first", "second"]
+    assert [request.headers["Authorization"] for request in tls_server.requests] == [
         "Bearer t1",
         "Bearer t1",
         "Bearer t2",
     ]
 
 
-def only_the_key(directory: Path) -> None:
-    write(directory / "client.key", OURS.issue("second").key)
+def replace_key_only(directory: Path) -> None:
+    write(directory / "client.key", CA.issue("second").key)
 
 
-def nothing(directory: Path) -> None:
+def remove_certificate(directory: Path) -> None:
     (directory / "client.crt").unlink()
 
 
-def noise(directory: Path) -> None:
+def corrupt_certificate(directory: Path) -> None:
     (directory / "client.crt").write_bytes(b"\xff\x00")
 
 
-def endless(directory: Path) -> None:
-    nothing(directory)
+def link_to_dev_zero(directory: Path) -> None:
+    remove_certificate(directory)
     (directory / "client.crt").symlink_to("/dev/zero")
 
 
-@pytest.mark.parametrize("half_done", [only_the_key, nothing, noise, endless])
-async def test_the_last_good_pair_serves_while_the_files_change(
-    tmp_path: Path, clock: ManualClock, half_done: Callable[[Path], None]
+@pytest.mark.parametrize(
+    "break_files", [replace_key_only, remove_certificate, corrupt_certificate, link_to_dev_zero]
+)
+async def test_last_good_key_pair_is_used_during_rotation(
+    tmp_path: Path, clock: ManualClock, break_files: Callable[[Path], None]
 ) -> None:
-    place(tmp_path, OURS.issue("first"))
-    async with Gate(tmp_path) as gate, client_of(config_of(gate), clock) as api:
+    write_key_pair(tmp_path, CA.issue("first"))
+    async with (
+        MutualTlsServer(tmp_path) as tls_server,
+        new_client(load_config(tls_server), clock) as api,
+    ):
         await get(api)
-        half_done(tmp_path)
+        break_files(tmp_path)
         clock.elapsed_s = 61
         await get(api)
         (tmp_path / "client.crt").unlink(missing_ok=True)
-        place(tmp_path, OURS.issue("second"))
+        write_key_pair(tmp_path, CA.issue("second"))
         clock.elapsed_s = 122
         await get(api)
 
-    assert gate.names == ["first", "first", "second"]
+    assert tls_server.client_names == ["first", "first", "second"]
 
 
-async def test_a_pair_inside_the_file_does_not_rotate(tmp_path: Path, clock: ManualClock) -> None:
-    one = OURS.issue("first")
-    place(tmp_path, OURS.issue("second"))
-    async with Gate(tmp_path) as gate:
-        inside = {
-            "client-certificate-data": inline(one.certificate),
-            "client-key-data": inline(one.key),
+async def test_inline_key_pair_does_not_rotate(tmp_path: Path, clock: ManualClock) -> None:
+    cert = CA.issue("first")
+    write_key_pair(tmp_path, CA.issue("second"))
+    async with MutualTlsServer(tmp_path) as tls_server:
+        inline_pair = {
+            "client-certificate-data": inline(cert.certificate),
+            "client-key-data": inline(cert.key),
         }
-        async with client_of(config_of(gate, **inside), clock) as api:
+        async with new_client(load_config(tls_server, **inline_pair), clock) as api:
             for elapsed_s in (0, 61):
                 clock.elapsed_s = elapsed_s
                 await get(api)
 
-    assert gate.names == ["first", "first"]
+    assert tls_server.client_names == ["first", "first"]
 
 
-@pytest.mark.parametrize("where", ["pod", "kubeconfig"])
-async def test_the_authority_is_read_again(tmp_path: Path, clock: ManualClock, where: str) -> None:
-    write(tmp_path / "ca.crt", OURS.certificate)
+@pytest.mark.parametrize("source", ["pod", "kubeconfig"])
+async def test_ca_file_is_reloaded(tmp_path: Path, clock: ManualClock, source: str) -> None:
+    write(tmp_path / "ca.crt", CA.certificate)
     write(tmp_path / "token", "t")
-    async with Gate(tmp_path) as gate:
-        if where == "pod":
-            port = str(gate.port)
+    async with MutualTlsServer(tmp_path) as tls_server:
+        if source == "pod":
+            port = str(tls_server.port)
             pod = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": port}
-            config = in_cluster(pod, tmp_path)
+            config = load_in_cluster(pod, tmp_path)
         else:
-            cluster = {"server": gate.url, "certificate-authority": "ca.crt"}
+            cluster = {"server": tls_server.url, "certificate-authority": "ca.crt"}
             config = load_file(write(tmp_path / "config", kubeconfig({"token": "t"}, cluster)))
-        async with client_of(config, clock) as api:
+        async with new_client(config, clock) as api:
             await get(api)
             await api.close()
-            gate.shows(STRANGERS)
+            tls_server.use_ca(OTHER_CA)
             write(tmp_path / "ca.crt", "half wri")
             clock.elapsed_s = 61
             with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):
                 await get(api)
 
-            # As an authority is renewed: both for a while, with a word about each.
-            both = f"# die alte, für jetzt\n{OURS.certificate}{STRANGERS.certificate}"
-            write(tmp_path / "ca.crt", both)
+            # During CA rotation the bundle has both CAs, with comments.
+            bundle = f"# die alte, für jetzt\n{CA.certificate}{OTHER_CA.certificate}"
+            write(tmp_path / "ca.crt", bundle)
             clock.elapsed_s = 122
             await get(api)
 
-    assert len(gate.seen) == 2
+    assert len(tls_server.requests) == 2
 
 
-def test_what_is_too_large_is_no_credential(tmp_path: Path) -> None:
-    write(tmp_path / "large", "x" * (SIZE_LIMIT_BYTES + 1))
-    write(tmp_path / "just", "x" * SIZE_LIMIT_BYTES)
+def test_oversized_file_is_rejected(tmp_path: Path) -> None:
+    write(tmp_path / "large", "x" * (MAX_FILE_BYTES + 1))
+    write(tmp_path / "just", "x" * MAX_FILE_BYTES)
 
     with pytest.raises(OSError, match="File too large"):
-        read_small(tmp_path / "large")
-    assert len(read_small(tmp_path / "just")) == SIZE_LIMIT_BYTES
+        read_small_file(tmp_path / "large")
+    assert len(read_small_file(tmp_path / "just")) == MAX_FILE_BYTES

@@ -1,4 +1,4 @@
-"""Equal parts of different objects are one, and every object says what it said."""
+"""Interning shares equal parts between objects without changing their content."""
 
 import json
 from typing import Any
@@ -8,18 +8,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.kube.server import event, listing
+from tests.kube.server import event, list_body
 from unmoor.kube import sharing
 from unmoor.kube.codec import Codec
-from unmoor.kube.sharing import Sharing
+from unmoor.kube.sharing import ObjectInterner
 from unmoor.model.base import JSON
 from unmoor.model.kinds import KINDS, NODES, PODS
 from unmoor.model.pod import Pod, PodSpec
-from unmoor.runtime.ports import Change
+from unmoor.runtime.ports import ObjectChange
 
 
-def pod(name: str, **other: Any) -> JSON:
-    """A pod of a workload, as the server sends it."""
+def pod(name: str, **overrides: Any) -> JSON:
+    """Build a workload pod as the server sends it."""
     return {
         "metadata": {
             "name": name,
@@ -28,13 +28,13 @@ def pod(name: str, **other: Any) -> JSON:
             "labels": {"app": "web"},
             "ownerReferences": [{"kind": "ReplicaSet", "name": "web", "uid": "u"}],
         }
-        | other.get("metadata", {}),
+        | overrides.get("metadata", {}),
         "spec": {
             "nodeName": "a",
             "containers": [{"name": "main", "resources": {"requests": {"cpu": "1"}}}],
             "tolerations": [{"key": "spot", "operator": "Exists"}],
         }
-        | other.get("spec", {}),
+        | overrides.get("spec", {}),
         "status": {
             "phase": "Running",
             "conditions": [
@@ -45,48 +45,48 @@ def pod(name: str, **other: Any) -> JSON:
 
 
 def page(*bodies: JSON) -> tuple[Pod, ...]:
-    return Codec(PODS).page(json.dumps(listing(*bodies)).encode()).items
+    return Codec(PODS).decode_page(json.dumps(list_body(*bodies)).encode()).items
 
 
-def test_what_is_equal_is_kept_once() -> None:
-    one, other = page(pod("a"), pod("bcd"))
+def test_equal_parts_are_shared() -> None:
+    first, second = page(pod("a"), pod("bcd"))
 
-    assert one.metadata.labels is other.metadata.labels
-    assert one.metadata.owner_references is other.metadata.owner_references
-    assert one.metadata.namespace is other.metadata.namespace
-    assert one.spec.containers is other.spec.containers
-    assert one.spec.tolerations is other.spec.tolerations
-    assert one.spec.node_selector is other.spec.node_selector
-    assert one.spec.node_name is other.spec.node_name
-    assert one.status.conditions is other.status.conditions
-    assert (one.name, other.name) == ("a", "bcd")
-
-
-def test_what_differs_does_not_meet() -> None:
-    one, other = page(pod("a"), pod("b", metadata={"labels": {"app": "api"}}))
-
-    assert one.metadata.labels == {"app": "web"}
-    assert other.metadata.labels == {"app": "api"}
+    assert first.metadata.labels is second.metadata.labels
+    assert first.metadata.owner_references is second.metadata.owner_references
+    assert first.metadata.namespace is second.metadata.namespace
+    assert first.spec.containers is second.spec.containers
+    assert first.spec.tolerations is second.spec.tolerations
+    assert first.spec.node_selector is second.spec.node_selector
+    assert first.spec.node_name is second.spec.node_name
+    assert first.status.conditions is second.status.conditions
+    assert (first.name, second.name) == ("a", "bcd")
 
 
-def test_the_same_text_in_two_fields_is_two_things() -> None:
-    """Both encode to the same bytes; one is a map and the other a part with a name."""
-    [one] = page(pod("a", metadata={"labels": {"nodeAffinity": ""}}, spec={"affinity": {}}))
+def test_different_parts_are_not_shared() -> None:
+    first, second = page(pod("a"), pod("b", metadata={"labels": {"app": "api"}}))
 
-    assert one.metadata.labels == {"nodeAffinity": ""}
-    assert one.spec.affinity == msgspec.convert({}, type(one.spec.affinity))
+    assert first.metadata.labels == {"app": "web"}
+    assert second.metadata.labels == {"app": "api"}
 
 
-def test_events_share_with_lists() -> None:
+def test_same_encoding_in_different_fields_is_not_shared() -> None:
+    """Both encode to the same bytes, but one is a map and the other a struct."""
+    [first] = page(pod("a", metadata={"labels": {"nodeAffinity": ""}}, spec={"affinity": {}}))
+
+    assert first.metadata.labels == {"nodeAffinity": ""}
+    assert first.spec.affinity == msgspec.convert({}, type(first.spec.affinity))
+
+
+def test_watch_events_share_with_lists() -> None:
     codec = Codec(PODS)
-    [listed] = codec.page(json.dumps(listing(pod("a"))).encode()).items
-    told = codec.event(event("MODIFIED", pod("b")))
+    [listed] = codec.decode_page(json.dumps(list_body(pod("a"))).encode()).items
+    change = codec.decode_event(event("MODIFIED", pod("b")))
 
-    assert isinstance(told, Change)
-    assert told.object.metadata.labels is listed.metadata.labels
+    assert isinstance(change, ObjectChange)
+    assert change.object.metadata.labels is listed.metadata.labels
 
 
-def test_defaults_stay_as_they_are() -> None:
+def test_struct_defaults_are_not_modified() -> None:
     bare = {"metadata": {"name": "bare"}}
     page(bare, pod("a"), bare)
 
@@ -95,48 +95,50 @@ def test_defaults_stay_as_they_are() -> None:
     assert Pod().spec.node_selector == {}
 
 
-def test_plain_json_is_left_alone() -> None:
-    [one, other] = Codec(PODS.raw()).page(json.dumps(listing(pod("a"), pod("b"))).encode()).items
+def test_plain_json_is_not_interned() -> None:
+    [first, second] = (
+        Codec(PODS.raw()).decode_page(json.dumps(list_body(pod("a"), pod("b"))).encode()).items
+    )
 
-    assert one["metadata"]["labels"] is not other["metadata"]["labels"]
+    assert first["metadata"]["labels"] is not second["metadata"]["labels"]
 
 
-def test_a_full_table_begins_anew() -> None:
-    table = Sharing(PODS.type)
+def test_full_table_is_cleared() -> None:
+    interner = ObjectInterner(PODS.type)
     labels = next(
-        field.known
-        for section, fields in table._plan
+        field.values
+        for section, fields in interner._sections
         if section == "metadata"
         for field in fields
         if field.name == "labels"
     )
     pods = [
         msgspec.convert(pod("a", metadata={"labels": {"n": str(number)}}), Pod)
-        for number in range(sharing.PARTS_KEPT + 10)
+        for number in range(sharing.MAX_INTERNED_VALUES + 10)
     ]
-    for one in pods:
-        table.share(one)
+    for decoded in pods:
+        interner.intern(decoded)
 
     assert len(labels) == 10
-    assert [one.metadata.labels["n"] for one in pods[-2:]] == ["50008", "50009"]
+    assert [decoded.metadata.labels["n"] for decoded in pods[-2:]] == ["50008", "50009"]
 
 
 @pytest.mark.parametrize("kind", sorted(KINDS))
-def test_every_kind_can_be_shared(kind: str) -> None:
+def test_every_kind_can_be_interned(kind: str) -> None:
     resource = KINDS[kind]
     body = {"metadata": {"name": "a", "labels": {"x": "y"}}}
-    one, other = (msgspec.convert(body, resource.type) for _ in range(2))
-    share = Sharing(resource.type).share
-    share(one)
-    share(other)
+    first, second = (msgspec.convert(body, resource.type) for _ in range(2))
+    intern = ObjectInterner(resource.type).intern
+    intern(first)
+    intern(second)
 
-    assert one == other == msgspec.convert(body, resource.type)
-    assert one.metadata.labels is other.metadata.labels
+    assert first == second == msgspec.convert(body, resource.type)
+    assert first.metadata.labels is second.metadata.labels
 
 
 TEXTS = st.sampled_from(["", "a", "b"])
 MAPS = st.dictionaries(TEXTS, TEXTS, max_size=2)
-PODS_OF_ANY_KIND = st.builds(
+POD_BODIES = st.builds(
     lambda labels, selector, tolerations, node, conditions: {
         "metadata": {"name": "x", "labels": labels, "annotations": selector},
         "spec": {"nodeSelector": selector, "tolerations": tolerations, "nodeName": node},
@@ -150,14 +152,13 @@ PODS_OF_ANY_KIND = st.builds(
 )
 
 
-@given(st.lists(PODS_OF_ANY_KIND, max_size=6))
-def test_nothing_is_said_otherwise(bodies: list[JSON]) -> None:
+@given(st.lists(POD_BODIES, max_size=6))
+def test_interning_preserves_content(bodies: list[JSON]) -> None:
     assert list(page(*bodies)) == [msgspec.convert(body, Pod) for body in bodies]
 
 
-def test_times_are_not_worth_a_table() -> None:
-    """A node's conditions tell when they changed, so hardly two are equal."""
-    fields = {field.name for _, fields in Sharing(NODES.type)._plan for field in fields}
+def test_fields_with_timestamps_are_not_interned() -> None:
+    fields = {field.name for _, fields in ObjectInterner(NODES.type)._sections for field in fields}
 
     assert "conditions" not in fields
     assert {"labels", "allocatable"} <= fields

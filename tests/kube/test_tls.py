@@ -1,4 +1,4 @@
-"""Real handshakes: whom we trust, who we are, and what is refused before anything is sent."""
+"""TLS handshakes: server verification, client certificates and invalid PEM."""
 
 import base64
 import ssl
@@ -11,97 +11,99 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
-from tests.kube.authority import PEM, PKCS8, Authority, Identity
+from tests.kube.authority import PEM, PKCS8, CertificateAuthority, IssuedCertificate
 from tests.kube.kubeconfigs import kubeconfig, load_file, write
-from tests.kube.server import ManualClock, Server, event, node, says, sends
-from unmoor.kube.access import Config, ConfigError
+from tests.kube.server import FakeServer, ManualClock, event, node, respond, stream_body
+from unmoor.kube.access import ConfigError, RestConfig
 from unmoor.kube.auth import Secret
 from unmoor.kube.client import KubeApi
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import Unreachable
 
-OURS, STRANGERS = Authority("ours"), Authority("strangers")
-SERVER = OURS.issue("server", x509.IPAddress(ip_address("127.0.0.1")), x509.DNSName("api.internal"))
-ELSEWHERE = OURS.issue("server", x509.DNSName("api.internal"))
-CLIENT = OURS.issue("admin")
+CA, OTHER_CA = CertificateAuthority("ours"), CertificateAuthority("strangers")
+SERVER = CA.issue("server", x509.IPAddress(ip_address("127.0.0.1")), x509.DNSName("api.internal"))
+DNS_ONLY_SERVER = CA.issue("server", x509.DNSName("api.internal"))
+CLIENT = CA.issue("admin")
 
 
-def server_of(tmp_path: Path, identity: Identity, *, wants_client: bool = False) -> Server:
+def new_tls_server(
+    tmp_path: Path, identity: IssuedCertificate, *, requires_client_cert: bool = False
+) -> FakeServer:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     chain = write(tmp_path / "server.pem", identity.certificate + identity.key)
     context.load_cert_chain(chain)
-    if wants_client:
+    if requires_client_cert:
         context.verify_mode = ssl.CERT_REQUIRED
-        context.load_verify_locations(cadata=OURS.certificate)
-    server = Server(tls=context)
-    server.otherwise = says(200, node("a"))
+        context.load_verify_locations(cadata=CA.certificate)
+    server = FakeServer(tls=context)
+    server.default_handler = respond(200, node("a"))
     return server
 
 
-async def ask(server: Server, **config: Any) -> dict[str, Any]:
+async def get_node(server: FakeServer, **config: Any) -> dict[str, Any]:
     async with server.api(**config) as api:
         return await api.get(NODES.ref("a"))
 
 
-async def test_a_server_that_our_authority_vouches_for(tmp_path: Path) -> None:
-    async with server_of(tmp_path, SERVER) as server:
-        assert await ask(server, authority=OURS.certificate) == node("a")
+async def test_server_signed_by_ca_is_trusted(tmp_path: Path) -> None:
+    async with new_tls_server(tmp_path, SERVER) as server:
+        assert await get_node(server, ca_data=CA.certificate) == node("a")
 
 
-@pytest.mark.parametrize("authority", [STRANGERS.certificate, ""])
-async def test_a_server_that_nobody_vouches_for(tmp_path: Path, authority: str) -> None:
-    async with server_of(tmp_path, SERVER) as server:
+@pytest.mark.parametrize("ca_pem", [OTHER_CA.certificate, ""])
+async def test_server_with_unknown_ca_is_rejected(tmp_path: Path, ca_pem: str) -> None:
+    async with new_tls_server(tmp_path, SERVER) as server:
         with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):
-            await ask(server, authority=authority)
+            await get_node(server, ca_data=ca_pem)
 
-    assert server.seen == []
+    assert server.requests == []
 
 
-async def test_a_server_under_another_name(tmp_path: Path) -> None:
-    async with server_of(tmp_path, ELSEWHERE) as server:
+async def test_tls_server_name_overrides_host(tmp_path: Path) -> None:
+    async with new_tls_server(tmp_path, DNS_ONLY_SERVER) as server:
         with pytest.raises(Unreachable, match="IP address mismatch"):
-            await ask(server, authority=OURS.certificate)
+            await get_node(server, ca_data=CA.certificate)
 
-        named = await ask(server, authority=OURS.certificate, tls_server_name="api.internal")
+        named = await get_node(server, ca_data=CA.certificate, tls_server_name="api.internal")
         assert named == node("a")
 
 
-async def test_no_trust_is_asked_for(tmp_path: Path) -> None:
-    async with server_of(tmp_path, ELSEWHERE) as server:
-        assert await ask(server, is_insecure=True) == node("a")
+async def test_insecure_skips_verification(tmp_path: Path) -> None:
+    async with new_tls_server(tmp_path, DNS_ONLY_SERVER) as server:
+        assert await get_node(server, is_insecure=True) == node("a")
 
 
-@pytest.mark.parametrize("where", ["inline", "by path"])
-async def test_a_client_certificate_out_of_a_kubeconfig(tmp_path: Path, where: str) -> None:
+@pytest.mark.parametrize("source", ["inline", "by path"])
+async def test_client_certificate_from_kubeconfig(tmp_path: Path, source: str) -> None:
     write(tmp_path / "client.crt", CLIENT.certificate)
     write(tmp_path / "client.key", CLIENT.key)
     user = {"client-certificate": "client.crt", "client-key": "client.key"}
-    if where == "inline":
+    if source == "inline":
         user = {
             "client-certificate-data": base64.b64encode(CLIENT.certificate.encode()).decode(),
             "client-key-data": base64.b64encode(CLIENT.key.encode()).decode(),
         }
-    authority = base64.b64encode(OURS.certificate.encode()).decode()
-    async with server_of(tmp_path, SERVER, wants_client=True) as server:
-        cluster = {"server": server.url, "certificate-authority-data": authority}
+    ca_pem = base64.b64encode(CA.certificate.encode()).decode()
+    async with new_tls_server(tmp_path, SERVER, requires_client_cert=True) as server:
+        cluster = {"server": server.url, "certificate-authority-data": ca_pem}
         config = load_file(write(tmp_path / "config", kubeconfig(user, cluster)))
         async with KubeApi(config, clock=ManualClock(), random=Random(1)) as api:
-            answer = await api.get(NODES.ref("a"))
+            response = await api.get(NODES.ref("a"))
 
-    assert answer == node("a")
+    assert response == node("a")
 
 
-@pytest.mark.parametrize("who", ["nobody", "a stranger"])
-async def test_a_client_that_the_server_does_not_know(tmp_path: Path, who: str) -> None:
-    stranger = STRANGERS.issue("admin")
-    config: dict[str, Any] = {"authority": OURS.certificate}
-    if who == "a stranger":
-        config |= {"certificate": stranger.certificate, "key": Secret(stranger.key)}
-    async with server_of(tmp_path, SERVER, wants_client=True) as server:
+@pytest.mark.parametrize("case", ["nobody", "a stranger"])
+async def test_missing_or_untrusted_client_certificate_fails(tmp_path: Path, case: str) -> None:
+    untrusted = OTHER_CA.issue("admin")
+    config: dict[str, Any] = {"ca_data": CA.certificate}
+    if case == "a stranger":
+        config |= {"certificate": untrusted.certificate, "key": Secret(untrusted.key)}
+    async with new_tls_server(tmp_path, SERVER, requires_client_cert=True) as server:
         with pytest.raises(Unreachable):
-            await ask(server, **config)
+            await get_node(server, **config)
 
-    assert server.seen == []
+    assert server.requests == []
 
 
 def encrypted(key: str) -> str:
@@ -114,8 +116,8 @@ def encrypted(key: str) -> str:
 @pytest.mark.parametrize(
     ("fields", "problem"),
     [
-        ({"authority": "nonsense"}, "certificate-authority: it holds no certificate"),
-        ({"authority": "-----BEGIN CERTIFICATE-----\nMIIB\n"}, "certificate-authority: it holds"),
+        ({"ca_data": "nonsense"}, "certificate-authority: it holds no certificate"),
+        ({"ca_data": "-----BEGIN CERTIFICATE-----\nMIIB\n"}, "certificate-authority: it holds"),
         (
             {"certificate": CLIENT.certificate, "key": Secret(SERVER.key)},
             "client-certificate: certificate and key do not make a pair",
@@ -130,29 +132,29 @@ def encrypted(key: str) -> str:
         ),
     ],
 )
-def test_what_is_no_certificate_is_refused_at_once(fields: dict[str, Any], problem: str) -> None:
-    config = Config(server="https://api", origin="file: context 'prod'", **fields)
+def test_invalid_pem_is_rejected_at_construction(fields: dict[str, Any], problem: str) -> None:
+    config = RestConfig(server="https://api", origin="file: context 'prod'", **fields)
 
-    with pytest.raises(ConfigError, match=f"file: context 'prod': {problem}") as refused:
+    with pytest.raises(ConfigError, match=f"file: context 'prod': {problem}") as caught:
         KubeApi(config, clock=ManualClock(), random=Random(1))
 
-    assert "BEGIN PRIVATE" not in str(refused.value)
+    assert "BEGIN PRIVATE" not in str(caught.value)
 
 
-async def test_a_watch_that_is_left_leaves_no_connection_behind(tmp_path: Path) -> None:
-    async with server_of(tmp_path, SERVER) as server:
-        server.otherwise = sends(event("ADDED", node("a")), then="hang")
-        api = server.api(authority=OURS.certificate)
+async def test_closed_watch_leaves_no_connection(tmp_path: Path) -> None:
+    async with new_tls_server(tmp_path, SERVER) as server:
+        server.default_handler = stream_body(event("ADDED", node("a")), then="hang")
+        api = server.api(ca_data=CA.certificate)
         events = api.watch(NODES, since="1")
         await anext(events)
         assert api._session is not None
         assert api._session.connector is not None
         (connection,) = api._session.connector._acquired
         assert connection.transport is not None
-        plug = connection.transport.get_extra_info("socket")
+        sock = connection.transport.get_extra_info("socket")
 
         await events.aclose()
         await api.close()
 
-        # A polite TLS good-bye would keep it open for as long as the other side is silent.
-        assert plug.fileno() == -1
+        # A clean TLS shutdown would stay open for as long as the peer is silent.
+        assert sock.fileno() == -1

@@ -1,19 +1,19 @@
-"""What tests ask of a Provisioner in a world."""
+"""Accessors for a Provisioner and its status in a test environment."""
 
 from __future__ import annotations
 
-from tests.lifecycle.driver import World
-from unmoor.model.base import Condition, condition_of
+from tests.lifecycle.driver import FakeEnvironment
+from unmoor.model.base import Condition, find_condition
 from unmoor.model.provisioner import Provisioner
 
 
-def held(world: World, name: str = "default") -> Provisioner:
-    found = world.view.provisioner(name)
-    assert found is not None
-    return found
+def get_provisioner(env: FakeEnvironment, name: str = "default") -> Provisioner:
+    provisioner = env.view.provisioner(name)
+    assert provisioner is not None
+    return provisioner
 
 
-def active(world: World, name: str = "default") -> Condition:
-    found = condition_of(held(world, name).status.conditions, "Active")
-    assert found is not None
-    return found
+def active_condition(env: FakeEnvironment, name: str = "default") -> Condition:
+    condition = find_condition(get_provisioner(env, name).status.conditions, "Active")
+    assert condition is not None
+    return condition

@@ -1,4 +1,4 @@
-"""How a merge patch changes a document."""
+"""JSON merge patch."""
 
 from __future__ import annotations
 

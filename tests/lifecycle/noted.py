@@ -1,21 +1,25 @@
-"""What effects of the droppable kind leave in the view."""
+"""The observations that in-memory effects leave in the view."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from unmoor.lifecycle.effects import Avoid, Nominate, Publish, Suppose
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 
 
-def answers(effect: Nominate | Publish | Avoid | Suppose) -> list[tuple[Asked, str, Any]]:
-    """Which answer to which question: what was asked, about whom, and the result."""
+def recorded_observations(
+    effect: Nominate | Publish | Avoid | Suppose,
+) -> list[tuple[QueryKind, str, Any]]:
+    """Return (query kind, subject, result) for each observation."""
     match effect:
         case Nominate():
-            return [(Asked.NOMINATION, place, pods) for place, pods in effect.places.items()]
+            return [
+                (QueryKind.NOMINATION, target, pods) for target, pods in effect.nominations.items()
+            ]
         case Avoid():
-            return [(Asked.NO_SHOW, effect.subject, effect.times)]
+            return [(QueryKind.REGISTRATION_FAILURES, effect.subject, effect.count)]
         case Suppose():
-            return [(Asked.SUPPOSED, effect.machine.uid, effect.conditions)]
+            return [(QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions)]
         case Publish():
             return []

@@ -1,4 +1,4 @@
-"""Worlds in which a command replaces nodes: node ``a`` is far too large for what runs on it."""
+"""Test environments in which consolidation replaces the oversized node ``a``."""
 
 from __future__ import annotations
 
@@ -6,100 +6,98 @@ from typing import Any
 
 from tests import builders
 from tests.builders import instance
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING, MACHINE, TERMINATION
-from tests.policy.underused import TYPES, consolidated, node, pod
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION, MACHINE, TERMINATION
+from tests.policy.underused import TYPES, consolidating_pool, node, pod
 from unmoor.lifecycle.effects import AnyEffect, Create, Delete
 from unmoor.model.base import Object
-from unmoor.model.disruption import Disruption, DisruptionPhase, LeftOutReason
+from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.machine import Machine
 from unmoor.model.settings import Settings
 from unmoor.policy.verdict import Reason
 
-ROWS = (DEPROVISIONING, TERMINATION, MACHINE)
-QUIET_S = 15
-LIMIT_S = 570
+RECONCILERS = (DISRUPTION, TERMINATION, MACHINE)
+VALIDATION_S = 15
+REPLACEMENT_TIMEOUT_S = 570
 
 
-def underused(*others: Object, settings: Settings = Settings()) -> World:
+def underutilized_env(*others: Object, settings: Settings = Settings()) -> FakeEnvironment:
     """A cheaper machine would do for node ``a`` and its pod."""
-    world = World(
-        consolidated(),
+    env = FakeEnvironment(
+        consolidating_pool(),
         *node("a"),
         pod("web-1", "a"),
         *others,
         instances=[instance("a")],
         settings=settings,
     )
-    world.types = TYPES
-    return world
+    env.types = TYPES
+    return env
 
 
-def command(world: World) -> Disruption:
-    """The last command of all."""
-    return max(world.view.sorted(DISRUPTIONS), key=lambda one: len(one.name))
+def last_command(env: FakeEnvironment) -> Disruption:
+    return max(env.view.sorted(DISRUPTIONS), key=lambda disruption: len(disruption.name))
 
 
-def replacement(world: World) -> Machine | None:
-    """The machine that is to come first, while it is there."""
-    return world.view.machine(command(world).spec.replacements[0].name)
+def replacement(env: FakeEnvironment) -> Machine | None:
+    """The command's first replacement Machine, if it exists."""
+    return env.view.machine(last_command(env).spec.replacements[0].name)
 
 
-def joins(world: World, **given: Any) -> None:
-    """A kubelet registers the node of the replacement, ready for pods."""
-    found = replacement(world)
-    assert found is not None
-    assert found.provider_id
-    given.setdefault("is_joined", False)
-    world.put(builders.node("new", provider_id=found.provider_id, **given))
+def register_replacement_node(env: FakeEnvironment, **overrides: Any) -> None:
+    """Register a Ready node for the replacement."""
+    machine = replacement(env)
+    assert machine is not None
+    assert machine.provider_id
+    overrides.setdefault("is_joined", False)
+    env.put(builders.node("new", provider_id=machine.provider_id, **overrides))
 
 
-def first_command(world: World) -> Disruption:
-    """The first command of all."""
-    return min(world.view.sorted(DISRUPTIONS), key=lambda one: len(one.name))
+def first_command(env: FakeEnvironment) -> Disruption:
+    return min(env.view.sorted(DISRUPTIONS), key=lambda disruption: len(disruption.name))
 
 
-def bodies(world: World, kind: str) -> list[dict[str, Any]]:
-    """What was created of a kind, as it was sent."""
-    return [one.body for one in world.done(Create) if one.ref.kind == kind]
+def created_bodies(env: FakeEnvironment, kind: str) -> list[dict[str, Any]]:
+    """The request bodies of the created objects of a kind."""
+    return [effect.body for effect in env.effects_by_type(Create) if effect.ref.kind == kind]
 
 
-def launched(for_s: int = QUIET_S + 5, **given: Any) -> World:
-    """The command is decided on, and its replacement has an instance."""
-    world = underused(**given)
-    world.run(*ROWS, for_s=for_s)
-    return world
+def launching_env(for_s: int = VALIDATION_S + 5, **overrides: Any) -> FakeEnvironment:
+    """An environment in which the command's replacement has an instance."""
+    env = underutilized_env(**overrides)
+    env.run(*RECONCILERS, for_s=for_s)
+    return env
 
 
-def is_of_machines(effect: AnyEffect) -> bool:
+def is_machine_create(effect: AnyEffect) -> bool:
     return isinstance(effect, Create) and effect.ref.kind == "Machine"
 
 
-def deleted_nodes(world: World) -> list[str]:
-    return [one.ref.name for one in world.done(Delete) if one.ref.kind == "Node"]
+def deleted_nodes(env: FakeEnvironment) -> list[str]:
+    return [effect.ref.name for effect in env.effects_by_type(Delete) if effect.ref.kind == "Node"]
 
 
-def is_free(world: World, name: str = "a") -> bool:
-    """Nothing of ours is left on the node."""
-    found = world.view.node(name)
-    assert found is not None
-    return not (found.is_cordoned or found.disruption or found.is_cordoned_by_us)
+def is_uncordoned(env: FakeEnvironment, name: str = "a") -> bool:
+    """Check that the node has no cordon or disruption annotation."""
+    current = env.view.node(name)
+    assert current is not None
+    return not (current.is_cordoned or current.disruption or current.has_managed_cordon)
 
 
-def reasons(world: World) -> list[Reason]:
-    return [verdict.reason for verdict in world.step(DEPROVISIONING, "all").verdicts]
+def verdict_reasons(env: FakeEnvironment) -> list[Reason]:
+    return [verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts]
 
 
-def failed(world: World) -> None:
-    """The command has ended, and nothing of it is left but the record."""
-    first = first_command(world)
+def assert_replacement_failed(env: FakeEnvironment) -> None:
+    """Assert that the command was cancelled by a failed replacement."""
+    first = first_command(env)
     assert first.phase is DisruptionPhase.CANCELLED
-    assert {one.reason for one in first.status.left_out.values()} == {
-        LeftOutReason.REPLACEMENT_FAILED
+    assert {exclusion.reason for exclusion in first.status.excluded.values()} == {
+        ExclusionReason.REPLACEMENT_FAILED
     }
-    assert "a" not in deleted_nodes(world)
-    [fact] = [one for one in world.facts if one.name.endswith("launch_failure_counter")]
-    assert (fact.labels, fact.value) == ({"deprovisioner": "consolidation/replace"}, 1.0)
-    assert len([one for one in world.facts if "initialized_seconds" in one.name]) == 1
-    assert world.events("ReplacementFailed")
+    assert "a" not in deleted_nodes(env)
+    [sample] = [sample for sample in env.metrics if sample.name.endswith("launch_failure_counter")]
+    assert (sample.labels, sample.value) == ({"deprovisioner": "consolidation/replace"}, 1.0)
+    assert len([sample for sample in env.metrics if "initialized_seconds" in sample.name]) == 1
+    assert env.events("ReplacementFailed")

@@ -1,8 +1,8 @@
-"""The rows that tests run in the small world, with the keys that they are stepped for."""
+"""The reconcilers that tests run in the fake environment."""
 
 from __future__ import annotations
 
-from tests.lifecycle.driver import Row
+from tests.lifecycle.driver import FakeReconciler
 from unmoor.lifecycle import (
     consistency,
     deprovisioning,
@@ -23,18 +23,31 @@ def _machines(view: View) -> list[str]:
     return [name for _, name in view.all(MACHINES)]
 
 
-TERMINATION = Row("termination", termination.advance, lambda view: [n for _, n in view.all(NODES)])
-MACHINE = Row("machine", machine.advance, _machines)
-CONDITIONS = Row("disruption-conditions", disruption_conditions.advance, _machines)
-DEPROVISIONING = Row("deprovisioning", deprovisioning.advance, lambda _: ["all"])
-PROVISIONING = Row("provisioning", provisioning.advance, lambda _: ["all"])
-GARBAGE = Row("garbage", garbage.advance, lambda _: ["all"])
-LEASE = Row("leases", leases.advance, lambda view: [name for _, name in view.all(LEASES)])
-CONSISTENCY = Row("consistency", consistency.advance, _machines)
-PROVISIONER = Row(
-    "provisioner", provisioner.advance, lambda view: [name for _, name in view.all(PROVISIONERS)]
+TERMINATION = FakeReconciler(
+    "termination", termination.reconcile, lambda view: [n for _, n in view.all(NODES)]
 )
-NODE_TEMPLATE = Row(
-    "node-template", node_template.advance, lambda view: [n for _, n in view.all(NODE_TEMPLATES)]
+MACHINE = FakeReconciler("machine", machine.reconcile, _machines)
+CONDITIONS = FakeReconciler("disruption-conditions", disruption_conditions.reconcile, _machines)
+DISRUPTION = FakeReconciler("deprovisioning", deprovisioning.reconcile, lambda _: ["all"])
+PROVISIONING = FakeReconciler("provisioning", provisioning.reconcile, lambda _: ["all"])
+GARBAGE_COLLECTION = FakeReconciler("garbage", garbage.reconcile, lambda _: ["all"])
+LEASE = FakeReconciler(
+    "leases", leases.reconcile, lambda view: [name for _, name in view.all(LEASES)]
 )
-ALL = (TERMINATION, MACHINE, CONDITIONS, DEPROVISIONING, PROVISIONING, GARBAGE, LEASE, CONSISTENCY)
+CONSISTENCY = FakeReconciler("consistency", consistency.reconcile, _machines)
+PROVISIONER = FakeReconciler(
+    "provisioner", provisioner.reconcile, lambda view: [name for _, name in view.all(PROVISIONERS)]
+)
+NODE_TEMPLATE = FakeReconciler(
+    "node-template", node_template.reconcile, lambda view: [n for _, n in view.all(NODE_TEMPLATES)]
+)
+ALL = (
+    TERMINATION,
+    MACHINE,
+    CONDITIONS,
+    DISRUPTION,
+    PROVISIONING,
+    GARBAGE_COLLECTION,
+    LEASE,
+    CONSISTENCY,
+)

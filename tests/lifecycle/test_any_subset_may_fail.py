@@ -1,10 +1,7 @@
-"""Effects of one step are unordered, any subset may fail, and the end is the same.
+"""Any subset of a step's effects may fail without changing the final state.
 
-"A crash between any two effects" is a finite list: here it is gone through, for the termination of
-a node, an emptiness command, a command with a replacement, a launch, and machines for pods that
-wait. Each step in turn loses
-each subset of its effects: the requests, or only the answers; once with the process living on, once
-with everything droppable lost.
+For termination, emptiness, replacement, launch and provisioning, each step in turn loses each
+subset of its effects: either the requests or only the responses, with and without a restart.
 """
 
 from __future__ import annotations
@@ -17,81 +14,82 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.builders import budget, daemon_pod, instance, machine, node, pod, provisioner
+from tests.builders import daemon_pod, instance, machine, node, pdb, pod, provisioner
 from tests.lifecycle import pending
-from tests.lifecycle.driver import Row, World
-from tests.lifecycle.rows import CONDITIONS, DEPROVISIONING, MACHINE, PROVISIONING, TERMINATION
-from tests.lifecycle.test_deprovisioning import empties
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
+from tests.lifecycle.rows import CONDITIONS, DISRUPTION, MACHINE, PROVISIONING, TERMINATION
+from tests.lifecycle.test_deprovisioning import empty_nodes_env
 from tests.policy import underused
 from unmoor.lifecycle.effects import AnyEffect, Evict, Launch, Publish
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.observation import Problem
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.policy import made_from
 
-ROWS = (DEPROVISIONING, TERMINATION, MACHINE, CONDITIONS)
-BUYING_ROWS = (PROVISIONING, MACHINE)
+RECONCILERS = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
+PROVISIONING_RECONCILERS = (PROVISIONING, MACHINE)
 OLD_S = 600
-KEPT_TO_BE_QUICK = ("scenery", "solver", "simulator")
-"""Fields of a memory that say nothing: two steps never have the same."""
+CACHE_FIELDS = ("state_builder", "solver", "simulator")
+"""Memory fields that are caches, and so differ between equal steps."""
 
 
 class Loss(NamedTuple):
-    """Which effects of which step are lost; ``is_done``: carried out, only the answer is lost."""
+    """The effects of one step that fail. ``is_applied``: only their response is lost."""
 
     step: int = -1
     effects: frozenset[int] = frozenset()
-    is_done: bool = False
+    is_applied: bool = False
     restarts: bool = False
 
 
-def _said(step: Step[Any]) -> Step[Any]:
-    """The step without what its memory keeps only to be quick, as that is never the same object."""
+def _without_caches(step: Step[Any]) -> Step[Any]:
     if not isinstance(step.memory, msgspec.Struct):
         return step
-    memory = msgspec.structs.asdict(step.memory) | dict.fromkeys(KEPT_TO_BE_QUICK)
+    memory = msgspec.structs.asdict(step.memory) | dict.fromkeys(CACHE_FIELDS)
     return msgspec.structs.replace(step, memory=memory)
 
 
-class Counted:
-    """Wraps rows: counts the steps that act, and lets chosen effects of one of them fail."""
+class FaultInjector:
+    """Wraps reconcilers to count the steps with effects, and to fail chosen effects of one."""
 
-    def __init__(self, world: World, loss: Loss) -> None:
+    def __init__(self, env: FakeEnvironment, loss: Loss) -> None:
         self.sizes: list[int] = []
         self.loss = loss
-        self._doomed: tuple[AnyEffect, ...] = ()
-        if loss.is_done:
-            world.forgets = self._is_doomed
+        self._failing: tuple[AnyEffect, ...] = ()
+        if loss.is_applied:
+            env.loses_response = self._should_fail
         else:
-            world.fails = self._is_doomed
+            env.fails = self._should_fail
 
-    def _is_doomed(self, effect: AnyEffect) -> bool:
-        return any(effect is one for one in self._doomed)
+    def _should_fail(self, effect: AnyEffect) -> bool:
+        return any(effect is failing for failing in self._failing)
 
-    def wrap(self, row: Row) -> Row:
+    def wrap(self, reconciler: FakeReconciler) -> FakeReconciler:
         def step(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
-            taken = row.step(view, key, memory, moment)
-            again = row.step(view, key, memory, moment)
-            assert _said(taken) == _said(again)  # a step is a function
-            acting = [one for one in taken.effects if not isinstance(one, Publish)]
-            if acting:
+            result = reconciler.step(view, key, memory, moment)
+            repeated = reconciler.step(view, key, memory, moment)
+            assert _without_caches(result) == _without_caches(
+                repeated
+            )  # A step is a pure function.
+            writes = [effect for effect in result.effects if not isinstance(effect, Publish)]
+            if writes:
                 chosen = len(self.sizes) == self.loss.step
-                self._doomed = tuple(acting[n] for n in self.loss.effects) if chosen else ()
-                self.sizes.append(len(acting))
-            return taken
+                self._failing = tuple(writes[n] for n in self.loss.effects) if chosen else ()
+                self.sizes.append(len(writes))
+            return result
 
-        return Row(row.name, step, row.keys)
+        return FakeReconciler(reconciler.name, step, reconciler.keys)
 
 
-def terminating() -> World:
-    """A deleted node with a pod to evict, one under a budget, a critical one and a daemon's."""
-    return World(
+def terminating() -> FakeEnvironment:
+    """A deleted node with a plain, a PDB-protected, a critical and a DaemonSet pod."""
+    return FakeEnvironment(
         node(deleted_at=builders.NOW),
         machine(),
         provisioner(),
@@ -99,35 +97,37 @@ def terminating() -> World:
         pod("held-1", grace_s=2, labels={"app": "held"}),
         pod("dns-1", grace_s=2, priority_class="system-cluster-critical"),
         daemon_pod(),
-        budget("held", selector={"app": "held"}, allowed=1),
+        pdb("held", selector={"app": "held"}, allowed=1),
         instances=[instance()],
     )
 
 
-def emptying() -> World:
-    """Two empty nodes, of which one gets a pod in the middle."""
-    world = empties("ab")
-    world.settle(DEPROVISIONING)
-    world.put(pod(on="a", grace_s=1))
-    return world
+def emptying() -> FakeEnvironment:
+    """Two empty nodes, of which one gets a pod during the command."""
+    env = empty_nodes_env("ab")
+    env.settle(DISRUPTION)
+    env.put(pod(on="a", grace_s=1))
+    return env
 
 
-def launching() -> World:
+def launching() -> FakeEnvironment:
     """A new machine, and a node that joins for it."""
-    world = World(machine(is_new=True), provisioner())
-    world.put(node("a", is_joined=False, provider_id="sim:///i-0"))
-    return world
+    env = FakeEnvironment(machine(is_new=True), provisioner())
+    env.put(node("a", is_joined=False, provider_id="sim:///i-0"))
+    return env
 
 
-class Living(World):
-    """A world in which a node joins for each instance, and an evicted pod has a successor there."""
+class AutoRegisteringEnvironment(FakeEnvironment):
+    """Registers a node for each instance, and puts a replacement there for an evicted pod."""
 
     def _launch(self, effect: Launch) -> Problem | None:
         problem = super()._launch(effect)
-        for one in self.cloud.values():
-            if one.token == effect.request.token and self.view.node("new") is None:
+        for launched in self.cloud.values():
+            if launched.token == effect.request.token and self.view.node("new") is None:
                 now = self.moment.wall
-                self.put(node("new", is_joined=False, provider_id=one.provider_id, created_at=now))
+                self.put(
+                    node("new", is_joined=False, provider_id=launched.provider_id, created_at=now)
+                )
         return problem
 
     def _evict(self, effect: Evict) -> Problem | None:
@@ -137,105 +137,114 @@ class Living(World):
         return problem
 
 
-def replacing() -> World:
+def replacing() -> FakeEnvironment:
     """A node is replaced by a cheaper one."""
-    world = Living(
-        underused.consolidated(),
+    env = AutoRegisteringEnvironment(
+        underused.consolidating_pool(),
         *underused.node("a"),
         underused.pod("web-1", "a"),
         instances=[instance("a")],
-        settings=Settings(cadence=Cadence(consolidation_validation_s=1, cordon_quiet_s=1)),
+        settings=Settings(cadence=Timing(consolidation_validation_s=1, cordon_quiet_s=1)),
     )
-    world.types = underused.TYPES
-    return world
+    env.types = underused.TYPES
+    return env
 
 
-def expiring() -> World:
-    """A node that is too old is replaced by one as dear."""
+def expiring() -> FakeEnvironment:
+    """An expired node is replaced by one of the same price."""
     return _renewing(ttlSecondsUntilExpired=OLD_S)
 
 
-def drifting() -> World:
-    """A node that was made without a label is replaced by one as dear."""
+def drifting() -> FakeEnvironment:
+    """A node that lacks a new label is replaced by one of the same price."""
     return _renewing(labels={"edition": "2"})
 
 
-def _renewing(**now: Any) -> World:
-    before: Any = underused.consolidated(consolidation=None)
-    owner: Any = underused.consolidated(consolidation=None, **now)
-    stamps = made_from.stamps(View(), before)
-    up, made = underused.node("a")
-    born = builders.at(-OLD_S)
-    marks = {**made.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **stamps}
-    hashed = {names.PROVISIONER_HASH: hash_of(owner)}
-    world = Living(
-        builders.changed(owner, metadata__annotations=hashed),
-        up,
-        builders.changed(made, metadata__annotations=marks, metadata__creation_timestamp=born),
+def _renewing(**spec: Any) -> FakeEnvironment:
+    before: Any = underused.consolidating_pool(consolidation=None)
+    owner: Any = underused.consolidating_pool(consolidation=None, **spec)
+    hashes = made_from.build_hash_annotations(View(), before)
+    old_node, old_machine = underused.node("a")
+    created_at = builders.at(-OLD_S)
+    annotations = {**old_machine.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
+    hashed = {names.PROVISIONER_HASH: provisioner_hash(owner)}
+    env = AutoRegisteringEnvironment(
+        builders.replace_fields(owner, metadata__annotations=hashed),
+        old_node,
+        builders.replace_fields(
+            old_machine, metadata__annotations=annotations, metadata__creation_timestamp=created_at
+        ),
         underused.pod("web-1", "a"),
         instances=[instance("a")],
-        settings=Settings(cadence=Cadence(consolidation_validation_s=1, cordon_quiet_s=1)),
+        settings=Settings(cadence=Timing(consolidation_validation_s=1, cordon_quiet_s=1)),
     )
-    world.types = underused.TYPES
-    return world
+    env.types = underused.TYPES
+    return env
 
 
-def buying() -> World:
-    """Two pods that share no node wait for one; a third comes a little later."""
-    apart = {"affinity": pending.APART}
-    world = pending.wanting(*(pending.waiting(name, spec=apart) for name in ("web-1", "web-2")))
-    world.put(pending.waiting("web-3", cpu="500m", labels={"app": "other"}))
-    return world
+def scaling_up() -> FakeEnvironment:
+    """Two pending pods with anti-affinity, and a third without."""
+    anti_affinity = {"affinity": pending.ANTI_AFFINITY}
+    env = pending.pending_env(
+        *(pending.pending_pod(name, spec=anti_affinity) for name in ("web-1", "web-2"))
+    )
+    env.put(pending.pending_pod("web-3", cpu="500m", labels={"app": "other"}))
+    return env
 
 
-def end_of(world: World) -> dict[str, Any]:
-    """What the end looks like, without versions and times."""
+def final_state(env: FakeEnvironment) -> dict[str, Any]:
+    """The final state, without resource versions and timestamps."""
     return {
         "nodes": [
-            (one.name, one.is_cordoned, one.disruption, sorted(one.metadata.labels))
-            for one in world.view.sorted(NODES)
+            (obj.name, obj.is_cordoned, obj.disruption, sorted(obj.metadata.labels))
+            for obj in env.view.sorted(NODES)
         ],
         "machines": [
             (
                 name,
-                one.provider_id,
-                sorted((c.type, c.status) for c in one.status.conditions),
-                one.metadata.finalizers,
+                obj.provider_id,
+                sorted((c.type, c.status) for c in obj.status.conditions),
+                obj.metadata.finalizers,
             )
-            for name, one in sorted(
-                (one.name, one) for one in world.view._objects["Machine"].values()
+            for name, obj in sorted(
+                (obj.name, obj) for obj in env.view._objects["Machine"].values()
             )
         ],
         "commands": sorted(
-            (tuple(n.name for n in one.spec.nodes), str(one.phase), tuple(one.status.left_out))
-            for one in world.view._objects["Disruption"].values()
+            (tuple(n.name for n in obj.spec.nodes), str(obj.phase), tuple(obj.status.excluded))
+            for obj in env.view._objects["Disruption"].values()
         ),
-        "pods": world.names("Pod"),
-        "instances": sorted((one.provider_id, str(one.state)) for one in world.cloud.values()),
-        "counted": sorted((fact.name, tuple(sorted(fact.labels.items()))) for fact in world.facts),
+        "pods": env.names("Pod"),
+        "instances": sorted((obj.provider_id, str(obj.state)) for obj in env.cloud.values()),
+        "counted": sorted(
+            (sample.name, tuple(sorted(sample.labels.items()))) for sample in env.metrics
+        ),
     }
 
 
 def run(
-    make: Callable[[], World], loss: Loss = Loss(), those: tuple[Row, ...] = ROWS, for_s: int = 60
+    make: Callable[[], FakeEnvironment],
+    loss: Loss = Loss(),
+    base: tuple[FakeReconciler, ...] = RECONCILERS,
+    for_s: int = 60,
 ) -> tuple[dict[str, Any], list[int]]:
-    world = make()
-    counted = Counted(world, loss)
-    rows = tuple(counted.wrap(row) for row in those)
+    env = make()
+    injector = FaultInjector(env, loss)
+    reconcilers = tuple(injector.wrap(reconciler) for reconciler in base)
     restarts = loss.restarts
     for _ in range(for_s):
-        world.settle(*rows)
-        if restarts and len(counted.sizes) > loss.step:
-            world.restart()
+        env.settle(*reconcilers)
+        if restarts and len(injector.sizes) > loss.step:
+            env.restart()
             restarts = False
-        world.wait(1)
-    return end_of(world), counted.sizes
+        env.wait(1)
+    return final_state(env), injector.sizes
 
 
 def subsets(size: int) -> list[frozenset[int]]:
     numbers = range(size)
-    found = chain.from_iterable(combinations(numbers, count) for count in range(1, size + 1))
-    return [frozenset(one) for one in found]
+    combos = chain.from_iterable(combinations(numbers, count) for count in range(1, size + 1))
+    return [frozenset(combo) for combo in combos]
 
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["lives-on", "restarts"])
@@ -247,7 +256,7 @@ def subsets(size: int) -> list[frozenset[int]]:
 )
 @pytest.mark.slow
 def test_any_subset_of_any_step_may_fail(
-    make: Callable[[], World], *, is_done: bool, restarts: bool
+    make: Callable[[], FakeEnvironment], *, is_done: bool, restarts: bool
 ) -> None:
     expected, sizes = run(make)
 
@@ -255,7 +264,7 @@ def test_any_subset_of_any_step_may_fail(
     for step, size in enumerate(sizes):
         for lost in subsets(size):
             end, _ = run(make, Loss(step, lost, is_done, restarts))
-            if is_done:  # nobody can count what nobody knows
+            if is_done:  # Metrics are not recorded for a lost response.
                 del end["counted"]
             assert end == {key: expected[key] for key in end}, (
                 f"step {step} lost {sorted(lost)} of {size}"
@@ -264,35 +273,41 @@ def test_any_subset_of_any_step_may_fail(
 
 @pytest.mark.parametrize("restarts", [False, True], ids=["lives-on", "restarts"])
 @pytest.mark.parametrize("is_done", [False, True], ids=["request", "answer"])
-def test_whatever_fails_nothing_is_bought_twice(*, is_done: bool, restarts: bool) -> None:
-    """Which pod shares its machine with the third may differ, not how many there are."""
-    _, sizes = run(buying, those=BUYING_ROWS, for_s=20)
+def test_no_failure_launches_duplicate_machines(*, is_done: bool, restarts: bool) -> None:
+    """The third pod's placement may vary, but not the number of machines."""
+    _, sizes = run(scaling_up, base=PROVISIONING_RECONCILERS, for_s=20)
 
     assert sizes
     for step, size in enumerate(sizes):
         for lost in subsets(size):
-            end, _ = run(buying, Loss(step, lost, is_done, restarts), BUYING_ROWS, for_s=20)
-            bought = (len(end["machines"]), len(end["instances"]))
-            assert bought == (2, 2), f"step {step} lost {sorted(lost)} of {size}"
+            end, _ = run(
+                scaling_up, Loss(step, lost, is_done, restarts), PROVISIONING_RECONCILERS, for_s=20
+            )
+            counts = (len(end["machines"]), len(end["instances"]))
+            assert counts == (2, 2), f"step {step} lost {sorted(lost)} of {size}"
 
 
-def test_the_ends_are_the_right_ones() -> None:
-    gone, _ = run(terminating)
-    assert (gone["nodes"], gone["machines"], gone["pods"]) == ([], [], ["agent-1"])
+def test_final_states_without_failures() -> None:
+    terminated, _ = run(terminating)
+    assert (terminated["nodes"], terminated["machines"], terminated["pods"]) == (
+        [],
+        [],
+        ["agent-1"],
+    )
 
-    left, _ = run(emptying)
-    assert [one[:3] for one in left["nodes"]] == [("a", False, "")]
-    assert left["commands"] == [(("a", "b"), "Succeeded", ("a",))]
+    emptied, _ = run(emptying)
+    assert [entry[:3] for entry in emptied["nodes"]] == [("a", False, "")]
+    assert emptied["commands"] == [(("a", "b"), "Succeeded", ("a",))]
 
     for make in (replacing, expiring, drifting):
         replaced, _ = run(make)
-        assert [one[:3] for one in replaced["nodes"]] == [("new", False, "")]
+        assert [entry[:3] for entry in replaced["nodes"]] == [("new", False, "")]
         assert (len(replaced["machines"]), replaced["pods"]) == (1, ["web-2"])
         assert replaced["commands"] == [(("a",), "Succeeded", ())]
 
-    bought, _ = run(buying, those=BUYING_ROWS)
-    assert (len(bought["machines"]), len(bought["instances"])) == (2, 2)
+    scaled, _ = run(scaling_up, base=PROVISIONING_RECONCILERS)
+    assert (len(scaled["machines"]), len(scaled["instances"])) == (2, 2)
 
-    up, _ = run(launching)
-    assert len(up["instances"]) == 1
-    assert ("MachineInitialized", "True") in up["machines"][0][2]
+    launched, _ = run(launching)
+    assert len(launched["instances"]) == 1
+    assert ("MachineInitialized", "True") in launched["machines"][0][2]

@@ -1,4 +1,4 @@
-"""As much at once as the largest cluster can have: no step does too much, all are dealt with."""
+"""At the largest cluster size, every step is bounded and all objects are handled."""
 
 from __future__ import annotations
 
@@ -6,124 +6,134 @@ import pytest
 
 from tests import builders
 from tests.builders import condition, disruption, instance, machine, node, pod, provisioner
-from tests.lifecycle.driver import Row, World
-from tests.lifecycle.rows import DEPROVISIONING, GARBAGE, TERMINATION
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
+from tests.lifecycle.rows import DISRUPTION, GARBAGE_COLLECTION, TERMINATION
 from unmoor.lifecycle import deprovisioning
 from unmoor.lifecycle.effects import Delete, Evict, Observe, Publish, Terminate
-from unmoor.lifecycle.step import EFFECTS_MAX
+from unmoor.lifecycle.step import MAX_EFFECTS
 from unmoor.model import names
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import NODES
-from unmoor.model.machine import LIVING_CONDITIONS, MACHINE_EMPTY, MACHINE_LAUNCHED
+from unmoor.model.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY, MACHINE_LAUNCHED
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.settings import Settings
 
 MANY = 5_001
-STEPS_MAX = 40
+MAX_STEPS = 40
 LAUNCHED = (condition(MACHINE_LAUNCHED),)
 
 
-def steps(world: World, row: Row, key: str = "all") -> int:
-    """Step one key as the loop would, until nothing is left to do; return how often."""
-    for number in range(STEPS_MAX):
-        step = world.step(row, key)
-        assert len(step.effects) <= EFFECTS_MAX
-        if not world.acted and step.wake_at != world.moment.mono:
+def reconcile_until_idle(env: FakeEnvironment, reconciler: FakeReconciler, key: str = "all") -> int:
+    """Reconcile one key until nothing is left to do; return the number of steps."""
+    for number in range(MAX_STEPS):
+        step = env.step(reconciler, key)
+        assert len(step.effects) <= MAX_EFFECTS
+        if not env.acted and step.wake_at != env.moment.mono:
             return number
-    raise AssertionError(f"still at it after {STEPS_MAX} steps")
+    raise AssertionError(f"still at it after {MAX_STEPS} steps")
 
 
-def marked() -> list[Node]:
+def marked_nodes() -> list[Node]:
     return [node(f"n-{number:04}", disruption="gone") for number in range(MANY)]
 
 
-def test_machines_without_an_instance_go_in_several_steps() -> None:
-    world = World(*(machine(f"m-{number:04}", conditions=LAUNCHED) for number in range(MANY)))
-    steps(world, GARBAGE)
+def test_machines_without_instance_are_deleted_in_batches() -> None:
+    env = FakeEnvironment(
+        *(machine(f"m-{number:04}", conditions=LAUNCHED) for number in range(MANY))
+    )
+    reconcile_until_idle(env, GARBAGE_COLLECTION)
 
-    deleted = {effect.ref.name for effect in world.done(Delete)}
-    assert len(world.done(Delete)) == len(deleted) == MANY
-    assert [one.asked for one in world.done(Observe)].count(Asked.INSTANCES) == 1
-
-
-def test_and_so_do_instances_without_a_machine() -> None:
-    found = [instance(f"i-{number:04}", token=f"gone-{number}") for number in range(MANY)]
-    world = World(provisioner(), instances=found)
-    steps(world, GARBAGE)
-
-    ended = [effect.provider_id for effect in world.done(Terminate)]
-    assert len(ended) == len(set(ended)) == MANY
+    deleted = {effect.ref.name for effect in env.effects_by_type(Delete)}
+    assert len(env.effects_by_type(Delete)) == len(deleted) == MANY
+    assert [effect.kind for effect in env.effects_by_type(Observe)].count(QueryKind.INSTANCES) == 1
 
 
-def test_machines_that_nobody_can_delete_do_not_keep_instances_alive() -> None:
-    found = [instance(f"i-{number:04}", token=f"gone-{number}") for number in range(MANY)]
+def test_instances_without_machine_are_terminated_in_batches() -> None:
+    instances = [instance(f"i-{number:04}", token=f"gone-{number}") for number in range(MANY)]
+    env = FakeEnvironment(provisioner(), instances=instances)
+    reconcile_until_idle(env, GARBAGE_COLLECTION)
+
+    terminated = [effect.provider_id for effect in env.effects_by_type(Terminate)]
+    assert len(terminated) == len(set(terminated)) == MANY
+
+
+def test_undeletable_machines_do_not_block_instance_gc() -> None:
+    instances = [instance(f"i-{number:04}", token=f"gone-{number}") for number in range(MANY)]
     stuck = [machine(f"m-{number:04}", conditions=LAUNCHED) for number in range(MANY)]
-    world = World(provisioner(), *stuck, instances=found)
-    world.fails = lambda effect: isinstance(effect, Delete)
-    for _ in range(STEPS_MAX // 2):
-        world.step(GARBAGE, "all")
+    env = FakeEnvironment(provisioner(), *stuck, instances=instances)
+    env.fails = lambda effect: isinstance(effect, Delete)
+    for _ in range(MAX_STEPS // 2):
+        env.step(GARBAGE_COLLECTION, "all")
 
-    assert len({effect.provider_id for effect in world.done(Terminate)}) == MANY
+    assert len({effect.provider_id for effect in env.effects_by_type(Terminate)}) == MANY
 
 
 @pytest.mark.parametrize(
-    "known", [(), (disruption("gone", phase=DisruptionPhase.CANCELLED),)], ids=["asked", "known"]
+    "commands", [(), (disruption("gone", phase=DisruptionPhase.CANCELLED),)], ids=["asked", "known"]
 )
-def test_marks_without_a_command_are_taken_back_in_several_steps(
-    known: tuple[Disruption, ...],
+def test_orphaned_disruption_annotations_are_removed_in_batches(
+    commands: tuple[Disruption, ...],
 ) -> None:
-    world = World(*marked(), *known)
-    steps(world, DEPROVISIONING)
+    env = FakeEnvironment(*marked_nodes(), *commands)
+    reconcile_until_idle(env, DISRUPTION)
 
-    assert {one.disruption for one in world.view.all(NODES).values()} == {""}
+    assert {stored.disruption for stored in env.view.all(NODES).values()} == {""}
 
 
 @pytest.mark.slow
-def test_a_person_may_name_every_node_in_one_command() -> None:
-    every = [f"n-{number:04}" for number in range(MANY)]
-    empty = (*(condition(kind) for kind in LIVING_CONDITIONS), condition(MACHINE_EMPTY))
-    theirs = disruption("all", nodes=tuple(every))
-    world = World(provisioner(ttl_after_empty_s=30), theirs, *(node(name) for name in every))
-    for name in every:
-        world.put(machine(f"m-{name}", node_name=name, conditions=empty))
-    steps(world, DEPROVISIONING)
-    world.wait(world.view.settings.cadence.cordon_quiet_s)
-    steps(world, DEPROVISIONING)
+def test_handwritten_command_may_include_every_node() -> None:
+    node_names = [f"n-{number:04}" for number in range(MANY)]
+    empty = (*(condition(kind) for kind in LIFECYCLE_CONDITIONS), condition(MACHINE_EMPTY))
+    handwritten = disruption("all", nodes=tuple(node_names))
+    env = FakeEnvironment(
+        provisioner(ttl_after_empty_s=30), handwritten, *(node(name) for name in node_names)
+    )
+    for name in node_names:
+        env.put(machine(f"m-{name}", node_name=name, conditions=empty))
+    reconcile_until_idle(env, DISRUPTION)
+    env.wait(env.view.settings.cadence.cordon_quiet_s)
+    reconcile_until_idle(env, DISRUPTION)
 
-    assert all(one.is_deleting for one in world.view.all(NODES).values())
+    assert all(stored.is_deleting for stored in env.view.all(NODES).values())
 
 
 @pytest.mark.parametrize("deadline_s", [None, 20.0])
 @pytest.mark.slow
-def test_a_node_may_have_as_many_pods_as_a_cluster_has_nodes(deadline_s: float | None) -> None:
-    """A node that stands for another cluster has. ``deadline_s``: all at once past their time."""
-    crowd = [pod(f"p-{number:04}", grace_s=60) for number in range(MANY)]
+def test_drain_handles_5001_pods_on_one_node(deadline_s: float | None) -> None:
+    """As on a virtual node. With ``deadline_s``, all pods reach the deadline at once."""
+    pods = [pod(f"p-{number:04}", grace_s=60) for number in range(MANY)]
     settings = Settings(drain_deadline_s=deadline_s)
-    going = node(deleted_at=builders.NOW, is_cordoned=True)
-    world = World(going, machine(finalizers=()), *crowd, instances=[instance()], settings=settings)
-    for _ in range(STEPS_MAX):
-        step = world.step(TERMINATION, "a")
-        assert len(step.effects) <= EFFECTS_MAX
-        world.wait(1.0)
+    deleting = node(deleted_at=builders.NOW, is_cordoned=True)
+    env = FakeEnvironment(
+        deleting, machine(finalizers=()), *pods, instances=[instance()], settings=settings
+    )
+    for _ in range(MAX_STEPS):
+        step = env.step(TERMINATION, "a")
+        assert len(step.effects) <= MAX_EFFECTS
+        env.wait(1.0)
 
-    assert {effect.ref.name for effect in world.done(Evict)} == {one.name for one in crowd}
-    cut = {effect.ref.name for effect in world.done(Delete) if effect.ref.kind == "Pod"}
-    assert len(cut) == (0 if deadline_s is None else MANY)
+    assert {effect.ref.name for effect in env.effects_by_type(Evict)} == {
+        item.name for item in pods
+    }
+    deleted = {
+        effect.ref.name for effect in env.effects_by_type(Delete) if effect.ref.kind == "Pod"
+    }
+    assert len(deleted) == (0 if deadline_s is None else MANY)
 
 
-def test_of_many_nodes_each_gets_its_event_sooner_or_later() -> None:
-    every = [f"n-{number:04}" for number in range(350)]
-    empty = (*(condition(kind) for kind in LIVING_CONDITIONS), condition(MACHINE_EMPTY))
-    world = World(provisioner(ttl_after_empty_s=30))
-    for name in every:
-        world.put(node(name, annotations={names.DO_NOT_DISRUPT: "true"}))
-        world.put(machine(f"m-{name}", node_name=name, conditions=empty))
+def test_every_blocked_node_eventually_gets_an_event() -> None:
+    node_names = [f"n-{number:04}" for number in range(350)]
+    empty = (*(condition(kind) for kind in LIFECYCLE_CONDITIONS), condition(MACHINE_EMPTY))
+    env = FakeEnvironment(provisioner(ttl_after_empty_s=30))
+    for name in node_names:
+        env.put(node(name, annotations={names.DO_NOT_DISRUPT: "true"}))
+        env.put(machine(f"m-{name}", node_name=name, conditions=empty))
     for _ in range(4):
-        assert len(world.step(DEPROVISIONING, "all").effects) <= 2 * deprovisioning.TOLD_MAX
-    told = [event.regarding.name for event in world.events("DeprovisioningBlocked")]
-    first = world.step(DEPROVISIONING, "all").effects[0]
+        assert len(env.step(DISRUPTION, "all").effects) <= 2 * deprovisioning.MAX_EVENTS_PER_PASS
+    subjects = [event.regarding.name for event in env.events("DeprovisioningBlocked")]
+    first = env.step(DISRUPTION, "all").effects[0]
 
-    assert sorted(told) == sorted([*every, *(f"m-{name}" for name in every)])
+    assert sorted(subjects) == sorted([*node_names, *(f"m-{name}" for name in node_names)])
     assert isinstance(first, Publish)
-    assert first.regarding.name == every[0]
+    assert first.regarding.name == node_names[0]

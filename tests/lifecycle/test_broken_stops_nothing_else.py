@@ -1,4 +1,4 @@
-"""One broken Provisioner, node template or list of types stops nothing else. (bad input)"""
+"""One invalid Provisioner, node template or instance type list blocks nothing else."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.builders import at, changed, condition, instance
-from tests.lifecycle.driver import World
+from tests.builders import at, condition, instance, replace_fields
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.pending import provisioner
-from tests.lifecycle.replacing import command, deleted_nodes, replacement
-from tests.lifecycle.rows import CONDITIONS, DEPROVISIONING, MACHINE, NODE_TEMPLATE, TERMINATION
-from tests.lifecycle.test_node_template import FOUND, template
+from tests.lifecycle.replacing import deleted_nodes, last_command, replacement
+from tests.lifecycle.rows import CONDITIONS, DISRUPTION, MACHINE, NODE_TEMPLATE, TERMINATION
+from tests.lifecycle.test_node_template import SELECTION, template
 from tests.policy.underused import TYPES, node, pod
 from unmoor.model import names
 from unmoor.model.base import Object
@@ -24,24 +24,24 @@ from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.policy import made_from
 from unmoor.policy.verdict import Method
 
-ROWS = (NODE_TEMPLATE, CONDITIONS, DEPROVISIONING, TERMINATION, MACHINE)
+RECONCILERS = (NODE_TEMPLATE, CONDITIONS, DISRUPTION, TERMINATION, MACHINE)
 KINDS = {Method.EXPIRATION: MACHINE_EXPIRED, Method.DRIFT: MACHINE_DRIFTED}
 TTL = {"ttlSecondsUntilExpired": 60}
 ANY_TYPE = [
     {"key": key, "operator": "NotIn", "values": ["0"]}
     for key in (names.INSTANCE_CATEGORY, names.INSTANCE_GENERATION)
 ]
-"""In the place of the defaults of a node template."""
+"""Overrides the default requirements of a node template."""
 NO_TYPE = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["none"]}]
 
 
 def bad_template() -> AWSNodeTemplate:
-    one = template(subnetSelector={})
-    return changed(one, metadata__name="bad", metadata__uid="uid-bad")
+    invalid = template(subnetSelector={})
+    return replace_fields(invalid, metadata__name="bad", metadata__uid="uid-bad")
 
 
 BROKEN: dict[str, tuple[Object, ...]] = {
@@ -56,84 +56,95 @@ BROKEN: dict[str, tuple[Object, ...]] = {
 }
 
 
-def owner(**spec: Any) -> Provisioner:
-    """The provisioner that is in order, with its hash."""
-    one = provisioner("c", **{"providerRef": {"name": "default"}, "requirements": ANY_TYPE} | spec)
-    return changed(one, metadata__annotations={names.PROVISIONER_HASH: hash_of(one)})
+def valid_provisioner(**spec: Any) -> Provisioner:
+    valid = provisioner(
+        "c", **{"providerRef": {"name": "default"}, "requirements": ANY_TYPE} | spec
+    )
+    return replace_fields(
+        valid, metadata__annotations={names.PROVISIONER_HASH: provisioner_hash(valid)}
+    )
 
 
-def due(by: Method, name: str, since_s: float) -> tuple[Any, Any]:
-    """A node of the provisioner of its name, with a pod, that has been due for so long."""
+def eligible_node(method: Method, name: str, since_s: float) -> tuple[Any, Any]:
+    """A node of the provisioner of the same name, eligible since ``since_s``."""
     machine: Any
-    found, machine = node(name, provisioner=name)
-    said = changed(condition(KINDS[by], since=at(since_s)), reason="AMIDrift", message="a -> b")
-    return found, changed(machine, status__conditions=(*machine.status.conditions, said))
+    new_node, machine = node(name, provisioner=name)
+    eligible = replace_fields(
+        condition(KINDS[method], since=at(since_s)), reason="AMIDrift", message="a -> b"
+    )
+    return new_node, replace_fields(
+        machine, status__conditions=(*machine.status.conditions, eligible)
+    )
 
 
-def pinned(name: str, on: str) -> Pod:
+def pinned_pod(name: str, on: str) -> Pod:
     """A pod for which only a new machine of its provisioner has room."""
     return pod(name, on, "20", spec={"nodeSelector": {names.PROVISIONER_NAME: on}})
 
 
-def world_of(by: Method, broken: tuple[Object, ...]) -> World:
-    """Node ``a`` of what is broken is due first; ``c`` of what is in order becomes due."""
-    ttl = TTL if by is Method.EXPIRATION else {}
-    found, machine = node("c", provisioner="c")
-    stamps = made_from.stamps(View.of(template()), owner(labels={"made": "before"}))
-    marks = {**machine.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **stamps}
-    of_c = (found, changed(machine, metadata__annotations=marks))
-    now = owner(**ttl, **({"labels": {"made": "before"}} if ttl else {}))
+def make_env(method: Method, broken: tuple[Object, ...]) -> FakeEnvironment:
+    """Node ``a`` of the broken provisioner is eligible first, then ``c`` of the valid one."""
+    ttl = TTL if method is Method.EXPIRATION else {}
+    node_c, machine = node("c", provisioner="c")
+    hashes = made_from.build_hash_annotations(
+        View.from_objects(template()), valid_provisioner(labels={"made": "before"})
+    )
+    annotations = {**machine.metadata.annotations, names.LAUNCH_ATTEMPT: "1", **hashes}
+    objects_c = (node_c, replace_fields(machine, metadata__annotations=annotations))
+    current = valid_provisioner(**ttl, **({"labels": {"made": "before"}} if ttl else {}))
     objects = (
         template(),
-        now,
-        *of_c,
-        pinned("api-1", "c"),
-        *due(by, "a", -600),
-        pinned("web-1", "a"),
+        current,
+        *objects_c,
+        pinned_pod("api-1", "c"),
+        *eligible_node(method, "a", -600),
+        pinned_pod("web-1", "a"),
     )
-    world = World(*objects, *broken, instances=[instance("a"), instance("c")])
-    here = (Subnet(id="subnet-a", zone="test-zone-1"),)
-    world.types, world.selection = TYPES, msgspec.structs.replace(FOUND, subnets=here)
-    return world
+    env = FakeEnvironment(*objects, *broken, instances=[instance("a"), instance("c")])
+    subnets = (Subnet(id="subnet-a", zone="test-zone-1"),)
+    env.types, env.selection = TYPES, msgspec.structs.replace(SELECTION, subnets=subnets)
+    return env
 
 
-@pytest.mark.parametrize("by", KINDS)
-@pytest.mark.parametrize("what", BROKEN)
-def test_nodes_of_others_are_replaced_all_the_same(what: str, by: Method) -> None:
-    world = world_of(by, BROKEN[what])
-    world.run(*ROWS, for_s=30)
+@pytest.mark.parametrize("method", KINDS)
+@pytest.mark.parametrize("case", BROKEN)
+def test_nodes_of_other_provisioners_are_still_replaced(case: str, method: Method) -> None:
+    env = make_env(method, BROKEN[case])
+    env.run(*RECONCILERS, for_s=30)
 
-    made = command(world)
-    assert (made.spec.method, [one.name for one in made.spec.nodes]) == (by, ["c"])
-    assert made.phase is DisruptionPhase.LAUNCHING
-    assert replacement(world) is not None
-    assert world.view.node("a") is not None
-
-
-@pytest.mark.parametrize("by", KINDS)
-@pytest.mark.parametrize("what", BROKEN)
-def test_empty_nodes_of_others_go_all_the_same(what: str, by: Method) -> None:
-    world = world_of(by, BROKEN[what])
-    world.drop(world.view.get(PODS, "api-1", "shop"))
-    world.run(*ROWS, for_s=30)
-
-    assert deleted_nodes(world) == ["c"]
+    created = last_command(env)
+    assert (created.spec.method, [candidate.name for candidate in created.spec.nodes]) == (
+        method,
+        ["c"],
+    )
+    assert created.phase is DisruptionPhase.LAUNCHING
+    assert replacement(env) is not None
+    assert env.view.node("a") is not None
 
 
-def test_the_one_that_is_broken_says_so() -> None:
-    world = world_of(Method.EXPIRATION, BROKEN["a provisioner that is not valid"])
-    world.run(*ROWS, for_s=30)
+@pytest.mark.parametrize("method", KINDS)
+@pytest.mark.parametrize("case", BROKEN)
+def test_empty_nodes_of_other_provisioners_are_still_deleted(case: str, method: Method) -> None:
+    env = make_env(method, BROKEN[case])
+    env.drop(env.view.get(PODS, "api-1", "shop"))
+    env.run(*RECONCILERS, for_s=30)
 
-    [said] = {one.message for one in world.events() if one.regarding.name == "m-a"}
-    assert said.startswith("expiration is blocked: its provisioner is not valid")
+    assert deleted_nodes(env) == ["c"]
 
 
-@pytest.mark.parametrize("by", KINDS)
-def test_without_any_list_of_types_nodes_without_pods_go(by: Method) -> None:
-    """The cloud does not say what it sells, so that nobody knows what could be made."""
-    world = world_of(by, ())
-    world.drop(world.view.get(PODS, "api-1", "shop"))
-    world.types_problem = Problem(ProblemKind.FAILED, "no list today")
-    world.run(*ROWS, for_s=30)
+def test_invalid_provisioner_is_reported() -> None:
+    env = make_env(Method.EXPIRATION, BROKEN["a provisioner that is not valid"])
+    env.run(*RECONCILERS, for_s=30)
 
-    assert deleted_nodes(world) == ["c"]
+    [message] = {event.message for event in env.events() if event.regarding.name == "m-a"}
+    assert message.startswith("expiration is blocked: its provisioner is not valid")
+
+
+@pytest.mark.parametrize("method", KINDS)
+def test_empty_nodes_are_deleted_without_instance_types(method: Method) -> None:
+    env = make_env(method, ())
+    env.drop(env.view.get(PODS, "api-1", "shop"))
+    env.types_problem = Problem(ProblemKind.FAILED, "no list today")
+    env.run(*RECONCILERS, for_s=30)
+
+    assert deleted_nodes(env) == ["c"]

@@ -1,4 +1,4 @@
-"""A node is drained whoever ends it, and whether or not it was claimed before."""
+"""A node is drained before its instance terminates, whether or not it was registered."""
 
 from __future__ import annotations
 
@@ -7,102 +7,102 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import budget, instance, machine, node, pod, provisioner
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import GARBAGE, MACHINE, TERMINATION
-from tests.lifecycle.worlds import ended, the_node
+from tests.builders import instance, machine, node, pdb, pod, provisioner
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import GARBAGE_COLLECTION, MACHINE, TERMINATION
+from tests.lifecycle.worlds import get_node, terminated_ids
 from unmoor.lifecycle.effects import AnyEffect, Delete, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.machine import Machine
-from unmoor.model.observation import Asked, Problem
+from unmoor.model.observation import Problem, QueryKind
 from unmoor.model.taint import Taint
 
 FINALIZER = names.TERMINATION_FINALIZER
 STARTUP = Taint(key="example.org/agent", effect="NoExecute")
 
 
-def test_a_node_that_registers_once_more_is_claimed_once_more() -> None:
-    world = World(machine(startup_taints=(STARTUP,)), node(), instances=[instance()])
-    world.settle(MACHINE)
-    world.drop(the_node(world))
-    world.put(builders.changed(node(is_joined=False), metadata__uid="uid-successor"))
-    world.settle(MACHINE)
+def test_recreated_node_is_registered_again() -> None:
+    env = FakeEnvironment(machine(startup_taints=(STARTUP,)), node(), instances=[instance()])
+    env.settle(MACHINE)
+    env.drop(get_node(env))
+    env.put(builders.replace_fields(node(is_joined=False), metadata__uid="uid-successor"))
+    env.settle(MACHINE)
 
-    assert the_node(world).metadata.finalizers == (FINALIZER,)
-    assert [one.name for one in the_node(world).metadata.owner_references] == ["m-a"]
-    assert the_node(world).spec.taints == (STARTUP,)
-    assert not the_node(world).is_initialized
+    assert get_node(env).metadata.finalizers == (FINALIZER,)
+    assert [ref.name for ref in get_node(env).metadata.owner_references] == ["m-a"]
+    assert get_node(env).spec.taints == (STARTUP,)
+    assert not get_node(env).is_initialized
 
-    world.change(the_node(world), spec__taints=())
-    world.settle(MACHINE)
-    assert the_node(world).is_initialized
-    assert the_node(world).spec.taints == ()
+    env.change(get_node(env), spec__taints=())
+    env.settle(MACHINE)
+    assert get_node(env).is_initialized
+    assert get_node(env).spec.taints == ()
 
 
 @pytest.mark.parametrize(
-    "unwritten",
+    "machine_fields",
     [{}, {"provider_id": "", "conditions": (), "annotations": {names.LINKED: "sim:///a"}}],
     ids=["launched", "linked"],
 )
-def test_a_node_that_was_not_claimed_yet_is_drained_all_the_same(
-    unwritten: dict[str, Any],
+def test_unregistered_node_is_still_drained(
+    machine_fields: dict[str, Any],
 ) -> None:
-    world = World(
-        machine(deleted_at=builders.NOW, **unwritten),
+    env = FakeEnvironment(
+        machine(deleted_at=builders.NOW, **machine_fields),
         node(is_joined=False),
         pod(),
-        budget(),
+        pdb(),
         instances=[instance()],
     )
-    world.run(MACHINE, TERMINATION, for_s=30)
-    assert world.names("Pod") == ["web-1"]
-    assert ended(world) == []
-    assert the_node(world).is_deleting
+    env.run(MACHINE, TERMINATION, for_s=30)
+    assert env.names("Pod") == ["web-1"]
+    assert terminated_ids(env) == []
+    assert get_node(env).is_deleting
 
-    world.drop(world.view._objects["PodDisruptionBudget"]["shop", "web"])
-    world.run(MACHINE, TERMINATION, for_s=60)
-    assert world.names("Node") == world.names("Machine") == []
-    assert set(ended(world)) == {"sim:///a"}
+    env.drop(env.view._objects["PodDisruptionBudget"]["shop", "web"])
+    env.run(MACHINE, TERMINATION, for_s=60)
+    assert env.names("Node") == env.names("Machine") == []
+    assert set(terminated_ids(env)) == {"sim:///a"}
 
 
-def test_a_node_of_a_lost_instance_is_drained_whatever_became_of_its_finalizer() -> None:
-    world = World(
-        node(finalizers=()), pod(), budget(), provisioner(), instances=[instance(token="x-1")]
+def test_node_of_orphaned_instance_is_drained_without_finalizer() -> None:
+    env = FakeEnvironment(
+        node(finalizers=()), pod(), pdb(), provisioner(), instances=[instance(token="x-1")]
     )
-    world.run(GARBAGE, TERMINATION, for_s=60)
+    env.run(GARBAGE_COLLECTION, TERMINATION, for_s=60)
 
-    assert world.names("Pod") == ["web-1"]
-    assert ended(world) == []
-    assert the_node(world).is_deleting
-
-
-class Late(World):
-    """The watch of machines is behind: what it has not told is known to the server alone."""
-
-    untold: Machine | None = None
-
-    def act(self, effect: AnyEffect) -> Problem | None:
-        is_asked = isinstance(effect, Observe) and effect.asked is Asked.OBJECT
-        if is_asked and self.untold is not None:
-            self.put(self.untold)
-        return super().act(effect)
+    assert env.names("Pod") == ["web-1"]
+    assert terminated_ids(env) == []
+    assert get_node(env).is_deleting
 
 
-def test_a_machine_that_we_have_not_heard_of_yet_keeps_its_instance() -> None:
-    world = Late(node(), pod(), provisioner(), instances=[instance()])
-    world.untold = machine()
-    world.run(GARBAGE, for_s=60)
+class LaggingWatchEnvironment(FakeEnvironment):
+    """The Machine watch lags, so only a live read finds ``unwatched_machine``."""
 
-    assert world.done(Terminate) == world.done(Delete) == []
-    assert world.names("Machine") == ["m-a"]
+    unwatched_machine: Machine | None = None
+
+    def apply(self, effect: AnyEffect) -> Problem | None:
+        is_live_read = isinstance(effect, Observe) and effect.kind is QueryKind.OBJECT
+        if is_live_read and self.unwatched_machine is not None:
+            self.put(self.unwatched_machine)
+        return super().apply(effect)
 
 
-def test_while_the_server_does_not_say_whether_there_is_a_machine_nothing_goes() -> None:
-    world = World(provisioner(), instances=[instance()])
-    world.fails = lambda effect: isinstance(effect, Observe) and effect.asked is Asked.OBJECT
-    world.run(GARBAGE, for_s=60)
-    assert world.done(Terminate) == []
+def test_machine_missed_by_watch_keeps_its_instance() -> None:
+    env = LaggingWatchEnvironment(node(), pod(), provisioner(), instances=[instance()])
+    env.unwatched_machine = machine()
+    env.run(GARBAGE_COLLECTION, for_s=60)
 
-    world.fails = lambda _: False
-    world.run(GARBAGE, for_s=60)
-    assert ended(world) == ["sim:///a"]
+    assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
+    assert env.names("Machine") == ["m-a"]
+
+
+def test_failed_machine_read_blocks_instance_gc() -> None:
+    env = FakeEnvironment(provisioner(), instances=[instance()])
+    env.fails = lambda effect: isinstance(effect, Observe) and effect.kind is QueryKind.OBJECT
+    env.run(GARBAGE_COLLECTION, for_s=60)
+    assert env.effects_by_type(Terminate) == []
+
+    env.fails = lambda _: False
+    env.run(GARBAGE_COLLECTION, for_s=60)
+    assert terminated_ids(env) == ["sim:///a"]

@@ -1,6 +1,4 @@
-"""A wall clock that is not the server's, or jumps: nobody's grace ends sooner by it, and no wait of
-a command.
-"""
+"""Wall clock skew and jumps shorten no grace period and no wait of a command."""
 
 from __future__ import annotations
 
@@ -8,15 +6,15 @@ from typing import Any
 
 import pytest
 
-from tests.builders import at, budget, pod
+from tests.builders import at, pdb, pod
 from tests.lifecycle import replacing
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING, TERMINATION
-from tests.lifecycle.test_drain import attached, claimed
-from tests.lifecycle.test_late_looks import told_to_go
-from tests.lifecycle.test_moved_pods import moving
-from tests.lifecycle.test_termination import reasons
-from tests.lifecycle.worlds import deleted
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION, TERMINATION
+from tests.lifecycle.test_drain import volume_attachment, volume_claim
+from tests.lifecycle.test_late_looks import deleted_pods
+from tests.lifecycle.test_moved_pods import recovering_env
+from tests.lifecycle.test_termination import verdict_reasons
+from tests.lifecycle.worlds import deleted_node_env
 from unmoor.lifecycle.effects import Delete, Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
@@ -27,151 +25,155 @@ from unmoor.policy.verdict import Reason
 HOUR_S = 3600.0
 
 
-def skewed(skew_s: float, *others: Any, settings: Settings = Settings(), **fields: Any) -> World:
-    world = deleted(*others, settings=settings, **fields)
-    world.skew_s = skew_s
-    return world
+def skewed_env(
+    skew_s: float, *others: Any, settings: Settings = Settings(), **fields: Any
+) -> FakeEnvironment:
+    env = deleted_node_env(*others, settings=settings, **fields)
+    env.skew_s = skew_s
+    return env
 
 
 @pytest.mark.parametrize("skew_s", [61, HOUR_S])
-def test_a_pod_has_its_grace_although_our_clock_says_that_it_is_over(skew_s: float) -> None:
-    world = skewed(skew_s, pod(grace_s=120))
-    world.run(TERMINATION, for_s=119)
-    assert world.names("Pod") == ["web-1"]
-    assert Reason.STUCK_POD not in reasons(world)
-    assert world.done(Terminate) == []
+def test_clock_ahead_does_not_shorten_grace_period(skew_s: float) -> None:
+    env = skewed_env(skew_s, pod(grace_s=120))
+    env.run(TERMINATION, for_s=119)
+    assert env.names("Pod") == ["web-1"]
+    assert Reason.STUCK_POD not in verdict_reasons(env)
+    assert env.effects_by_type(Terminate) == []
 
-    world.run(TERMINATION, for_s=2)
-    assert world.names("Pod") == world.names("Node") == []
-
-
-def test_a_stuck_pod_is_given_up_when_its_time_was_seen_to_go_by() -> None:
-    world = skewed(HOUR_S, pod(grace_s=30))
-    world.stuck_pods.add("web-1")
-    world.run(TERMINATION, for_s=90)
-    assert world.done(Terminate) == []
-
-    world.run(TERMINATION, for_s=2)
-    assert len(world.done(Terminate)) == 1
+    env.run(TERMINATION, for_s=2)
+    assert env.names("Pod") == env.names("Node") == []
 
 
-def test_whoever_has_forgotten_since_when_waits_anew() -> None:
-    world = skewed(HOUR_S, pod(grace_s=30))
-    world.stuck_pods.add("web-1")
-    world.run(TERMINATION, for_s=60)
-    world.restart()
-    world.run(TERMINATION, for_s=89)
-    assert world.done(Terminate) == []
+def test_stuck_pod_timeout_uses_monotonic_clock() -> None:
+    env = skewed_env(HOUR_S, pod(grace_s=30))
+    env.stuck_pods.add("web-1")
+    env.run(TERMINATION, for_s=90)
+    assert env.effects_by_type(Terminate) == []
 
-    world.run(TERMINATION, for_s=3)
-    assert len(world.done(Terminate)) == 1
+    env.run(TERMINATION, for_s=2)
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
-def test_a_clock_that_is_behind_costs_as_much_time() -> None:
-    world = skewed(-200, pod(grace_s=30))
-    world.stuck_pods.add("web-1")
-    world.run(TERMINATION, for_s=289)
-    assert world.done(Terminate) == []
+def test_restart_resets_stuck_pod_timeout() -> None:
+    env = skewed_env(HOUR_S, pod(grace_s=30))
+    env.stuck_pods.add("web-1")
+    env.run(TERMINATION, for_s=60)
+    env.restart()
+    env.run(TERMINATION, for_s=89)
+    assert env.effects_by_type(Terminate) == []
 
-    world.run(TERMINATION, for_s=3)
-    assert len(world.done(Terminate)) == 1
-
-
-def test_a_clock_that_jumps_meanwhile_changes_nothing() -> None:
-    world = skewed(0, pod(grace_s=120))
-    world.run(TERMINATION, for_s=10)
-    world.skew_s = HOUR_S
-    world.run(TERMINATION, for_s=109)
-    assert world.done(Terminate) == []
-
-    world.run(TERMINATION, for_s=3)
-    assert len(world.done(Terminate)) == 1
+    env.run(TERMINATION, for_s=3)
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
-# --------------------------------------------------------------------------------------- deadlines
+def test_clock_behind_delays_stuck_pod_timeout() -> None:
+    env = skewed_env(-200, pod(grace_s=30))
+    env.stuck_pods.add("web-1")
+    env.run(TERMINATION, for_s=289)
+    assert env.effects_by_type(Terminate) == []
+
+    env.run(TERMINATION, for_s=3)
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
-def test_a_deadline_is_not_over_at_once() -> None:
-    """It would send pods away past their budgets."""
-    world = skewed(2 * HOUR_S, pod(), budget(), settings=Settings(drain_deadline_s=HOUR_S))
-    world.run(TERMINATION, for_s=299)
-    assert told_to_go(world) == []
+def test_clock_jump_does_not_affect_drain() -> None:
+    env = skewed_env(0, pod(grace_s=120))
+    env.run(TERMINATION, for_s=10)
+    env.skew_s = HOUR_S
+    env.run(TERMINATION, for_s=109)
+    assert env.effects_by_type(Terminate) == []
 
-    world.run(TERMINATION, for_s=3)
-    assert told_to_go(world) == ["web-1"]
+    env.run(TERMINATION, for_s=3)
+    assert len(env.effects_by_type(Terminate)) == 1
+
+
+# Deadlines
+
+
+def test_clock_ahead_does_not_expire_deadline_at_once() -> None:
+    """That would delete pods regardless of their PDBs."""
+    env = skewed_env(2 * HOUR_S, pod(), pdb(), settings=Settings(drain_deadline_s=HOUR_S))
+    env.run(TERMINATION, for_s=299)
+    assert deleted_pods(env) == []
+
+    env.run(TERMINATION, for_s=3)
+    assert deleted_pods(env) == ["web-1"]
 
 
 def test_a_short_deadline_keeps_its_length() -> None:
-    world = skewed(2 * HOUR_S, pod(), budget(), annotations={names.DRAIN_DEADLINE: "1m"})
-    world.run(TERMINATION, for_s=59)
-    assert told_to_go(world) == []
+    env = skewed_env(2 * HOUR_S, pod(), pdb(), annotations={names.DRAIN_DEADLINE: "1m"})
+    env.run(TERMINATION, for_s=59)
+    assert deleted_pods(env) == []
 
-    world.run(TERMINATION, for_s=3)
-    assert told_to_go(world) == ["web-1"]
+    env.run(TERMINATION, for_s=3)
+    assert deleted_pods(env) == ["web-1"]
 
 
-def test_nobodys_grace_is_cut_to_what_a_wrong_clock_leaves() -> None:
+def test_clock_ahead_leaves_minimum_grace_period() -> None:
     slow = pod("slow", grace_s=3600, gone_by=at(HOUR_S))
-    world = skewed(2 * HOUR_S, slow, settings=Settings(drain_deadline_s=1800))
-    world.settle(TERMINATION)
+    env = skewed_env(2 * HOUR_S, slow, settings=Settings(drain_deadline_s=1800))
+    env.settle(TERMINATION)
 
-    assert [one.grace_s for one in world.done(Delete) if one.ref.kind == "Pod"] == [300]
-
-
-def test_volumes_are_waited_for_although_a_deadline_seems_to_be_over() -> None:
-    world = skewed(2 * HOUR_S, settings=Settings(drain_deadline_s=HOUR_S))
-    world.put(attached("data"))
-    world.put(claimed("data"))
-    world.run(TERMINATION, for_s=60)
-    assert world.done(Terminate) == []
-
-    world.drop(world.view.get(ATTACHMENTS, "attached-data"))
-    world.run(TERMINATION, for_s=1)
-    assert len(world.done(Terminate)) == 1
+    assert [
+        effect.grace_s for effect in env.effects_by_type(Delete) if effect.ref.kind == "Pod"
+    ] == [300]
 
 
-def test_a_clock_that_is_behind_makes_a_deadline_late() -> None:
-    world = skewed(-60, pod(), budget(), annotations={names.DRAIN_DEADLINE: "1m"})
-    world.run(TERMINATION, for_s=119)
-    assert told_to_go(world) == []
+def test_volumes_are_awaited_when_deadline_only_seems_expired() -> None:
+    env = skewed_env(2 * HOUR_S, settings=Settings(drain_deadline_s=HOUR_S))
+    env.put(volume_attachment("data"))
+    env.put(volume_claim("data"))
+    env.run(TERMINATION, for_s=60)
+    assert env.effects_by_type(Terminate) == []
 
-    world.run(TERMINATION, for_s=3)
-    assert told_to_go(world) == ["web-1"]
+    env.drop(env.view.get(ATTACHMENTS, "attached-data"))
+    env.run(TERMINATION, for_s=1)
+    assert len(env.effects_by_type(Terminate)) == 1
+
+
+def test_clock_behind_delays_deadline() -> None:
+    env = skewed_env(-60, pod(), pdb(), annotations={names.DRAIN_DEADLINE: "1m"})
+    env.run(TERMINATION, for_s=119)
+    assert deleted_pods(env) == []
+
+    env.run(TERMINATION, for_s=3)
+    assert deleted_pods(env) == ["web-1"]
 
 
 JUMPS_S = [-86_400.0, -HOUR_S, 0.0, HOUR_S, 86_400.0]
 
 
 @pytest.mark.parametrize("jump_s", JUMPS_S)
-def test_a_replacement_has_its_time_however_the_clock_jumps(jump_s: float) -> None:
-    world = replacing.launched()
-    replacing.joins(world, is_ready=False)
-    world.run(*replacing.ROWS, for_s=1)
-    world.skew_s = jump_s
-    world.run(*replacing.ROWS, for_s=replacing.LIMIT_S - 30, tick_s=5)
-    assert replacing.first_command(world).phase is DisruptionPhase.LAUNCHING
+def test_clock_jump_does_not_affect_replacement_timeout(jump_s: float) -> None:
+    env = replacing.launching_env()
+    replacing.register_replacement_node(env, is_ready=False)
+    env.run(*replacing.RECONCILERS, for_s=1)
+    env.skew_s = jump_s
+    env.run(*replacing.RECONCILERS, for_s=replacing.REPLACEMENT_TIMEOUT_S - 30, tick_s=5)
+    assert replacing.first_command(env).phase is DisruptionPhase.LAUNCHING
 
-    world.run(*replacing.ROWS, for_s=50, tick_s=5)
-    assert replacing.first_command(world).phase is DisruptionPhase.CANCELLED
+    env.run(*replacing.RECONCILERS, for_s=50, tick_s=5)
+    assert replacing.first_command(env).phase is DisruptionPhase.CANCELLED
 
 
 @pytest.mark.parametrize("jump_s", JUMPS_S)
-def test_moved_pods_are_waited_for_as_long(jump_s: float) -> None:
-    world = moving(2, pod("web-1", on="b", is_ready=False))
-    world.run(DEPROVISIONING, for_s=1)
-    world.skew_s = jump_s
-    world.run(DEPROVISIONING, for_s=590, tick_s=10)
-    assert replacing.command(world).phase is DisruptionPhase.SETTLING
+def test_clock_jump_does_not_affect_recovery_timeout(jump_s: float) -> None:
+    env = recovering_env(2, pod("web-1", on="b", is_ready=False))
+    env.run(DISRUPTION, for_s=1)
+    env.skew_s = jump_s
+    env.run(DISRUPTION, for_s=590, tick_s=10)
+    assert replacing.last_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
 
-    world.run(DEPROVISIONING, for_s=20)
-    assert replacing.command(world).phase is DisruptionPhase.SUCCEEDED
+    env.run(DISRUPTION, for_s=20)
+    assert replacing.last_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_who_is_restarted_while_the_clock_is_behind_waits_no_longer_than_once() -> None:
-    world = replacing.launched()
-    replacing.joins(world, is_ready=False)
-    world.skew_s = -86_400.0
-    world.restart()
-    world.run(*replacing.ROWS, for_s=replacing.LIMIT_S + 30, tick_s=5)
+def test_restart_with_clock_behind_waits_at_most_one_timeout() -> None:
+    env = replacing.launching_env()
+    replacing.register_replacement_node(env, is_ready=False)
+    env.skew_s = -86_400.0
+    env.restart()
+    env.run(*replacing.RECONCILERS, for_s=replacing.REPLACEMENT_TIMEOUT_S + 30, tick_s=5)
 
-    assert replacing.first_command(world).phase is DisruptionPhase.CANCELLED
+    assert replacing.first_command(env).phase is DisruptionPhase.CANCELLED

@@ -9,19 +9,19 @@ from tests.lifecycle.pending import provisioner
 from tests.lifecycle.rows import CONDITIONS, NODE_TEMPLATE
 from tests.lifecycle.test_drifted import (
     AS_LAUNCHED,
+    INITIALIZED,
     LABELS,
-    UP,
-    drift,
-    image,
-    owner,
-    said,
-    world_of,
+    drift_condition,
+    drift_reason,
+    hashed_provisioner,
+    make_env,
+    selection_with_image,
 )
-from tests.lifecycle.test_node_template import FOUND, there
-from tests.lifecycle.worlds import the_machine
+from tests.lifecycle.test_node_template import SELECTION, get_template
+from tests.lifecycle.worlds import get_machine
 from unmoor.model import names
 from unmoor.model.machine import MACHINE_LAUNCHED
-from unmoor.model.moment import later
+from unmoor.model.moment import add_seconds
 from unmoor.model.node_template import AMI, BlockDeviceMapping, SecurityGroup, Subnet
 from unmoor.model.node_template import MetadataOptions as Metadata
 
@@ -29,11 +29,11 @@ GPU_COUNT = f"{names.INSTANCE_LABEL_PREFIX}gpu-count"
 TWO_GROUPS = (SecurityGroup(id="sg-1"), SecurityGroup(id="sg-2"))
 CHANGES = {
     # T398
-    "AMIDrift": replace(FOUND, images=FOUND.images[1:]),
+    "AMIDrift": replace(SELECTION, images=SELECTION.images[1:]),
     # T399
-    "SubnetDrift": replace(FOUND, subnets=(Subnet(id="subnet-b", zone="z1"),)),
+    "SubnetDrift": replace(SELECTION, subnets=(Subnet(id="subnet-b", zone="z1"),)),
     # T403
-    "SecurityGroupDrift": replace(FOUND, security_groups=TWO_GROUPS[1:]),
+    "SecurityGroupDrift": replace(SELECTION, security_groups=TWO_GROUPS[1:]),
 }
 NO_DRIFT = ("", "")
 
@@ -43,66 +43,66 @@ def ami(image_id, *requirements):
     return msgspec.convert({"id": image_id, "requirements": terms}, AMI)
 
 
-def refresh(world, selection):
-    world.selection = selection
-    world.wait(60)
-    return said(world)[0]
+def refresh(env, selection):
+    env.selection = selection
+    env.wait(60)
+    return drift_reason(env)[0]
 
 
-def edit_template(world, **fields):
-    world.change(there(world), spec=replace(there(world).spec, **fields))
-
-
-@pytest.mark.parametrize("reason", CHANGES)
-def test_a_change_counts_when_two_results_in_a_row_show_it(reason):
-    world = world_of()
-    drift(world)
-
-    assert refresh(world, CHANGES[reason]) == ""
-    assert refresh(world, CHANGES[reason]) == reason
-    assert refresh(world, FOUND) == ""
+def edit_template(env, **fields):
+    env.change(get_template(env), spec=replace(get_template(env).spec, **fields))
 
 
 @pytest.mark.parametrize("reason", CHANGES)
-def test_a_list_that_flaps_or_fails_in_between_is_no_drift(reason):
-    world = world_of()
-    drift(world)
+def test_change_needs_two_consecutive_results(reason):
+    env = make_env()
+    drift_condition(env)
 
-    for selection in [CHANGES[reason], FOUND, None, CHANGES[reason], None, FOUND] * 2:
-        assert refresh(world, selection) == ""
-    assert world.counted("machines_drifted") == 0
+    assert refresh(env, CHANGES[reason]) == ""
+    assert refresh(env, CHANGES[reason]) == reason
+    assert refresh(env, SELECTION) == ""
+
+
+@pytest.mark.parametrize("reason", CHANGES)
+def test_flapping_or_failing_list_is_not_drift(reason):
+    env = make_env()
+    drift_condition(env)
+
+    for selection in [CHANGES[reason], SELECTION, None, CHANGES[reason], None, SELECTION] * 2:
+        assert refresh(env, selection) == ""
+    assert env.metric_total("machines_drifted") == 0
 
 
 @pytest.mark.parametrize("reason", CHANGES)
 def test_the_first_result_after_a_restart_needs_confirmation_too(reason):
-    before = world_of()
-    drift(before)
-    world = world_of(selection=CHANGES[reason])
-    world.change(there(world), status=there(before).status)
+    before = make_env()
+    drift_condition(before)
+    env = make_env(selection=CHANGES[reason])
+    env.change(get_template(env), status=get_template(before).status)
 
-    assert said(world) == NO_DRIFT
-    assert there(world).status == there(before).status
-    assert refresh(world, CHANGES[reason]) == reason
+    assert drift_reason(env) == NO_DRIFT
+    assert get_template(env).status == get_template(before).status
+    assert refresh(env, CHANGES[reason]) == reason
 
 
-def test_an_edited_selector_is_drift_at_once():
-    world = world_of()
-    drift(world)
-    world.selection = image("ami-3")
-    edit_template(world, ami_selector={"aws-ids": "ami-3"})
+def test_edited_selector_is_drift_at_once():
+    env = make_env()
+    drift_condition(env)
+    env.selection = selection_with_image("ami-3")
+    edit_template(env, ami_selector={"aws-ids": "ami-3"})
 
-    assert said(world) == ("AMIDrift", "image ami-2 -> ami-3")
+    assert drift_reason(env) == ("AMIDrift", "image ami-2 -> ami-3")
 
 
 def test_a_machine_launched_after_the_last_result_is_not_compared_with_it():
-    launched = replace(condition(MACHINE_LAUNCHED), last_transition_time=later(NOW, 30))
-    world = world_of(cloud=replace(AS_LAUNCHED, image="ami-3"), conditions=(launched, UP[1]))
-    world.settle(NODE_TEMPLATE)
-    world.wait(30)
+    launched = replace(condition(MACHINE_LAUNCHED), last_transition_time=add_seconds(NOW, 30))
+    env = make_env(cloud=replace(AS_LAUNCHED, image="ami-3"), conditions=(launched, INITIALIZED[1]))
+    env.settle(NODE_TEMPLATE)
+    env.wait(30)
 
-    assert world.settle(CONDITIONS) == world.moment.mono + 10
-    assert said(world) == NO_DRIFT
-    assert refresh(world, image("ami-3")) == ""
+    assert env.settle(CONDITIONS) == env.moment.mono + 10
+    assert drift_reason(env) == NO_DRIFT
+    assert refresh(env, selection_with_image("ami-3")) == ""
 
 
 STANDARD = ami("ami-standard", (GPU_COUNT, "DoesNotExist"))
@@ -136,9 +136,9 @@ GENERIC = ami("ami-2", (names.ARCH, "In", "amd64"))
     ],
 )
 def test_the_image_is_compared_with_the_one_a_launch_would_use(images, labels, expected):
-    world = world_of(selection=replace(FOUND, images=images), labels=LABELS | labels)
+    env = make_env(selection=replace(SELECTION, images=images), labels=LABELS | labels)
 
-    assert said(world)[1] == expected
+    assert drift_reason(env)[1] == expected
 
 
 @pytest.mark.parametrize(
@@ -155,71 +155,74 @@ def test_the_image_is_compared_with_the_one_a_launch_would_use(images, labels, e
     ],
 )
 def test_security_groups_are_compared_as_sets(attached, selected, expected):
-    world = world_of(
+    env = make_env(
         cloud=replace(AS_LAUNCHED, security_groups=attached),
-        selection=replace(FOUND, security_groups=selected),
+        selection=replace(SELECTION, security_groups=selected),
     )
 
-    assert said(world)[0] == expected
+    assert drift_reason(env)[0] == expected
 
 
-MISSING = {
+REMOVALS = {
     # T395
-    "node template": lambda world: world.drop(there(world)),
+    "node template": lambda env: env.drop(get_template(env)),
     # T397
-    "provisioner": lambda world: world.drop(owner()),
+    "provisioner": lambda env: env.drop(hashed_provisioner()),
     # T409
-    "provider id": lambda world: world.change(the_machine(world), status__provider_id=""),
+    "provider id": lambda env: env.change(get_machine(env), status__provider_id=""),
     # T410
-    "instance": lambda world: world.cloud.clear(),
+    "instance": lambda env: env.cloud.clear(),
 }
 
 
-@pytest.mark.parametrize("what", MISSING)
-def test_nothing_drifts_when_one_side_of_the_comparison_is_missing(what):
-    world = world_of(selection=image("ami-3"))
-    MISSING[what](world)
+@pytest.mark.parametrize("case", REMOVALS)
+def test_no_drift_when_one_side_of_the_comparison_is_missing(case):
+    env = make_env(selection=selection_with_image("ami-3"))
+    REMOVALS[case](env)
 
-    assert said(world) == NO_DRIFT
+    assert drift_reason(env) == NO_DRIFT
 
 
 # T400
 # T402
 @pytest.mark.parametrize("field", ["subnets", "security_groups"])
-def test_an_empty_list_is_no_drift_however_long_it_lasts(field):
-    world = world_of()
-    drift(world)
+def test_empty_list_is_never_drift(field):
+    env = make_env()
+    drift_condition(env)
 
-    assert [refresh(world, replace(FOUND, **{field: ()})) for _ in range(3)] == [""] * 3
-    assert world.events("NothingSelected")
+    assert [refresh(env, replace(SELECTION, **{field: ()})) for _ in range(3)] == [""] * 3
+    assert env.events("NothingSelected")
 
 
-def test_t396_a_provisioner_without_a_node_template_does_not_drift_by_the_cloud():
+def test_t396_provisioner_without_node_template_has_no_cloud_drift():
     bare = provisioner("default")
 
-    assert said(world_of(before=bare, now=bare, selection=image("ami-3"))) == NO_DRIFT
+    assert (
+        drift_reason(make_env(before=bare, now=bare, selection=selection_with_image("ami-3")))
+        == NO_DRIFT
+    )
 
 
 def test_t406_a_launch_template_leaves_only_the_subnet_to_compare():
-    world = world_of(selection=image("ami-3", security_groups=TWO_GROUPS))
-    spec = type(there(world).spec)(subnet_selector={"a": "b"}, launch_template="mine")
-    world.change(there(world), spec=spec)
-    stamps = {names.MANAGED_BY, names.LAUNCH_ATTEMPT}
-    kept = {k: v for k, v in the_machine(world).metadata.annotations.items() if k in stamps}
-    world.change(the_machine(world), metadata__annotations=kept)
+    env = make_env(selection=selection_with_image("ami-3", security_groups=TWO_GROUPS))
+    spec = type(get_template(env).spec)(subnet_selector={"a": "b"}, launch_template="mine")
+    env.change(get_template(env), spec=spec)
+    keys = {names.MANAGED_BY, names.LAUNCH_ATTEMPT}
+    kept = {k: v for k, v in get_machine(env).metadata.annotations.items() if k in keys}
+    env.change(get_machine(env), metadata__annotations=kept)
 
-    assert said(world) == NO_DRIFT
-    assert [refresh(world, CHANGES["SubnetDrift"]) for _ in range(2)] == ["", "SubnetDrift"]
+    assert drift_reason(env) == NO_DRIFT
+    assert [refresh(env, CHANGES["SubnetDrift"]) for _ in range(2)] == ["", "SubnetDrift"]
 
 
 def test_t408_a_machine_without_an_instance_type_label_keeps_an_image_that_needs_one():
     images = (ami("ami-2", (names.INSTANCE_TYPE, "In", "5")), ami("ami-1"))
-    world = world_of(selection=replace(FOUND, images=images))
-    labels = dict(the_machine(world).metadata.labels)
+    env = make_env(selection=replace(SELECTION, images=images))
+    labels = dict(get_machine(env).metadata.labels)
     del labels[names.INSTANCE_TYPE]
-    world.change(the_machine(world), metadata__labels=labels)
+    env.change(get_machine(env), metadata__labels=labels)
 
-    assert said(world) == NO_DRIFT
+    assert drift_reason(env) == NO_DRIFT
 
 
 MAPPING = msgspec.convert(
@@ -237,39 +240,39 @@ STATIC_EDITS = {
 }
 
 
-def template_hash(world):
-    return there(world).metadata.annotations[names.NODE_TEMPLATE_HASH]
+def template_hash(env):
+    return get_template(env).metadata.annotations[names.NODE_TEMPLATE_HASH]
 
 
 # T424
 @pytest.mark.parametrize("field", STATIC_EDITS)
 def test_t411_a_static_field_changes_the_hash_annotation_and_is_drift(field):
-    world = world_of()
-    drift(world)
-    before = template_hash(world)
-    is_monitored = there(world).spec.detailed_monitoring
-    edit_template(world, **{field: STATIC_EDITS[field] or not is_monitored})
+    env = make_env()
+    drift_condition(env)
+    before = template_hash(env)
+    is_monitored = get_template(env).spec.detailed_monitoring
+    edit_template(env, **{field: STATIC_EDITS[field] or not is_monitored})
 
-    assert said(world)[0] == "NodeTemplateDrift"
-    assert template_hash(world) != before
+    assert drift_reason(env)[0] == "NodeTemplateDrift"
+    assert template_hash(env) != before
 
 
 @pytest.mark.parametrize("field", ["ami_selector", "subnet_selector", "security_group_selector"])
-def test_t412_another_selector_that_matches_the_same_is_no_drift(field):
-    world = world_of()
-    drift(world)
-    before = template_hash(world)
-    edit_template(world, **{field: {"other": "tag"}})
+def test_t412_equivalent_selector_is_not_drift(field):
+    env = make_env()
+    drift_condition(env)
+    before = template_hash(env)
+    edit_template(env, **{field: {"other": "tag"}})
 
-    assert said(world) == NO_DRIFT
-    assert template_hash(world) == before
+    assert drift_reason(env) == NO_DRIFT
+    assert template_hash(env) == before
 
 
 def test_t413_a_machine_without_the_template_hash_has_not_drifted():
-    world = world_of()
-    annotations = dict(the_machine(world).metadata.annotations)
+    env = make_env()
+    annotations = dict(get_machine(env).metadata.annotations)
     del annotations[names.NODE_TEMPLATE_HASH]
-    world.change(the_machine(world), metadata__annotations=annotations)
-    edit_template(world, context="other")
+    env.change(get_machine(env), metadata__annotations=annotations)
+    edit_template(env, context="other")
 
-    assert said(world) == NO_DRIFT
+    assert drift_reason(env) == NO_DRIFT

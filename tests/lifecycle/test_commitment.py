@@ -1,4 +1,4 @@
-"""What is written of a decision, and that a Machine can be made by it as it was planned."""
+"""How a command is recorded as a Disruption, and read back."""
 
 from __future__ import annotations
 
@@ -6,26 +6,26 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.policy.underused import look, node, pod
-from unmoor.engine.plan import NewMachine, Plan
+from tests.policy.underused import make_context, node, pod
+from unmoor.engine.plan import NewMachine, SchedulingResult
 from unmoor.lifecycle import commitment
 from unmoor.model.disruption import DisruptedNode, Disruption
 from unmoor.model.requirement import Requirement, Requirements
 from unmoor.policy import consolidation
-from unmoor.policy.command import NODES_MAX, Command
+from unmoor.policy.command import MAX_COMMAND_NODES, Command
 from unmoor.policy.verdict import Method
 
-GOING = (DisruptedNode(name="a", uid="uid-node-a"),)
+CANDIDATES = (DisruptedNode(name="a", uid="uid-node-a"),)
 
 
-def written(command: Command, *objects: object) -> Disruption:
-    effect = commitment.commit(look(*objects).view, command, builders.moment())  # type: ignore[arg-type]
+def to_disruption(command: Command, *objects: object) -> Disruption:
+    effect = commitment.commit(make_context(*objects).view, command, builders.moment())  # type: ignore[arg-type]
     return msgspec.convert(effect.body, Disruption, strict=False)
 
 
 def machine(name: str, *types: str, pods: tuple[str, ...] = ()) -> NewMachine:
     requirements = Requirements.all_of(
-        [Requirement.of("topology.kubernetes.io/zone", "In", ["z1", "z2"])]
+        [Requirement.parse("topology.kubernetes.io/zone", "In", ["z1", "z2"])]
     )
     return NewMachine(
         name=name,
@@ -33,97 +33,97 @@ def machine(name: str, *types: str, pods: tuple[str, ...] = ()) -> NewMachine:
         requirements=requirements,
         instance_types=types,
         requests={"cpu": 1100, "memory": 2**31, "pods": 3},
-        pods=tuple(("shop", one) for one in pods),
+        pods=tuple(("shop", pod_name) for pod_name in pods),
         price_usd_per_h=0.096,
         price_book="catalogue",
     )
 
 
-def command(*machines: NewMachine, **given: object) -> Command:
-    placements = {pod: one.name for one in machines for pod in one.pods}
-    plan = Plan(placements=placements | {("shop", "old"): "b"}, machines=machines)
+def command(*machines: NewMachine, **overrides: object) -> Command:
+    placements = {pod: planned.name for planned in machines for pod in planned.pods}
+    plan = SchedulingResult(placements=placements | {("shop", "old"): "b"}, machines=machines)
     return Command(
         method=Method.CONSOLIDATION,
         reason="a test",
-        nodes=GOING,
+        nodes=CANDIDATES,
         plan=plan,
-        saving_usd_per_h=given.get("saving", 1.5),  # type: ignore[arg-type]
+        saving_usd_per_h=overrides.get("saving", 1.5),  # type: ignore[arg-type]
     )
 
 
-def test_as_many_nodes_as_go_together_fit_into_one_object() -> None:
-    """A server takes 1.5 MiB, and the status comes on top. Names and uids are as long as usual."""
+def test_largest_command_fits_into_one_object() -> None:
+    """The API server's limit is 1.5 MiB, including the status. Names have realistic lengths."""
     uid = "2f0c2f7e-6a1e-4c0e-9d5b-3b1a2c4d5e6f"
     name = "ip-10-0-{:03}-{:03}.eu-central-1.compute.internal".format
     nodes = tuple(
         DisruptedNode(
             name=name(n // 250, n % 250), uid=uid, machine="general-0123456789", machine_uid=uid
         )
-        for n in range(NODES_MAX)
+        for n in range(MAX_COMMAND_NODES)
     )
     pods = [
         builders.pod(
             f"a-service-with-a-name-{number:05}-0123456789-abcde",
-            on=nodes[number % NODES_MAX].name,
+            on=nodes[number % MAX_COMMAND_NODES].name,
             owners=(
                 builders.owner(
                     "ReplicaSet", f"a-service-{number:05}-0123456789", uid + str(number)
                 ),
             ),
         )
-        for number in range(3 * NODES_MAX)
+        for number in range(3 * MAX_COMMAND_NODES)
     ]
-    plan = Plan(placements={one.key: "a-node-that-stays" for one in pods})
-    made = Command(method=Method.CONSOLIDATION, reason="a test", nodes=nodes, plan=plan)
+    plan = SchedulingResult(placements={moved_pod.key: "a-node-that-stays" for moved_pod in pods})
+    largest = Command(method=Method.CONSOLIDATION, reason="a test", nodes=nodes, plan=plan)
 
-    effect = commitment.commit(look(*pods).view, made, builders.moment())
+    effect = commitment.commit(make_context(*pods).view, largest, builders.moment())
 
-    assert len(effect.body["spec"]["moved"]) == commitment.MOVED_MAX
+    assert len(effect.body["spec"]["moved"]) == commitment.MAX_TRACKED_WORKLOADS
     assert len(msgspec.json.encode(effect.body)) < 1_000_000
 
 
-def test_a_machine_is_read_back_as_it_was_planned() -> None:
+def test_planned_machine_round_trips() -> None:
     planned = machine("machine#0", "small", "medium", pods=("web-1", "web-2"))
-    found = written(command(planned))
-    [replacement] = found.spec.replacements
+    recorded = to_disruption(command(planned))
+    [replacement] = recorded.spec.replacements
 
     assert replacement.name.startswith("default-")
-    assert commitment.planned(found, replacement) == msgspec.structs.replace(
+    assert commitment.to_new_machine(recorded, replacement) == msgspec.structs.replace(
         planned, name=replacement.name
     )
 
 
-def test_what_the_engine_plans_is_read_back_too() -> None:
-    proposed = consolidation.propose(look(node("a"), pod("web-1", "a"))).command
+def test_solver_plan_round_trips() -> None:
+    proposed = consolidation.propose(make_context(node("a"), pod("web-1", "a"))).command
     assert proposed is not None
-    found = written(proposed, node("a"), pod("web-1", "a"))
-    [replacement] = found.spec.replacements
-    back = commitment.planned(found, replacement)
+    recorded = to_disruption(proposed, node("a"), pod("web-1", "a"))
+    [replacement] = recorded.spec.replacements
+    restored = commitment.to_new_machine(recorded, replacement)
 
     [planned] = proposed.replacements
-    assert back == msgspec.structs.replace(planned, name=replacement.name)
-    assert found.spec.saving_per_hour == "1.5"
-    assert found.action == proposed.action == "consolidation/replace"
+    assert restored == msgspec.structs.replace(planned, name=replacement.name)
+    assert recorded.spec.saving_per_hour == "1.5"
+    assert recorded.action == proposed.action == "consolidation/replace"
 
 
-def test_where_pods_are_to_go_is_written_by_place() -> None:
-    found = written(command(machine("machine#0", "small", pods=("web-1",))), node("b"))
-    name = found.spec.replacements[0].name
+def test_moves_are_recorded_by_destination() -> None:
+    recorded = to_disruption(command(machine("machine#0", "small", pods=("web-1",))), node("b"))
+    name = recorded.spec.replacements[0].name
 
-    assert found.spec.moved_pods == 2
-    assert found.spec.moves == {f"machine/{name}": ("shop/web-1",), "node/b": ("shop/old",)}
+    assert recorded.spec.moved_pods == 2
+    assert recorded.spec.moves == {f"machine/{name}": ("shop/web-1",), "node/b": ("shop/old",)}
 
 
-def test_of_very_many_moves_those_to_replacements_are_written_first() -> None:
-    many = tuple(f"web-{number}" for number in range(commitment.MOVES_MAX + 1))
-    found = written(command(machine("machine#0", "small", pods=many)))
+def test_moves_to_replacements_are_recorded_first() -> None:
+    many = tuple(f"web-{number}" for number in range(commitment.MAX_RECORDED_MOVES + 1))
+    recorded = to_disruption(command(machine("machine#0", "small", pods=many)))
 
-    assert [len(pods) for pods in found.spec.moves.values()] == [commitment.MOVES_MAX]
-    assert found.spec.moved_pods == commitment.MOVES_MAX + 2
+    assert [len(pods) for pods in recorded.spec.moves.values()] == [commitment.MAX_RECORDED_MOVES]
+    assert recorded.spec.moved_pods == commitment.MAX_RECORDED_MOVES + 2
 
 
 @pytest.mark.parametrize(
-    ("machines", "words"),
+    ("machines", "expected_text"),
     [
         ((), ""),
         (((),), "any type"),
@@ -133,31 +133,34 @@ def test_of_very_many_moves_those_to_replacements_are_written_first() -> None:
         ((("small",), ("large",), ("large",)), "3: small, large and 1 more"),
     ],
 )
-def test_replacements_fit_into_a_cell(machines: tuple[tuple[str, ...], ...], words: str) -> None:
+def test_replacement_summary(machines: tuple[tuple[str, ...], ...], expected_text: str) -> None:
     planned = [machine(f"machine#{n}", *types) for n, types in enumerate(machines)]
 
-    assert written(command(*planned)).spec.replacement_summary == words
+    assert to_disruption(command(*planned)).spec.replacement_summary == expected_text
 
 
 @pytest.mark.parametrize(
-    ("saving", "words"), [(None, ""), (0.0, "0"), (1.5, "1.5"), (-0.25, "-0.25")]
+    ("saving", "expected_text"), [(None, ""), (0.0, "0"), (1.5, "1.5"), (-0.25, "-0.25")]
 )
-def test_a_saving_may_be_unknown_or_none(saving: float | None, words: str) -> None:
-    assert written(command(saving=saving)).spec.saving_per_hour == words
+def test_savings_format(saving: float | None, expected_text: str) -> None:
+    assert to_disruption(command(saving=saving)).spec.saving_per_hour == expected_text
 
 
-def test_several_replacements_get_names_of_their_own_and_none_that_is_taken() -> None:
+def test_replacements_get_distinct_unused_names() -> None:
     two = command(machine("machine#0", "small"), machine("machine#1", "small"))
-    first, second = (one.name for one in written(two).spec.replacements)
+    first, second = (replacement.name for replacement in to_disruption(two).spec.replacements)
     assert first != second
 
-    taken = builders.machine(first)
-    again = written(two, taken)
-    assert [one.name for one in again.spec.replacements] == [f"{first}-2", second]
+    existing = builders.machine(first)
+    recorded = to_disruption(two, existing)
+    assert [replacement.name for replacement in recorded.spec.replacements] == [
+        f"{first}-2",
+        second,
+    ]
 
 
-def test_an_amount_that_is_none_is_unknown() -> None:
-    found = written(command(machine("machine#0", "small")))
-    odd = builders.changed(found.spec.replacements[0], price_usd_per_hour="cheap")
+def test_malformed_price_is_unknown() -> None:
+    recorded = to_disruption(command(machine("machine#0", "small")))
+    malformed = builders.replace_fields(recorded.spec.replacements[0], price_usd_per_hour="cheap")
 
-    assert commitment.planned(found, odd).price_usd_per_h is None
+    assert commitment.to_new_machine(recorded, malformed).price_usd_per_h is None

@@ -1,4 +1,4 @@
-"""Consolidation as it is carried out: nodes are cordoned, and looked at again (11.5, 11.8)."""
+"""Running consolidation commands: nodes are cordoned, then validated."""
 
 from __future__ import annotations
 
@@ -8,62 +8,65 @@ import pytest
 
 from tests import builders
 from tests.builders import instance
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.replacing import (
-    QUIET_S,
-    ROWS,
-    bodies,
-    command,
+    RECONCILERS,
+    VALIDATION_S,
+    created_bodies,
     deleted_nodes,
     first_command,
-    is_free,
-    joins,
+    is_uncordoned,
+    last_command,
+    register_replacement_node,
     replacement,
 )
-from tests.policy.underused import LARGE, SMALL, TYPES, consolidated, node, pod
+from tests.policy.underused import LARGE, SMALL, TYPES, consolidating_pool, node, pod
 from unmoor.model import names
 from unmoor.model.base import Object
-from unmoor.model.disruption import Actual, Disruption, DisruptionPhase, Priced
+from unmoor.model.disruption import ActualCosts, Disruption, DisruptionPhase, PricedNode
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.settings import Settings
 
 
-def world_of(*objects: Object | tuple[Object, ...], nodes: str) -> World:
-    """A world of these; ``nodes``: which have an instance, a letter each."""
-    flat = [one for some in objects for one in (some if isinstance(some, tuple) else (some,))]
-    world = World(consolidated(), *flat, instances=[instance(name) for name in nodes])
-    world.types = TYPES
-    return world
+def make_env(*objects: Object | tuple[Object, ...], nodes: str) -> FakeEnvironment:
+    """An environment with these objects. Each letter in ``nodes`` gets an instance."""
+    flat = [obj for group in objects for obj in (group if isinstance(group, tuple) else (group,))]
+    env = FakeEnvironment(consolidating_pool(), *flat, instances=[instance(name) for name in nodes])
+    env.types = TYPES
+    return env
 
 
-def small(nodes: str, *pods: Object) -> World:
-    """Nodes of the cheapest type, so that none is replaced by one."""
-    return world_of(*(node(name, SMALL) for name in nodes), *pods, nodes=nodes)
+def small_nodes_env(nodes: str, *pods: Object) -> FakeEnvironment:
+    """Nodes of the cheapest type, so that none can be replaced."""
+    return make_env(*(node(name, SMALL) for name in nodes), *pods, nodes=nodes)
 
 
-def going(world: World) -> list[str]:
-    return [one.name for one in command(world).spec.nodes]
+def candidate_names(env: FakeEnvironment) -> list[str]:
+    return [candidate.name for candidate in last_command(env).spec.nodes]
 
 
-def of_nodes(world: World, some: list[str]) -> Disruption:
-    """The command that was made for these."""
-    made = world.view.sorted(DISRUPTIONS)
-    [found] = [one for one in made if [node.name for node in one.spec.nodes] == some]
-    return found
+def command_for_nodes(env: FakeEnvironment, node_names: list[str]) -> Disruption:
+    commands = env.view.sorted(DISRUPTIONS)
+    [match] = [
+        candidate
+        for candidate in commands
+        if [node.name for node in candidate.spec.nodes] == node_names
+    ]
+    return match
 
 
-def test_t029_a_pod_that_must_not_be_evicted_comes_meanwhile() -> None:
+def test_t029_do_not_evict_pod_during_validation_cancels_command() -> None:
     """C15."""
-    world = small("ab", pod("web-1", "a", "100m"), pod("api-1", "b", "100m"))
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert going(world) == ["a"]
+    env = small_nodes_env("ab", pod("web-1", "a", "100m"), pod("api-1", "b", "100m"))
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["a"]
 
-    world.put(pod("job-1", "a", "100m", annotations={names.DO_NOT_EVICT: "true"}))
-    world.run(*ROWS, for_s=10)
+    env.put(pod("job-1", "a", "100m", annotations={names.DO_NOT_EVICT: "true"}))
+    env.run(*RECONCILERS, for_s=10)
 
-    assert first_command(world).phase is DisruptionPhase.CANCELLED
-    assert "a" not in deleted_nodes(world)
-    assert is_free(world, "a")
+    assert first_command(env).phase is DisruptionPhase.CANCELLED
+    assert "a" not in deleted_nodes(env)
+    assert is_uncordoned(env, "a")
 
 
 # T054
@@ -74,97 +77,97 @@ def test_t029_a_pod_that_must_not_be_evicted_comes_meanwhile() -> None:
         (pod("api-1", "b", "100m"),),  # T031
     ],
 )
-def test_a_node_goes_when_it_has_been_looked_at_again(pods: tuple[Object, ...]) -> None:
-    world = small("ab", pod("web-1", "a", "100m"), pod("web-2", "a", "100m"), *pods)
+def test_node_is_deleted_after_validation(pods: tuple[Object, ...]) -> None:
+    env = small_nodes_env("ab", pod("web-1", "a", "100m"), pod("web-2", "a", "100m"), *pods)
 
-    world.run(*ROWS, for_s=QUIET_S - 2)
-    assert (going(world), deleted_nodes(world)) == (["b"], [])
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 2)
+    assert (candidate_names(env), deleted_nodes(env)) == (["b"], [])
 
-    world.run(*ROWS, for_s=20)
-    assert deleted_nodes(world) == ["b"]
-    assert [one.node_name for one in world.view.pods_on("a")] == ["a", "a"]
-
-
-def test_t032_an_empty_node_gets_a_pod_that_must_stay() -> None:
-    world = small("ab", pod("web-1", "a", "1850m"))
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert going(world) == ["b"]
-
-    world.put(pod("job-1", "b", "100m", annotations={names.DO_NOT_EVICT: "true"}))
-    world.run(*ROWS, for_s=60)
-
-    assert deleted_nodes(world) == []
-    assert is_free(world, "b")
+    env.run(*RECONCILERS, for_s=20)
+    assert deleted_nodes(env) == ["b"]
+    assert [item.node_name for item in env.view.pods_on("a")] == ["a", "a"]
 
 
-def test_t039_two_dear_nodes_become_one_after_the_second_look() -> None:
-    dear = [node(name, LARGE) for name in "ab"]
-    world = world_of(*dear, pod("web-1", "a"), pod("api-1", "b"), nodes="ab")
+def test_t032_empty_node_that_gets_do_not_evict_pod_is_kept() -> None:
+    env = small_nodes_env("ab", pod("web-1", "a", "1850m"))
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["b"]
 
-    world.run(*ROWS, for_s=QUIET_S - 2)
-    assert bodies(world, "Machine") == []
-    world.run(*ROWS, for_s=5)
-    assert going(world) == ["a", "b"]
-    assert len(bodies(world, "Machine")) == 1
+    env.put(pod("job-1", "b", "100m", annotations={names.DO_NOT_EVICT: "true"}))
+    env.run(*RECONCILERS, for_s=60)
 
-    joins(world)
-    world.run(*ROWS, for_s=60)
-    assert deleted_nodes(world)[:2] == ["a", "b"]
+    assert deleted_nodes(env) == []
+    assert is_uncordoned(env, "b")
+
+
+def test_t039_two_expensive_nodes_are_replaced_by_one_after_validation() -> None:
+    expensive = [node(name, LARGE) for name in "ab"]
+    env = make_env(*expensive, pod("web-1", "a"), pod("api-1", "b"), nodes="ab")
+
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 2)
+    assert created_bodies(env, "Machine") == []
+    env.run(*RECONCILERS, for_s=5)
+    assert candidate_names(env) == ["a", "b"]
+    assert len(created_bodies(env, "Machine")) == 1
+
+    register_replacement_node(env)
+    env.run(*RECONCILERS, for_s=60)
+    assert deleted_nodes(env)[:2] == ["a", "b"]
 
 
 def test_t040_empty_nodes_that_get_pods_are_merged_instead() -> None:
-    world = world_of(*(node(name, LARGE) for name in "abc"), nodes="abc")
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert going(world) == ["a", "b", "c"]
+    env = make_env(*(node(name, LARGE) for name in "abc"), nodes="abc")
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["a", "b", "c"]
 
     for name in "abc":
-        world.put(pod(f"web{name}-1", name))
-    world.run(*ROWS, for_s=QUIET_S)
+        env.put(pod(f"web{name}-1", name))
+    env.run(*RECONCILERS, for_s=VALIDATION_S)
 
-    assert first_command(world).phase is DisruptionPhase.CANCELLED
-    assert deleted_nodes(world) == []
-    last = [one for one in world.view.sorted(DISRUPTIONS) if one.is_running]
-    assert [len(one.spec.nodes) for one in last] == [3]
-    assert [len(one.spec.replacements) for one in last] == [1]
+    assert first_command(env).phase is DisruptionPhase.CANCELLED
+    assert deleted_nodes(env) == []
+    last = [disruption for disruption in env.view.sorted(DISRUPTIONS) if disruption.is_running]
+    assert [len(disruption.spec.nodes) for disruption in last] == [3]
+    assert [len(disruption.spec.replacements) for disruption in last] == [1]
 
 
-def test_t041_when_several_do_not_hold_one_still_goes() -> None:
-    world = world_of(
+def test_t041_single_node_is_deleted_when_multi_node_validation_fails() -> None:
+    env = make_env(
         *(node(name, SMALL) for name in "abc"),
         *(pod(f"web{name}-1", name, "300m") for name in "abc"),
         nodes="abc",
     )
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    first = going(world)
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    first = candidate_names(env)
     assert len(first) == 2
 
     for name in first:
-        world.put(pod(f"api{name}-1", name, "1200m"))
-    world.run(*ROWS, for_s=90)
+        env.put(pod(f"api{name}-1", name, "1200m"))
+    env.run(*RECONCILERS, for_s=90)
 
-    [left_out] = of_nodes(world, first).status.left_out.values()
-    assert "would find no place any more" in left_out.message
-    assert deleted_nodes(world)[0] in first
+    [exclusion] = command_for_nodes(env, first).status.excluded.values()
+    assert "would find no place any more" in exclusion.message
+    assert deleted_nodes(env)[0] in first
 
 
-def test_a_pod_that_comes_meanwhile_keeps_its_own_node_alone() -> None:
-    world = world_of(
+def test_new_pod_excludes_only_its_own_node() -> None:
+    env = make_env(
         *(node(name, SMALL) for name in "abcde"),
         *(pod(f"web{name}-1", name, "400m") for name in "abcde"),
         nodes="abcde",
     )
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    first = going(world)
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    first = candidate_names(env)
     assert len(first) == 3
 
-    world.put(pod("new-1", first[0], "1500m"))
+    env.put(pod("new-1", first[0], "1500m"))
     for name in "de":
-        world.put(pod(f"api{name}-1", name, "200m"))
-    world.run(*ROWS, for_s=30)
+        env.put(pod(f"api{name}-1", name, "200m"))
+    env.run(*RECONCILERS, for_s=30)
 
-    assert list(of_nodes(world, first).status.left_out) == [first[0]]
-    assert is_free(world, first[0])
-    assert deleted_nodes(world)[:2] == first[1:]
+    assert list(command_for_nodes(env, first).status.excluded) == [first[0]]
+    assert is_uncordoned(env, first[0])
+    assert deleted_nodes(env)[:2] == first[1:]
 
 
 @pytest.mark.parametrize(
@@ -175,100 +178,102 @@ def test_a_pod_that_comes_meanwhile_keeps_its_own_node_alone() -> None:
         ({}, Settings(nodes_going_most=1)),
     ],
 )
-def test_when_less_may_go_by_now_only_as_many_do(
+def test_reduced_budget_shrinks_the_command(
     annotations: dict[str, str], settings: Settings | None
 ) -> None:
-    world = small("abc")
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert going(world) == ["a", "b", "c"]
+    env = small_nodes_env("abc")
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["a", "b", "c"]
 
-    world.change(world.view.provisioner("default"), metadata__annotations=annotations)
-    world.view.settings = settings or Settings()
-    world.run(*ROWS, for_s=8)
+    env.change(env.view.provisioner("default"), metadata__annotations=annotations)
+    env.view.settings = settings or Settings()
+    env.run(*RECONCILERS, for_s=8)
 
-    first = first_command(world)
+    first = first_command(env)
     assert first.phase is not DisruptionPhase.CANCELLED
-    assert deleted_nodes(world) == (["a", "b", "c"] if settings is None else ["a"])
-    assert sorted(first.status.left_out) == ([] if settings is None else ["b", "c"])
+    assert deleted_nodes(env) == (["a", "b", "c"] if settings is None else ["a"])
+    assert sorted(first.status.excluded) == ([] if settings is None else ["b", "c"])
 
 
-def test_t015_a_machine_that_somebody_holds_is_waited_for() -> None:
-    held = node("a", LARGE)
-    machine = builders.changed(
-        held[1],
-        metadata=builders.changed(
-            held[1].metadata, finalizers=(names.TERMINATION_FINALIZER, "example.com/hold")
+def test_t015_machine_with_foreign_finalizer_is_awaited() -> None:
+    pair = node("a", LARGE)
+    machine = builders.replace_fields(
+        pair[1],
+        metadata=builders.replace_fields(
+            pair[1].metadata, finalizers=(names.TERMINATION_FINALIZER, "example.com/hold")
         ),
     )
-    world = world_of(held[0], machine, pod("web-1", "a"), nodes="a")
-    world.run(*ROWS, for_s=QUIET_S + 5)
-    joins(world)
+    env = make_env(pair[0], machine, pod("web-1", "a"), nodes="a")
+    env.run(*RECONCILERS, for_s=VALIDATION_S + 5)
+    register_replacement_node(env)
 
-    world.run(*ROWS, for_s=30)
-    assert deleted_nodes(world) == ["a"]
-    assert "m-a" in world.names("Machine")
-    kept: Any = world.view.machine("m-a")
-    world.drop(kept)
-    world.run(*ROWS, for_s=10)
+    env.run(*RECONCILERS, for_s=30)
+    assert deleted_nodes(env) == ["a"]
+    assert "m-a" in env.names("Machine")
+    kept: Any = env.view.machine("m-a")
+    env.drop(kept)
+    env.run(*RECONCILERS, for_s=10)
 
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    assert world.names("Node") == ["new"]
-
-
-def test_every_reason_on_one_node_is_told_and_none_hides_another() -> None:
-    """First a budget, then the annotation, then the price: three events, each with its words."""
-    held = builders.budget("held", namespace="shop", allowed=0, selector={"app": "web"})
-    world = small("a", pod("web-1", "a", "1500m"))
-    world.put(held)
-    world.run(*ROWS, for_s=12)
-    world.drop(held)
-    world.change(world.view.node("a"), metadata__annotations={names.DO_NOT_CONSOLIDATE: "true"})
-    world.run(*ROWS, for_s=12)
-    world.change(world.view.node("a"), metadata__annotations={})
-    world.run(*ROWS, for_s=12)
-
-    told = [one for one in world.events("Unconsolidatable") if one.regarding.kind == "Node"]
-    words = list(dict.fromkeys(one.message for one in told))
-    assert words[0] == "pdb shop/held prevents pod evictions"
-    assert names.DO_NOT_CONSOLIDATE in words[1]
-    assert words[2] == "can't replace with a cheaper node"
-    assert len(words) == 3
+    assert last_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert env.names("Node") == ["new"]
 
 
-def test_what_did_not_hold_is_not_tried_again_at_once_but_a_minute_later() -> None:
-    world = small(
+def test_each_blocker_gets_its_own_event() -> None:
+    """First a PDB, then the annotation, then the price."""
+    blocking_pdb = builders.pdb("held", namespace="shop", allowed=0, selector={"app": "web"})
+    env = small_nodes_env("a", pod("web-1", "a", "1500m"))
+    env.put(blocking_pdb)
+    env.run(*RECONCILERS, for_s=12)
+    env.drop(blocking_pdb)
+    env.change(env.view.node("a"), metadata__annotations={names.DO_NOT_CONSOLIDATE: "true"})
+    env.run(*RECONCILERS, for_s=12)
+    env.change(env.view.node("a"), metadata__annotations={})
+    env.run(*RECONCILERS, for_s=12)
+
+    events = [event for event in env.events("Unconsolidatable") if event.regarding.kind == "Node"]
+    messages = list(dict.fromkeys(event.message for event in events))
+    assert messages[0] == "pdb shop/held prevents pod evictions"
+    assert names.DO_NOT_CONSOLIDATE in messages[1]
+    assert messages[2] == "can't replace with a cheaper node"
+    assert len(messages) == 3
+
+
+def test_failed_validation_backs_off_for_one_minute() -> None:
+    env = small_nodes_env(
         "ab", pod("web-1", "a", "100m"), pod("api-1", "b", "100m"), pod("api-2", "b", "1m")
     )
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert going(world) == ["a"]
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["a"]
 
-    world.put(pod("api-3", "b", "1850m", annotations={names.DO_NOT_EVICT: "true"}))
-    world.run(*ROWS, for_s=10)
-    first = first_command(world)
-    assert (first.phase, first.was_withdrawn) == (DisruptionPhase.CANCELLED, True)
-    assert is_free(world, "a")
+    env.put(pod("api-3", "b", "1850m", annotations={names.DO_NOT_EVICT: "true"}))
+    env.run(*RECONCILERS, for_s=10)
+    first = first_command(env)
+    assert (first.phase, first.failed_validation) == (DisruptionPhase.CANCELLED, True)
+    assert is_uncordoned(env, "a")
 
-    world.put(pod("api-3", "b", "1m", annotations={names.DO_NOT_EVICT: "true"}))
-    world.run(*ROWS, for_s=50)
-    assert len(world.view.sorted(DISRUPTIONS)) == 1
-    assert is_free(world, "a")
+    env.put(pod("api-3", "b", "1m", annotations={names.DO_NOT_EVICT: "true"}))
+    env.run(*RECONCILERS, for_s=50)
+    assert len(env.view.sorted(DISRUPTIONS)) == 1
+    assert is_uncordoned(env, "a")
 
-    world.run(*ROWS, for_s=40)
-    assert deleted_nodes(world) == ["a"]
+    env.run(*RECONCILERS, for_s=40)
+    assert deleted_nodes(env) == ["a"]
 
 
-def test_the_ledger_has_what_was_really_launched_and_moved() -> None:
-    world = world_of(node("a", LARGE), pod("web-1", "a"), nodes="a")
-    world.run(*ROWS, for_s=QUIET_S + 3)
-    launched = replacement(world)
+def test_history_records_actual_launches_and_moves() -> None:
+    env = make_env(node("a", LARGE), pod("web-1", "a"), nodes="a")
+    env.run(*RECONCILERS, for_s=VALIDATION_S + 3)
+    launched = replacement(env)
     assert launched is not None
-    dearer = {names.INSTANCE_TYPE: "medium", names.ZONE: "test-zone-1"}
-    world.put(builders.changed(launched, metadata__labels=launched.metadata.labels | dearer))
-    world.put(pod("late-1", "a", "100m"))
+    pricier = {names.INSTANCE_TYPE: "medium", names.ZONE: "test-zone-1"}
+    env.put(builders.replace_fields(launched, metadata__labels=launched.metadata.labels | pricier))
+    env.put(pod("late-1", "a", "100m"))
 
-    joins(world)
-    world.run(*ROWS, for_s=60)
+    register_replacement_node(env)
+    env.run(*RECONCILERS, for_s=60)
 
-    done = first_command(world)
-    assert (done.spec.saving_per_hour, done.spec.moved_pods) == ("1.5", 1)
-    assert done.status.actual == Actual((Priced("a", "1.6", 2),), (Priced(launched.name, "0.2"),))
+    finished = first_command(env)
+    assert (finished.spec.saving_per_hour, finished.spec.moved_pods) == ("1.5", 1)
+    assert finished.status.actual == ActualCosts(
+        (PricedNode("a", "1.6", 2),), (PricedNode(launched.name, "0.2"),)
+    )

@@ -1,4 +1,4 @@
-"""Whose cordon is it? Only one that came with what is under way is ours to take back (R27)."""
+"""unmoor removes only the cordons that it set (R27)."""
 
 from __future__ import annotations
 
@@ -8,44 +8,44 @@ import pytest
 
 from tests import builders
 from tests.builders import node, pod
-from tests.lifecycle.rows import DEPROVISIONING
-from tests.lifecycle.test_deprovisioning import command, empties, reasons
+from tests.lifecycle.rows import DISRUPTION
+from tests.lifecycle.test_deprovisioning import empty_nodes_env, only_command, verdict_reasons
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.policy.verdict import Reason
 
 
-def test_r27_a_cordon_that_a_person_set_after_taking_ours_away_stays() -> None:
-    world = empties("ab")
-    world.settle(DEPROVISIONING)
-    world.change(world.view.node("a"), spec__unschedulable=False)
-    assert Reason.CANCELLED_BY_UNCORDON in reasons(world)  # and written down
+def test_r27_user_cordon_set_after_uncordon_is_kept() -> None:
+    env = empty_nodes_env("ab")
+    env.settle(DISRUPTION)
+    env.change(env.view.node("a"), spec__unschedulable=False)
+    assert Reason.CANCELLED_BY_UNCORDON in verdict_reasons(env)  # The step also records it.
 
-    world.change(world.view.node("a"), spec__unschedulable=True)
-    world.run(DEPROVISIONING, for_s=3)
-    left = world.view.node("a")
+    env.change(env.view.node("a"), spec__unschedulable=True)
+    env.run(DISRUPTION, for_s=3)
+    kept = env.view.node("a")
 
-    assert left is not None
-    assert (left.is_cordoned, left.disruption, left.is_cordoned_by_us) == (True, "", False)
-    assert names.CORDONED not in left.metadata.annotations
+    assert kept is not None
+    assert (kept.is_cordoned, kept.disruption, kept.has_managed_cordon) == (True, "", False)
+    assert names.CORDONED not in kept.metadata.annotations
 
 
-def test_r30_what_is_left_out_is_let_go_while_the_others_still_go() -> None:
-    world = empties("ab")
-    world.settle(DEPROVISIONING)
-    world.put(pod(on="a"))
-    world.run(DEPROVISIONING, for_s=20)  # nobody drains b
-    left, going = world.view.node("a"), world.view.node("b")
+def test_r30_excluded_node_is_uncordoned_while_others_are_deleted() -> None:
+    env = empty_nodes_env("ab")
+    env.settle(DISRUPTION)
+    env.put(pod(on="a"))
+    env.run(DISRUPTION, for_s=20)  # No termination controller drains b.
+    kept, deleting = env.view.node("a"), env.view.node("b")
 
-    assert command(world).phase is DisruptionPhase.DELETING
-    assert left is not None
-    assert (left.is_cordoned, left.disruption, left.is_deleting) == (False, "", False)
-    assert going is not None
-    assert going.is_deleting
+    assert only_command(env).phase is DisruptionPhase.DELETING
+    assert kept is not None
+    assert (kept.is_cordoned, kept.disruption, kept.is_deleting) == (False, "", False)
+    assert deleting is not None
+    assert deleting.is_deleting
 
 
 @pytest.mark.parametrize(
-    ("claim", "given", "is_ours"),
+    ("claim", "overrides", "is_ours"),
     [
         ("emptiness-1", {"disruption": "emptiness-1"}, True),
         ("emptiness-1", {"is_cordoned": True}, False),
@@ -56,7 +56,7 @@ def test_r30_what_is_left_out_is_let_go_while_the_others_still_go() -> None:
         ("", {"is_cordoned": True}, False),
     ],
 )
-def test_r27_whose_cordon_it_is(claim: str, given: Any, *, is_ours: bool) -> None:
-    marks = {names.CORDONED: claim} if claim else {}
+def test_r27_cordon_ownership(claim: str, overrides: Any, *, is_ours: bool) -> None:
+    annotations = {names.CORDONED: claim} if claim else {}
 
-    assert node(**given, annotations=marks).is_cordoned_by_us is is_ours
+    assert node(**overrides, annotations=annotations).has_managed_cordon is is_ours

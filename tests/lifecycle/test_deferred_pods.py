@@ -1,14 +1,20 @@
-"""A pod that other pods keep out gets no machine while those are between two nodes."""
+"""A pod that was blocked by other pods gets no machine while a command moves pods."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests import builders
-from tests.app.small_dumps import near
+from tests.app.small_dumps import pod_affinity
 from tests.engine.scenes import TYPES
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import APART, made, planned, provisioner, waiting
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import (
+    ANTI_AFFINITY,
+    list_machines,
+    pending_pod,
+    provisioned_env,
+    provisioner,
+)
 from tests.lifecycle.rows import PROVISIONING
 from unmoor.model import names
 from unmoor.model.base import ObjectMeta
@@ -16,88 +22,100 @@ from unmoor.model.disruption import DisruptionPhase, MovedOwner
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import ClaimSpec
 from unmoor.model.storage import PersistentVolumeClaim, StorageClass
-from unmoor.policy.deferral import LIMIT_S
+from unmoor.policy.deferral import MAX_DELAY_S
 
-CHOOSY = waiting(spec={"affinity": near("db", names.ZONE)})
+AFFINITY_POD = pending_pod(spec={"affinity": pod_affinity("db", names.ZONE)})
 RETRY_S = 11
 
 
-def freed(pod: Pod = CHOOSY, phase: DisruptionPhase = DisruptionPhase.DELETING) -> World:
-    """The pod had no peer; then a command began, and now a machine would take it beside one."""
-    world = planned(pod)
-    assert not made(world)
-    world.put(builders.disruption(phase=phase))
+def unblocked_env(
+    pod: Pod = AFFINITY_POD, phase: DisruptionPhase = DisruptionPhase.DELETING
+) -> FakeEnvironment:
+    """The pod's affinity had no match; then a command started and a matching pod appeared."""
+    env = provisioned_env(pod)
+    assert not list_machines(env)
+    env.put(builders.disruption(phase=phase))
     labels = {names.ZONE: TYPES[0].offerings[0].zone}
-    world.put(builders.changed(builders.node("c"), metadata__labels=labels))
-    world.put(waiting("db-0", on="c", cpu="1000", labels={"app": "db"}))
-    world.run(PROVISIONING, for_s=RETRY_S)
-    return world
+    env.put(builders.replace_fields(builders.node("c"), metadata__labels=labels))
+    env.put(pending_pod("db-0", on="c", cpu="1000", labels={"app": "db"}))
+    env.run(PROVISIONING, for_s=RETRY_S)
+    return env
 
 
-def test_it_waits_until_the_command_has_ended_and_the_scheduler_has_tried() -> None:
-    world = freed()
-    assert not made(world)
-    world.put(builders.disruption(phase=DisruptionPhase.SUCCEEDED, finished_at=world.moment.wall))
-    world.run(PROVISIONING, for_s=RETRY_S)
-    assert not made(world)
-    world.run(PROVISIONING, for_s=2 * RETRY_S)
-    assert len(made(world)) == 1
+def test_pod_is_deferred_until_command_ends_and_scheduler_retries() -> None:
+    env = unblocked_env()
+    assert not list_machines(env)
+    env.put(builders.disruption(phase=DisruptionPhase.SUCCEEDED, finished_at=env.moment.wall))
+    env.run(PROVISIONING, for_s=RETRY_S)
+    assert not list_machines(env)
+    env.run(PROVISIONING, for_s=2 * RETRY_S)
+    assert len(list_machines(env)) == 1
 
 
-def test_it_does_not_wait_for_a_long_drain() -> None:
-    world = freed()
-    world.run(PROVISIONING, for_s=LIMIT_S)
-    assert len(made(world)) == 1
+def test_long_drain_ends_the_deferral() -> None:
+    env = unblocked_env()
+    env.run(PROVISIONING, for_s=MAX_DELAY_S)
+    assert len(list_machines(env)) == 1
 
 
 @pytest.mark.parametrize("phase", [DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING])
-def test_it_does_not_wait_before_anybody_is_evicted(phase: DisruptionPhase) -> None:
-    assert len(made(freed(phase=phase))) == 1
+def test_pod_is_not_deferred_before_evictions_begin(phase: DisruptionPhase) -> None:
+    assert len(list_machines(unblocked_env(phase=phase))) == 1
 
 
-def test_it_is_said_why_it_waits() -> None:
-    world = freed()
-    world.wait(RETRY_S)
-    [key] = PROVISIONING.keys(world.view)
-    [said] = world.step(PROVISIONING, key).verdicts
-    assert "looked at again when emptiness-1 has moved its pods" in said.message
+def test_deferral_is_reported() -> None:
+    env = unblocked_env()
+    env.wait(RETRY_S)
+    [key] = PROVISIONING.keys(env.view)
+    [verdict] = env.step(PROVISIONING, key).verdicts
+    assert "looked at again when emptiness-1 has moved its pods" in verdict.message
 
 
-def test_a_pod_that_the_command_may_have_moved_does_not_wait() -> None:
+def test_pod_created_during_command_is_not_deferred() -> None:
     assert (
-        len(made(freed(builders.changed(CHOOSY, metadata__creation_timestamp=builders.NOW)))) == 1
+        len(
+            list_machines(
+                unblocked_env(
+                    builders.replace_fields(AFFINITY_POD, metadata__creation_timestamp=builders.NOW)
+                )
+            )
+        )
+        == 1
     )
 
 
-def test_a_pod_that_a_limit_kept_out_does_not_wait() -> None:
-    world = planned(
-        waiting(spec={"affinity": APART}), provisioner(limits={"resources": {"cpu": "0"}})
+def test_pod_blocked_by_limit_is_not_deferred() -> None:
+    env = provisioned_env(
+        pending_pod(spec={"affinity": ANTI_AFFINITY}),
+        provisioner(limits={"resources": {"cpu": "0"}}),
     )
-    assert not made(world)
-    world.put(builders.disruption(phase=DisruptionPhase.DELETING))
-    world.put(provisioner())
-    world.run(PROVISIONING, for_s=RETRY_S)
-    assert len(made(world)) == 1
+    assert not list_machines(env)
+    env.put(builders.disruption(phase=DisruptionPhase.DELETING))
+    env.put(provisioner())
+    env.run(PROVISIONING, for_s=RETRY_S)
+    assert len(list_machines(env)) == 1
 
 
 @pytest.mark.parametrize(("is_moved", "at_once"), [(True, 0), (False, 1)])
-def test_a_moved_pod_gets_a_machine_only_once_its_claim_has_had_time(
+def test_evicted_pod_waits_for_its_claim_before_provisioning(
     at_once: int, *, is_moved: bool
 ) -> None:
-    pod = waiting(spec={"volumes": [{"name": "data", "ephemeral": {}}]})
-    pod = builders.changed(pod, metadata__creation_timestamp=builders.NOW)
+    pod = pending_pod(spec={"volumes": [{"name": "data", "ephemeral": {}}]})
+    pod = builders.replace_fields(pod, metadata__creation_timestamp=builders.NOW)
     disk = StorageClass(
         metadata=ObjectMeta(name="disk"),
         provisioner="csi",
         volume_binding_mode="WaitForFirstConsumer",
     )
-    its = (builders.changed(builders.owner("Pod", pod.name), uid=pod.uid),)
-    meta = ObjectMeta(name="web-1-data", namespace="shop", owner_references=its)
+    owner_refs = (builders.replace_fields(builders.owner("Pod", pod.name), uid=pod.uid),)
+    meta = ObjectMeta(name="web-1-data", namespace="shop", owner_references=owner_refs)
     claim = PersistentVolumeClaim(metadata=meta, spec=ClaimSpec(storage_class_name="disk"))
     owner = builders.REPLICA_SET
     moved = MovedOwner(kind=owner.kind, namespace="shop", name=owner.name, uid=owner.uid, ready=1)
     command = builders.disruption(phase=DisruptionPhase.DELETING)
-    world = planned(pod, disk, claim, builders.changed(command, spec__moved=(moved,) * is_moved))
-    assert len(made(world)) == at_once
-    world.run(PROVISIONING, for_s=RETRY_S)
-    assert len(made(world)) == 1
+    env = provisioned_env(
+        pod, disk, claim, builders.replace_fields(command, spec__moved=(moved,) * is_moved)
+    )
+    assert len(list_machines(env)) == at_once
+    env.run(PROVISIONING, for_s=RETRY_S)
+    assert len(list_machines(env)) == 1

@@ -1,35 +1,35 @@
-"""Pauses, brakes and running commands are measured, and read 0 when they are over."""
+"""Gauges for pauses, circuit breakers and running commands read 0 once those end."""
 
 from tests.builders import node
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING
-from tests.lifecycle.test_deprovisioning import EVERYTHING, empties
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION
+from tests.lifecycle.test_deprovisioning import WITH_CONDITIONS, empty_nodes_env
 from unmoor.model import names
 from unmoor.model.settings import Settings
 
 
-def gauge(world: World, name: str) -> dict[str, float | None]:
-    facts = [one for one in world.step(DEPROVISIONING, "all").facts if one.name == name]
-    return {label: one.value for one in facts for label in one.labels.values()}
+def gauge(env: FakeEnvironment, name: str) -> dict[str, float | None]:
+    samples = [sample for sample in env.step(DISRUPTION, "all").metrics if sample.name == name]
+    return {label: sample.value for sample in samples for label in sample.labels.values()}
 
 
-def test_pauses_in_force_are_counted() -> None:
-    said = {"x": "true", "y": "by=anna", "z": "until=2000-01-01T00:00:00Z"}
-    nodes = [node(name, annotations={names.PAUSED: text}) for name, text in said.items()]
-    world = empties("a", *nodes, settings=Settings(paused="true"))
-    assert gauge(world, "deprovisioning_paused") == {"cluster": 1, "provisioner": 0, "node": 2}
+def test_active_pauses_are_counted() -> None:
+    values = {"x": "true", "y": "by=anna", "z": "until=2000-01-01T00:00:00Z"}
+    nodes = [node(name, annotations={names.PAUSED: text}) for name, text in values.items()]
+    env = empty_nodes_env("a", *nodes, settings=Settings(paused="true"))
+    assert gauge(env, "deprovisioning_paused") == {"cluster": 1, "provisioner": 0, "node": 2}
 
 
-def test_a_brake_shows_while_it_is_on() -> None:
-    world = empties("", settings=Settings(quiet_after_start_s=30))
-    assert gauge(world, "deprovisioning_braked")["quiet-after-start"] == 1
-    world.wait(31)
-    assert set(gauge(world, "deprovisioning_braked").values()) == {0}
+def test_circuit_breaker_gauge() -> None:
+    env = empty_nodes_env("", settings=Settings(quiet_after_start_s=30))
+    assert gauge(env, "deprovisioning_braked")["quiet-after-start"] == 1
+    env.wait(31)
+    assert set(gauge(env, "deprovisioning_braked").values()) == {0}
 
 
-def test_a_command_shows_while_it_runs() -> None:
-    world = empties("a")
-    world.run(DEPROVISIONING, for_s=1)
-    assert gauge(world, "deprovisioning_running_commands")["emptiness"] == 1
-    world.run(*EVERYTHING, for_s=30)
-    assert set(gauge(world, "deprovisioning_running_commands").values()) == {0}
+def test_running_command_gauge() -> None:
+    env = empty_nodes_env("a")
+    env.run(DISRUPTION, for_s=1)
+    assert gauge(env, "deprovisioning_running_commands")["emptiness"] == 1
+    env.run(*WITH_CONDITIONS, for_s=30)
+    assert set(gauge(env, "deprovisioning_running_commands").values()) == {0}

@@ -1,4 +1,4 @@
-"""A cloud that knows no such machine, and a node that is alive all the same: V230, V315."""
+"""The cloud reports not-found for an instance whose node is alive (V230, V315)."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import pytest
 
 from tests import builders
 from tests.builders import at, instance, machine, node, pod
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import GARBAGE, MACHINE, TERMINATION
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import GARBAGE_COLLECTION, MACHINE, TERMINATION
 from tests.lifecycle.shutdown import lost
 from unmoor.lifecycle.effects import Delete, Evict, Terminate
 from unmoor.model import names
@@ -17,14 +17,14 @@ from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.cluster import Lease, LeaseSpec
 from unmoor.model.fencing import PowerState
 from unmoor.model.instance import InstanceState
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.policy.verdict import Reason
 
-LATELY_S = 120.0
+HEARTBEAT_TIMEOUT_S = 120.0
 
 
 def heartbeat(name: str = "a") -> Lease:
-    """The lease of a kubelet, renewed for as long as a story lasts."""
+    """A kubelet's Lease that stays fresh for the whole test."""
     return Lease(
         metadata=ObjectMeta(
             name=name,
@@ -38,163 +38,167 @@ def heartbeat(name: str = "a") -> Lease:
     )
 
 
-BEATS = heartbeat()
+LIVE_LEASE = heartbeat()
 
 
-def unheard_of(*objects: Object, **fields: Any) -> World:
-    """Node a was deleted just now; the cloud is another than the one in which its machine runs."""
-    world = World(node(deleted_at=builders.NOW, **fields), machine(), *objects)
-    world.run(TERMINATION, for_s=1)
-    return world
+def not_found_env(*objects: Object, **fields: Any) -> FakeEnvironment:
+    """Node a was just deleted, and the credentials are for another account than its instance."""
+    env = FakeEnvironment(node(deleted_at=builders.NOW, **fields), machine(), *objects)
+    env.run(TERMINATION, for_s=1)
+    return env
 
 
-def test_v230_its_pods_are_drained_and_it_is_not_released() -> None:
-    world = unheard_of(pod(grace_s=60), BEATS)
-    world.run(TERMINATION, MACHINE, for_s=30)
-    assert len(world.done(Evict)) == 1
-    assert world.names("Pod") == ["web-1"]
+def test_v230_node_is_drained_but_finalizer_is_kept() -> None:
+    env = not_found_env(pod(grace_s=60), LIVE_LEASE)
+    env.run(TERMINATION, MACHINE, for_s=30)
+    assert len(env.effects_by_type(Evict)) == 1
+    assert env.names("Pod") == ["web-1"]
 
-    world.run(TERMINATION, MACHINE, for_s=600)
-    assert world.names("Pod") == []
-    assert world.names("Node") == ["a"]
-    assert world.names("Machine") == ["m-a"]
-    assert world.done(Terminate) == []
+    env.run(TERMINATION, MACHINE, for_s=600)
+    assert env.names("Pod") == []
+    assert env.names("Node") == ["a"]
+    assert env.names("Machine") == ["m-a"]
+    assert env.effects_by_type(Terminate) == []
 
 
-def test_somebody_is_told_what_to_look_at_now_and_then() -> None:
-    world = unheard_of(pod(grace_s=600), BEATS)
-    world.run(TERMINATION, for_s=350)
-    said = [one for one in world.step(TERMINATION, "a").verdicts if one.event == "MachineDisputed"]
-    events = world.events("MachineDisputed")
+def test_warning_is_published_periodically() -> None:
+    env = not_found_env(pod(grace_s=600), LIVE_LEASE)
+    env.run(TERMINATION, for_s=350)
+    verdicts = [
+        verdict
+        for verdict in env.step(TERMINATION, "a").verdicts
+        if verdict.event == "MachineDisputed"
+    ]
+    events = env.events("MachineDisputed")
 
-    assert [one.reason for one in said] == [Reason.MACHINE_DISPUTED]
-    assert "credentials are those of the machine's account and region" in said[0].message
-    assert {(one.regarding.name, one.is_warning) for one in events} == {("a", True)}
+    assert [verdict.reason for verdict in verdicts] == [Reason.MACHINE_DISPUTED]
+    assert "credentials are those of the machine's account and region" in verdicts[0].message
+    assert {(event.regarding.name, event.is_warning) for event in events} == {("a", True)}
     assert len(events) == 3  # each second would be too often
 
 
-def test_when_the_cloud_is_the_right_one_again_the_machine_ends() -> None:
-    world = unheard_of(BEATS)
-    world.run(TERMINATION, for_s=60)
-    world.cloud["sim:///a"] = instance()
-    world.run(TERMINATION, MACHINE, for_s=10)
+def test_instance_is_terminated_once_found() -> None:
+    env = not_found_env(LIVE_LEASE)
+    env.run(TERMINATION, for_s=60)
+    env.cloud["sim:///a"] = instance()
+    env.run(TERMINATION, MACHINE, for_s=10)
 
-    assert len(world.done(Terminate)) == 1
-    assert world.names("Node") == world.names("Machine") == []
+    assert len(env.effects_by_type(Terminate)) == 1
+    assert env.names("Node") == env.names("Machine") == []
 
 
 @pytest.mark.parametrize("silence", ["not-ready", "lease-old", "lease-gone"])
-def test_t077_once_it_is_silent_nothing_is_left_to_be_careful_about(silence: str) -> None:
-    world = unheard_of(pod(grace_s=600), BEATS)
-    world.run(TERMINATION, for_s=30)
+def test_t077_finalizer_is_removed_once_heartbeat_stops(silence: str) -> None:
+    env = not_found_env(pod(grace_s=600), LIVE_LEASE)
+    env.run(TERMINATION, for_s=30)
     if silence == "not-ready":
-        world.change(
-            world.view.node("a"), status__conditions=(builders.condition("Ready", "Unknown"),)
-        )
+        env.change(env.view.node("a"), status__conditions=(builders.condition("Ready", "Unknown"),))
     elif silence == "lease-gone":
-        world.drop(BEATS)
+        env.drop(LIVE_LEASE)
     else:
-        world.change(BEATS, spec__renew_time=world.moment.wall)
-        world.run(TERMINATION, for_s=LATELY_S - 1)
-        assert world.names("Node") == ["a"]
-    world.run(TERMINATION, for_s=3)
+        env.change(LIVE_LEASE, spec__renew_time=env.moment.wall)
+        env.run(TERMINATION, for_s=HEARTBEAT_TIMEOUT_S - 1)
+        assert env.names("Node") == ["a"]
+    env.run(TERMINATION, for_s=3)
 
-    assert world.names("Pod") == ["web-1"]
-    assert world.names("Node") == []
-
-
-def test_r20_a_cloud_that_knows_the_machine_and_says_that_it_has_ended_is_believed() -> None:
-    world = unheard_of(pod(grace_s=600), BEATS)
-    world.cloud["sim:///a"] = instance(state=InstanceState.TERMINATED)
-    world.run(TERMINATION, for_s=6)
-
-    assert world.names("Node") == []
+    assert env.names("Pod") == ["web-1"]
+    assert env.names("Node") == []
 
 
-def test_after_a_restart_there_is_no_machine_to_tell_and_the_node_stays() -> None:
-    """It has been drained, and so it is told to go before anybody has looked."""
-    world = unheard_of(BEATS)
-    world.run(TERMINATION, for_s=30)
-    world.restart()
-    world.run(TERMINATION, for_s=300)
+def test_r20_terminated_state_overrides_heartbeat() -> None:
+    env = not_found_env(pod(grace_s=600), LIVE_LEASE)
+    env.cloud["sim:///a"] = instance(state=InstanceState.TERMINATED)
+    env.run(TERMINATION, for_s=6)
 
-    assert len(world.done(Terminate)) <= 1
-    assert world.names("Node") == ["a"]
+    assert env.names("Node") == []
 
 
-def test_a_machine_that_was_told_to_go_may_be_unknown_before_its_node_is_silent() -> None:
-    world = World(node(deleted_at=builders.NOW), machine(), BEATS, instances=[instance()])
-    world.fails = lambda effect: "released" in effect.why or "told to go" in effect.why
-    world.run(TERMINATION, for_s=20)
-    assert len(world.done(Terminate)) == 1
-    world.cloud.clear()
-    world.fails = lambda _: False
-    world.run(TERMINATION, for_s=2)
+def test_node_is_kept_after_restart() -> None:
+    """The node is drained, so terminate may be called before the instance is read."""
+    env = not_found_env(LIVE_LEASE)
+    env.run(TERMINATION, for_s=30)
+    env.restart()
+    env.run(TERMINATION, for_s=300)
 
-    assert world.names("Node") == []
-
-
-# ------------------------------------------------------------------------------ garbage collection
+    assert len(env.effects_by_type(Terminate)) <= 1
+    assert env.names("Node") == ["a"]
 
 
-def test_v315_the_machine_of_a_node_that_is_alive_is_kept_and_somebody_is_told() -> None:
-    world = World(machine(), node(), BEATS)
-    world.run(GARBAGE, MACHINE, TERMINATION, for_s=600, tick_s=10)
-    events = world.events("MachineDisputed")
+def test_not_found_after_accepted_termination_releases_node() -> None:
+    env = FakeEnvironment(
+        node(deleted_at=builders.NOW), machine(), LIVE_LEASE, instances=[instance()]
+    )
+    env.fails = lambda effect: "released" in effect.cause or "is terminating" in effect.cause
+    env.run(TERMINATION, for_s=20)
+    assert len(env.effects_by_type(Terminate)) == 1
+    env.cloud.clear()
+    env.fails = lambda _: False
+    env.run(TERMINATION, for_s=2)
 
-    assert world.done(Delete) == []
-    assert {one.regarding.name for one in events} == {"m-a"}
+    assert env.names("Node") == []
+
+
+# Garbage collection
+
+
+def test_v315_machine_of_live_node_is_kept_with_warning() -> None:
+    env = FakeEnvironment(machine(), node(), LIVE_LEASE)
+    env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=600, tick_s=10)
+    events = env.events("MachineDisputed")
+
+    assert env.effects_by_type(Delete) == []
+    assert {event.regarding.name for event in events} == {"m-a"}
     assert "the kubelet of node a renews its lease: machine m-a is kept" in (events[0].message)
 
 
-def test_v314_once_the_node_is_not_ready_the_machine_goes() -> None:
-    world = World(machine(), node(is_ready=False))
-    world.run(GARBAGE, MACHINE, TERMINATION, for_s=30)
+def test_v314_machine_is_collected_once_node_is_not_ready() -> None:
+    env = FakeEnvironment(machine(), node(is_ready=False))
+    env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=30)
 
-    assert world.names("Machine") == world.names("Node") == []
+    assert env.names("Machine") == env.names("Node") == []
 
 
-def test_a_kubelet_that_reports_not_ready_is_running() -> None:
-    world = World(machine(), lost.node("False"), BEATS)
-    world.run(GARBAGE, MACHINE, TERMINATION, for_s=30)
+def test_kubelet_reporting_not_ready_counts_as_alive() -> None:
+    env = FakeEnvironment(machine(), lost.node("False"), LIVE_LEASE)
+    env.run(GARBAGE_COLLECTION, MACHINE, TERMINATION, for_s=30)
 
-    assert world.done(Delete) == []
+    assert env.effects_by_type(Delete) == []
 
 
 @pytest.mark.parametrize("power", PowerState)
-def test_a_silent_node_stays_while_fencing_reports_its_power_as_on(power: PowerState) -> None:
-    world = World(machine(), lost.node(deleted_at=builders.NOW))
-    world.view._answers[Asked.POWER]["uid-node-a"] = Answer(world.moment, power)
-    world.run(TERMINATION, for_s=LATELY_S - 10, tick_s=10)
-    assert bool(world.names("Node")) == (power is PowerState.ON)
+def test_unresponsive_node_is_kept_while_fencing_reports_power_on(power: PowerState) -> None:
+    env = FakeEnvironment(machine(), lost.node(deleted_at=builders.NOW))
+    env.view._observations[QueryKind.POWER]["uid-node-a"] = Observation(env.moment, power)
+    env.run(TERMINATION, for_s=HEARTBEAT_TIMEOUT_S - 10, tick_s=10)
+    assert bool(env.names("Node")) == (power is PowerState.ON)
 
-    world.run(TERMINATION, for_s=20, tick_s=10)
-    assert not world.names("Node")
+    env.run(TERMINATION, for_s=20, tick_s=10)
+    assert not env.names("Node")
 
 
-def test_with_the_wrong_credentials_no_more_than_some_machines_are_named() -> None:
+def test_wrong_credentials_publish_a_bounded_number_of_events() -> None:
     letters = [f"n{number}" for number in range(30)]
-    world = World(
+    env = FakeEnvironment(
         *(machine(f"m-{name}", node_name=name) for name in letters),
         *(node(name) for name in letters),
         *(heartbeat(name) for name in letters),
     )
-    world.settle(GARBAGE)
+    env.settle(GARBAGE_COLLECTION)
 
-    assert world.done(Delete) == []
-    assert len({one.regarding.name for one in world.events("MachineDisputed")}) == 20
-    said = world.step(GARBAGE, "all").verdicts
-    assert {one.evidence["machines"] for one in said} == {30}
+    assert env.effects_by_type(Delete) == []
+    assert len({event.regarding.name for event in env.events("MachineDisputed")}) == 20
+    verdicts = env.step(GARBAGE_COLLECTION, "all").verdicts
+    assert {verdict.evidence["machines"] for verdict in verdicts} == {30}
 
 
-def test_a_linked_machine_whose_node_is_alive_is_kept() -> None:
+def test_linked_machine_with_live_node_is_kept() -> None:
     linked = machine(is_new=True, annotations={names.LINKED: "sim:///a"})
-    world = World(linked, node(is_joined=False), BEATS)
-    world.run(MACHINE, for_s=60)
-    assert world.names("Machine") == ["m-a"]
+    env = FakeEnvironment(linked, node(is_joined=False), LIVE_LEASE)
+    env.run(MACHINE, for_s=60)
+    assert env.names("Machine") == ["m-a"]
 
-    world.cloud["sim:///a"] = instance()
-    world.run(MACHINE, for_s=30)
-    found = world.view.machine("m-a")
-    assert found is not None
-    assert found.is_launched
+    env.cloud["sim:///a"] = instance()
+    env.run(MACHINE, for_s=30)
+    current = env.view.machine("m-a")
+    assert current is not None
+    assert current.is_launched

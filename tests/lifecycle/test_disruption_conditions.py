@@ -1,4 +1,4 @@
-"""When is a machine marked as empty, and since when?"""
+"""The Empty condition and its transition time."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import pytest
 
 from tests import builders
 from tests.builders import at, condition, daemon_pod, machine, mirror_pod, node, pod, provisioner
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import CONDITIONS
-from tests.lifecycle.worlds import the_machine
+from tests.lifecycle.worlds import get_machine
 from unmoor.lifecycle import conditions, disruption_conditions
-from unmoor.lifecycle.disruption_conditions import Part
+from unmoor.lifecycle.disruption_conditions import ConditionResult
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Condition
 from unmoor.model.machine import (
@@ -24,91 +24,99 @@ from unmoor.model.machine import (
 )
 
 EMPTY = condition(MACHINE_EMPTY)
-OF_METHODS = {MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED}
+DISRUPTION_CONDITIONS = {MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED}
 
 
-def world_of(*others: Any, ttl_s: int | None = 30, **fields: Any) -> World:
+def make_env(*others: Any, ttl_s: int | None = 30, **fields: Any) -> FakeEnvironment:
     fields.setdefault("conditions", (condition(MACHINE_INITIALIZED), EMPTY))
-    return World(machine(**fields), provisioner(ttl_after_empty_s=ttl_s), *others)
+    return FakeEnvironment(machine(**fields), provisioner(ttl_after_empty_s=ttl_s), *others)
 
 
-def empty(world: World) -> Condition | None:
-    world.settle(CONDITIONS)
-    return the_machine(world).condition(MACHINE_EMPTY)
+def empty_condition(env: FakeEnvironment) -> Condition | None:
+    env.settle(CONDITIONS)
+    return get_machine(env).condition(MACHINE_EMPTY)
 
 
-def test_t108_an_empty_node_is_marked() -> None:
-    world = world_of(node(), conditions=(condition(MACHINE_INITIALIZED),))
-    found = empty(world)
+def test_t108_empty_node_gets_condition() -> None:
+    env = make_env(node(), conditions=(condition(MACHINE_INITIALIZED),))
+    current = empty_condition(env)
 
-    assert found is not None
-    assert (found.status, found.last_transition_time) == ("True", builders.NOW)
-    assert [fact.labels for fact in world.facts if fact.name == "machines_disrupted"] == [
+    assert current is not None
+    assert (current.status, current.last_transition_time) == ("True", builders.NOW)
+    assert [sample.labels for sample in env.metrics if sample.name == "machines_disrupted"] == [
         {"type": "empty", "provisioner": "default"}
     ]
 
 
-def test_t109_without_a_ttl_the_mark_goes() -> None:
-    assert empty(world_of(node(), ttl_s=None)) is None
+def test_t109_condition_is_removed_without_ttl() -> None:
+    assert empty_condition(make_env(node(), ttl_s=None)) is None
 
 
-def test_t110_not_initialized_the_mark_goes() -> None:
+def test_t110_condition_is_removed_when_not_initialized() -> None:
     conditions = (condition(MACHINE_INITIALIZED, "False"), EMPTY)
 
-    assert empty(world_of(node(), conditions=conditions)) is None
+    assert empty_condition(make_env(node(), conditions=conditions)) is None
 
 
-def test_t111_without_the_condition_the_mark_goes() -> None:
-    assert empty(world_of(node(), conditions=(condition(MACHINE_LAUNCHED), EMPTY))) is None
+def test_t111_condition_is_removed_without_initialized_condition() -> None:
+    assert (
+        empty_condition(make_env(node(), conditions=(condition(MACHINE_LAUNCHED), EMPTY))) is None
+    )
 
 
-def test_t112_without_a_node_the_mark_goes() -> None:
-    assert empty(world_of()) is None
+def test_t112_condition_is_removed_without_node() -> None:
+    assert empty_condition(make_env()) is None
 
 
-def test_t113_with_a_pod_the_mark_goes() -> None:
-    assert empty(world_of(node(), pod())) is None
+def test_t113_condition_is_removed_with_a_pod() -> None:
+    assert empty_condition(make_env(node(), pod())) is None
 
 
-def test_t114_nominated_the_mark_goes_for_thirty_seconds_at_least() -> None:
-    world = world_of(node(), pod("coming", on="", nominated_to="a", phase="Pending"))
-    step = world.step(CONDITIONS, "m-a")
+def test_t114_condition_is_removed_while_nominated_and_rechecked_in_30s() -> None:
+    env = make_env(node(), pod("coming", on="", nominated_to="a", phase="Pending"))
+    step = env.step(CONDITIONS, "m-a")
 
-    assert empty(world) is None
-    assert step.wake_at == world.moment.mono + 30
-
-
-BESIDES = (MACHINE_EXPIRED, MACHINE_DRIFTED)
-"""Stand for expiration and drift in T121 and T122: emptiness is the only real part so far."""
+    assert empty_condition(env) is None
+    assert step.wake_at == env.moment.mono + 30
 
 
-def disrupted(world: World, step: Step[Any]) -> set[str]:
-    """Carry out what must be one patch; return the disruption conditions that are there then."""
+OTHER_CONDITIONS = (MACHINE_EXPIRED, MACHINE_DRIFTED)
+"""Stand-ins for expiration and drift in T121 and T122."""
+
+
+def apply_single_patch(env: FakeEnvironment, step: Step[Any]) -> set[str]:
+    """Apply the step's only patch, and return the resulting disruption conditions."""
     (patch,) = step.effects
-    assert world.act(patch) is None
-    conditions = the_machine(world).status.conditions
-    return {one.type for one in conditions if one.type in OF_METHODS}
+    assert env.apply(patch) is None
+    conditions = get_machine(env).status.conditions
+    return {cond.type for cond in conditions if cond.type in DISRUPTION_CONDITIONS}
 
 
-def test_all_that_applies_is_set_in_one_patch() -> None:
-    held = machine(conditions=(condition(MACHINE_INITIALIZED),))
-    parts = [Part(kind, conditions.true(kind)) for kind in (MACHINE_EMPTY, *BESIDES)]
-    step = disruption_conditions.written(held, parts, builders.moment())
+def test_conditions_are_set_in_one_patch() -> None:
+    stored = machine(conditions=(condition(MACHINE_INITIALIZED),))
+    results = [
+        ConditionResult(kind, conditions.true(kind)) for kind in (MACHINE_EMPTY, *OTHER_CONDITIONS)
+    ]
+    step = disruption_conditions.patch_conditions(stored, results, builders.moment())
 
-    assert disrupted(World(held), step) == {"MachineEmpty", "MachineExpired", "MachineDrifted"}
+    assert apply_single_patch(FakeEnvironment(stored), step) == {
+        "MachineEmpty",
+        "MachineExpired",
+        "MachineDrifted",
+    }
 
 
-def test_all_that_no_longer_applies_is_removed_in_one_patch() -> None:
-    there = (MACHINE_INITIALIZED, MACHINE_EMPTY, *BESIDES)
-    held = machine(conditions=tuple(condition(kind) for kind in there))
-    parts = [Part(kind) for kind in (MACHINE_EMPTY, *BESIDES)]
-    step = disruption_conditions.written(held, parts, builders.moment())
+def test_conditions_are_removed_in_one_patch() -> None:
+    types = (MACHINE_INITIALIZED, MACHINE_EMPTY, *OTHER_CONDITIONS)
+    stored = machine(conditions=tuple(condition(kind) for kind in types))
+    results = [ConditionResult(kind) for kind in (MACHINE_EMPTY, *OTHER_CONDITIONS)]
+    step = disruption_conditions.patch_conditions(stored, results, builders.moment())
 
-    assert disrupted(World(held), step) == set()
+    assert apply_single_patch(FakeEnvironment(stored), step) == set()
 
 
 @pytest.mark.parametrize(
-    ("there", "is_empty"),
+    ("bound_pod", "is_empty"),
     [
         (pod(gone_by=at(20)), False),  # R5, against C25 (a)
         (pod(gone_by=at(-61)), True),  # stuck
@@ -118,41 +126,42 @@ def test_all_that_no_longer_applies_is_removed_in_one_patch() -> None:
     ],
     ids=["terminating", "stuck", "finished", "daemon", "static"],
 )
-def test_c25_what_counts(there: Any, is_empty: bool) -> None:  # noqa: FBT001 - a table
-    found = empty(world_of(node(), there, conditions=(condition(MACHINE_INITIALIZED),)))
+def test_c25_which_pods_keep_a_node_non_empty(bound_pod: Any, is_empty: bool) -> None:  # noqa: FBT001 - a table
+    current = empty_condition(
+        make_env(node(), bound_pod, conditions=(condition(MACHINE_INITIALIZED),))
+    )
 
-    assert (found is not None) == is_empty
-
-
-def test_a_stuck_pod_is_noticed_although_nothing_happens() -> None:
-    world = world_of(node(), pod(gone_by=at(20)))
-    step = world.step(CONDITIONS, "m-a")
-
-    assert step.wake_at == world.moment.mono + 80.1
+    assert (current is not None) == is_empty
 
 
-def test_r5_the_clock_moves_only_with_the_status() -> None:
-    """A restart, another reason, a second look: the time stays as it is."""
-    world = world_of(node())
-    world.run(CONDITIONS, for_s=5)
-    world.restart()
-    found = empty(world)
+def test_requeues_when_terminating_pod_becomes_stuck() -> None:
+    env = make_env(node(), pod(gone_by=at(20)))
+    step = env.step(CONDITIONS, "m-a")
 
-    assert found is not None
-    assert found.last_transition_time == builders.LONG_AGO
+    assert step.wake_at == env.moment.mono + 80.1
 
 
-def test_r6_consolidation_takes_the_ttl_out_of_force() -> None:
-    world = World(
+def test_r5_transition_time_changes_only_with_status() -> None:
+    env = make_env(node())
+    env.run(CONDITIONS, for_s=5)
+    env.restart()
+    current = empty_condition(env)
+
+    assert current is not None
+    assert current.last_transition_time == builders.LONG_AGO
+
+
+def test_r6_ttl_with_consolidation_leaves_condition_unchanged() -> None:
+    env = FakeEnvironment(
         machine(conditions=(condition(MACHINE_INITIALIZED), EMPTY)),
         provisioner(ttl_after_empty_s=30, is_consolidated=True),
         node(),
     )
-    # Both at once is invalid (spec 1.1): what stands there stays, and no method acts on it.
-    assert empty(world) == EMPTY
+    # Setting both is invalid: the condition is kept, and no method acts on it.
+    assert empty_condition(env) == EMPTY
 
 
-def test_without_its_provisioner_nothing_changes() -> None:
-    world = World(machine(conditions=(condition(MACHINE_INITIALIZED), EMPTY)), node())
+def test_condition_is_unchanged_without_provisioner() -> None:
+    env = FakeEnvironment(machine(conditions=(condition(MACHINE_INITIALIZED), EMPTY)), node())
 
-    assert empty(world) == EMPTY
+    assert empty_condition(env) == EMPTY

@@ -1,4 +1,4 @@
-"""What makes no machine drift, and what drift itself never does (002:59-75)."""
+"""Changes that cause no drift, and writes that drift never makes."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.builders import changed
+from tests.builders import replace_fields
 from tests.lifecycle.test_drifted import (
     AS_LAUNCHED,
+    DISRUPTION_ANNOTATION,
     DRIFTED,
+    INITIALIZED,
     LABELS,
-    MARK,
-    UP,
-    drift,
-    image,
-    owner,
-    said,
-    world_of,
+    drift_condition,
+    drift_reason,
+    hashed_provisioner,
+    make_env,
+    selection_with_image,
 )
 from tests.lifecycle.test_node_template import template
-from tests.lifecycle.worlds import the_machine, the_node
+from tests.lifecycle.worlds import get_machine, get_node
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.model import names
 from unmoor.model.node_template import AWSNodeTemplate
 from unmoor.model.taint import Taint
 
-# What others edit (002:67).
+# Edits by other controllers
 
 
 @pytest.mark.parametrize(
@@ -40,17 +40,19 @@ from unmoor.model.taint import Taint
     ],
     ids=["annotations", "taints", "labels"],
 )
-def test_what_others_write_on_a_node_is_no_drift(edit: dict[str, Any]) -> None:
-    world = world_of()
-    world.change(the_node(world), **edit)
+def test_foreign_node_edits_are_not_drift(edit: dict[str, Any]) -> None:
+    env = make_env()
+    env.change(get_node(env), **edit)
 
-    assert said(world) == ("", "")
+    assert drift_reason(env) == ("", "")
 
 
-def test_a_label_of_a_node_that_a_requirement_names_is_drift() -> None:
-    wanted = [{"key": names.ARCH, "operator": "In", "values": ["amd64"]}]
-    reason, message = said(
-        world_of(now=owner(requirements=wanted), node_labels={names.ARCH: "arm64"})
+def test_node_label_that_violates_a_requirement_is_drift() -> None:
+    requirements = [{"key": names.ARCH, "operator": "In", "values": ["amd64"]}]
+    reason, message = drift_reason(
+        make_env(
+            now=hashed_provisioner(requirements=requirements), node_labels={names.ARCH: "arm64"}
+        )
     )
 
     assert reason == "RequirementsDrifted"
@@ -67,44 +69,44 @@ def test_a_label_of_a_node_that_a_requirement_names_is_drift() -> None:
     ],
     ids=lambda edit: next(iter(edit)),
 )
-def test_what_others_write_on_an_instance_is_no_drift(edit: dict[str, Any]) -> None:
-    """Its tags are not even read; only image, subnet and groups are looked at."""
-    assert said(world_of(cloud=msgspec.structs.replace(AS_LAUNCHED, **edit))) == ("", "")
+def test_foreign_instance_edits_are_not_drift(edit: dict[str, Any]) -> None:
+    """Only the image, subnet and security groups are compared."""
+    assert drift_reason(make_env(cloud=msgspec.structs.replace(AS_LAUNCHED, **edit))) == ("", "")
 
 
-# What people write in a node template.
+# Node template edits
 
 
-def test_r43_another_node_template_is_drift_only_by_what_it_says_otherwise() -> None:
+def test_r43_switching_node_template_drifts_only_if_fields_differ() -> None:
     """A machine drifts by the fields of a template, never by its name."""
 
     def other(**spec: Any) -> AWSNodeTemplate:
-        one = template(**spec)
-        meta = msgspec.structs.replace(one.metadata, name="other", uid="uid-other")
-        return changed(one, metadata=meta)
+        base = template(**spec)
+        meta = msgspec.structs.replace(base.metadata, name="other", uid="uid-other")
+        return replace_fields(base, metadata=meta)
 
-    now = owner(providerRef={"name": "other"})
+    current = hashed_provisioner(providerRef={"name": "other"})
 
-    assert said(world_of(other(), now=now)) == ("", "")
-    assert said(world_of(other(context="d"), now=now)) == (
+    assert drift_reason(make_env(other(), now=current)) == ("", "")
+    assert drift_reason(make_env(other(context="d"), now=current)) == (
         "NodeTemplateDrift",
         'context: "c" -> "d"',
     )
 
 
-def test_a_slip_of_the_pen_in_a_template_is_no_drift() -> None:
-    """As in a provisioner (R37): until it is mended, machines stay as they are marked."""
-    wrong = template(amiFamily="Bottlerokcet")
-    world = world_of()
-    world.put(wrong)
-    assert drift(world) is None
+def test_invalid_template_is_not_drift() -> None:
+    """As for a provisioner, conditions are unchanged until it is fixed (R37)."""
+    invalid = template(amiFamily="Bottlerokcet")
+    env = make_env()
+    env.put(invalid)
+    assert drift_condition(env) is None
 
-    world = world_of(conditions=(*UP, DRIFTED), selection=image("ami-3"))
-    world.put(wrong)
-    assert drift(world) is not None
+    env = make_env(conditions=(*INITIALIZED, DRIFTED), selection=selection_with_image("ami-3"))
+    env.put(invalid)
+    assert drift_condition(env) is not None
 
 
-# Nodes are replaced (002:75).
+# Nodes are replaced, not updated
 
 
 @pytest.mark.parametrize(
@@ -117,16 +119,19 @@ def test_a_slip_of_the_pen_in_a_template_is_no_drift() -> None:
     ids=lambda spec: next(iter(spec)),
 )
 def test_nothing_is_changed_in_place(spec: dict[str, Any]) -> None:
-    """Not even a label that could simply be added: the node is marked, and that is all."""
-    world = world_of(now=owner(**spec))
-    before, machine = the_node(world), the_machine(world)
-    assert drift(world) is not None
-    after, told = the_node(world), the_machine(world)
+    """Not even a label that could simply be added."""
+    env = make_env(now=hashed_provisioner(**spec))
+    before, machine = get_node(env), get_machine(env)
+    assert drift_condition(env) is not None
+    after, machine_after = get_node(env), get_machine(env)
 
     assert after.spec == before.spec
     assert after.metadata.labels == before.metadata.labels
-    assert after.metadata.annotations == {**before.metadata.annotations, MARK: "drifted"}
-    assert told.spec == machine.spec
-    assert told.metadata.labels == machine.metadata.labels
-    assert told.metadata.annotations == machine.metadata.annotations
-    assert {type(one) for one in world.effects} <= {Patch, Observe}
+    assert after.metadata.annotations == {
+        **before.metadata.annotations,
+        DISRUPTION_ANNOTATION: "drifted",
+    }
+    assert machine_after.spec == machine.spec
+    assert machine_after.metadata.labels == machine.metadata.labels
+    assert machine_after.metadata.annotations == machine.metadata.annotations
+    assert {type(effect) for effect in env.effects} <= {Patch, Observe}

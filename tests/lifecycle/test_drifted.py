@@ -1,4 +1,4 @@
-"""When has a machine drifted, by what, and what does its node say then? (11.14, 11.15, R11-R15)"""
+"""The Drifted condition, its reason, and the node annotation (R11-R15)."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.builders import changed, condition, instance, machine, node
-from tests.lifecycle.driver import World
+from tests.builders import condition, instance, machine, node, replace_fields
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.pending import provisioner
 from tests.lifecycle.rows import CONDITIONS, NODE_TEMPLATE
-from tests.lifecycle.test_node_template import FOUND, template
-from tests.lifecycle.worlds import the_machine, the_node
+from tests.lifecycle.test_node_template import SELECTION, template
+from tests.lifecycle.worlds import get_machine, get_node
 from unmoor.lifecycle.effects import Observe
 from unmoor.model import names
 from unmoor.model.base import Condition, Object
@@ -28,12 +28,12 @@ from unmoor.model.provisioner import Provisioner
 from unmoor.model.selection import Selection
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.policy import made_from
 
-UP = (condition(MACHINE_LAUNCHED), condition(MACHINE_INITIALIZED))
+INITIALIZED = (condition(MACHINE_LAUNCHED), condition(MACHINE_INITIALIZED))
 DRIFTED = condition(MACHINE_DRIFTED)
-MARK = names.VOLUNTARY_DISRUPTION
+DISRUPTION_ANNOTATION = names.VOLUNTARY_DISRUPTION
 LABELS = {
     names.OS: "linux",
     names.ARCH: "amd64",
@@ -45,94 +45,98 @@ AS_LAUNCHED = msgspec.structs.replace(
 )
 
 
-def owner(**spec: Any) -> Provisioner:
-    """A provisioner whose hash stands on it; its nodes are made by the template."""
-    one = provisioner("default", **{"providerRef": {"name": "default"}} | spec)
-    meta = msgspec.structs.replace(one.metadata, annotations={names.PROVISIONER_HASH: hash_of(one)})
-    return changed(one, metadata=meta)
+def hashed_provisioner(**spec: Any) -> Provisioner:
+    """A provisioner with its hash annotation, which references the node template."""
+    base = provisioner("default", **{"providerRef": {"name": "default"}} | spec)
+    meta = msgspec.structs.replace(
+        base.metadata, annotations={names.PROVISIONER_HASH: provisioner_hash(base)}
+    )
+    return replace_fields(base, metadata=meta)
 
 
-def world_of(
+def make_env(
     *others: Object,
     now: Provisioner | None = None,
     cloud: CloudInstance = AS_LAUNCHED,
-    selection: Selection | None = FOUND,
+    selection: Selection | None = SELECTION,
     gate: bool | None = None,
-    **given: Any,
-) -> World:
-    """A machine that was made when the provisioner was as ``before``, its node, and a provisioner.
+    **overrides: Any,
+) -> FakeEnvironment:
+    """A Machine launched from provisioner ``before``, its node, and the current provisioner.
 
-    ``given``: also ``node_labels`` and ``node_annotations``.
+    ``overrides`` also accepts ``node_labels`` and ``node_annotations``.
     """
-    stamps = made_from.stamps(View.of(template()), given.pop("before", owner()))
-    on_node = LABELS | given.pop("node_labels", {})
-    marks = given.pop("node_annotations", {})
-    given.setdefault("conditions", UP)
-    annotations = {names.LAUNCH_ATTEMPT: "1"} | stamps | given.pop("annotations", {})
-    made = machine(annotations=annotations, **{"labels": LABELS} | given)
-    up = node(labels=on_node, annotations=marks)
+    hashes = made_from.build_hash_annotations(
+        View.from_objects(template()), overrides.pop("before", hashed_provisioner())
+    )
+    node_labels = LABELS | overrides.pop("node_labels", {})
+    node_annotations = overrides.pop("node_annotations", {})
+    overrides.setdefault("conditions", INITIALIZED)
+    annotations = {names.LAUNCH_ATTEMPT: "1"} | hashes | overrides.pop("annotations", {})
+    launched = machine(annotations=annotations, **{"labels": LABELS} | overrides)
+    ready_node = node(labels=node_labels, annotations=node_annotations)
     settings = Settings(drift_enabled=gate)
-    objects = [template(), now or owner(), made, up, *others]
-    world = World(*objects, instances=[cloud], settings=settings)
-    world.selection = selection
-    return world
+    objects = [template(), now or hashed_provisioner(), launched, ready_node, *others]
+    env = FakeEnvironment(*objects, instances=[cloud], settings=settings)
+    env.selection = selection
+    return env
 
 
-def drift(world: World) -> Condition | None:
-    world.settle(NODE_TEMPLATE, CONDITIONS)
-    return the_machine(world).condition(MACHINE_DRIFTED)
+def drift_condition(env: FakeEnvironment) -> Condition | None:
+    env.settle(NODE_TEMPLATE, CONDITIONS)
+    return get_machine(env).condition(MACHINE_DRIFTED)
 
 
-def said(world: World) -> tuple[str, str]:
-    found = drift(world)
-    return ("", "") if found is None else (found.reason, found.message)
+def drift_reason(env: FakeEnvironment) -> tuple[str, str]:
+    current = drift_condition(env)
+    return ("", "") if current is None else (current.reason, current.message)
 
 
-def mark(world: World) -> str | None:
-    return the_node(world).metadata.annotations.get(MARK)
+def node_annotation(env: FakeEnvironment) -> str | None:
+    return get_node(env).metadata.annotations.get(DISRUPTION_ANNOTATION)
 
 
-def image(name: str, **fields: Any) -> Selection:
-    return msgspec.structs.replace(FOUND, images=(AMI(id=name), *FOUND.images), **fields)
+def selection_with_image(name: str, **fields: Any) -> Selection:
+    return msgspec.structs.replace(SELECTION, images=(AMI(id=name), *SELECTION.images), **fields)
 
 
-def test_what_is_as_it_would_be_made_has_not_drifted() -> None:
-    world = world_of()
+def test_up_to_date_machine_has_not_drifted() -> None:
+    env = make_env()
 
-    assert said(world) == ("", "")
-    assert mark(world) is None
+    assert drift_reason(env) == ("", "")
+    assert node_annotation(env) is None
 
 
-# What the cloud says (T087).
+# Cloud provider drift (T087)
 
 
 def test_t087_a_newer_image_is_drift() -> None:
-    world = world_of(selection=image("ami-3"))
+    env = make_env(selection=selection_with_image("ami-3"))
 
-    assert said(world) == ("AMIDrift", "image ami-2 -> ami-3")
-    assert mark(world) == "drifted"
+    assert drift_reason(env) == ("AMIDrift", "image ami-2 -> ami-3")
+    assert node_annotation(env) == "drifted"
     kinds = {"type": "AMIDrift", "provisioner": "default"}
-    assert [fact.labels for fact in world.facts if fact.name == "machines_drifted"] == [kinds]
-    assert world.counted("machines_disrupted") == 1
+    assert [sample.labels for sample in env.metrics if sample.name == "machines_drifted"] == [kinds]
+    assert env.metric_total("machines_disrupted") == 1
 
 
-def test_a_new_image_is_seen_without_any_change_of_an_object() -> None:
-    world = world_of()
-    assert drift(world) is None
-    world.selection = image("ami-3")
-    world.wait(60)
-    assert drift(world) is None
-    world.wait(60)
+def test_new_image_is_detected_without_an_object_change() -> None:
+    env = make_env()
+    assert drift_condition(env) is None
+    env.selection = selection_with_image("ami-3")
+    env.wait(60)
+    assert drift_condition(env) is None
+    env.wait(60)
 
-    assert said(world)[0] == "AMIDrift"
+    assert drift_reason(env)[0] == "AMIDrift"
 
 
-def test_an_image_for_another_architecture_is_none_for_it() -> None:
+def test_image_for_another_architecture_is_not_drift() -> None:
     arm = {"key": names.ARCH, "operator": "In", "values": ["arm64"]}
     other = msgspec.convert({"id": "ami-9", "requirements": [arm]}, AMI)
-    found = msgspec.structs.replace(FOUND, images=(other, *FOUND.images))
+    selection = msgspec.structs.replace(SELECTION, images=(other, *SELECTION.images))
 
-    assert said(world_of(selection=found)) == ("", "")
+    assert drift_reason(make_env(selection=selection)) == ("", "")
 
 
 @pytest.mark.parametrize(
@@ -142,20 +146,25 @@ def test_an_image_for_another_architecture_is_none_for_it() -> None:
         ({"security_groups": ("sg-3",)}, ("SecurityGroupDrift", "security groups sg-3 -> sg-1")),
         ({"subnet": "subnet-b"}, ("SubnetDrift", "subnet subnet-b -> one of subnet-a")),
         ({"image": "ami-1"}, ("AMIDrift", "image ami-1 -> ami-2")),
-        ({"image": "", "subnet": "", "security_groups": ()}, ("", "")),  # the cloud says nothing
+        # The cloud reports no values.
+        ({"image": "", "subnet": "", "security_groups": ()}, ("", "")),
     ],
 )
-def test_r11_the_instance_as_it_is_now(cloud: dict[str, Any], expected: tuple[str, str]) -> None:
-    reason, message = said(world_of(cloud=msgspec.structs.replace(AS_LAUNCHED, **cloud)))
+def test_r11_current_instance_state_is_compared(
+    cloud: dict[str, Any], expected: tuple[str, str]
+) -> None:
+    reason, message = drift_reason(make_env(cloud=msgspec.structs.replace(AS_LAUNCHED, **cloud)))
 
     assert reason == expected[0]
     assert message.endswith(expected[1])
 
 
-def test_everything_that_differs_is_told_and_the_first_gives_the_reason() -> None:
-    stamps = made_from.stamps(View.of(template(context="old")), owner())
-    gone = msgspec.structs.replace(AS_LAUNCHED, image="ami-1", subnet="subnet-b")
-    reason, message = said(world_of(cloud=gone, annotations=stamps))
+def test_all_differences_are_listed_and_first_gives_reason() -> None:
+    hashes = made_from.build_hash_annotations(
+        View.from_objects(template(context="old")), hashed_provisioner()
+    )
+    outdated = msgspec.structs.replace(AS_LAUNCHED, image="ami-1", subnet="subnet-b")
+    reason, message = drift_reason(make_env(cloud=outdated, annotations=hashes))
 
     assert reason == "AMIDrift"
     assert message == (
@@ -165,18 +174,18 @@ def test_everything_that_differs_is_told_and_the_first_gives_the_reason() -> Non
 
 @pytest.mark.parametrize("is_drifted", [True, False])
 @pytest.mark.parametrize("selection", [None, Selection()], ids=["no answer", "nothing found"])
-def test_what_cannot_be_told_leaves_it_as_it_is(
+def test_inconclusive_check_keeps_condition(
     selection: Selection | None, *, is_drifted: bool
 ) -> None:
     """D08."""
-    there = (*UP, DRIFTED) if is_drifted else UP
-    world = world_of(selection=selection, conditions=there)
+    existing = (*INITIALIZED, DRIFTED) if is_drifted else INITIALIZED
+    env = make_env(selection=selection, conditions=existing)
 
-    assert (drift(world) is not None) == is_drifted
-    assert len(world.effects) < 20
+    assert (drift_condition(env) is not None) == is_drifted
+    assert len(env.effects) < 20
 
 
-TAKEN_BACK = [
+REVERTED_CASES = [
     ("ProvisionerDrifted", False),
     ("RequirementsDrifted", False),
     ("NodeTemplateDrift", False),
@@ -186,74 +195,78 @@ TAKEN_BACK = [
 ]
 
 
-@pytest.mark.parametrize(("reason", "is_left"), TAKEN_BACK)
-def test_r60_an_edit_that_is_taken_back_while_the_cloud_is_silent_is_no_drift(
-    reason: str, *, is_left: bool
+@pytest.mark.parametrize(("reason", "is_kept"), REVERTED_CASES)
+def test_r60_reverted_edit_clears_drift_while_cloud_is_unavailable(
+    reason: str, *, is_kept: bool
 ) -> None:
-    """What can be told is told: else the fleet would be rolled for what nobody wants any more."""
-    world = world_of(selection=None, conditions=(*UP, condition(MACHINE_DRIFTED, reason=reason)))
+    """Otherwise nodes would be replaced for an edit that was reverted."""
+    env = make_env(
+        selection=None, conditions=(*INITIALIZED, condition(MACHINE_DRIFTED, reason=reason))
+    )
 
-    assert (drift(world) is not None) is is_left
-
-
-@pytest.mark.parametrize(("reason", "is_left"), [*TAKEN_BACK[:2], *TAKEN_BACK[3:]])
-def test_r60_what_a_template_says_that_is_not_there_cannot_be_told(
-    reason: str, *, is_left: bool
-) -> None:
-    world = world_of(conditions=(*UP, condition(MACHINE_DRIFTED, reason=reason)))
-    world.drop(template())
-
-    assert (drift(world) is not None) is is_left
+    assert (drift_condition(env) is not None) is is_kept
 
 
-def test_r60_a_template_that_is_deleted_and_made_again_ends_no_drift() -> None:
-    world = world_of(selection=image("ami-3"))
-    before = drift(world)
-    world.drop(template())
-    assert drift(world) == before
-    world.put(template())
+@pytest.mark.parametrize(("reason", "is_kept"), [*REVERTED_CASES[:2], *REVERTED_CASES[3:]])
+def test_r60_missing_template_keeps_cloud_drift(reason: str, *, is_kept: bool) -> None:
+    env = make_env(conditions=(*INITIALIZED, condition(MACHINE_DRIFTED, reason=reason)))
+    env.drop(template())
 
-    assert drift(world) == before
+    assert (drift_condition(env) is not None) is is_kept
 
 
-def test_an_instance_that_the_cloud_does_not_know_leaves_it_as_it_is() -> None:
-    world = world_of(conditions=(*UP, DRIFTED))
-    world.cloud.clear()
+def test_r60_recreated_template_keeps_drift() -> None:
+    env = make_env(selection=selection_with_image("ami-3"))
+    before = drift_condition(env)
+    env.drop(template())
+    assert drift_condition(env) == before
+    env.put(template())
 
-    assert drift(world) is not None
+    assert drift_condition(env) == before
 
 
-def test_with_a_launch_template_image_and_groups_are_nobodys_business() -> None:
-    world = world_of(selection=image("ami-3", security_groups=()))
+def test_instance_not_found_keeps_condition() -> None:
+    env = make_env(conditions=(*INITIALIZED, DRIFTED))
+    env.cloud.clear()
+
+    assert drift_condition(env) is not None
+
+
+def test_launch_template_ignores_image_and_security_groups() -> None:
+    env = make_env(selection=selection_with_image("ami-3", security_groups=()))
     spec = msgspec.structs.replace(template().spec, launch_template="mine", ami_selector={})
-    world.change(template(), spec=spec)
-    world.settle(NODE_TEMPLATE, CONDITIONS)
+    env.change(template(), spec=spec)
+    env.settle(NODE_TEMPLATE, CONDITIONS)
 
-    assert "AMIDrift" not in said(world)[0]
-    assert "image" not in said(world)[1]
+    assert "AMIDrift" not in drift_reason(env)[0]
+    assert "image" not in drift_reason(env)[1]
 
 
 @pytest.mark.parametrize("start_s", [0, 7, 119])
 def test_the_instance_is_polled_at_multiples_of_two_minutes(start_s: int) -> None:
     """All machines poll at the same moment, so that the provider can batch the calls."""
-    world = world_of()
-    world.wait(start_s)
-    drift(world)
-    world.run(CONDITIONS, for_s=119 - world.moment.mono % 120)
-    asked = [one for one in world.done(Observe) if one.asked == "instance"]
+    env = make_env()
+    env.wait(start_s)
+    drift_condition(env)
+    env.run(CONDITIONS, for_s=119 - env.moment.mono % 120)
+    queries = [effect for effect in env.effects_by_type(Observe) if effect.kind == "instance"]
 
-    assert len(asked) == 1
-    world.run(CONDITIONS, for_s=2)
-    assert len([one for one in world.done(Observe) if one.asked == "instance"]) == 2
-    assert world.settle(CONDITIONS) % 120 == 0
+    assert len(queries) == 1
+    env.run(CONDITIONS, for_s=2)
+    assert (
+        len([effect for effect in env.effects_by_type(Observe) if effect.kind == "instance"]) == 2
+    )
+    assert env.settle(CONDITIONS) % 120 == 0
 
 
 # Static fields.
 
 
-def test_t088_a_static_field_comes_before_what_the_cloud_says() -> None:
-    world = world_of(now=owner(labels={"a": "b"}), selection=image("ami-3"))
-    reason, message = said(world)
+def test_t088_static_drift_precedes_cloud_drift() -> None:
+    env = make_env(
+        now=hashed_provisioner(labels={"a": "b"}), selection=selection_with_image("ami-3")
+    )
+    reason, message = drift_reason(env)
 
     assert reason == "ProvisionerDrifted"
     assert message == 'labels: nothing -> {"a":"b"}; image ami-2 -> ami-3'
@@ -271,7 +284,7 @@ def test_t088_a_static_field_comes_before_what_the_cloud_says() -> None:
     ids=lambda spec: next(iter(spec)),
 )
 def test_t105_static_fields(spec: dict[str, Any]) -> None:
-    reason, message = said(world_of(now=owner(**spec)))
+    reason, message = drift_reason(make_env(now=hashed_provisioner(**spec)))
 
     assert reason == "ProvisionerDrifted"
     assert message.startswith(f"{next(iter(spec))}: nothing -> ")
@@ -289,46 +302,51 @@ def test_t105_static_fields(spec: dict[str, Any]) -> None:
     ids=lambda spec: next(iter(spec)),
 )
 def test_behavioural_fields_are_no_drift(spec: dict[str, Any]) -> None:
-    assert said(world_of(now=owner(**spec))) == ("", "")
+    assert drift_reason(make_env(now=hashed_provisioner(**spec))) == ("", "")
 
 
-def test_r12_a_reserved_amount_is_drift_and_another_unit_is_not() -> None:
+def test_r12_kube_reserved_is_compared_by_quantity() -> None:
     def reserved(memory: str) -> Provisioner:
-        return owner(kubeletConfiguration={"kubeReserved": {"memory": memory}})
+        return hashed_provisioner(kubeletConfiguration={"kubeReserved": {"memory": memory}})
 
-    assert said(world_of(before=reserved("1Gi"), now=reserved("1024Mi"))) == ("", "")
-    assert said(world_of(before=reserved("1Gi"), now=reserved("2Gi")))[0] == "ProvisionerDrifted"
-
-
-def test_t095_taking_the_edit_back_takes_the_drift_back() -> None:
-    world = world_of(now=owner(labels={"a": "b"}))
-    assert drift(world) is not None
-    assert mark(world) == "drifted"
-    world.put(owner())
-
-    assert drift(world) is None
-    assert mark(world) is None
+    assert drift_reason(make_env(before=reserved("1Gi"), now=reserved("1024Mi"))) == ("", "")
+    assert (
+        drift_reason(make_env(before=reserved("1Gi"), now=reserved("2Gi")))[0]
+        == "ProvisionerDrifted"
+    )
 
 
-def test_t106_without_a_hash_on_the_provisioner() -> None:
+def test_t095_reverting_edit_clears_drift() -> None:
+    env = make_env(now=hashed_provisioner(labels={"a": "b"}))
+    assert drift_condition(env) is not None
+    assert node_annotation(env) == "drifted"
+    env.put(hashed_provisioner())
+
+    assert drift_condition(env) is None
+    assert node_annotation(env) is None
+
+
+def test_t106_no_drift_without_provisioner_hash() -> None:
     bare = provisioner("default", providerRef={"name": "default"}, labels={"a": "b"})
 
-    assert said(world_of(now=bare)) == ("", "")
+    assert drift_reason(make_env(now=bare)) == ("", "")
 
 
-def test_t107_without_a_hash_on_the_machine_it_is_stamped() -> None:
-    world = world_of(now=owner(labels={"a": "b"}))
-    world.change(
-        the_machine(world),
+def test_t107_missing_machine_hash_is_added() -> None:
+    env = make_env(now=hashed_provisioner(labels={"a": "b"}))
+    env.change(
+        get_machine(env),
         metadata__annotations={names.MANAGED_BY: builders.CLUSTER, names.LAUNCH_ATTEMPT: "1"},
     )
 
-    assert said(world) == ("", "")
-    held = the_machine(world).metadata.annotations
-    assert held[names.PROVISIONER_HASH] == hash_of(owner(labels={"a": "b"}))
+    assert drift_reason(env) == ("", "")
+    annotations = get_machine(env).metadata.annotations
+    assert annotations[names.PROVISIONER_HASH] == provisioner_hash(
+        hashed_provisioner(labels={"a": "b"})
+    )
 
 
-# When it is asked at all.
+# When drift is checked
 
 
 # T091
@@ -342,56 +360,56 @@ def test_t107_without_a_hash_on_the_machine_it_is_stamped() -> None:
         (True, {names.LINKED: "test:///a"}, True),
     ],
 )
-@pytest.mark.parametrize("there", [UP, (*UP, DRIFTED)], ids=["T090", "T091"])
-def test_t090_t091_the_gate(
-    there: tuple[Condition, ...],
+@pytest.mark.parametrize("existing", [INITIALIZED, (*INITIALIZED, DRIFTED)], ids=["T090", "T091"])
+def test_t090_t091_feature_gate(
+    existing: tuple[Condition, ...],
     annotations: dict[str, str],
     *,
     gate: bool | None,
     is_drifted: bool,
 ) -> None:
-    world = world_of(
-        selection=image("ami-3"),
+    env = make_env(
+        selection=selection_with_image("ami-3"),
         gate=gate,
-        conditions=there,
+        conditions=existing,
         annotations=annotations,
-        node_annotations={MARK: "drifted"},
+        node_annotations={DISRUPTION_ANNOTATION: "drifted"},
     )
 
-    assert (drift(world) is not None) == is_drifted
-    assert (mark(world) == "drifted") == is_drifted
+    assert (drift_condition(env) is not None) == is_drifted
+    assert (node_annotation(env) == "drifted") == is_drifted
 
 
 # T093
 @pytest.mark.parametrize(
     "launched", [(), (condition(MACHINE_LAUNCHED, "False"),)], ids=["T093", "T092"]
 )
-def test_t092_t093_one_that_is_not_launched_has_not_drifted(
+def test_t092_t093_unlaunched_machine_has_not_drifted(
     launched: tuple[Condition, ...],
 ) -> None:
-    world = world_of(conditions=(*launched, DRIFTED), now=owner(labels={"a": "b"}))
+    env = make_env(conditions=(*launched, DRIFTED), now=hashed_provisioner(labels={"a": "b"}))
 
-    world.settle(CONDITIONS)
-    assert the_machine(world).condition(MACHINE_DRIFTED) is None
-
-
-def test_t094_without_a_provisioner_nothing_is_said() -> None:
-    world = world_of(conditions=(*UP, DRIFTED))
-    world.drop(world.view.provisioner("default"))
-    world.settle(CONDITIONS)
-
-    assert world.effects == []
+    env.settle(CONDITIONS)
+    assert get_machine(env).condition(MACHINE_DRIFTED) is None
 
 
-def test_r5_another_reason_does_not_move_the_clock() -> None:
-    world = world_of(selection=image("ami-3"))
-    first = drift(world)
+def test_t094_no_effects_without_provisioner() -> None:
+    env = make_env(conditions=(*INITIALIZED, DRIFTED))
+    env.drop(env.view.provisioner("default"))
+    env.settle(CONDITIONS)
+
+    assert env.effects == []
+
+
+def test_r5_new_reason_keeps_transition_time() -> None:
+    env = make_env(selection=selection_with_image("ami-3"))
+    first = drift_condition(env)
     assert first is not None
-    world.wait(60)
-    world.put(owner(labels={"a": "b"}))
-    second = drift(world)
+    env.wait(60)
+    env.put(hashed_provisioner(labels={"a": "b"}))
+    second = drift_condition(env)
 
     assert second is not None
     assert second.reason != first.reason
     assert second.last_transition_time == first.last_transition_time
-    assert world.counted("machines_drifted") == 1
+    assert env.metric_total("machines_drifted") == 1

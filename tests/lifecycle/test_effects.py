@@ -1,4 +1,4 @@
-"""What effects carry so that they can be repeated and hit only what they are meant for."""
+"""Effects carry UID and resourceVersion preconditions."""
 
 from __future__ import annotations
 
@@ -9,53 +9,58 @@ from tests.builders import condition, machine, node
 from unmoor.lifecycle import effects, launch, registration
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
 from unmoor.model.base import Object
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 NODE, MACHINE = node(), machine()
 
 
-def _given_up() -> Delete:
+def _failed_machine_delete() -> Delete:
     verdict = Verdict(
-        subject=ref_of(MACHINE), method=Method.LIFECYCLE, reason=Reason.NEVER_REGISTERED, message=""
+        subject=object_ref(MACHINE),
+        method=Method.LIFECYCLE,
+        reason=Reason.NEVER_REGISTERED,
+        message="",
     )
-    [effect] = launch.given_up(MACHINE, verdict, why="", counted_as="liveness").effects
+    [effect] = launch.delete_failed_machine(
+        MACHINE, verdict, cause="", metric_reason="liveness"
+    ).effects
     assert isinstance(effect, Delete)
     return effect
 
 
-REPLACING: dict[str, AnyEffect] = {
+CONDITIONAL_WRITES: dict[str, AnyEffect] = {
     "add finalizer": effects.add_finalizer(MACHINE, "example.org/mine"),
     "remove finalizer": effects.remove_finalizer(MACHINE, "example.org/mine"),
-    "own": effects.own(MACHINE, (effects.owner(NODE),)),
-    "set conditions": effects.set_conditions(MACHINE, (condition("Ready"),), why=""),
-    "claim": registration.claim(MACHINE, NODE),
+    "own": effects.set_owners(MACHINE, (effects.owner_reference(NODE),)),
+    "set conditions": effects.set_conditions(MACHINE, (condition("Ready"),), cause=""),
+    "claim": registration.registration_patch(MACHINE, NODE),
     "cordon": effects.cordon(NODE),
     "uncordon": effects.uncordon(NODE),
-    "retire": effects.retire(NODE, "harbour"),
-    "adopt": effects.retire(builders.changed(NODE, metadata__finalizers=()), "harbour"),
-    "delete as seen": effects.delete_as_seen(MACHINE),
-    "give up": _given_up(),
-    "describe": effects.describe(MACHINE, labels={"a": "1"}, annotations={"b": "2"}),
+    "retire": effects.delete_node(NODE, "harbour"),
+    "adopt": effects.delete_node(builders.replace_fields(NODE, metadata__finalizers=()), "harbour"),
+    "delete as seen": effects.delete_if_unchanged(MACHINE),
+    "give up": _failed_machine_delete(),
+    "describe": effects.patch_metadata(MACHINE, labels={"a": "1"}, annotations={"b": "2"}),
 }
-"""What replaces what somebody else may have written, or depends on what it found."""
+"""Effects that could overwrite another writer, or that depend on what was read."""
 
 
-@pytest.mark.parametrize("effect", REPLACING.values(), ids=REPLACING.keys())
-def test_what_replaces_is_only_for_the_version_that_was_seen(effect: AnyEffect) -> None:
+@pytest.mark.parametrize("effect", CONDITIONAL_WRITES.values(), ids=CONDITIONAL_WRITES.keys())
+def test_conditional_writes_have_a_resource_version(effect: AnyEffect) -> None:
     assert isinstance(effect, Patch | Delete)
     assert effect.resource_version == "1"
 
 
-@pytest.mark.parametrize("effect", REPLACING.values(), ids=REPLACING.keys())
-def test_every_write_is_for_one_object_not_for_its_name(effect: AnyEffect) -> None:
+@pytest.mark.parametrize("effect", CONDITIONAL_WRITES.values(), ids=CONDITIONAL_WRITES.keys())
+def test_every_write_has_a_uid(effect: AnyEffect) -> None:
     assert isinstance(effect, Patch | Delete)
     assert effect.ref.uid in {NODE.uid, MACHINE.uid}
 
 
 @pytest.mark.parametrize("obj", [NODE, MACHINE], ids=["node", "machine"])
-def test_a_label_of_ours_goes_on_whatever_else_has_changed(obj: Object) -> None:
-    """It has one value only, so nobody is in its way."""
-    patch = effects.label(obj, {"a": "1"})
+def test_set_labels_has_no_resource_version(obj: Object) -> None:
+    """These labels have only one value, so there is no conflict."""
+    patch = effects.set_labels(obj, {"a": "1"})
 
     assert (patch.ref.uid, patch.resource_version) == (obj.uid, "")

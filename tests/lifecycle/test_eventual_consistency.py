@@ -3,19 +3,19 @@
 import pytest
 
 from tests import builders
-from tests.builders import NOW, changed, condition, instance, machine, node, pod
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import GARBAGE, MACHINE, TERMINATION
-from tests.lifecycle.worlds import LAUNCHED, new, the_machine
+from tests.builders import NOW, condition, instance, machine, node, pod, replace_fields
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import GARBAGE_COLLECTION, MACHINE, TERMINATION
+from tests.lifecycle.worlds import LAUNCHED, get_machine, new_machine_env
 from unmoor.lifecycle import whereabouts
 from unmoor.lifecycle.effects import Delete, Launch, Observe, Terminate
 from unmoor.model import names
 from unmoor.model.instance import InstanceState
 from unmoor.model.machine import MACHINE_LAUNCHED
-from unmoor.model.moment import Moment, later
-from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
+from unmoor.model.moment import Moment, add_seconds
+from unmoor.model.observation import Observation, Problem, ProblemKind, QueryKind
 
-ROWS = (MACHINE, TERMINATION, GARBAGE)
+RECONCILERS = (MACHINE, TERMINATION, GARBAGE_COLLECTION)
 ID = "sim:///a"
 TOKEN = "uid-machine-m-a-1"
 NOT_FOUND = Problem(ProblemKind.NOT_FOUND)
@@ -30,177 +30,179 @@ def deleted_in_mid_launch():
     return machine(deleted_at=NOW, provider_id="", node_name="", conditions=(), annotations=attempt)
 
 
-def run_with_restarts(world, for_s):
+def run_with_restarts(env, for_s):
     for _ in range(for_s // 40):
-        world.restart()
-        world.run(*ROWS, for_s=40, tick_s=10)
+        env.restart()
+        env.run(*RECONCILERS, for_s=40, tick_s=10)
 
 
 def is_list(effect):
-    return isinstance(effect, Observe) and effect.asked is Asked.INSTANCES
+    return isinstance(effect, Observe) and effect.kind is QueryKind.INSTANCES
 
 
 DELETED = {
     "launched": lambda: [just_launched(deleted_at=NOW)],
     "with-node": lambda: [just_launched(), node(deleted_at=NOW)],
-    "node-only": lambda: [changed(node(deleted_at=NOW), metadata__creation_timestamp=NOW)],
+    "node-only": lambda: [replace_fields(node(deleted_at=NOW), metadata__creation_timestamp=NOW)],
     "in-mid-launch": lambda: [deleted_in_mid_launch()],
 }
 
 
-def remaining(world):
-    return world.names("Machine") + world.names("Node")
+def remaining(env):
+    return env.names("Machine") + env.names("Node")
 
 
 @pytest.mark.parametrize("case", DELETED)
 def test_finalizers_stay_until_the_instance_appears_and_is_terminated(case):
-    world = World(*DELETED[case]())
-    before = remaining(world)
-    run_with_restarts(world, 280)
-    assert remaining(world) == before
-    assert [event.reason for event in world.events() if event.is_warning] == []
+    env = FakeEnvironment(*DELETED[case]())
+    before = remaining(env)
+    run_with_restarts(env, 280)
+    assert remaining(env) == before
+    assert [event.reason for event in env.events() if event.is_warning] == []
 
-    world.cloud[ID] = instance(token=TOKEN, launched_at=NOW)
-    run_with_restarts(world, 40)
+    env.cloud[ID] = instance(token=TOKEN, launched_at=NOW)
+    run_with_restarts(env, 40)
 
-    assert world.cloud[ID].state.is_going
-    assert remaining(world) == []
+    assert env.cloud[ID].state.is_terminating
+    assert remaining(env) == []
 
 
 @pytest.mark.parametrize("case", DELETED)
 def test_finalizers_go_after_the_window_if_no_instance_appears(case):
-    world = World(*DELETED[case]())
-    run_with_restarts(world, 360)
+    env = FakeEnvironment(*DELETED[case]())
+    run_with_restarts(env, 360)
 
-    assert remaining(world) == []
+    assert remaining(env) == []
 
 
 @pytest.mark.parametrize("case", DELETED)
 def test_a_terminated_state_is_proof_at_once(case):
-    world = World(
+    env = FakeEnvironment(
         *DELETED[case](), instances=[instance(state=InstanceState.TERMINATED, token=TOKEN)]
     )
-    world.termination_problem = NOT_FOUND
-    world.run(*ROWS, for_s=15)
+    env.termination_problem = NOT_FOUND
+    env.run(*RECONCILERS, for_s=15)
 
-    assert remaining(world) == []
+    assert remaining(env) == []
 
 
 def test_a_new_node_is_still_drained_when_its_instance_is_not_found():
-    world = World(just_launched(), node(deleted_at=NOW), pod(), builders.budget())
-    world.run(*ROWS, for_s=280, tick_s=20)
+    env = FakeEnvironment(just_launched(), node(deleted_at=NOW), pod(), builders.pdb())
+    env.run(*RECONCILERS, for_s=280, tick_s=20)
 
-    assert (world.names("Node"), world.names("Pod")) == (["a"], [pod().name])
-    assert world.done(Terminate) == []
+    assert (env.names("Node"), env.names("Pod")) == (["a"], [pod().name])
+    assert env.effects_by_type(Terminate) == []
 
 
 def test_a_machine_is_garbage_collected_only_after_the_window():
-    world = World(just_launched())
-    run_with_restarts(world, 280)
-    assert world.done(Delete) == world.events() == []
+    env = FakeEnvironment(just_launched())
+    run_with_restarts(env, 280)
+    assert env.effects_by_type(Delete) == env.events() == []
 
-    run_with_restarts(world, 40)
-    assert world.names("Machine") == []
+    run_with_restarts(env, 40)
+    assert env.names("Machine") == []
 
 
 def test_a_link_waits_for_its_instance():
-    world = new(annotations={names.LINKED: ID}, created_at=NOW)
-    run_with_restarts(world, 280)
-    world.cloud[ID] = instance()
-    world.run(MACHINE, for_s=10)
+    env = new_machine_env(annotations={names.LINKED: ID}, created_at=NOW)
+    run_with_restarts(env, 280)
+    env.cloud[ID] = instance()
+    env.run(MACHINE, for_s=10)
 
-    assert the_machine(world).provider_id == ID
+    assert get_machine(env).provider_id == ID
 
 
-@pytest.mark.parametrize(("asked_s", "is_proof"), [(-900, False), (299, False), (300, True)])
-def test_an_answer_counts_from_when_it_was_requested(asked_s, is_proof):
-    world = World(just_launched())
-    answered_s = asked_s + 20
-    at = Moment(later(NOW, answered_s), answered_s)
-    answer = Answer(at, problem=NOT_FOUND, began_at=asked_s)
+@pytest.mark.parametrize(("requested_s", "is_proof"), [(-900, False), (299, False), (300, True)])
+def test_observation_age_counts_from_its_request(requested_s, is_proof):
+    env = FakeEnvironment(just_launched())
+    responded_s = requested_s + 20
+    at = Moment(add_seconds(NOW, responded_s), responded_s)
+    observation = Observation(at, problem=NOT_FOUND, started_at=requested_s)
 
-    assert whereabouts.proves_absence(world.view, answer, ID) is is_proof
+    assert whereabouts.proves_absence(env.view, observation, ID) is is_proof
 
 
 def test_a_wall_clock_jump_does_not_end_the_window():
-    world = new()
-    world.settle(MACHINE)
-    found = the_machine(world)
-    at = Moment(later(NOW, 3600), world.moment.after(10))
+    env = new_machine_env()
+    env.settle(MACHINE)
+    current = get_machine(env)
+    at = Moment(add_seconds(NOW, 3600), env.moment.after(10))
 
     assert not whereabouts.proves_absence(
-        world.view, Answer(at, problem=NOT_FOUND), found.provider_id
+        env.view, Observation(at, problem=NOT_FOUND), current.provider_id
     )
 
 
 def test_a_failed_list_does_not_release_a_machine_deleted_in_mid_launch():
-    world = World(deleted_in_mid_launch())
-    world.fails = is_list
-    world.run(*ROWS, for_s=900, tick_s=30)
+    env = FakeEnvironment(deleted_in_mid_launch())
+    env.fails = is_list
+    env.run(*RECONCILERS, for_s=900, tick_s=30)
 
-    assert world.names("Machine") == ["m-a"]
-    assert world.events("NotConfirmed")[-1].is_warning
+    assert env.names("Machine") == ["m-a"]
+    assert env.events("NotConfirmed")[-1].is_warning
 
 
 def test_the_node_of_a_machine_deleted_in_mid_launch_is_drained_first():
-    objects = (deleted_in_mid_launch(), node(is_joined=False), pod(), builders.budget())
-    world = World(*objects, instances=[instance(token=TOKEN)])
-    world.run(*ROWS, for_s=400, tick_s=20)
+    objects = (deleted_in_mid_launch(), node(is_joined=False), pod(), builders.pdb())
+    env = FakeEnvironment(*objects, instances=[instance(token=TOKEN)])
+    env.run(*RECONCILERS, for_s=400, tick_s=20)
 
-    assert remaining(world) == ["m-a", "a"]
-    assert world.view.node("a").is_deleting
-    assert world.done(Terminate) == []
+    assert remaining(env) == ["m-a", "a"]
+    assert env.view.node("a").is_deleting
+    assert env.effects_by_type(Terminate) == []
 
 
 def test_a_token_in_another_cluster_is_not_terminated():
-    world = World(deleted_in_mid_launch())
+    env = FakeEnvironment(deleted_in_mid_launch())
     foreign = instance(token=TOKEN, cluster="another")
-    world.view._answers[Asked.INSTANCES][builders.CLUSTER] = Answer(world.moment, (foreign,))
-    world.settle(MACHINE)
+    env.view._observations[QueryKind.INSTANCES][builders.CLUSTER] = Observation(
+        env.moment, (foreign,)
+    )
+    env.settle(MACHINE)
 
-    assert world.done(Terminate) == []
+    assert env.effects_by_type(Terminate) == []
 
 
-@pytest.mark.parametrize(("keeps_token", "left"), [(False, []), (True, ["m-a"])])
-def test_only_a_definite_refusal_releases_a_machine_at_once(keeps_token, left):
-    world = new()
-    world.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, keeps_token=keeps_token)]
-    world.run(*ROWS, for_s=10)
+@pytest.mark.parametrize(("keeps_token", "expected"), [(False, []), (True, ["m-a"])])
+def test_only_a_definite_error_releases_a_machine_at_once(keeps_token, expected):
+    env = new_machine_env()
+    env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, keeps_token=keeps_token)]
+    env.run(*RECONCILERS, for_s=10)
 
-    assert world.names("Machine") == left
+    assert env.names("Machine") == expected
 
 
 @pytest.mark.parametrize("kind", [ProblemKind.FAILED, ProblemKind.INVALID])
 def test_an_error_that_keeps_the_token_is_retried_with_growing_backoff(kind):
-    world = new()
-    world.launch_problems = [Problem(kind, "no", keeps_token=True)] * 5
+    env = new_machine_env()
+    env.launch_problems = [Problem(kind, "no", keeps_token=True)] * 5
     times = []
     for second in range(40):
-        world.settle(MACHINE)
-        times += [second] * (len(world.done(Launch)) - len(times))
-        world.wait(1)
+        env.settle(MACHINE)
+        times += [second] * (len(env.effects_by_type(Launch)) - len(times))
+        env.wait(1)
 
     assert times == [0, 1, 3, 7, 15, 31]
-    assert {launch.request.token for launch in world.done(Launch)} == {TOKEN}
-    assert the_machine(world).is_launched
+    assert {launch.request.token for launch in env.effects_by_type(Launch)} == {TOKEN}
+    assert get_machine(env).is_launched
 
 
 def test_the_token_is_kept_across_restarts():
-    world = new()
-    world.launch_problems = [Problem(ProblemKind.FAILED, "no", keeps_token=True)] * 12
-    run_with_restarts(world, 200)
+    env = new_machine_env()
+    env.launch_problems = [Problem(ProblemKind.FAILED, "no", keeps_token=True)] * 12
+    run_with_restarts(env, 200)
 
-    assert [launch.request.token for launch in world.done(Launch)] == [TOKEN] * 13
-    assert len(world.cloud) == 1
+    assert [launch.request.token for launch in env.effects_by_type(Launch)] == [TOKEN] * 13
+    assert len(env.cloud) == 1
 
 
 @pytest.mark.parametrize("kind", [ProblemKind.FAILED, ProblemKind.INSUFFICIENT_CAPACITY])
 def test_a_long_launch_error_keeps_its_code_and_its_remedy(kind):
     code, remedy = "ec2:CreateFleet: VcpuLimitExceeded", "request a higher EC2 quota"
-    world = new()
-    world.launch_problems = [Problem(kind, f"{code}: {'detail ' * 200}; {remedy}")]
-    world.settle(MACHINE)
-    message = world.events()[0].message
+    env = new_machine_env()
+    env.launch_problems = [Problem(kind, f"{code}: {'detail ' * 200}; {remedy}")]
+    env.settle(MACHINE)
+    message = env.events()[0].message
 
     assert code in message
     assert remedy in message
@@ -210,7 +212,7 @@ def test_a_long_launch_error_keeps_its_code_and_its_remedy(kind):
 @pytest.mark.parametrize(("scheme", "is_named"), [("aws", True), ("sim", False)])
 def test_a_registration_timeout_on_aws_names_the_access_entry(scheme, is_named):
     waiting = machine(provider_id=f"{scheme}:///z/i-1", node_name="", conditions=LAUNCHED)
-    world = World(waiting, identity=changed(builders.IDENTITY, scheme=scheme))
-    world.run(MACHINE, for_s=900, tick_s=300)
+    env = FakeEnvironment(waiting, identity=replace_fields(builders.IDENTITY, scheme=scheme))
+    env.run(MACHINE, for_s=900, tick_s=300)
 
-    assert ("access entry" in world.events("NeverRegistered")[0].message) is is_named
+    assert ("access entry" in env.events("NeverRegistered")[0].message) is is_named

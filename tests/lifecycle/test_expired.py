@@ -1,22 +1,29 @@
-"""When has a machine expired, and what does the mark of its node say then? (11.15, R14)"""
+"""The Expired condition and the node annotation (R14)."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.builders import at, condition, machine, node
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.pending import provisioner
 from tests.lifecycle.rows import CONDITIONS
-from tests.lifecycle.test_drifted import MARK, UP, drift, mark, owner, world_of
-from tests.lifecycle.worlds import the_machine
+from tests.lifecycle.test_drifted import (
+    DISRUPTION_ANNOTATION,
+    INITIALIZED,
+    drift_condition,
+    hashed_provisioner,
+    make_env,
+    node_annotation,
+)
+from tests.lifecycle.worlds import get_machine
 from unmoor.model.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED
 from unmoor.model.moment import rfc3339
 
 
-def expired(world: World) -> bool:
-    world.settle(CONDITIONS)
-    return the_machine(world).has(MACHINE_EXPIRED)
+def is_expired_now(env: FakeEnvironment) -> bool:
+    env.settle(CONDITIONS)
+    return get_machine(env).has(MACHINE_EXPIRED)
 
 
 # T116
@@ -39,72 +46,75 @@ def test_t115_to_t119_a_lifetime(
     ttl_s: int | None, machine_s: int, node_s: int, *, is_expired: bool
 ) -> None:
     spec = {} if ttl_s is None else {"ttlSecondsUntilExpired": ttl_s}
-    world = World(
-        machine(created_at=at(machine_s), conditions=(*UP, condition(MACHINE_EXPIRED))),
-        node(created_at=at(node_s), annotations={MARK: "expired"}),
+    env = FakeEnvironment(
+        machine(created_at=at(machine_s), conditions=(*INITIALIZED, condition(MACHINE_EXPIRED))),
+        node(created_at=at(node_s), annotations={DISRUPTION_ANNOTATION: "expired"}),
         provisioner("default", **spec),
     )
 
-    assert expired(world) is is_expired
-    assert (mark(world) == "expired") is is_expired
+    assert is_expired_now(env) is is_expired
+    assert (node_annotation(env) == "expired") is is_expired
 
 
-def test_t120_it_is_looked_at_again_when_it_ends() -> None:
-    world = World(
+def test_t120_requeues_at_expiry() -> None:
+    env = FakeEnvironment(
         machine(created_at=at(-100)),
         node(created_at=at(-100)),
         provisioner("default", ttlSecondsUntilExpired=200),
     )
 
-    assert world.settle(CONDITIONS) == world.moment.mono + 100
-    world.wait(100)
-    assert expired(world)
-    (found,) = [c for c in the_machine(world).status.conditions if c.type == MACHINE_EXPIRED]
-    assert found.message == f"at {rfc3339(at(100))} it was 3m20s old (ttlSecondsUntilExpired)"
+    assert env.settle(CONDITIONS) == env.moment.mono + 100
+    env.wait(100)
+    assert is_expired_now(env)
+    (current,) = [c for c in get_machine(env).status.conditions if c.type == MACHINE_EXPIRED]
+    assert current.message == f"at {rfc3339(at(100))} it was 3m20s old (ttlSecondsUntilExpired)"
 
 
-def test_a_later_look_at_one_that_has_expired_writes_nothing() -> None:
-    world = World(
+def test_expired_condition_is_not_rewritten() -> None:
+    env = FakeEnvironment(
         machine(created_at=at(-100)),
         node(created_at=at(-100)),
         provisioner("default", ttlSecondsUntilExpired=30),
     )
-    assert expired(world)
-    written = the_machine(world).metadata.resource_version
+    assert is_expired_now(env)
+    version = get_machine(env).metadata.resource_version
 
-    world.wait(3600)
-    world.settle(CONDITIONS)
-    assert the_machine(world).metadata.resource_version == written
+    env.wait(3600)
+    env.settle(CONDITIONS)
+    assert get_machine(env).metadata.resource_version == version
 
 
 # T122
-def test_t121_t122_all_at_once() -> None:
+def test_t121_t122_all_conditions_are_set_and_removed_together() -> None:
     short = {"ttlSecondsUntilExpired": 0, "ttlSecondsAfterEmpty": 0}
-    world = world_of(now=owner(labels={"a": "b"}, **short))
-    drift(world)
+    env = make_env(now=hashed_provisioner(labels={"a": "b"}, **short))
+    drift_condition(env)
     all_three = (MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY)
 
-    assert all(the_machine(world).has(kind) for kind in all_three)
-    assert mark(world) == "expired"  # the first of the methods
-    world.put(owner())
-    drift(world)
-    assert not any(the_machine(world).has(kind) for kind in all_three)
-    assert mark(world) is None
+    assert all(get_machine(env).has(kind) for kind in all_three)
+    assert node_annotation(env) == "expired"  # the first of the methods
+    env.put(hashed_provisioner())
+    drift_condition(env)
+    assert not any(get_machine(env).has(kind) for kind in all_three)
+    assert node_annotation(env) is None
 
 
-# The mirror (R14).
+# The node annotation (R14)
 
 
-def test_somebody_elses_mark_stays() -> None:
-    world = world_of(now=owner(labels={"a": "b"}), node_annotations={MARK: "rebooting"})
+def test_foreign_annotation_value_is_kept() -> None:
+    env = make_env(
+        now=hashed_provisioner(labels={"a": "b"}),
+        node_annotations={DISRUPTION_ANNOTATION: "rebooting"},
+    )
 
-    assert drift(world) is not None
-    assert mark(world) == "rebooting"
+    assert drift_condition(env) is not None
+    assert node_annotation(env) == "rebooting"
 
 
-def test_the_mark_that_is_there_stays_while_it_is_true() -> None:
-    ends = owner(labels={"a": "b"}, ttlSecondsUntilExpired=0)
-    world = world_of(now=ends, node_annotations={MARK: "drifted"})
-    drift(world)
+def test_annotation_value_is_kept_while_it_applies() -> None:
+    expiring = hashed_provisioner(labels={"a": "b"}, ttlSecondsUntilExpired=0)
+    env = make_env(now=expiring, node_annotations={DISRUPTION_ANNOTATION: "drifted"})
+    drift_condition(env)
 
-    assert mark(world) == "drifted"
+    assert node_annotation(env) == "drifted"

@@ -1,4 +1,4 @@
-"""explain says what the controller does, and the times that it names are exact."""
+"""Tests that explain agrees with the controller, and that its times are exact."""
 
 from __future__ import annotations
 
@@ -8,119 +8,131 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import NOW, at, budget, changed, disruption
+from tests.builders import NOW, at, disruption, pdb, replace_fields
 from tests.engine.scenes import instance_type
-from tests.policy.underused import HELD, LARGE, MEDIUM, SMALL, consolidated, look, node, pod
+from tests.policy.underused import (
+    EXHAUSTED_PDB,
+    LARGE,
+    MEDIUM,
+    SMALL,
+    consolidating_pool,
+    make_context,
+    node,
+    pod,
+)
 from unmoor.lifecycle import deprovisioning
 from unmoor.lifecycle.effects import Create
 from unmoor.lifecycle.explaining import disruption as disruptions
 from unmoor.lifecycle.explaining import history, provisioner, vocabulary
 from unmoor.lifecycle.explaining import node as nodes
 from unmoor.lifecycle.explaining import pod as pods
-from unmoor.lifecycle.explaining.document import Explanation, Result
+from unmoor.lifecycle.explaining.document import Explanation, GateResult
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names
 from unmoor.model.disruption import (
-    Actual,
+    ActualCosts,
     DisruptionPhase,
-    LeftOut,
-    LeftOutReason,
+    ExclusionReason,
     MovedOwner,
-    Priced,
+    NodeExclusion,
+    PricedNode,
 )
 from unmoor.model.machine import MACHINE_EMPTY
 from unmoor.model.moment import rfc3339
 from unmoor.policy import budgets
 
-A, WEB = node("a"), pod("web-1", "a")
-ONLY_THERE = {"nodeSelector": {"disk": "ssd"}}
+NODE_A, WEB = node("a"), pod("web-1", "a")
+SSD_SELECTOR = {"nodeSelector": {"disk": "ssd"}}
 
 
-def explained(*objects: Any, **given: Any) -> Explanation:
-    seen = look(*objects, **given)
-    return nodes.explain(seen.view, seen.moment, seen.view.all(kinds.NODES)["", "a"])
+def explain_node_a(*objects: Any, **overrides: Any) -> Explanation:
+    ctx = make_context(*objects, **overrides)
+    return nodes.explain_node(ctx.view, ctx.moment, ctx.view.all(kinds.NODES)["", "a"])
 
 
-def of_pod(*objects: Any, **given: Any) -> Explanation:
-    seen = look(*objects, **given)
-    return pods.explain(seen.view, seen.moment, seen.view.all(kinds.PODS)["shop", "web-1"])
+def explain_web_pod(*objects: Any, **overrides: Any) -> Explanation:
+    ctx = make_context(*objects, **overrides)
+    return pods.explain_pod(ctx.view, ctx.moment, ctx.view.all(kinds.PODS)["shop", "web-1"])
 
 
-def controller_acts(*objects: Any, **given: Any) -> bool:
-    seen = look(*objects, **given)
-    step = deprovisioning.advance(Projection(seen.view, seen.moment), "", None, seen.moment)
-    created = (one.body for one in step.effects if isinstance(one, Create))
-    return any(not one["spec"].get("observed") for one in created)
+def controller_acts(*objects: Any, **overrides: Any) -> bool:
+    ctx = make_context(*objects, **overrides)
+    step = deprovisioning.reconcile(Projection(ctx.view, ctx.moment), "", None, ctx.moment)
+    created = (effect.body for effect in step.effects if isinstance(effect, Create))
+    return any(not body["spec"].get("observed") for body in created)
 
 
-def annotated(key: str, value: str) -> Any:
-    return changed(consolidated(), metadata__annotations={key: value})
+def annotated_provisioner(key: str, value: str) -> Any:
+    return replace_fields(consolidating_pool(), metadata__annotations={key: value})
 
 
-def limited(*written: dict[str, Any]) -> Any:
-    return annotated(names.BUDGETS, json.dumps(written))
+def budgeted_provisioner(*entries: dict[str, Any]) -> Any:
+    return annotated_provisioner(names.BUDGETS, json.dumps(entries))
 
 
-def cancelled(reason: LeftOutReason | None) -> Any:
-    out = {"a": LeftOut(reason=reason)} if reason else {}
+def cancelled_command(reason: ExclusionReason | None) -> Any:
+    excluded = {"a": NodeExclusion(reason=reason)} if reason else {}
     phase = DisruptionPhase.CANCELLED
-    return disruption(method="consolidation", phase=phase, finished_at=NOW, left_out=out)
+    return disruption(method="consolidation", phase=phase, finished_at=NOW, excluded=excluded)
 
 
-STAYING: dict[str, tuple[Any, ...]] = {
-    "no-machine": (A[0],),
+PERMANENT_BLOCKERS: dict[str, tuple[Any, ...]] = {
+    "no-machine": (NODE_A[0],),
     "not-initialized": (node("a", labels={names.INITIALIZED: "false"}),),
     "provisioner-missing": (node("a", provisioner="gone"),),
-    "provisioner-invalid": (A, consolidated(weight=500)),
+    "provisioner-invalid": (NODE_A, consolidating_pool(weight=500)),
     "do-not-disrupt": (node("a", annotations={names.DO_NOT_DISRUPT: "true"}),),
     "do-not-consolidate": (node("a", annotations={names.DO_NOT_CONSOLIDATE: "true"}),),
-    "budget": (A, WEB, HELD),
-    "two-budgets": (A, WEB, budget("x", allowed=1), budget("y", allowed=1)),
-    "observed": (A, annotated(names.OBSERVE, "true")),
-    "budget-spent": (A, limited({"nodes": "0"})),
-    "no-place": (A, pod("web-1", "a", spec=ONLY_THERE)),
+    "budget": (NODE_A, WEB, EXHAUSTED_PDB),
+    "two-budgets": (NODE_A, WEB, pdb("x", allowed=1), pdb("y", allowed=1)),
+    "observed": (NODE_A, annotated_provisioner(names.OBSERVE, "true")),
+    "budget-spent": (NODE_A, budgeted_provisioner({"nodes": "0"})),
+    "no-place": (NODE_A, pod("web-1", "a", spec=SSD_SELECTOR)),
     "not-cheaper": (node("a", SMALL), WEB),
     "spot-to-spot": (node("a", kind=names.SPOT), WEB),
 }
 
 
-@pytest.mark.parametrize("reason", STAYING)
-def test_a_node_that_the_controller_keeps_stays_for_the_reason(reason: str) -> None:
-    found = explained(*STAYING[reason])
+@pytest.mark.parametrize("reason", PERMANENT_BLOCKERS)
+def test_blocked_node_reports_controller_reason(reason: str) -> None:
+    explanation = explain_node_a(*PERMANENT_BLOCKERS[reason])
 
-    assert not controller_acts(*STAYING[reason])
-    assert found.answer.startswith("Node a stays")
-    assert [one.until for one in found.because if one.reason == reason] == [None]
+    assert not controller_acts(*PERMANENT_BLOCKERS[reason])
+    assert explanation.answer.startswith("Node a stays")
+    assert [gate.until for gate in explanation.because if gate.reason == reason] == [None]
 
 
 OWNER = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web")
-DONE = disruption(nodes=("old",), phase=DisruptionPhase.SUCCEEDED, finished_at=NOW)
+SUCCEEDED_COMMAND = disruption(nodes=("old",), phase=DisruptionPhase.SUCCEEDED, finished_at=NOW)
 EMPTY = (*builders.machine().status.conditions, builders.condition(MACHINE_EMPTY, since=NOW))
-TIMED: dict[str, Any] = {
+TIMED_PROTECTION: dict[str, Any] = {
     "annotations": {names.DO_NOT_DISRUPT: "1h"},
     "status": {"startTime": rfc3339(NOW)},
 }
 AGE_S = int((NOW - builders.LONG_AGO).total_seconds())
-LAPSING: dict[str, tuple[Any, ...]] = {
+EXPIRING_BLOCKERS: dict[str, tuple[Any, ...]] = {
     "paused": (
         node("a", annotations={names.PAUSED: f"until={rfc3339(at(60))}"}),
-        annotated(names.PAUSED, f"until={rfc3339(at(600))}"),
+        annotated_provisioner(names.PAUSED, f"until={rfc3339(at(600))}"),
     ),
-    "taken-back": (A, cancelled(LeftOutReason.UNCORDONED)),
-    "write-refused": (A, cancelled(LeftOutReason.WRITE_REFUSED)),
-    "replacement-failed": (A, WEB, cancelled(LeftOutReason.REPLACEMENT_FAILED)),
-    "withdrawn": (A, cancelled(None)),
-    "not-worth-it": (A, WEB, changed(DONE, spec__moved=(OWNER,))),
-    "do-not-evict": (A, pod("web-1", "a", **TIMED)),
-    "not-expired": (A, consolidated(consolidation={}, ttlSecondsUntilExpired=AGE_S + 77)),
+    "taken-back": (NODE_A, cancelled_command(ExclusionReason.UNCORDONED)),
+    "write-refused": (NODE_A, cancelled_command(ExclusionReason.WRITE_REFUSED)),
+    "replacement-failed": (NODE_A, WEB, cancelled_command(ExclusionReason.REPLACEMENT_FAILED)),
+    "withdrawn": (NODE_A, cancelled_command(None)),
+    "not-worth-it": (NODE_A, WEB, replace_fields(SUCCEEDED_COMMAND, spec__moved=(OWNER,))),
+    "do-not-evict": (NODE_A, pod("web-1", "a", **TIMED_PROTECTION)),
+    "not-expired": (
+        NODE_A,
+        consolidating_pool(consolidation={}, ttlSecondsUntilExpired=AGE_S + 77),
+    ),
     "ttl-running": (
-        A[0],
-        changed(A[1], status__conditions=EMPTY),
-        consolidated(consolidation={}, ttlSecondsAfterEmpty=30),
+        NODE_A[0],
+        replace_fields(NODE_A[1], status__conditions=EMPTY),
+        consolidating_pool(consolidation={}, ttlSecondsAfterEmpty=30),
     ),
     "budget-spent": (
-        A,
-        limited(
+        NODE_A,
+        budgeted_provisioner(
             {"nodes": "0", "schedule": f"0 {NOW.hour} * * *", "duration": "2h"},
             {"nodes": "0", "schedule": f"* {NOW.hour + 1} * * *", "duration": "3h"},
         ),
@@ -128,65 +140,74 @@ LAPSING: dict[str, tuple[Any, ...]] = {
 }
 
 
-@pytest.mark.parametrize("reason", LAPSING)
-def test_the_controller_acts_at_the_very_second_that_was_named(reason: str) -> None:
-    objects = LAPSING[reason]
-    [until] = [one.until for one in explained(*objects).because if one.reason == reason]
+@pytest.mark.parametrize("reason", EXPIRING_BLOCKERS)
+def test_controller_acts_exactly_at_reported_time(reason: str) -> None:
+    objects = EXPIRING_BLOCKERS[reason]
+    [until] = [gate.until for gate in explain_node_a(*objects).because if gate.reason == reason]
 
     assert until is not None
     after_s = (until - NOW).total_seconds()
     assert not controller_acts(*objects, after_s=after_s - 1)
     assert controller_acts(*objects, after_s=after_s)
-    assert explained(*objects, after_s=after_s).outcome == "removable"
+    assert explain_node_a(*objects, after_s=after_s).outcome == "removable"
 
 
-def test_windows_without_a_gap_never_lapse() -> None:
-    owner = limited({"nodes": "0", "schedule": "@daily", "duration": "24h"})
+def test_gapless_budget_windows_never_expire() -> None:
+    pool = budgeted_provisioner({"nodes": "0", "schedule": "@daily", "duration": "24h"})
 
-    assert budgets.next_allowed(owner, budgets.EMPTY, 5, 0, NOW) is None
+    assert budgets.get_next_allowed_time(pool, budgets.EMPTY, 5, 0, NOW) is None
 
 
-def test_no_blocker_hides_another_and_each_says_since_when() -> None:
+def test_all_blockers_are_reported_with_start_times() -> None:
     closed = builders.condition("DisruptionAllowed", "False", since=at(-90))
-    held = changed(HELD, status__conditions=(closed,))
-    kept = pod("web-1", "a", annotations={names.DO_NOT_EVICT: "true"})
+    pdb = replace_fields(EXHAUSTED_PDB, status__conditions=(closed,))
+    protected = pod("web-1", "a", annotations={names.DO_NOT_EVICT: "true"})
 
-    found = explained(A, kept, held, cancelled(LeftOutReason.UNCORDONED))
+    explanation = explain_node_a(
+        NODE_A, protected, pdb, cancelled_command(ExclusionReason.UNCORDONED)
+    )
 
-    since = [(one.reason, one.since) for one in found.because]
+    since = [(gate.reason, gate.since) for gate in explanation.because]
     assert since == [("taken-back", NOW), ("budget", at(-90)), ("do-not-evict", None)]
-    assert {one.result for one in found.sections[-1].gates[1:]} == {Result.SKIP}
+    assert {gate.result for gate in explanation.sections[-1].gates[1:]} == {GateResult.SKIP}
 
 
-def test_a_removable_node_has_its_saving_and_moves_and_waits_for_a_running_command() -> None:
-    found = explained(A, WEB)
+def test_removable_node_shows_saving_and_moves_or_waits_for_command() -> None:
+    explanation = explain_node_a(NODE_A, WEB)
 
-    assert "replaced by consolidation, which saves 1.5 USD/h (1,095 USD a month)" in found.answer
-    assert found.moves == {"shop/web-1": "a new small (0.1 USD/h) of provisioner default"}
-    assert explained(A, WEB, disruption(nodes=("b",))).outcome == "waiting"
+    assert (
+        "replaced by consolidation, which saves 1.5 USD/h (1,095 USD a month)" in explanation.answer
+    )
+    assert explanation.moves == {"shop/web-1": "a new small (0.1 USD/h) of provisioner default"}
+    assert explain_node_a(NODE_A, WEB, disruption(nodes=("b",))).outcome == "waiting"
 
 
-def test_a_node_that_can_only_go_with_others_is_not_said_to_stay_for_certain() -> None:
-    both = (A, node("b"), pod("web-1", "a", cpu="20"), pod("api-1", "b", cpu="20"))
+def test_node_removable_only_with_others_is_stays_alone() -> None:
+    both = (NODE_A, node("b"), pod("web-1", "a", cpu="20"), pod("api-1", "b", cpu="20"))
     types = (LARGE, instance_type("huge", cpu=64, memory_gib=256, pods=100, price=2.0))
 
     assert controller_acts(*both, types=types)
-    assert explained(*both, types=types).outcome == "stays-alone"
+    assert explain_node_a(*both, types=types).outcome == "stays-alone"
 
 
 @pytest.mark.parametrize(("on", "outcome"), [("a", "blocking"), ("", "unplaceable")])
-def test_a_pod_that_fits_nowhere_has_its_closest_destinations(on: str, outcome: str) -> None:
+def test_unschedulable_pod_lists_closest_destinations(on: str, outcome: str) -> None:
     ssd = {"disk": "ssd"}
     others = (node("b", SMALL), node("c", SMALL, labels=ssd), node("d", MEDIUM, labels=ssd))
 
-    found = of_pod(*([A] if on else []), *others, pod("web-1", on, cpu="5", spec=ONLY_THERE))
+    explanation = explain_web_pod(
+        *([NODE_A] if on else []), *others, pod("web-1", on, cpu="5", spec=SSD_SELECTOR)
+    )
 
-    [unplaced] = found.unplaced
-    short = [5000 - one.allocatable["cpu"] for one in (MEDIUM, SMALL)]
-    assert found.outcome == outcome
+    [unplaced] = explanation.unplaced
+    short = [5000 - node_type.allocatable["cpu"] for node_type in (MEDIUM, SMALL)]
+    assert explanation.outcome == outcome
     assert [
-        (one.destination, [(each.constraint, each.short) for each in one.missing])
-        for one in unplaced.destinations
+        (
+            destination.destination,
+            [(unmet.constraint, unmet.short) for unmet in destination.missing],
+        )
+        for destination in unplaced.destinations
     ] == [
         ("node d", [("resources", short[0])]),
         ("node c", [("resources", short[1])]),
@@ -199,66 +220,78 @@ def test_a_pod_that_fits_nowhere_has_its_closest_destinations(on: str, outcome: 
 @pytest.mark.parametrize(
     ("objects", "outcome"),
     [
-        ((A, WEB), "movable"),
-        ((A, WEB, HELD), "blocking"),
-        ((A, pod("web-1", "a", **TIMED)), "blocking"),
-        ((A, pod("web-1", "a", status={"phase": "Succeeded"}), HELD), "ignored"),
+        ((NODE_A, WEB), "movable"),
+        ((NODE_A, WEB, EXHAUSTED_PDB), "blocking"),
+        ((NODE_A, pod("web-1", "a", **TIMED_PROTECTION)), "blocking"),
+        ((NODE_A, pod("web-1", "a", status={"phase": "Succeeded"}), EXHAUSTED_PDB), "ignored"),
         ((WEB,), "orphaned"),
         ((pod("web-1", ""),), "placeable"),
         ((pod("web-1", "", cpu="lots"),), "unplaceable"),
         ((pod("web-1", "", spec={"schedulingGates": [{"name": "x"}]}),), "not-provisioned"),
     ],
 )
-def test_the_outcomes_of_a_pod(objects: tuple[Any, ...], outcome: str) -> None:
-    assert of_pod(*objects).outcome == outcome
+def test_pod_outcomes(objects: tuple[Any, ...], outcome: str) -> None:
+    assert explain_web_pod(*objects).outcome == outcome
 
 
-def test_a_provisioner_says_its_limits_and_counts_its_nodes_by_reason() -> None:
-    owner: Any = consolidated(limits={"resources": {"cpu": "10"}})
-    seen = look(owner, A, WEB, HELD, node("b"), node("c"))
+def test_provisioner_reports_limits_and_groups_nodes_by_reason() -> None:
+    pool: Any = consolidating_pool(limits={"resources": {"cpu": "10"}})
+    ctx = make_context(pool, NODE_A, WEB, EXHAUSTED_PDB, node("b"), node("c"))
 
-    found = provisioner.explain(seen.view, seen.moment, owner)
+    explanation = provisioner.explain_provisioner(ctx.view, ctx.moment, pool)
 
-    assert "3 nodes and cannot launch more" in found.answer
-    assert [one.name for one in found.because] == ["limits"]
-    groups = [(one.reason, one.evidence["names"]) for one in found.sections[-1].gates]
+    assert "3 nodes and cannot launch more" in explanation.answer
+    assert [gate.name for gate in explanation.because] == ["limits"]
+    groups = [(gate.reason, gate.evidence["names"]) for gate in explanation.sections[-1].gates]
     assert groups == [("underutilized", "b,c"), ("budget", "a")]
 
 
-def test_a_stuck_command_and_its_node_name_the_budget_that_holds_the_drain() -> None:
+def test_stuck_command_and_node_name_the_blocking_pdb() -> None:
     command = disruption(phase=DisruptionPhase.DELETING, phase_since=at(-300))
-    objects = (node("a", deleted_at=NOW, disruption=command.name), WEB, HELD, command)
-    seen = look(*objects)
+    objects = (node("a", deleted_at=NOW, disruption=command.name), WEB, EXHAUSTED_PDB, command)
+    ctx = make_context(*objects)
 
-    found, of_node = disruptions.explain(seen.view, seen.moment, command), explained(*objects)
+    explanation, node_explanation = (
+        disruptions.explain_disruption(ctx.view, ctx.moment, command),
+        explain_node_a(*objects),
+    )
 
-    assert [one.result for one in found.sections[0].gates] == ["pass", "refuse", "skip"]
-    assert found.because[0].since == at(-300)
-    assert "shop/held" in found.because[-1].message
-    assert (of_node.outcome, of_node.because[-1]) == ("leaving", found.because[-1])
+    assert [gate.result for gate in explanation.sections[0].gates] == ["pass", "refuse", "skip"]
+    assert explanation.because[0].since == at(-300)
+    assert "shop/held" in explanation.because[-1].message
+    assert (node_explanation.outcome, node_explanation.because[-1]) == (
+        "leaving",
+        explanation.because[-1],
+    )
 
 
 @pytest.mark.parametrize(("price", "real"), [("0.25", 0.75), ("3", -2), ("", None), ("nan", None)])
-def test_the_real_saving_counts_only_the_nodes_that_went(price: str, real: float | None) -> None:
+def test_actual_saving_counts_only_removed_nodes(price: str, real: float | None) -> None:
     command = disruption(
         nodes=("a", "b"),
         phase=DisruptionPhase.SUCCEEDED,
         finished_at=at(95),
-        left_out={"b": LeftOut(reason=LeftOutReason.UNCORDONED)},
-        actual=Actual((Priced("a", "1", 3), Priced("b", "1", 4)), (Priced("new", price),)),
+        excluded={"b": NodeExclusion(reason=ExclusionReason.UNCORDONED)},
+        actual=ActualCosts(
+            (PricedNode("a", "1", 3), PricedNode("b", "1", 4)), (PricedNode("new", price),)
+        ),
     )
 
-    entry = history.entry_of(changed(command, spec__saving_per_hour="1.9"))
+    entry = history.build_entry(replace_fields(command, spec__saving_per_hour="1.9"))
 
     assert (entry.real_saving_per_hour, entry.pods_moved, entry.duration_seconds) == (real, 3, 95)
-    totals = history.totals([entry, history.entry_of(DONE)])
+    totals = history.sum_entries([entry, history.build_entry(SUCCEEDED_COMMAND)])
     assert totals.compared_predicted_per_hour == (0 if real is None else 1.9)
 
 
-def test_only_what_is_a_node_pool_is_called_one() -> None:
-    view = look(annotated(names.CONVERTED_FROM, names.FROM_NODE_POOL), consolidated("old")).view
-    same = ("provisioner old sets ttlSecondsUntilExpired", "pod x/csi-provisioner default")
+def test_only_converted_provisioners_are_called_node_pools() -> None:
+    view = make_context(
+        annotated_provisioner(names.CONVERTED_FROM, names.FROM_NODE_POOL), consolidating_pool("old")
+    ).view
+    unchanged = ("provisioner old sets ttlSecondsUntilExpired", "pod x/csi-provisioner default")
 
-    said = vocabulary.translated(view, ("provisioner default sets ttlSecondsUntilExpired", *same))
+    translated = vocabulary.translate_report(
+        view, ("provisioner default sets ttlSecondsUntilExpired", *unchanged)
+    )
 
-    assert said == ("NodePool default sets expireAfter", *same)
+    assert translated == ("NodePool default sets expireAfter", *unchanged)

@@ -1,4 +1,4 @@
-"""What exists on one side only, and what only looks so."""
+"""Garbage collection of Machines, instances and Leases, and consistency checks."""
 
 from __future__ import annotations
 
@@ -8,87 +8,89 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import budget, condition, instance, machine, node, pod, provisioner
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import ALL, CONSISTENCY, GARBAGE, LEASE, MACHINE, TERMINATION
+from tests.builders import condition, instance, machine, node, pdb, pod, provisioner
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import ALL, CONSISTENCY, GARBAGE_COLLECTION, LEASE, MACHINE, TERMINATION
 from unmoor.lifecycle.effects import Delete, Evict, Observe, Patch, Terminate
 from unmoor.model import names
 from unmoor.model.base import ObjectMeta
 from unmoor.model.cluster import Lease
 from unmoor.model.instance import InstanceState
 from unmoor.model.machine import MACHINE_LAUNCHED
-from unmoor.model.observation import Answer, Asked
-from unmoor.model.snapshot import Identity, Unreadable
+from unmoor.model.observation import Observation, QueryKind
+from unmoor.model.snapshot import DecodeFailure, OperatorIdentity
 
 LAUNCHED = (condition(MACHINE_LAUNCHED),)
 UNKNOWN = {names.PROVISIONER_NAME: "unknown"}
 
 
-def just(seconds: float) -> Any:
+def ago(seconds: float) -> Any:
     return builders.NOW - timedelta(seconds=seconds)
 
 
 @pytest.mark.parametrize(("age_s", "states"), [(20, [InstanceState.TERMINATED]), (300, [])])
-def test_t149_a_machine_whose_instance_is_gone_goes(age_s, states) -> None:
-    world = World(
-        machine(conditions=(condition(MACHINE_LAUNCHED, since=just(age_s)),)),
+def test_t149_machine_without_instance_is_deleted(age_s, states) -> None:
+    env = FakeEnvironment(
+        machine(conditions=(condition(MACHINE_LAUNCHED, since=ago(age_s)),)),
         instances=[instance(state=state) for state in states],
     )
-    world.run(GARBAGE, MACHINE, for_s=5)
+    env.run(GARBAGE_COLLECTION, MACHINE, for_s=5)
 
-    assert world.names("Machine") == []
-    assert [f.labels["reason"] for f in world.facts if f.name == "machines_terminated"] == [
+    assert env.names("Machine") == []
+    assert [f.labels["reason"] for f in env.metrics if f.name == "machines_terminated"] == [
         "garbage_collected"
     ]
 
 
-def test_t150_a_hundred_at_once() -> None:
-    world = World(*(machine(f"m-{number}", conditions=LAUNCHED) for number in range(100)))
-    world.settle(GARBAGE, MACHINE)
+def test_t150_hundred_machines_are_collected_with_one_list() -> None:
+    env = FakeEnvironment(*(machine(f"m-{number}", conditions=LAUNCHED) for number in range(100)))
+    env.settle(GARBAGE_COLLECTION, MACHINE)
 
-    assert world.names("Machine") == []
-    assert [one.asked for one in world.done(Observe)].count(Asked.INSTANCES) == 1
-    assert len(world.done(Delete)) == 100
-
-
-def test_t151_with_its_instance_a_machine_stays() -> None:
-    world = World(machine(conditions=LAUNCHED), instances=[instance()])
-    world.run(GARBAGE, for_s=300, tick_s=10)
-
-    assert len(world.done(Observe)) > 10
-    assert world.names("Machine") == ["m-a"]
-    assert world.done(Delete) == []
+    assert env.names("Machine") == []
+    assert [effect.kind for effect in env.effects_by_type(Observe)].count(QueryKind.INSTANCES) == 1
+    assert len(env.effects_by_type(Delete)) == 100
 
 
-def test_a_machine_just_launched_is_not_looked_for() -> None:
-    world = World(machine(conditions=(condition(MACHINE_LAUNCHED, since=just(5)),)))
-    world.settle(GARBAGE)
+def test_t151_machine_with_instance_is_kept() -> None:
+    env = FakeEnvironment(machine(conditions=LAUNCHED), instances=[instance()])
+    env.run(GARBAGE_COLLECTION, for_s=300, tick_s=10)
 
-    assert world.names("Machine") == ["m-a"]
-
-
-def test_a_list_that_lags_is_not_believed() -> None:
-    """The instance is missing in the list, but the cloud knows it when asked by name."""
-    world = World(machine(conditions=LAUNCHED), instances=[instance(cluster="late")])
-    world.settle(GARBAGE)
-
-    assert [effect.asked for effect in world.done(Observe)] == [Asked.INSTANCES, Asked.INSTANCE]
-    assert world.done(Delete) == []
+    assert len(env.effects_by_type(Observe)) > 10
+    assert env.names("Machine") == ["m-a"]
+    assert env.effects_by_type(Delete) == []
 
 
-def test_a_list_that_failed_says_nothing() -> None:
-    world = World(machine(conditions=LAUNCHED))
-    world.fails = lambda effect: isinstance(effect, Observe)
-    world.run(GARBAGE, for_s=60)
+def test_recently_launched_machine_is_kept() -> None:
+    env = FakeEnvironment(machine(conditions=(condition(MACHINE_LAUNCHED, since=ago(5)),)))
+    env.settle(GARBAGE_COLLECTION)
 
-    assert world.names("Machine") == ["m-a"]
+    assert env.names("Machine") == ["m-a"]
 
 
-def test_an_instance_without_a_machine_goes() -> None:
-    world = World(instances=[instance(launched_at=just(31))])
-    world.settle(GARBAGE)
+def test_stale_list_is_confirmed_with_a_get() -> None:
+    env = FakeEnvironment(machine(conditions=LAUNCHED), instances=[instance(cluster="late")])
+    env.settle(GARBAGE_COLLECTION)
 
-    assert [effect.provider_id for effect in world.done(Terminate)] == ["sim:///a"]
+    assert [effect.kind for effect in env.effects_by_type(Observe)] == [
+        QueryKind.INSTANCES,
+        QueryKind.INSTANCE,
+    ]
+    assert env.effects_by_type(Delete) == []
+
+
+def test_failed_list_deletes_nothing() -> None:
+    env = FakeEnvironment(machine(conditions=LAUNCHED))
+    env.fails = lambda effect: isinstance(effect, Observe)
+    env.run(GARBAGE_COLLECTION, for_s=60)
+
+    assert env.names("Machine") == ["m-a"]
+
+
+def test_instance_without_machine_is_terminated() -> None:
+    env = FakeEnvironment(instances=[instance(launched_at=ago(31))])
+    env.settle(GARBAGE_COLLECTION)
+
+    assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///a"]
 
 
 @pytest.mark.parametrize(
@@ -102,84 +104,84 @@ def test_an_instance_without_a_machine_goes() -> None:
     ],
     ids=["young", "another-cluster", "going", "live-token", "t03-unknown-provisioner"],
 )
-def test_what_is_spared(spared: dict[str, Any]) -> None:
+def test_instances_exempt_from_collection(spared: dict[str, Any]) -> None:
     fresh = machine("m-new", is_new=True, annotations={names.LAUNCH_ATTEMPT: "1"})
-    world = World(fresh, instances=[instance(**spared)])
-    world.settle(GARBAGE)
+    env = FakeEnvironment(fresh, instances=[instance(**spared)])
+    env.settle(GARBAGE_COLLECTION)
 
-    assert world.done(Terminate) == []
-
-
-def test_t03_what_an_attempt_of_ours_left_goes_although_its_provisioner_is_gone() -> None:
-    left = instance(token="uid-of-a-machine-that-is-gone-1", labels=UNKNOWN)
-    world = World(instances=[left])
-    world.run(GARBAGE, for_s=60)
-
-    assert world.cloud[left.provider_id].state.is_going
+    assert env.effects_by_type(Terminate) == []
 
 
-def test_t03_with_a_claimed_node_it_stays_even_if_all_our_kinds_were_deleted() -> None:
+def test_t03_abandoned_launch_is_terminated_without_provisioner() -> None:
+    abandoned = instance(token="uid-of-a-machine-that-is-gone-1", labels=UNKNOWN)
+    env = FakeEnvironment(instances=[abandoned])
+    env.run(GARBAGE_COLLECTION, for_s=60)
+
+    assert env.cloud[abandoned.provider_id].state.is_terminating
+
+
+def test_t03_instance_with_registered_node_survives_deletion_of_all_crds() -> None:
     kept = instance(token="uid-of-a-machine-that-is-gone-1", labels=UNKNOWN)
-    world = World(node(), pod(), instances=[kept])
-    world.run(*ALL, for_s=300)
+    env = FakeEnvironment(node(), pod(), instances=[kept])
+    env.run(*ALL, for_s=300)
 
-    assert world.done(Terminate) == world.done(Delete) == []
-    assert world.names("Node") == ["a"]
+    assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
+    assert env.names("Node") == ["a"]
 
 
 @pytest.mark.parametrize(
-    ("listed", "found", "questions"),
+    ("listed", "actual", "extra_reads"),
     [("another", "another", 0), (builders.CLUSTER, "another", 1), ("another", builders.CLUSTER, 0)],
 )
-def test_a_list_with_an_instance_of_another_cluster(
-    listed: str, found: str, questions: int
+def test_instance_of_another_cluster_is_not_terminated(
+    listed: str, actual: str, extra_reads: int
 ) -> None:
-    """The cloud's filter may be wrong or late: what it lists is read, and read again by name."""
-    world = World(instances=[instance(cluster=found)])
-    world.step(GARBAGE, "all")  # asks for the list
-    told = Answer(world.moment, (instance(cluster=listed),))
-    world.view._answers[Asked.INSTANCES][builders.CLUSTER] = told
-    world.settle(GARBAGE)
+    """The list filter may be wrong or stale, so the cluster tag is checked again."""
+    env = FakeEnvironment(instances=[instance(cluster=actual)])
+    env.step(GARBAGE_COLLECTION, "all")  # Requests the list.
+    observation = Observation(env.moment, (instance(cluster=listed),))
+    env.view._observations[QueryKind.INSTANCES][builders.CLUSTER] = observation
+    env.settle(GARBAGE_COLLECTION)
 
-    assert len(world.done(Observe)) == 1 + questions
-    assert world.done(Terminate) == []
+    assert len(env.effects_by_type(Observe)) == 1 + extra_reads
+    assert env.effects_by_type(Terminate) == []
 
 
-def test_an_attempt_that_failed_and_left_an_instance_all_the_same() -> None:
+def test_instance_of_superseded_attempt_is_terminated() -> None:
     fresh = machine("m-new", is_new=True, annotations={names.LAUNCH_ATTEMPT: "2"})
-    world = World(fresh, instances=[instance(token="uid-machine-m-new-1")])
-    world.settle(GARBAGE)
+    env = FakeEnvironment(fresh, instances=[instance(token="uid-machine-m-new-1")])
+    env.settle(GARBAGE_COLLECTION)
 
-    assert len(world.done(Terminate)) == 1
+    assert len(env.effects_by_type(Terminate)) == 1
 
 
-def test_a_linked_machine_stands_for_its_instance() -> None:
+def test_linked_machine_claims_its_instance() -> None:
     linked = machine("m-x", is_new=True, annotations={names.LINKED: "sim:///a"})
-    world = World(linked, instances=[instance()])
-    world.settle(GARBAGE)
+    env = FakeEnvironment(linked, instances=[instance()])
+    env.settle(GARBAGE_COLLECTION)
 
-    assert world.done(Terminate) == []
+    assert env.effects_by_type(Terminate) == []
 
 
 def test_an_instance_with_a_node_is_drained_first() -> None:
-    world = World(node(), pod(), provisioner(), instances=[instance()])
-    world.run(GARBAGE, TERMINATION, for_s=20)
-    assert world.done(Terminate) == []
+    env = FakeEnvironment(node(), pod(), provisioner(), instances=[instance()])
+    env.run(GARBAGE_COLLECTION, TERMINATION, for_s=20)
+    assert env.effects_by_type(Terminate) == []
 
-    world.run(GARBAGE, TERMINATION, for_s=40)
-    assert world.names("Node") == []
-    assert world.done(Terminate)
-
-
-def test_an_instance_under_somebody_elses_node_is_left_alone() -> None:
-    world = World(node(is_ours=False), instances=[instance()])
-    world.run(GARBAGE, for_s=60)
-
-    assert world.done(Terminate) == world.done(Delete) == []
+    env.run(GARBAGE_COLLECTION, TERMINATION, for_s=40)
+    assert env.names("Node") == []
+    assert env.effects_by_type(Terminate)
 
 
-def test_a_machine_deleted_before_its_launch_was_written_down_leaves_nothing() -> None:
-    """Its node has joined, unclaimed, with a pod on it: drained, ended, gone."""
+def test_instance_with_unmanaged_node_is_kept() -> None:
+    env = FakeEnvironment(node(is_ours=False), instances=[instance()])
+    env.run(GARBAGE_COLLECTION, for_s=60)
+
+    assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
+
+
+def test_machine_deleted_in_mid_launch_leaks_nothing() -> None:
+    """Its unregistered node has a pod, and is drained before the instance terminates."""
     lost = machine(
         deleted_at=builders.NOW,
         provider_id="",
@@ -188,51 +190,51 @@ def test_a_machine_deleted_before_its_launch_was_written_down_leaves_nothing() -
         annotations={names.LAUNCH_ATTEMPT: "1"},
     )
     launched = instance(token=f"{lost.uid}-1")
-    world = World(lost, node(is_joined=False), pod(), provisioner(), instances=[launched])
-    world.run(*ALL, for_s=300)
+    env = FakeEnvironment(lost, node(is_joined=False), pod(), provisioner(), instances=[launched])
+    env.run(*ALL, for_s=300)
 
-    adoption = next(one for one in world.done(Patch) if one.ref.kind == "Node")
+    adoption = next(effect for effect in env.effects_by_type(Patch) if effect.ref.kind == "Node")
     assert adoption.resource_version == "1"  # it replaces the finalizers
-    order = [type(effect) for effect in world.effects]
+    order = [type(effect) for effect in env.effects]
     assert order.index(Evict) < order.index(Terminate)
-    assert world.names("Machine") == world.names("Node") == world.names("Pod") == []
-    assert world.cloud[launched.provider_id].state.is_going
+    assert env.names("Machine") == env.names("Node") == env.names("Pod") == []
+    assert env.cloud[launched.provider_id].state.is_terminating
 
 
-def test_an_unclaimed_node_on_an_instance_that_is_no_attempt_of_ours_is_left_alone() -> None:
-    world = World(node(is_joined=False), instances=[instance(token="")])
-    world.run(*ALL, for_s=300)
+def test_unregistered_node_of_instance_without_token_is_kept() -> None:
+    env = FakeEnvironment(node(is_joined=False), instances=[instance(token="")])
+    env.run(*ALL, for_s=300)
 
-    assert world.done(Terminate) == world.done(Delete) == []
-
-
-def test_while_a_machine_cannot_be_read_no_instance_is_collected() -> None:
-    world = World(instances=[instance()])
-    world.view._broken["Machine"]["", "m-x"] = Unreadable("spec.taints: expected array")
-    world.run(GARBAGE, for_s=300, tick_s=10)
-    assert world.done(Terminate) == []
-
-    world.view._broken["Machine"].clear()
-    world.run(GARBAGE, for_s=300, tick_s=10)
-    assert world.done(Terminate)
+    assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
 
 
-def test_without_a_name_or_a_cloud_nothing_is_ours() -> None:
-    world = World(machine(conditions=LAUNCHED), identity=Identity())
-    world.run(GARBAGE, for_s=30)
+def test_undecodable_machine_suspends_instance_gc() -> None:
+    env = FakeEnvironment(instances=[instance()])
+    env.view._undecodable["Machine"]["", "m-x"] = DecodeFailure("spec.taints: expected array")
+    env.run(GARBAGE_COLLECTION, for_s=300, tick_s=10)
+    assert env.effects_by_type(Terminate) == []
 
-    assert world.effects == []
+    env.view._undecodable["Machine"].clear()
+    env.run(GARBAGE_COLLECTION, for_s=300, tick_s=10)
+    assert env.effects_by_type(Terminate)
 
 
-def test_the_search_is_quick_at_first() -> None:
-    world = World()
-    world.run(GARBAGE, for_s=900, tick_s=5)
+def test_no_effects_without_cluster_name_and_cloud() -> None:
+    env = FakeEnvironment(machine(conditions=LAUNCHED), identity=OperatorIdentity())
+    env.run(GARBAGE_COLLECTION, for_s=30)
 
-    times = len(world.done(Observe))
+    assert env.effects == []
+
+
+def test_lists_are_more_frequent_after_startup() -> None:
+    env = FakeEnvironment()
+    env.run(GARBAGE_COLLECTION, for_s=900, tick_s=5)
+
+    times = len(env.effects_by_type(Observe))
     assert 20 + 5 <= times <= 20 + 7
 
 
-# ------------------------------------------------------------------------------------------ leases
+# Leases
 
 
 def lease(namespace: str = "kube-node-lease", *, is_owned: bool = False) -> Lease:
@@ -248,103 +250,103 @@ def lease(namespace: str = "kube-node-lease", *, is_owned: bool = False) -> Leas
 
 
 def test_t154_a_deleted_lease_is_counted() -> None:
-    world = World(lease())
-    world.settle(LEASE)
+    env = FakeEnvironment(lease())
+    env.settle(LEASE)
 
-    assert world.counted("nodes_leases_deleted") == 1
+    assert env.metric_total("nodes_leases_deleted") == 1
 
 
 def test_t155_a_lease_with_an_owner_stays() -> None:
-    world = World(lease(is_owned=True))
-    world.settle(LEASE)
+    env = FakeEnvironment(lease(is_owned=True))
+    env.settle(LEASE)
 
-    assert world.names("Lease") == ["a"]
-
-
-def test_t156_a_lease_without_an_owner_goes() -> None:
-    world = World(lease())
-    world.settle(LEASE)
-
-    assert world.names("Lease") == []
+    assert env.names("Lease") == ["a"]
 
 
-def test_t157_other_namespaces_are_not_ours() -> None:
-    world = World(lease("elsewhere"))
-    world.settle(LEASE)
+def test_t156_lease_without_owner_is_deleted() -> None:
+    env = FakeEnvironment(lease())
+    env.settle(LEASE)
 
-    assert world.names("Lease") == ["a"]
-
-
-def test_a_lease_whose_node_is_there_stays() -> None:
-    world = World(lease(), node())
-    world.settle(LEASE)
-
-    assert world.names("Lease") == ["a"]
+    assert env.names("Lease") == []
 
 
-# -------------------------------------------------------------------------------------- consistency
+def test_t157_leases_in_other_namespaces_are_ignored() -> None:
+    env = FakeEnvironment(lease("elsewhere"))
+    env.settle(LEASE)
+
+    assert env.names("Lease") == ["a"]
 
 
-def test_t152_a_budget_that_holds_a_termination_is_reported() -> None:
-    world = World(machine(deleted_at=builders.NOW), node(), pod(), budget(max_unavailable=0))
-    world.settle(CONSISTENCY)
-    event = world.events("FailedConsistencyCheck")[0]
+def test_lease_with_existing_node_is_kept() -> None:
+    env = FakeEnvironment(lease(), node())
+    env.settle(LEASE)
+
+    assert env.names("Lease") == ["a"]
+
+
+# Consistency
+
+
+def test_t152_pdb_blocking_termination_is_reported() -> None:
+    env = FakeEnvironment(machine(deleted_at=builders.NOW), node(), pod(), pdb(max_unavailable=0))
+    env.settle(CONSISTENCY)
+    event = env.events("FailedConsistencyCheck")[0]
 
     assert event.regarding.name == "m-a"
     assert "disruption budget shop/web" in event.message
-    assert [f.labels for f in world.facts] == [{"check": "Termination"}]
+    assert [f.labels for f in env.metrics] == [{"check": "Termination"}]
 
 
 def test_t153_a_node_that_is_too_small_is_reported() -> None:
-    world = World(machine(capacity={"memory": "128Gi"}), node(capacity={"memory": "64Gi"}))
-    world.settle(CONSISTENCY)
+    env = FakeEnvironment(machine(capacity={"memory": "128Gi"}), node(capacity={"memory": "64Gi"}))
+    env.settle(CONSISTENCY)
 
-    assert "50.0% of the memory" in world.events("FailedConsistencyCheck")[0].message
-
-
-def test_a_machine_is_looked_at_every_ten_minutes() -> None:
-    world = World(machine(capacity={"memory": "128Gi"}), node(capacity={"memory": "64Gi"}))
-    world.run(CONSISTENCY, for_s=1300, tick_s=10)
-
-    assert len(world.events("FailedConsistencyCheck")) == 3
+    assert "50.0% of the memory" in env.events("FailedConsistencyCheck")[0].message
 
 
-def test_a_sound_machine_is_silent() -> None:
-    world = World(machine(), node())
-    world.settle(CONSISTENCY)
+def test_machine_is_checked_every_ten_minutes() -> None:
+    env = FakeEnvironment(machine(capacity={"memory": "128Gi"}), node(capacity={"memory": "64Gi"}))
+    env.run(CONSISTENCY, for_s=1300, tick_s=10)
 
-    assert world.effects == []
-
-
-def test_what_is_missing_altogether_is_reported() -> None:
-    promised: dict[str, str | int | float]
-    promised = {"cpu": "4", "example.org/gpu": "1", "memory": "much"}
-    world = World(machine(capacity=promised), node(capacity={"cpu": "4"}))
-    world.settle(CONSISTENCY)
-    told = [event.message for event in world.events("FailedConsistencyCheck")]
-
-    assert told[0] == "node a reports no example.org/gpu"
-    assert "'much' is not a quantity" in told[1]
+    assert len(env.events("FailedConsistencyCheck")) == 3
 
 
-def test_a_machine_on_its_way_is_not_compared() -> None:
-    world = World(
+def test_consistent_machine_has_no_events() -> None:
+    env = FakeEnvironment(machine(), node())
+    env.settle(CONSISTENCY)
+
+    assert env.effects == []
+
+
+def test_missing_resource_is_reported() -> None:
+    expected: dict[str, str | int | float]
+    expected = {"cpu": "4", "example.org/gpu": "1", "memory": "much"}
+    env = FakeEnvironment(machine(capacity=expected), node(capacity={"cpu": "4"}))
+    env.settle(CONSISTENCY)
+    messages = [event.message for event in env.events("FailedConsistencyCheck")]
+
+    assert messages[0] == "node a reports no example.org/gpu"
+    assert "'much' is not a quantity" in messages[1]
+
+
+def test_launching_or_deleting_machine_is_not_compared() -> None:
+    env = FakeEnvironment(
         machine("m-new", is_new=True),
         machine(deleted_at=builders.NOW, capacity={"memory": "128Gi"}),
         node(capacity={"memory": "64Gi"}),
     )
-    world.settle(CONSISTENCY)
+    env.settle(CONSISTENCY)
 
-    assert world.effects == []
+    assert env.effects == []
 
 
-def test_machines_that_go_anyway_and_foreign_instances_are_left_alone() -> None:
+def test_deleting_machines_and_foreign_instances_are_ignored() -> None:
     foreign = builders.instance()
-    world = World(
+    env = FakeEnvironment(
         machine(conditions=LAUNCHED, deleted_at=builders.NOW),
         machine("m-b", conditions=LAUNCHED, is_ours=False),
     )
-    world.cloud["aws:///i-1"] = type(foreign)(
+    env.cloud["aws:///i-1"] = type(foreign)(
         provider_id="aws:///i-1",
         state=InstanceState.RUNNING,
         instance_type="",
@@ -353,14 +355,14 @@ def test_machines_that_go_anyway_and_foreign_instances_are_left_alone() -> None:
         cluster=builders.CLUSTER,
         launched_at=builders.LONG_AGO,
     )
-    world.settle(GARBAGE)
+    env.settle(GARBAGE_COLLECTION)
 
-    assert world.done(Terminate) == world.done(Delete) == []
+    assert env.effects_by_type(Terminate) == env.effects_by_type(Delete) == []
 
 
-def test_a_refused_termination_of_a_lost_instance_is_repeated() -> None:
-    world = World(instances=[instance()])
-    world.fails = lambda effect: isinstance(effect, Terminate)
-    world.run(GARBAGE, for_s=12)
+def test_failed_termination_of_orphaned_instance_is_retried() -> None:
+    env = FakeEnvironment(instances=[instance()])
+    env.fails = lambda effect: isinstance(effect, Terminate)
+    env.run(GARBAGE_COLLECTION, for_s=12)
 
-    assert 2 <= len(world.done(Terminate)) <= 4
+    assert 2 <= len(env.effects_by_type(Terminate)) <= 4

@@ -1,7 +1,6 @@
-"""Integers that no field of the API holds: they stop no step, and spoil nobody else's plan.
+"""Out-of-range integers crash no reconciler and do not affect other pods.
 
-Every integer that is read of any kind is made too large, and too small, one at a time, in a small
-world in which everything else is as it should be.
+Each integer field of every kind is made too large and too small, in an otherwise valid cluster.
 """
 
 from __future__ import annotations
@@ -15,89 +14,99 @@ from msgspec import inspect
 
 from tests import builders
 from tests.engine.scenes import preferred, required, spread, term
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import UNSCHEDULABLE, homeless, provisioner, waiting, wanting
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import (
+    UNSCHEDULABLE,
+    pending_env,
+    pending_pod,
+    provisioner,
+    unschedulable_pods,
+)
 from tests.lifecycle.rows import ALL, PROVISIONER, PROVISIONING
 from unmoor.engine import oracle, solving
-from unmoor.engine.bulk.whatif import WhatIf
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.bulk.whatif import RemovalSimulator
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.disruption import (
-    Actual,
+    ActualCosts,
     DisruptionSpec,
     DisruptionStatus,
+    EvictionPriority,
     MovedOwner,
-    Precedence,
-    Priced,
+    PricedNode,
 )
-from unmoor.model.kinds import KIND_OF, KINDS, PODS
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, PODS
 
 HUGE = (2**31, 2**63, 10**400, -(2**63) - 1)
 Path = tuple[str | int, ...]
 QUANTITY = "any resource"
-FIRST = Precedence(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
+FIRST = EvictionPriority(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
 MOVED = MovedOwner(kind="ReplicaSet", namespace="shop", name="web", uid="u-web")
-ACTUAL = Actual(nodes=(Priced(name="a"),), replacements=(Priced(name="b"),))
+ACTUAL = ActualCosts(nodes=(PricedNode(name="a"),), replacements=(PricedNode(name="b"),))
 
 
-def integers(kind: inspect.Type, at: Path = (), seen: tuple[type, ...] = ()) -> Iterator[Path]:
-    """Where a kind has integers; 0 is the first of a list, ``*`` any key of a map."""
+def integer_paths(kind: inspect.Type, at: Path = (), seen: tuple[type, ...] = ()) -> Iterator[Path]:
+    """Yield the paths of a type's integer fields; 0 stands for a list's first item."""
     match kind:
         case inspect.IntType():
             yield at
         case inspect.StructType(cls=cls) if cls not in seen:
             for field in kind.fields:
-                yield from integers(field.type, (*at, field.encode_name), (*seen, cls))
+                yield from integer_paths(field.type, (*at, field.encode_name), (*seen, cls))
         case inspect.UnionType():
-            for one in kind.types:
-                yield from integers(one, at, seen)
+            for member in kind.types:
+                yield from integer_paths(member, at, seen)
         case inspect.VarTupleType() | inspect.ListType():
-            yield from integers(kind.item_type, (*at, 0), seen)
+            yield from integer_paths(kind.item_type, (*at, 0), seen)
         case inspect.DictType():
-            yield from integers(kind.value_type, (*at, QUANTITY), seen)
+            yield from integer_paths(kind.value_type, (*at, QUANTITY), seen)
         case _:
             pass
 
 
-EVERYWHERE = {
-    kind: [at for at in integers(inspect.type_info(one.type)) if at[-1] != QUANTITY]
-    for kind, one in sorted(KINDS.items())
+INTEGER_PATHS = {
+    kind: [at for at in integer_paths(inspect.type_info(resource.type)) if at[-1] != QUANTITY]
+    for kind, resource in sorted(KINDS.items())
 }
-"""Amounts of resources are for others (``tests/engine/test_huge_amounts.py``)."""
+"""Resource quantities are covered by the scheduling tests."""
 
 
-def odd_pod(name: str, on: str = "") -> Object:
-    """A pod that says something about everything that integers are read of."""
+def pod_with_all_integers(name: str, on: str = "") -> Object:
     container = {
         "name": "main",
         "ports": [{"hostPort": 80, "containerPort": 80}],
         "resources": {"requests": {"cpu": "100m"}, "limits": {"cpu": "1"}},
     }
-    wish = {"weight": 1, "preference": {"matchExpressions": [{"key": "a", "operator": "Exists"}]}}
-    apart = {"podAntiAffinity": {**required(term(labels={"a": "b"})), **preferred(term())}}
-    near = {"podAffinity": preferred(term(names.ZONE))}
-    best = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [wish]}}
+    preference = {
+        "weight": 1,
+        "preference": {"matchExpressions": [{"key": "a", "operator": "Exists"}]},
+    }
+    anti_affinity = {"podAntiAffinity": {**required(term(labels={"a": "b"})), **preferred(term())}}
+    affinity = {"podAffinity": preferred(term(names.ZONE))}
+    node_affinity = {
+        "nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [preference]}
+    }
     spec = {
         "containers": [container],
-        "affinity": {**apart, **near, **best},
+        "affinity": {**anti_affinity, **affinity, **node_affinity},
         "topologySpreadConstraints": [{**spread(), "minDomains": 1}],
         "tolerations": [{"key": "x", "operator": "Exists", "tolerationSeconds": 5}],
         "terminationGracePeriodSeconds": 5,
     }
     status = {"conditions": [] if on else [UNSCHEDULABLE]}
-    return waiting(name, on=on, spec=spec, status=status)
+    return pending_pod(name, on=on, spec=spec, status=status)
 
 
 def objects() -> list[Object]:
-    """A node with pods, one that goes, a budget, and pods that wait."""
-    there: list[Object] = [
+    """A node with pods, a deleting node, a PDB and a pending pod."""
+    objs: list[Object] = [
         builders.node("a"),
         builders.machine("m-a", node_name="a"),
         builders.node("b", deleted_at=builders.NOW),
         builders.machine("m-b", node_name="b", provider_id="sim:///b"),
         builders.machine("m-c", is_new=True),
-        builders.budget(allowed=1),
+        builders.pdb(allowed=1),
         msgspec.structs.replace(
             builders.disruption(nodes=("a",)),
             spec=DisruptionSpec(method="emptiness", moved=(MOVED,)),
@@ -105,96 +114,102 @@ def objects() -> list[Object]:
         ),
         builders.daemon_pod(on="a"),
         provisioner(limits={"resources": {"cpu": "100"}}, ttlSecondsAfterEmpty=30),
-        odd_pod("odd-waits"),
-        odd_pod("odd-runs", on="a"),
-        odd_pod("odd-leaves", on="b"),
+        pod_with_all_integers("odd-waits"),
+        pod_with_all_integers("odd-runs", on="a"),
+        pod_with_all_integers("odd-leaves", on="b"),
     ]
-    known = {KIND_OF[type(one)] for one in there}
+    covered = {KIND_BY_TYPE[type(obj)] for obj in objs}
     body = {"metadata": {"name": "a", "uid": "u-odd", "resourceVersion": "1"}}
-    others = (one.type for kind, one in sorted(KINDS.items()) if kind not in known)
-    return there + [msgspec.convert(body, one, strict=False) for one in others]
+    others = (resource.type for kind, resource in sorted(KINDS.items()) if kind not in covered)
+    return objs + [msgspec.convert(body, struct_type, strict=False) for struct_type in others]
 
 
-def spoilt(obj: Object, path: Path, value: int) -> Object:
-    """The object with this number there, whatever was there."""
+def with_value(obj: Object, path: Path, value: int) -> Object:
+    """Copy the object with ``value`` at ``path``."""
     body: Any = msgspec.to_builtins(obj)
-    at = body
+    parent = body
     for part, following in zip(path, (*path[1:], None), strict=True):
-        found: Any = value if following is None else [] if following == 0 else {}
+        child: Any = value if following is None else [] if following == 0 else {}
         if isinstance(part, int):
-            if not at:
-                at.append(found)
-        elif following is None or not at.get(part):
-            at[part] = found
+            if not parent:
+                parent.append(child)
+        elif following is None or not parent.get(part):
+            parent[part] = child
         if following is None:
-            at[part] = value
-        at = at[part]
+            parent[part] = value
+        parent = parent[part]
     return msgspec.convert(body, type(obj), strict=False)
 
 
-def changed_everywhere(kind: str, paths: Iterable[Path], value: int) -> list[Object]:
-    found = []
-    for one in objects():
-        for path in paths if KIND_OF[type(one)] == kind else ():
-            one = spoilt(one, path, value)  # noqa: PLW2901 - field by field
-        found.append(one)
-    return found
+def objects_with_value(kind: str, paths: Iterable[Path], value: int) -> list[Object]:
+    changed_objects = []
+    for obj in objects():
+        for path in paths if KIND_BY_TYPE[type(obj)] == kind else ():
+            obj = with_value(obj, path, value)  # noqa: PLW2901 - field by field
+        changed_objects.append(obj)
+    return changed_objects
 
 
-def hold(kind: str, paths: Iterable[Path], value: int) -> World:
-    """Ask the engine, and step everything; somebody else has a place at the end."""
-    usual = waiting("usual", labels={"app": "other"})
-    world = wanting(*changed_everywhere(kind, paths, value), usual)
-    scene = scene_of(world.view, world.types)
-    pods = [one for one in world.view.sorted(PODS) if not one.node_name]
-    plan, fast, asked = oracle.solve(scene, pods), solving.solve(scene, pods), WhatIf(scene)
-    asked.hopeless(["a"])
-    asked.without({"a"})
-    for row in (*ALL, PROVISIONER):
-        for key in sorted(row.keys(world.view)):
-            world.step(row, key)
-    world.run(PROVISIONING, for_s=3)
+def assert_unaffected(kind: str, paths: Iterable[Path], value: int) -> FakeEnvironment:
+    """Run the solvers and all reconcilers, and assert that an ordinary pod is scheduled."""
+    ordinary = pending_pod("usual", labels={"app": "other"})
+    env = pending_env(*objects_with_value(kind, paths, value), ordinary)
+    cluster = build_cluster_state(env.view, env.types)
+    pods = [pod for pod in env.view.sorted(PODS) if not pod.node_name]
+    plan, fast, what_if = (
+        oracle.solve(cluster, pods),
+        solving.solve(cluster, pods),
+        RemovalSimulator(cluster),
+    )
+    what_if.find_unremovable(["a"])
+    what_if.simulate_removal({"a"})
+    for reconciler in (*ALL, PROVISIONER):
+        for key in sorted(reconciler.keys(env.view)):
+            env.step(reconciler, key)
+    env.run(PROVISIONING, for_s=3)
 
-    assert usual.key in plan.placements
+    assert ordinary.key in plan.placements
     assert fast.placements == plan.placements
-    assert dict(fast.refused) == dict(plan.refused)
-    assert "usual" not in homeless(world)
-    return world
+    assert dict(fast.unschedulable) == dict(plan.unschedulable)
+    assert "usual" not in unschedulable_pods(env)
+    return env
 
 
 @pytest.mark.parametrize("power", range(len(HUGE)))
-@pytest.mark.parametrize("kind", sorted(EVERYWHERE.keys() - {"Pod"}))
-def test_no_integer_stops_a_step(kind: str, power: int) -> None:
-    hold(kind, EVERYWHERE[kind], HUGE[power])
+@pytest.mark.parametrize("kind", sorted(INTEGER_PATHS.keys() - {"Pod"}))
+def test_no_integer_crashes_a_reconciler(kind: str, power: int) -> None:
+    assert_unaffected(kind, INTEGER_PATHS[kind], HUGE[power])
 
 
 PORTS = ["spec.containers[0].ports[0]", "spec.initContainers[0].ports[0]"]
 AFFINITIES = ("nodeAffinity", "podAffinity", "podAntiAffinity")
 WEIGHT = "preferredDuringSchedulingIgnoredDuringExecution[0].weight"
-REFUSED = {
+VALIDATED_FIELDS = {
     "spec.topologySpreadConstraints[0].maxSkew",
     "spec.topologySpreadConstraints[0].minDomains",
-    *(f"{one}.{field}" for one in PORTS for field in ("hostPort", "containerPort")),
+    *(f"{port}.{field}" for port in PORTS for field in ("hostPort", "containerPort")),
     *(
-        f"spec.affinity.{one}.{WEIGHT}"
-        for one in ("nodeAffinity", "podAffinity", "podAntiAffinity")
+        f"spec.affinity.{affinity}.{WEIGHT}"
+        for affinity in ("nodeAffinity", "podAffinity", "podAntiAffinity")
     ),
 }
-"""What the engine counts with."""
+"""The fields that the scheduler validates."""
 
 
-@pytest.mark.parametrize("path", EVERYWHERE["Pod"], ids=str)
-def test_a_pod_that_counts_with_it_is_told_and_no_other_is_hindered(path: Path) -> None:
-    field = "".join(f"[{one}]" if isinstance(one, int) else f".{one}" for one in path)[1:]
+@pytest.mark.parametrize("path", INTEGER_PATHS["Pod"], ids=str)
+def test_out_of_range_pod_field_is_reported_and_affects_no_other_pod(path: Path) -> None:
+    field = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)[1:]
     for value in HUGE:
-        world = hold("Pod", [path], value)
-        said = [one.message for one in world.events("FailedScheduling")]
+        env = assert_unaffected("Pod", [path], value)
+        messages = [event.message for event in env.events("FailedScheduling")]
 
-        assert any(f": invalid: {field}: it is " in one for one in said) == (field in REFUSED)
+        assert any(f": invalid: {field}: it is " in message for message in messages) == (
+            field in VALIDATED_FIELDS
+        )
 
 
 @pytest.mark.parametrize(
-    ("value", "words"),
+    ("value", "expected_text"),
     [
         (2**31, "2147483648: use -2147483648 to 2147483647"),
         (-(2**31) - 1, "-2147483649: use -2147483648 to 2147483647"),
@@ -202,9 +217,12 @@ def test_a_pod_that_counts_with_it_is_told_and_no_other_is_hindered(path: Path) 
         (-(10**30), "-2^99 or more: use -2147483648 to 2147483647"),
     ],
 )
-def test_the_value_is_named(value: int, words: str) -> None:
+def test_error_includes_the_value(value: int, expected_text: str) -> None:
     path = ("spec", "topologySpreadConstraints", 0, "maxSkew")
-    [told] = hold("Pod", [path], value).events("FailedScheduling")
+    [event] = assert_unaffected("Pod", [path], value).events("FailedScheduling")
 
-    assert told.regarding.name == "odd-waits"
-    assert f"invalid: spec.topologySpreadConstraints[0].maxSkew: it is {words}" in told.message
+    assert event.regarding.name == "odd-waits"
+    assert (
+        f"invalid: spec.topologySpreadConstraints[0].maxSkew: it is {expected_text}"
+        in event.message
+    )

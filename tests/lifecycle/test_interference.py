@@ -1,4 +1,4 @@
-"""What people do to commands, nodes and the ledger in the middle."""
+"""Users change commands, nodes and the history while a command runs."""
 
 from __future__ import annotations
 
@@ -6,106 +6,106 @@ from typing import Any
 
 from tests import builders
 from tests.builders import disruption, machine, node
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING, TERMINATION
-from tests.lifecycle.test_deprovisioning import command, empties, reasons
-from tests.lifecycle.worlds import the_node
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION, TERMINATION
+from tests.lifecycle.test_deprovisioning import empty_nodes_env, only_command, verdict_reasons
+from tests.lifecycle.worlds import get_node
 from unmoor.lifecycle.effects import Create, Delete
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES
 from unmoor.model.settings import Settings
 from unmoor.policy.verdict import Reason
 
-HELD: dict[str, Any] = {
+STUCK_DELETING: dict[str, Any] = {
     "metadata__finalizers": ("example.org/hold",),
     "metadata__deletion_timestamp": builders.NOW,
 }
 
 
-def test_a_node_that_changed_hands_is_not_deleted() -> None:
-    world = World(
+def test_node_that_became_unmanaged_is_not_deleted() -> None:
+    env = FakeEnvironment(
         node(is_ours=False, disruption="emptiness-1"),
         machine(is_ours=False),
         disruption(phase=DisruptionPhase.DELETING),
     )
-    world.settle(DEPROVISIONING)
+    env.settle(DISRUPTION)
 
-    assert not the_node(world).is_deleting
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    assert "managed-by" in command(world).status.left_out["a"].message
-    assert not the_node(world).is_cordoned
-
-
-def test_whoever_takes_mark_and_cordon_away_has_taken_the_node_back() -> None:
-    world = World(node(), machine(), disruption(phase=DisruptionPhase.DELETING))
-    world.settle(DEPROVISIONING)
-
-    assert not the_node(world).is_deleting
-    assert command(world).phase is DisruptionPhase.CANCELLED
+    assert not get_node(env).is_deleting
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert "managed-by" in only_command(env).status.excluded["a"].message
+    assert not get_node(env).is_cordoned
 
 
-def test_a_command_that_is_being_deleted_lets_go_whoever_holds_it() -> None:
-    world = empties("a")
-    world.settle(DEPROVISIONING)
-    world.change(command(world), **HELD)
-    world.step(DEPROVISIONING, "all")
-    assert not the_node(world).is_cordoned
+def test_removing_annotation_and_cordon_cancels_command() -> None:
+    env = FakeEnvironment(node(), machine(), disruption(phase=DisruptionPhase.DELETING))
+    env.settle(DISRUPTION)
 
-    (first,) = world.names("Disruption")
-    world.run(DEPROVISIONING, for_s=12)
-    assert world.names("Disruption") == [first, f"{first}-2"]
-    assert len(world.done(Create)) == 2
+    assert not get_node(env).is_deleting
+    assert only_command(env).phase is DisruptionPhase.CANCELLED
 
 
-def test_a_finished_command_that_somebody_holds_stops_nobody() -> None:
+def test_deleting_command_with_finalizer_uncordons_its_nodes() -> None:
+    env = empty_nodes_env("a")
+    env.settle(DISRUPTION)
+    env.change(only_command(env), **STUCK_DELETING)
+    env.step(DISRUPTION, "all")
+    assert not get_node(env).is_cordoned
+
+    (first,) = env.names("Disruption")
+    env.run(DISRUPTION, for_s=12)
+    assert env.names("Disruption") == [first, f"{first}-2"]
+    assert len(env.effects_by_type(Create)) == 2
+
+
+def test_finished_command_with_finalizer_blocks_nothing() -> None:
     old = disruption("old", phase=DisruptionPhase.SUCCEEDED)
-    held = builders.changed(old, **HELD)
-    world = empties("a", held, settings=Settings(kept_disruptions=0))
-    world.step(DEPROVISIONING, "all")
+    stuck = builders.replace_fields(old, **STUCK_DELETING)
+    env = empty_nodes_env("a", stuck, settings=Settings(kept_disruptions=0))
+    env.step(DISRUPTION, "all")
 
-    assert len(world.done(Create)) == 1
-    assert world.done(Delete) == []
+    assert len(env.effects_by_type(Create)) == 1
+    assert env.effects_by_type(Delete) == []
 
 
-def test_a_mark_that_cannot_be_taken_back_stops_nobody() -> None:
+def test_failed_rollback_blocks_nothing() -> None:
     old = disruption("old", phase=DisruptionPhase.CANCELLED)
-    world = empties("a", node("b", disruption="old"), old)
-    world.fails = lambda effect: getattr(effect, "ref", None) == NODES.ref("b", uid="uid-node-b")
-    world.step(DEPROVISIONING, "all")
+    env = empty_nodes_env("a", node("b", disruption="old"), old)
+    env.fails = lambda effect: getattr(effect, "ref", None) == NODES.ref("b", uid="uid-node-b")
+    env.step(DISRUPTION, "all")
 
-    assert len(world.done(Create)) == 1
-    assert Reason.ROLLED_BACK in reasons(world)
+    assert len(env.effects_by_type(Create)) == 1
+    assert Reason.ROLLED_BACK in verdict_reasons(env)
 
 
-def test_a_long_ledger_is_shortened_some_at_a_time() -> None:
+def test_long_history_is_pruned_in_batches() -> None:
     old = [disruption(f"old-{i}", phase=DisruptionPhase.SUCCEEDED) for i in range(250)]
-    world = World(*old, settings=Settings(kept_disruptions=5))
-    world.step(DEPROVISIONING, "all")
-    assert len(world.done(Delete)) == 100
+    env = FakeEnvironment(*old, settings=Settings(kept_disruptions=5))
+    env.step(DISRUPTION, "all")
+    assert len(env.effects_by_type(Delete)) == 100
 
-    world.settle(DEPROVISIONING)
-    assert len(world.names("Disruption")) == 5
+    env.settle(DISRUPTION)
+    assert len(env.names("Disruption")) == 5
 
 
-def test_of_two_commands_the_first_is_done_with_first() -> None:
-    """Two instances have made them; names say nothing."""
+def test_older_of_two_commands_runs_first() -> None:
+    """Two controller replicas created them; the names are irrelevant."""
     older = disruption("emptiness-b", nodes=("b",), created_at=builders.at(-60))
     younger = disruption("emptiness-a", nodes=("a",))
-    world = empties("ab", older, younger)
-    world.settle(DEPROVISIONING)
+    env = empty_nodes_env("ab", older, younger)
+    env.settle(DISRUPTION)
 
-    assert world.view.node("b").is_cordoned  # type: ignore[union-attr]
-    assert not world.view.node("a").is_cordoned  # type: ignore[union-attr]
+    assert env.view.node("b").is_cordoned  # type: ignore[union-attr]
+    assert not env.view.node("a").is_cordoned  # type: ignore[union-attr]
 
 
-def test_what_somebody_has_called_observed_holds_nobody_up_and_gives_back_what_it_has() -> None:
-    world = empties("ab")
-    world.settle(DEPROVISIONING)
-    world.change(command(world), status__phase=DisruptionPhase.OBSERVED)
-    before = command(world).name
-    world.run(DEPROVISIONING, TERMINATION, for_s=30)
+def test_command_edited_to_observed_releases_nodes_and_blocks_nothing() -> None:
+    env = empty_nodes_env("ab")
+    env.settle(DISRUPTION)
+    env.change(only_command(env), status__phase=DisruptionPhase.OBSERVED)
+    before = only_command(env).name
+    env.run(DISRUPTION, TERMINATION, for_s=30)
 
-    assert [one.phase for one in world.view.sorted(DISRUPTIONS) if one.name != before] == [
+    assert [cmd.phase for cmd in env.view.sorted(DISRUPTIONS) if cmd.name != before] == [
         DisruptionPhase.SUCCEEDED
     ]
-    assert world.names("Node") == []
+    assert env.names("Node") == []

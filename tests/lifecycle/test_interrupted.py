@@ -1,7 +1,6 @@
-"""A candidate or a replacement is taken away in the middle: the command is looked at again (R18).
+"""A candidate or a replacement is removed in each phase of a command (R18).
 
-Whoever takes it, an interruption, a person or the cloud, deletes the Node or the Machine, or the
-instance is gone. In each phase of a command: nobody is left without a place for want of a look.
+An interruption, a user or the cloud deletes the Node or the Machine, or both disappear.
 """
 
 from __future__ import annotations
@@ -10,133 +9,132 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.replacing import (
-    QUIET_S,
-    ROWS,
-    command,
+    RECONCILERS,
+    VALIDATION_S,
     deleted_nodes,
     first_command,
-    is_free,
-    joins,
-    launched,
+    is_uncordoned,
+    last_command,
+    launching_env,
+    register_replacement_node,
     replacement,
-    underused,
+    underutilized_env,
 )
-from tests.lifecycle.rows import DEPROVISIONING
+from tests.lifecycle.rows import DISRUPTION
 from unmoor.lifecycle.effects import Create, Delete, Patch
-from unmoor.model.disruption import DisruptionPhase, LeftOutReason
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason
 
-Take = Callable[[World, str], None]
-"""Take away the node of this name, or its machine, or both."""
-
-
-def by_node(world: World, name: str) -> None:
-    world.change(world.view.node(name), metadata__deletion_timestamp=world.moment.wall)
+Removal = Callable[[FakeEnvironment, str], None]
+"""Removes the named node, its Machine, or both."""
 
 
-def by_machine(world: World, name: str) -> None:
-    node = world.view.node(name)
+def delete_node(env: FakeEnvironment, name: str) -> None:
+    env.change(env.view.node(name), metadata__deletion_timestamp=env.moment.wall)
+
+
+def delete_machine(env: FakeEnvironment, name: str) -> None:
+    node = env.view.node(name)
     assert node is not None
-    world.change(world.view.machine_of(node), metadata__deletion_timestamp=world.moment.wall)
+    env.change(env.view.machine_for_node(node), metadata__deletion_timestamp=env.moment.wall)
 
 
-def at_once(world: World, name: str) -> None:
-    """No finalizer held it: it is gone."""
-    node = world.view.node(name)
+def force_delete(env: FakeEnvironment, name: str) -> None:
+    """Remove both objects, bypassing their finalizers."""
+    node = env.view.node(name)
     assert node is not None
-    world.drop(world.view.machine_of(node))
-    world.drop(node)
+    env.drop(env.view.machine_for_node(node))
+    env.drop(node)
 
 
-TAKEN: tuple[Take, ...] = (by_node, by_machine, at_once)
+REMOVALS: tuple[Removal, ...] = (delete_node, delete_machine, force_delete)
 
 
-def pending() -> World:
-    world = underused()
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert command(world).phase is DisruptionPhase.PENDING
-    return world
+def pending() -> FakeEnvironment:
+    env = underutilized_env()
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert last_command(env).phase is DisruptionPhase.PENDING
+    return env
 
 
-def launching() -> World:
-    world = launched()
-    assert command(world).phase is DisruptionPhase.LAUNCHING
-    return world
+def launching() -> FakeEnvironment:
+    env = launching_env()
+    assert last_command(env).phase is DisruptionPhase.LAUNCHING
+    return env
 
 
-def deleting() -> World:
-    """The phase says that the node goes, and nobody has deleted it yet."""
-    world = launched()
-    joins(world)
-    world.fails = lambda effect: isinstance(effect, Delete)
-    world.run(*ROWS, for_s=20)
-    assert command(world).phase is DisruptionPhase.DELETING
-    world.fails = lambda _: False
-    world.restart()
-    world.effects.clear()
-    return world
+def deleting() -> FakeEnvironment:
+    """The phase is Deleting, but the node has not been deleted yet."""
+    env = launching_env()
+    register_replacement_node(env)
+    env.fails = lambda effect: isinstance(effect, Delete)
+    env.run(*RECONCILERS, for_s=20)
+    assert last_command(env).phase is DisruptionPhase.DELETING
+    env.fails = lambda _: False
+    env.restart()
+    env.effects.clear()
+    return env
 
 
-@pytest.mark.parametrize("take", TAKEN)
+@pytest.mark.parametrize("remove", REMOVALS)
 @pytest.mark.parametrize("state", [pending, launching, deleting])
-def test_a_candidate_that_is_taken_away_goes_and_its_command_ends(
-    state: Callable[[], World], take: Take
+def test_removed_candidate_ends_its_command(
+    state: Callable[[], FakeEnvironment], remove: Removal
 ) -> None:
-    world = state()
-    take(world, "a")
-    world.run(*ROWS, for_s=60)
+    env = state()
+    remove(env, "a")
+    env.run(*RECONCILERS, for_s=60)
 
-    assert first_command(world).phase.is_final
-    assert "a" not in world.names("Node")
-    assert len(world.done(Create)) <= 2  # the command, and at most one machine
+    assert first_command(env).phase.is_final
+    assert "a" not in env.names("Node")
+    assert len(env.effects_by_type(Create)) <= 2  # the command, and at most one machine
 
 
-@pytest.mark.parametrize("take", TAKEN)
-def test_a_replacement_that_is_taken_away_before_the_node_goes_keeps_it(take: Take) -> None:
-    world = launched()
-    joins(world)
-    world.fails = lambda effect: isinstance(effect, Patch) and "Deleting" in str(effect.body)
-    world.run(*ROWS, for_s=5)
-    world.fails = lambda _: False
+@pytest.mark.parametrize("remove", REMOVALS)
+def test_replacement_removed_while_launching_keeps_the_node(remove: Removal) -> None:
+    env = launching_env()
+    register_replacement_node(env)
+    env.fails = lambda effect: isinstance(effect, Patch) and "Deleting" in str(effect.body)
+    env.run(*RECONCILERS, for_s=5)
+    env.fails = lambda _: False
 
-    take(world, "new")
-    world.run(*ROWS, for_s=20)
+    remove(env, "new")
+    env.run(*RECONCILERS, for_s=20)
 
-    first = first_command(world)
+    first = first_command(env)
     assert first.phase is DisruptionPhase.CANCELLED
-    assert {one.reason for one in first.status.left_out.values()} == {
-        LeftOutReason.REPLACEMENT_FAILED
+    assert {exclusion.reason for exclusion in first.status.excluded.values()} == {
+        ExclusionReason.REPLACEMENT_FAILED
     }
-    assert is_free(world)
-    assert "a" not in deleted_nodes(world)
+    assert is_uncordoned(env)
+    assert "a" not in deleted_nodes(env)
 
 
-@pytest.mark.parametrize("take", TAKEN)
-def test_a_replacement_that_is_taken_away_at_the_last_moment_keeps_the_node(take: Take) -> None:
-    """The phase says that it goes, but nobody has deleted it: that can be taken back."""
-    world = deleting()
+@pytest.mark.parametrize("remove", REMOVALS)
+def test_replacement_removed_just_before_deletion_keeps_the_node(remove: Removal) -> None:
+    env = deleting()
 
-    take(world, "new")
-    world.run(*ROWS, for_s=20)
+    remove(env, "new")
+    env.run(*RECONCILERS, for_s=20)
 
-    first = first_command(world)
+    first = first_command(env)
     assert first.phase is DisruptionPhase.CANCELLED
-    assert "its replacement" in first.status.left_out["a"].message
-    assert is_free(world)
-    assert "a" not in deleted_nodes(world)
-    assert world.events("DeprovisioningCancelled")
+    assert "its replacement" in first.status.excluded["a"].message
+    assert is_uncordoned(env)
+    assert "a" not in deleted_nodes(env)
+    assert env.events("DeprovisioningCancelled")
 
 
-@pytest.mark.parametrize("take", TAKEN)
-def test_once_the_node_is_deleted_nothing_is_taken_back(take: Take) -> None:
-    world = deleting()
-    world.step(DEPROVISIONING, "all")
-    assert "a" in deleted_nodes(world)
+@pytest.mark.parametrize("remove", REMOVALS)
+def test_replacement_removed_after_deletion_does_not_cancel(remove: Removal) -> None:
+    env = deleting()
+    env.step(DISRUPTION, "all")
+    assert "a" in deleted_nodes(env)
 
-    take(world, "new")
-    world.run(*ROWS, for_s=60)
+    remove(env, "new")
+    env.run(*RECONCILERS, for_s=60)
 
-    assert first_command(world).phase is DisruptionPhase.SUCCEEDED
-    assert "a" not in world.names("Node")
-    assert replacement(world) is None
+    assert first_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert "a" not in env.names("Node")
+    assert replacement(env) is None

@@ -1,4 +1,4 @@
-"""When the interruption queue is read."""
+"""Polling of the interruption queue."""
 
 import pytest
 from msgspec.structs import replace
@@ -12,7 +12,7 @@ from unmoor.model.snapshot import View
 
 @pytest.mark.parametrize(("cluster", "receives"), [("shop", 1), ("", 0)])
 def test_the_queue_is_read_only_with_a_cluster_name(cluster, receives):
-    view = View.of(
+    view = View.from_objects(
         identity=replace(builders.IDENTITY, cluster=cluster, has_interruptions=True),
         settings=Settings(aws=AWSSettings(interruption_queue_name="notices")),
     )

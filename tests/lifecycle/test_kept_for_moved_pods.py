@@ -1,127 +1,134 @@
-"""What a command makes for the pods that it moves is theirs; nothing is bought for them twice."""
+"""Capacity on a command's replacements is reserved for the pods that it will evict."""
 
 from __future__ import annotations
 
 from tests import builders
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import waiting
-from tests.lifecycle.replacing import QUIET_S, ROWS, bodies, command, joins, replacement, underused
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import pending_pod
+from tests.lifecycle.replacing import (
+    RECONCILERS,
+    VALIDATION_S,
+    created_bodies,
+    last_command,
+    register_replacement_node,
+    replacement,
+    underutilized_env,
+)
 from tests.lifecycle.rows import PROVISIONING
 from tests.policy.underused import pod
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import PODS
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.policy import moving
 
-ALL = (PROVISIONING, *ROWS)
+ALL = (PROVISIONING, *RECONCILERS)
 
 
-def launching() -> World:
-    world = underused()
-    world.run(*ALL, for_s=QUIET_S + 4)
-    assert command(world).phase is DisruptionPhase.LAUNCHING
-    return world
+def launching() -> FakeEnvironment:
+    env = underutilized_env()
+    env.run(*ALL, for_s=VALIDATION_S + 4)
+    assert last_command(env).phase is DisruptionPhase.LAUNCHING
+    return env
 
 
-def made(world: World) -> list[str]:
-    """The names of all machines that were made, in their order."""
-    return [str(one["metadata"]["name"]) for one in bodies(world, "Machine")]
+def created_names(env: FakeEnvironment) -> list[str]:
+    """The names of the created Machines, in order."""
+    return [str(body["metadata"]["name"]) for body in created_bodies(env, "Machine")]
 
 
-def planned_onto(world: World, machine: str) -> tuple[str, ...]:
-    answer = world.view.answer(Asked.NOMINATION, f"machine/{machine}")
-    return () if answer is None else tuple(name for _, name in answer.result or ())
+def nominated_pods(env: FakeEnvironment, machine: str) -> tuple[str, ...]:
+    observation = env.view.observation(QueryKind.NOMINATION, f"machine/{machine}")
+    return () if observation is None else tuple(name for _, name in observation.result or ())
 
 
-def test_nothing_is_bought_for_pods_whose_machine_is_coming() -> None:
-    world = launching()
+def test_no_machine_is_created_for_pods_with_a_replacement() -> None:
+    env = launching()
 
-    assert made(world) == [command(world).spec.replacements[0].name]
+    assert created_names(env) == [last_command(env).spec.replacements[0].name]
 
 
-def test_a_pod_that_waits_gets_another_machine_where_they_have_no_room_together() -> None:
-    world = launching()
-    world.put(waiting("other-1", cpu="3"))
-    world.run(*ALL, for_s=5)
+def test_pending_pod_gets_another_machine_if_replacement_is_full() -> None:
+    env = launching()
+    env.put(pending_pod("other-1", cpu="3"))
+    env.run(*ALL, for_s=5)
 
-    first, second = made(world)
-    assert first == command(world).spec.replacements[0].name
-    assert planned_onto(world, first) == ("web-1",)
-    assert planned_onto(world, second) == ("other-1",)
+    first, second = created_names(env)
+    assert first == last_command(env).spec.replacements[0].name
+    assert nominated_pods(env, first) == ("web-1",)
+    assert nominated_pods(env, second) == ("other-1",)
 
 
 # T035
-def test_it_may_go_there_where_there_is_room_for_both() -> None:
-    """Spec 4.2.10."""
-    world = launching()
-    world.put(waiting("other-1", cpu="500m"))
-    world.run(*ALL, for_s=5)
+def test_pending_pod_may_share_the_replacement() -> None:
+    env = launching()
+    env.put(pending_pod("other-1", cpu="500m"))
+    env.run(*ALL, for_s=5)
 
-    [first] = made(world)
-    assert sorted(planned_onto(world, first)) == ["other-1", "web-1"]
-
-
-def test_before_the_machine_is_made_no_room_is_kept_and_none_is_bought() -> None:
-    world = underused()
-    world.fails = lambda effect: "Machine" in str(effect)
-    world.run(*ALL, for_s=QUIET_S + 4)
-    world.fails = lambda _: False
-    world.put(waiting("other-1", cpu="3"))
-    world.run(PROVISIONING, for_s=5)
-
-    [effect] = bodies(world, "Machine")[-1:]
-    assert effect["metadata"]["name"] != command(world).spec.replacements[0].name
+    [first] = created_names(env)
+    assert sorted(nominated_pods(env, first)) == ["other-1", "web-1"]
 
 
-def test_one_that_does_not_fit_there_any_more_keeps_no_room_and_gets_no_machine() -> None:
-    world = launching()
-    world.put(pod("web-1", "a", "30"))
-    world.put(waiting("other-1", cpu="3"))
-    world.run(PROVISIONING, for_s=5)
+def test_nothing_is_reserved_before_replacement_is_created() -> None:
+    env = underutilized_env()
+    env.fails = lambda effect: "Machine" in str(effect)
+    env.run(*ALL, for_s=VALIDATION_S + 4)
+    env.fails = lambda _: False
+    env.put(pending_pod("other-1", cpu="3"))
+    env.run(PROVISIONING, for_s=5)
 
-    [first] = made(world)
-    assert planned_onto(world, first) == ("other-1",)
-
-
-def test_when_their_nodes_go_they_find_their_places_and_nothing_is_bought() -> None:
-    world = launching()
-    joins(world)
-    world.run(*ALL, for_s=10)
-
-    assert len(made(world)) == 1
-    assert moving.find(world.view) == ()
+    [effect] = created_bodies(env, "Machine")[-1:]
+    assert effect["metadata"]["name"] != last_command(env).spec.replacements[0].name
 
 
-def test_who_is_on_its_way_out_or_elsewhere_is_not_moved() -> None:
-    world = launching()
-    assert [one.pod.name for one in moving.find(world.view)] == ["web-1"]
+def test_pod_that_no_longer_fits_loses_its_reservation() -> None:
+    env = launching()
+    env.put(pod("web-1", "a", "30"))
+    env.put(pending_pod("other-1", cpu="3"))
+    env.run(PROVISIONING, for_s=5)
 
-    found = world.view.get(PODS, "web-1", "shop")
-    world.change(found, metadata__deletion_timestamp=builders.NOW)
-    assert moving.find(world.view) == ()
-    world.put(pod("web-1", "elsewhere"))
-    assert moving.find(world.view) == ()
+    [first] = created_names(env)
+    assert nominated_pods(env, first) == ("other-1",)
 
 
-def test_room_is_kept_on_the_node_when_there_is_one() -> None:
-    world = launching()
-    joins(world, is_ready=False)
-    world.put(waiting("other-1", cpu="3500m"))
-    world.run(*ALL, for_s=5)
+def test_no_machine_is_created_when_candidates_are_deleted() -> None:
+    env = launching()
+    register_replacement_node(env)
+    env.run(*ALL, for_s=10)
 
-    machine = replacement(world)
+    assert len(created_names(env)) == 1
+    assert moving.find_reserved_pods(env.view) == ()
+
+
+def test_terminating_or_rescheduled_pod_has_no_reservation() -> None:
+    env = launching()
+    assert [move.pod.name for move in moving.find_reserved_pods(env.view)] == ["web-1"]
+
+    moved_pod = env.view.get(PODS, "web-1", "shop")
+    env.change(moved_pod, metadata__deletion_timestamp=builders.NOW)
+    assert moving.find_reserved_pods(env.view) == ()
+    env.put(pod("web-1", "elsewhere"))
+    assert moving.find_reserved_pods(env.view) == ()
+
+
+def test_reservation_moves_to_registered_node() -> None:
+    env = launching()
+    register_replacement_node(env, is_ready=False)
+    env.put(pending_pod("other-1", cpu="3500m"))
+    env.run(*ALL, for_s=5)
+
+    machine = replacement(env)
     assert machine is not None
-    assert len(made(world)) == 2
-    assert planned_onto(world, made(world)[1]) == ("other-1",)
+    assert len(created_names(env)) == 2
+    assert nominated_pods(env, created_names(env)[1]) == ("other-1",)
 
 
-def test_room_that_moved_pods_still_take_is_nobodys_whoever_tolerates_the_cordon() -> None:
-    """What is planned onto a node that is being replaced would keep it from going."""
-    world = launching()
-    world.put(waiting("agent-1", cpu="31500m", spec={"tolerations": [{"operator": "Exists"}]}))
-    world.run(*ALL, for_s=5)
+def test_pod_tolerating_cordon_is_not_nominated_to_a_candidate() -> None:
+    """A nomination would block the node's deletion."""
+    env = launching()
+    env.put(pending_pod("agent-1", cpu="31500m", spec={"tolerations": [{"operator": "Exists"}]}))
+    env.run(*ALL, for_s=5)
 
-    assert world.view.answer(Asked.NOMINATION, "node/a") is None
-    joins(world)
-    world.run(*ALL, for_s=40)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+    assert env.view.observation(QueryKind.NOMINATION, "node/a") is None
+    register_replacement_node(env)
+    env.run(*ALL, for_s=40)
+    assert last_command(env).phase is DisruptionPhase.SUCCEEDED

@@ -1,4 +1,4 @@
-"""A machine that comes up is kept for the pods it was made for, whoever comes meanwhile."""
+"""An in-flight machine stays reserved for the pods that it was created for."""
 
 from __future__ import annotations
 
@@ -10,115 +10,126 @@ from msgspec import structs
 
 from tests.builders import node
 from tests.engine.scenes import instance_type
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import launched, made, planned, provisioner, waiting
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import (
+    launch_machines,
+    list_machines,
+    pending_pod,
+    provisioned_env,
+    provisioner,
+)
 from tests.lifecycle.rows import PROVISIONING
 from unmoor.lifecycle.effects import Nominate, Publish
 from unmoor.model import names
 from unmoor.model.requirement import IN
 
 SMALL, BIG = instance_type("small", cpu=4), instance_type("m.large", cpu=4, price=9.0)
-OF_BIG = {"nodeSelector": {names.INSTANCE_TYPE: "m.large"}}
+BIG_SELECTOR = {"nodeSelector": {names.INSTANCE_TYPE: "m.large"}}
 
 
-def only(name: str, of_type: str, **more: Any) -> Any:
-    """A provisioner of one type."""
-    asks = {"key": names.INSTANCE_TYPE, "operator": IN, "values": [of_type]}
-    return provisioner(name, requirements=[asks], **more)
+def single_type_provisioner(name: str, of_type: str, **fields: Any) -> Any:
+    requirement = {"key": names.INSTANCE_TYPE, "operator": IN, "values": [of_type]}
+    return provisioner(name, requirements=[requirement], **fields)
 
 
-def the_rare_one() -> World:
-    """A pod that only the dear type takes has its machine ordered; others get the cheap type."""
-    world = planned(
-        waiting("rare", cpu="1", spec=OF_BIG),
-        only("general", "small", weight=10),
-        only("special", "m.large"),
+def special_machine_env() -> FakeEnvironment:
+    """A pod that needs the expensive type has its Machine; other pods get the cheap type."""
+    env = provisioned_env(
+        pending_pod("rare", cpu="1", spec=BIG_SELECTOR),
+        single_type_provisioner("general", "small", weight=10),
+        single_type_provisioner("special", "m.large"),
         types=(SMALL, BIG),
     )
-    assert [one.provisioner_name for one in made(world)] == ["special"]
-    return world
+    assert [machine.provisioner_name for machine in list_machines(env)] == ["special"]
+    return env
 
 
-def come(world: World, pod: Any) -> None:
-    """It finds no place, and is planned."""
-    world.put(pod)
-    world.run(PROVISIONING, for_s=4)
+def add_pending_pod(env: FakeEnvironment, pod: Any) -> None:
+    env.put(pod)
+    env.run(PROVISIONING, for_s=4)
 
 
-def restarted(world: World) -> None:
-    """Nothing is remembered, and everything is looked at again."""
-    world.restart()
-    world.run(PROVISIONING, for_s=4)
+def restart(env: FakeEnvironment) -> None:
+    env.restart()
+    env.run(PROVISIONING, for_s=4)
 
 
-def stays(_: World) -> None:
-    """Nothing happens."""
+def do_nothing(_: FakeEnvironment) -> None: ...
 
 
-def meets_a_namesake(world: World) -> None:
-    """A node of somebody else's has the machine's name."""
-    [first] = made(world)
-    world.put(node(first.name, allocatable={"cpu": "0"}))
+def add_same_named_node(env: FakeEnvironment) -> None:
+    """Add an unrelated node that has the Machine's name."""
+    [first] = list_machines(env)
+    env.put(node(first.name, allocatable={"cpu": "0"}))
 
 
-@pytest.mark.parametrize("happens", [stays, launched, restarted, meets_a_namesake])
-def test_larger_pods_that_come_later_do_not_take_it(happens: Callable[[World], None]) -> None:
-    """T316: one machine for a pod, however many others come while it is on its way."""
-    world = the_rare_one()
-    happens(world)
+@pytest.mark.parametrize("action", [do_nothing, launch_machines, restart, add_same_named_node])
+def test_larger_later_pods_do_not_take_the_reservation(
+    action: Callable[[FakeEnvironment], None],
+) -> None:
+    """T316."""
+    env = special_machine_env()
+    action(env)
     for number in range(5):
-        come(world, waiting(f"large-{number}", cpu="3"))
+        add_pending_pod(env, pending_pod(f"large-{number}", cpu="3"))
 
-    of = [one.provisioner_name for one in made(world)]
-    assert of.count("special") == 1
-    assert of.count("general") == 5
-
-
-def test_a_restart_with_larger_pods_there_already_finds_whom_it_was_made_for() -> None:
-    world = the_rare_one()
-    [first] = made(world)
-    assert first.metadata.annotations[names.MADE_FOR] == "shop/rare"
-    world.put(waiting("large", cpu="3"))
-    restarted(world)
-
-    assert sorted(one.provisioner_name for one in made(world)) == ["general", "special"]
+    provisioners = [machine.provisioner_name for machine in list_machines(env)]
+    assert provisioners.count("special") == 1
+    assert provisioners.count("general") == 5
 
 
-@pytest.mark.parametrize("written", ["", ",", "rare", "shop/", "/", "shop/rare/", "x" * 100_000])
-def test_what_is_written_there_by_somebody_else_harms_nobody(written: str) -> None:
-    world = the_rare_one()
-    [first] = made(world)
-    metadata = structs.replace(first.metadata, annotations={names.MADE_FOR: written})
-    world.put(structs.replace(first, metadata=metadata))
-    restarted(world)
+def test_reservation_survives_restart() -> None:
+    env = special_machine_env()
+    [first] = list_machines(env)
+    assert first.metadata.annotations[names.CREATED_FOR] == "shop/rare"
+    env.put(pending_pod("large", cpu="3"))
+    restart(env)
 
-    assert len(made(world)) == 1, "there is room for it all the same"
-
-
-def test_what_is_left_of_it_is_for_whoever_comes() -> None:
-    world = the_rare_one()
-    come(world, waiting("small", cpu="2"))
-
-    assert len(made(world)) == 1
+    assert sorted(machine.provisioner_name for machine in list_machines(env)) == [
+        "general",
+        "special",
+    ]
 
 
-def test_where_a_pod_was_said_to_go_is_where_it_goes() -> None:
-    """Its event is not taken back by each pod that comes."""
-    world = planned(
-        waiting("a-0", cpu="2"), waiting("a-1", cpu="1"), only("general", "small"), types=(SMALL,)
+@pytest.mark.parametrize("value", ["", ",", "rare", "shop/", "/", "shop/rare/", "x" * 100_000])
+def test_malformed_made_for_annotation_is_harmless(value: str) -> None:
+    env = special_machine_env()
+    [first] = list_machines(env)
+    metadata = structs.replace(first.metadata, annotations={names.CREATED_FOR: value})
+    env.put(structs.replace(first, metadata=metadata))
+    restart(env)
+
+    assert len(list_machines(env)) == 1, "there is room for it all the same"
+
+
+def test_remaining_capacity_is_available_to_other_pods() -> None:
+    env = special_machine_env()
+    add_pending_pod(env, pending_pod("small", cpu="2"))
+
+    assert len(list_machines(env)) == 1
+
+
+def test_nominations_are_stable() -> None:
+    env = provisioned_env(
+        pending_pod("a-0", cpu="2"),
+        pending_pod("a-1", cpu="1"),
+        single_type_provisioner("general", "small"),
+        types=(SMALL,),
     )
     for number in range(4):
-        come(world, waiting(f"b-{number}", cpu="3"))
+        add_pending_pod(env, pending_pod(f"b-{number}", cpu="3"))
 
-    said = [one for one in world.done(Publish) if one.regarding.name.startswith("a-")]
-    assert len(said) == 2
-    last = world.done(Nominate)[-1].places
+    events = [
+        event for event in env.effects_by_type(Publish) if event.regarding.name.startswith("a-")
+    ]
+    assert len(events) == 2
+    last = env.effects_by_type(Nominate)[-1].nominations
     assert {len(pods) for pods in last.values()} == {1, 2}
 
 
-@pytest.mark.parametrize("happens", [stays, restarted])
-def test_who_was_there_first_is_there_first_again(happens: Callable[[World], None]) -> None:
-    """The larger one gave up a preference and came after the other, who would not come after it."""
+@pytest.mark.parametrize("action", [do_nothing, restart])
+def test_nomination_order_is_preserved(action: Callable[[FakeEnvironment], None]) -> None:
+    """The larger pod was placed second, after relaxing; the reverse order would not fit."""
     spread = {
         "topologyKey": names.ZONE,
         "maxSkew": 1,
@@ -126,11 +137,11 @@ def test_who_was_there_first_is_there_first_again(happens: Callable[[World], Non
         "labelSelector": {"matchLabels": {"app": "web"}},
     }
     soft = {**spread, "topologyKey": "rack", "whenUnsatisfiable": "ScheduleAnyway"}
-    large = waiting("large", cpu="2", spec={"topologySpreadConstraints": [soft]})
-    small = waiting("small", cpu="1", spec={"topologySpreadConstraints": [spread]})
-    world = planned(large, small, only("general", "small"), types=(SMALL,))
-    assert len(made(world)) == 1
-    happens(world)
-    world.run(PROVISIONING, for_s=60)
+    large = pending_pod("large", cpu="2", spec={"topologySpreadConstraints": [soft]})
+    small = pending_pod("small", cpu="1", spec={"topologySpreadConstraints": [spread]})
+    env = provisioned_env(large, small, single_type_provisioner("general", "small"), types=(SMALL,))
+    assert len(list_machines(env)) == 1
+    action(env)
+    env.run(PROVISIONING, for_s=60)
 
-    assert len(made(world)) == 1
+    assert len(list_machines(env)) == 1

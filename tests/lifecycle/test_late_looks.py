@@ -1,103 +1,104 @@
-"""A drain that nobody watched for a while: restarts, deadlines, successors, people in between."""
+"""Drains across restarts, missed deadlines, recreated objects and user edits."""
 
 from __future__ import annotations
 
 from datetime import timedelta
 
 from tests import builders
-from tests.builders import at, budget, instance, machine, node, pod
-from tests.lifecycle.driver import World
+from tests.builders import at, instance, machine, node, pdb, pod
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import TERMINATION
-from tests.lifecycle.worlds import deleted, ended, the_node
+from tests.lifecycle.worlds import deleted_node_env, get_node, terminated_ids
 from unmoor.lifecycle.effects import Delete, Evict
 from unmoor.model import names
 from unmoor.model.kinds import PODS
 from unmoor.model.settings import Settings
 
 
-def test_what_is_remembered_of_a_node_is_not_believed_of_its_successor() -> None:
-    world = deleted(pod())
-    world.run(TERMINATION, for_s=60)
-    assert ended(world) == ["sim:///a"]
+def test_recreated_node_does_not_inherit_drain_state() -> None:
+    env = deleted_node_env(pod())
+    env.run(TERMINATION, for_s=60)
+    assert terminated_ids(env) == ["sim:///a"]
 
-    again = node(deleted_at=world.moment.wall, provider_id="sim:///b")
-    world.put(builders.changed(again, metadata__uid="uid-successor"))
-    world.put(machine("m-b", finalizers=()))
-    world.cloud["sim:///b"] = instance("b")
-    world.run(TERMINATION, for_s=4)
-    assert ended(world) == ["sim:///a"]  # its cordon is young
+    recreated = node(deleted_at=env.moment.wall, provider_id="sim:///b")
+    env.put(builders.replace_fields(recreated, metadata__uid="uid-successor"))
+    env.put(machine("m-b", finalizers=()))
+    env.cloud["sim:///b"] = instance("b")
+    env.run(TERMINATION, for_s=4)
+    assert terminated_ids(env) == ["sim:///a"]  # Its cordon is too recent.
 
-    world.run(TERMINATION, for_s=2)
-    assert ended(world) == ["sim:///a", "sim:///b"]
-
-
-def test_a_cordon_that_was_taken_away_is_young_again() -> None:
-    world = deleted(pod(grace_s=60))
-    world.run(TERMINATION, for_s=59)
-    world.change(the_node(world), spec__unschedulable=False)
-    world.run(TERMINATION, for_s=4)
-    assert world.names("Pod") == []
-    assert ended(world) == []
-
-    world.run(TERMINATION, for_s=2)
-    assert ended(world) == ["sim:///a"]
+    env.run(TERMINATION, for_s=2)
+    assert terminated_ids(env) == ["sim:///a", "sim:///b"]
 
 
-def test_pods_are_pods_of_one_node() -> None:
-    """A pod that came back under its name, on another node, is not asked."""
-    world = deleted(pod(), budget())
-    world.run(TERMINATION, for_s=5)
-    world.drop(world.view.get(PODS, "web-1", "shop"))
-    world.put(pod(on="b", uid="uid-successor"))
-    world.run(TERMINATION, for_s=20)
+def test_uncordon_restarts_the_cordon_wait() -> None:
+    env = deleted_node_env(pod(grace_s=60))
+    env.run(TERMINATION, for_s=59)
+    env.change(get_node(env), spec__unschedulable=False)
+    env.run(TERMINATION, for_s=4)
+    assert env.names("Pod") == []
+    assert terminated_ids(env) == []
 
-    assert {effect.ref.uid for effect in world.done(Evict)} == {"uid-pod-shop-web-1"}
-
-
-def told_to_go(world: World) -> list[str]:
-    return [effect.ref.name for effect in world.done(Delete) if effect.ref.kind == "Pod"]
+    env.run(TERMINATION, for_s=2)
+    assert terminated_ids(env) == ["sim:///a"]
 
 
-def test_e12_a_deadline_that_passed_while_nobody_looked_still_lets_pods_stop() -> None:
+def test_recreated_pod_on_another_node_is_not_evicted() -> None:
+    env = deleted_node_env(pod(), pdb())
+    env.run(TERMINATION, for_s=5)
+    env.drop(env.view.get(PODS, "web-1", "shop"))
+    env.put(pod(on="b", uid="uid-successor"))
+    env.run(TERMINATION, for_s=20)
+
+    assert {effect.ref.uid for effect in env.effects_by_type(Evict)} == {"uid-pod-shop-web-1"}
+
+
+def deleted_pods(env: FakeEnvironment) -> list[str]:
+    return [effect.ref.name for effect in env.effects_by_type(Delete) if effect.ref.kind == "Pod"]
+
+
+def test_e12_missed_deadline_still_gives_pods_time_to_stop() -> None:
     since = builders.NOW - timedelta(seconds=700)
-    world = deleted(pod(), budget(), deleted_at=since, annotations={names.DRAIN_DEADLINE: "10m"})
-    world.stuck_pods.add("web-1")
-    world.run(TERMINATION, for_s=299)  # whose clock is wrong?
-    assert told_to_go(world) == []
+    env = deleted_node_env(
+        pod(), pdb(), deleted_at=since, annotations={names.DRAIN_DEADLINE: "10m"}
+    )
+    env.stuck_pods.add("web-1")
+    env.run(TERMINATION, for_s=299)  # The controller's clock may be the one that is wrong.
+    assert deleted_pods(env) == []
 
-    world.run(TERMINATION, for_s=10)
-    assert told_to_go(world) == ["web-1"]
-    assert ended(world) == []
+    env.run(TERMINATION, for_s=10)
+    assert deleted_pods(env) == ["web-1"]
+    assert terminated_ids(env) == []
 
-    world.run(TERMINATION, for_s=3)
-    assert ended(world) == ["sim:///a"]
+    env.run(TERMINATION, for_s=3)
+    assert terminated_ids(env) == ["sim:///a"]
 
 
 def test_a_deadline_does_not_wait_for_load_balancers() -> None:
-    world = deleted(
+    env = deleted_node_env(
         pod(grace_s=30), settings=Settings(drain_deadline_s=60, load_balancer_wait_s=120)
     )
-    world.run(TERMINATION, for_s=29)
-    assert world.done(Evict) == []
+    env.run(TERMINATION, for_s=29)
+    assert env.effects_by_type(Evict) == []
 
-    world.run(TERMINATION, for_s=2)
-    assert [effect.ref.name for effect in world.done(Evict)] == ["web-1"]
+    env.run(TERMINATION, for_s=2)
+    assert [effect.ref.name for effect in env.effects_by_type(Evict)] == ["web-1"]
 
 
-def test_a_grace_that_was_shortened_is_not_over_when_its_stamp_says_so() -> None:
-    """The server counts it from the first deletion, the kubelet from when it hears of it."""
+def test_shortened_grace_period_outlasts_deletion_timestamp() -> None:
+    """The API server counts from the first deletion, the kubelet from the update."""
     slow = pod("slow", grace_s=3600, gone_by=at(1800))  # terminating for half an hour
-    world = deleted(slow, settings=Settings(drain_deadline_s=600))
-    world.run(TERMINATION, for_s=590)
-    assert told_to_go(world) == ["slow"]
-    assert world.names("Pod") == ["slow"]
-    assert ended(world) == []
+    env = deleted_node_env(slow, settings=Settings(drain_deadline_s=600))
+    env.run(TERMINATION, for_s=590)
+    assert deleted_pods(env) == ["slow"]
+    assert env.names("Pod") == ["slow"]
+    assert terminated_ids(env) == []
 
-    world.run(TERMINATION, for_s=15)
-    assert world.names("Pod") == []
-    assert ended(world) == ["sim:///a"]
+    env.run(TERMINATION, for_s=15)
+    assert env.names("Pod") == []
+    assert terminated_ids(env) == ["sim:///a"]
 
 
-def test_a_pod_whose_grace_was_never_shortened_is_stuck_as_soon_as_before() -> None:
+def test_pod_is_stuck_just_after_the_timeout() -> None:
     assert pod(gone_by=at(0)).is_stuck(at(61), 60)
     assert not pod(gone_by=at(0)).is_stuck(at(60), 60)

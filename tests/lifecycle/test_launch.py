@@ -1,4 +1,4 @@
-"""A launch attempt's number: what somebody has written there, and what makes it a new one."""
+"""Launch attempt numbers and tokens."""
 
 from __future__ import annotations
 
@@ -6,29 +6,29 @@ import pytest
 
 from tests import builders
 from tests.builders import instance, machine
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import MACHINE
 from unmoor.lifecycle import launch
 from unmoor.lifecycle.effects import Launch, Patch
 from unmoor.model import names
 from unmoor.model.machine import Machine
-from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
+from unmoor.model.observation import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.snapshot import View
 
 
 @pytest.mark.parametrize(
-    "written", ["abc", "-1", " 1", "1.5", "\u00b2", "\u0663", "9" * 5000, "../.."]
+    "value", ["abc", "-1", " 1", "1.5", "\u00b2", "\u0663", "9" * 5000, "../.."]
 )
-def test_what_is_no_number_counts_from_the_start(written: str) -> None:
-    world = World(machine(is_new=True, annotations={names.LAUNCH_ATTEMPT: written}))
-    world.launch_problems = [Problem(ProblemKind.FAILED, "no")]
-    world.run(MACHINE, for_s=5)
+def test_malformed_attempt_number_restarts_the_count(value: str) -> None:
+    env = FakeEnvironment(machine(is_new=True, annotations={names.LAUNCH_ATTEMPT: value}))
+    env.launch_problems = [Problem(ProblemKind.FAILED, "no")]
+    env.run(MACHINE, for_s=5)
 
-    tokens = [effect.request.token for effect in world.done(Launch)]
-    assert tokens == [f"uid-machine-m-a-{written}", "uid-machine-m-a-1"]
-    found = world.view.machine("m-a")
-    assert found is not None
-    assert found.is_launched
+    tokens = [effect.request.token for effect in env.effects_by_type(Launch)]
+    assert tokens == [f"uid-machine-m-a-{value}", "uid-machine-m-a-1"]
+    current = env.view.machine("m-a")
+    assert current is not None
+    assert current.is_launched
 
 
 @pytest.mark.parametrize(
@@ -39,47 +39,47 @@ def test_what_is_no_number_counts_from_the_start(written: str) -> None:
         (ProblemKind.FAILED, ["uid-machine-m-a-1", "uid-machine-m-a-2"]),
     ],
 )
-def test_what_says_nothing_about_an_attempt_is_asked_again_under_its_token(
+def test_inconclusive_error_is_retried_with_same_token(
     kind: ProblemKind, tokens: list[str]
 ) -> None:
-    world = World(machine(is_new=True))
-    world.launch_problems = [Problem(kind, "no")]
-    world.run(MACHINE, for_s=5)
+    env = FakeEnvironment(machine(is_new=True))
+    env.launch_problems = [Problem(kind, "no")]
+    env.run(MACHINE, for_s=5)
 
-    assert [effect.request.token for effect in world.done(Launch)] == tokens
+    assert [effect.request.token for effect in env.effects_by_type(Launch)] == tokens
 
 
-def decided(seen: Machine, now: Machine) -> tuple[World, Patch]:
-    """What a process that has seen ``seen`` writes, in a world in which it is ``now``."""
-    world = World(now)
-    answer = Answer(world.moment, instance())
-    view = View.of(seen, identity=builders.IDENTITY)
-    view._answers[Asked.LAUNCH][f"{seen.uid}-1"] = answer
-    [patch] = launch.advance(view, seen, 0, world.moment).effects
+def stale_patch(stale: Machine, current: Machine) -> tuple[FakeEnvironment, Patch]:
+    """Return an environment that holds ``current``, and the patch computed from ``stale``."""
+    env = FakeEnvironment(current)
+    observation = Observation(env.moment, instance())
+    view = View.from_objects(stale, identity=builders.IDENTITY)
+    view._observations[QueryKind.LAUNCH][f"{stale.uid}-1"] = observation
+    [patch] = launch.reconcile(view, stale, 0, env.moment).effects
     assert isinstance(patch, Patch)
-    world.change(world.view.machine(now.name))
-    return world, patch
+    env.change(env.view.machine(current.name))
+    return env, patch
 
 
-def test_an_older_number_never_takes_the_place_of_a_newer() -> None:
-    """A process that is behind has seen no number yet, and another has got on to the second."""
-    world, patch = decided(
+def test_older_attempt_number_never_overwrites_newer() -> None:
+    """A lagging process has seen no number, while another is at the second attempt."""
+    env, patch = stale_patch(
         machine(is_new=True), machine(is_new=True, annotations={names.LAUNCH_ATTEMPT: "2"})
     )
-    problem = world.act(patch)
+    problem = env.apply(patch)
 
     assert patch.body == {"metadata": {"annotations": {names.LAUNCH_ATTEMPT: "1"}}}
     assert problem is not None
     assert problem.kind is ProblemKind.CONFLICT
 
 
-def test_a_label_that_has_come_in_the_meantime_stays() -> None:
+def test_concurrently_added_label_is_not_overwritten() -> None:
     first = {names.LAUNCH_ATTEMPT: "1"}
-    world, patch = decided(
+    env, patch = stale_patch(
         machine(is_new=True, annotations=first),
         machine(is_new=True, annotations=first, labels={names.ZONE: "theirs"}),
     )
-    problem = world.act(patch)
+    problem = env.apply(patch)
 
     assert names.ZONE in patch.body["metadata"]["labels"]
     assert problem is not None

@@ -1,4 +1,4 @@
-"""What is left of finished commands stays in the ledger as long as something goes by it."""
+"""Finished commands are kept while a cooldown, backoff or circuit breaker needs them."""
 
 from __future__ import annotations
 
@@ -6,55 +6,54 @@ import pytest
 
 from tests import builders
 from tests.builders import disruption
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING
-from unmoor.model.disruption import DisruptionPhase, LeftOut, LeftOutReason, MovedOwner
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason, MovedOwner, NodeExclusion
 from unmoor.model.settings import Settings
 
-OF_A = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
-OUT = {"n": LeftOut(LeftOutReason.UNCORDONED)}
-FAILED = {"n": LeftOut(LeftOutReason.REPLACEMENT_FAILED)}
+MOVED = (MovedOwner("ReplicaSet", "shop", "web", "uid-rs"),)
+UNCORDONED = {"n": NodeExclusion(ExclusionReason.UNCORDONED)}
+FAILED = {"n": NodeExclusion(ExclusionReason.REPLACEMENT_FAILED)}
 
 
 @pytest.mark.parametrize(
     ("phase", "left_out", "moved", "stays_s"),
     [
         (DisruptionPhase.SUCCEEDED, {}, (), 0),
-        (DisruptionPhase.CANCELLED, OUT, (), 15 * 60),  # a person took it back
+        (DisruptionPhase.CANCELLED, UNCORDONED, (), 15 * 60),  # Uncordoned by a user.
         (DisruptionPhase.CANCELLED, FAILED, (), 60 * 60),
-        (DisruptionPhase.CANCELLED, {}, OF_A, 60 * 60),  # it was withdrawn
-        (DisruptionPhase.SUCCEEDED, {}, OF_A, 30 * 60),  # whom it moved is not moved again
+        (DisruptionPhase.CANCELLED, {}, MOVED, 60 * 60),  # Failed validation.
+        (DisruptionPhase.SUCCEEDED, {}, MOVED, 30 * 60),  # Workload move cooldown.
     ],
 )
-def test_what_something_still_waits_for_stays_in_the_shortest_ledger(
+def test_commands_in_cooldown_are_kept_despite_history_limit(
     phase: DisruptionPhase,
-    left_out: dict[str, LeftOut],
+    left_out: dict[str, NodeExclusion],
     moved: tuple[MovedOwner, ...],
     stays_s: int,
 ) -> None:
-    """Else a person's word, a back-off and a brake are forgotten, and it begins anew."""
-    old = disruption("old", phase=phase, nodes=("n",), finished_at=builders.NOW, left_out=left_out)
+    old = disruption("old", phase=phase, nodes=("n",), finished_at=builders.NOW, excluded=left_out)
     settings = Settings(kept_disruptions=0, failed_commands_most=0)
-    world = World(builders.changed(old, spec__moved=moved), settings=settings)
-    world.run(DEPROVISIONING, for_s=max(stays_s - 10, 0), tick_s=10)
-    assert world.names("Disruption") == (["old"] if stays_s else [])
+    env = FakeEnvironment(builders.replace_fields(old, spec__moved=moved), settings=settings)
+    env.run(DISRUPTION, for_s=max(stays_s - 10, 0), tick_s=10)
+    assert env.names("Disruption") == (["old"] if stays_s else [])
 
-    world.run(DEPROVISIONING, for_s=20, tick_s=10)
-    assert world.names("Disruption") == []
+    env.run(DISRUPTION, for_s=20, tick_s=10)
+    assert env.names("Disruption") == []
 
 
-def test_failures_that_brake_stay_in_the_shortest_ledger() -> None:
-    made = [
+def test_failures_counted_by_circuit_breaker_are_kept() -> None:
+    commands = [
         disruption(
             f"old-{number}",
             phase=DisruptionPhase.CANCELLED,
             nodes=("n",),
             finished_at=builders.at(number - 10_000),
-            left_out=FAILED,
+            excluded=FAILED,
         )
         for number in range(4)
     ]
-    world = World(*made, settings=Settings(kept_disruptions=0, failed_commands_most=3))
-    world.settle(DEPROVISIONING)
+    env = FakeEnvironment(*commands, settings=Settings(kept_disruptions=0, failed_commands_most=3))
+    env.settle(DISRUPTION)
 
-    assert world.names("Disruption") == ["old-1", "old-2", "old-3"]
+    assert env.names("Disruption") == ["old-1", "old-2", "old-3"]

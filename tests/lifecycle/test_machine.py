@@ -1,4 +1,4 @@
-"""A machine's life and end: launch, registration, initialization, liveness, finalizer."""
+"""The Machine lifecycle: launch, liveness and deletion."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import at, changed, instance, machine, node, pod, provisioner
-from tests.lifecycle.driver import World
+from tests.builders import at, instance, machine, node, pod, provisioner, replace_fields
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import MACHINE, TERMINATION
-from tests.lifecycle.worlds import launched, new, the_machine, the_node
+from tests.lifecycle.worlds import get_machine, get_node, launched_env, new_machine_env
 from unmoor.lifecycle.effects import Delete, Launch, Observe, Patch, Publish, Terminate
 from unmoor.model import names
 from unmoor.model.machine import (
@@ -21,145 +21,147 @@ from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.taint import Taint
 
-MINE = Taint(key="example.org/mine", value="1", effect="NoSchedule")
+CUSTOM_TAINT = Taint(key="example.org/mine", value="1", effect="NoSchedule")
 STARTUP = Taint(key="example.org/agent", effect="NoExecute")
 
 
-# ------------------------------------------------------------------------------------------- launch
+# Launch
 
 
 def test_t123_a_new_machine_is_launched_once() -> None:
-    world = new()
-    world.run(MACHINE, for_s=10)
+    env = new_machine_env()
+    env.run(MACHINE, for_s=10)
 
-    assert len(world.done(Launch)) == 1
-    assert the_machine(world).provider_id == "sim:///i-0"
+    assert len(env.effects_by_type(Launch)) == 1
+    assert get_machine(env).provider_id == "sim:///i-0"
 
 
-def test_t124_it_is_launched_afterwards() -> None:
-    world = new()
-    world.settle(MACHINE)
-    found = the_machine(world)
+def test_t124_launch_sets_condition_labels_and_capacity() -> None:
+    env = new_machine_env()
+    env.settle(MACHINE)
+    current = get_machine(env)
 
     assert ("MachineLaunched", "True") in [
-        (one.type, one.status) for one in found.status.conditions
+        (condition.type, condition.status) for condition in current.status.conditions
     ]
-    assert found.metadata.labels[names.CAPACITY_TYPE] == names.ON_DEMAND
-    assert found.metadata.labels[names.INSTANCE_TYPE] == "m.large"
-    assert found.metadata.annotations[names.PRICE] == "unknown", "nobody has said"
-    assert names.PRICE_BOOK not in found.metadata.annotations
-    assert found.status.capacity["cpu"] == "4"
-    assert world.counted("machines_launched") == 1
+    assert current.metadata.labels[names.CAPACITY_TYPE] == names.ON_DEMAND
+    assert current.metadata.labels[names.INSTANCE_TYPE] == "m.large"
+    assert current.metadata.annotations[names.PRICE] == "unknown", "nobody has said"
+    assert names.PRICE_BOOK not in current.metadata.annotations
+    assert current.status.capacity["cpu"] == "4"
+    assert env.metric_total("machines_launched") == 1
 
 
-def test_a_price_is_written_down_with_the_name_of_its_book() -> None:
-    priced = changed(instance("old"), price_usd_per_h=0.045764, price_book="mine.json")
-    world = World(
+def test_price_and_price_book_are_annotated() -> None:
+    priced = replace_fields(instance("old"), price_usd_per_h=0.045764, price_book="mine.json")
+    env = FakeEnvironment(
         machine(is_new=True, annotations={names.LINKED: "sim:///old"}), instances=[priced]
     )
-    world.settle(MACHINE)
-    annotations = the_machine(world).metadata.annotations
+    env.settle(MACHINE)
+    annotations = get_machine(env).metadata.annotations
 
     assert (annotations[names.PRICE], annotations[names.PRICE_BOOK]) == ("0.04576", "mine.json")
 
 
 def test_t125_a_linked_machine_is_not_launched() -> None:
-    world = World(
+    env = FakeEnvironment(
         machine(is_new=True, annotations={names.LINKED: "sim:///old"}), instances=[instance("old")]
     )
-    world.settle(MACHINE)
+    env.settle(MACHINE)
 
-    found = the_machine(world)
+    current = get_machine(env)
 
-    assert world.done(Launch) == []
-    assert found.is_launched
-    assert (found.provider_id, found.zone) == ("sim:///old", "z1")
-    assert found.metadata.labels[names.INSTANCE_TYPE] == "m.large"
-    assert (found.status.capacity["cpu"], found.status.allocatable["cpu"]) == ("4", "3900m")
+    assert env.effects_by_type(Launch) == []
+    assert current.is_launched
+    assert (current.provider_id, current.zone) == ("sim:///old", "z1")
+    assert current.metadata.labels[names.INSTANCE_TYPE] == "m.large"
+    assert (current.status.capacity["cpu"], current.status.allocatable["cpu"]) == ("4", "3900m")
 
 
-def test_t125_a_linked_machine_without_its_instance_goes() -> None:
-    world = new(annotations={names.LINKED: "sim:///old"})
-    world.settle(MACHINE)
+def test_t125_linked_machine_without_instance_is_deleted() -> None:
+    env = new_machine_env(annotations={names.LINKED: "sim:///old"})
+    env.settle(MACHINE)
 
-    assert world.names("Machine") == []
-    assert [f.labels["reason"] for f in world.facts if f.name == "machines_terminated"] == [
+    assert env.names("Machine") == []
+    assert [f.labels["reason"] for f in env.metrics if f.name == "machines_terminated"] == [
         "garbage_collected"
     ]
 
 
-def test_t126_without_capacity_the_machine_goes() -> None:
-    world = new()
-    world.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none " * 100)]
-    world.settle(MACHINE)
+def test_t126_insufficient_capacity_deletes_machine() -> None:
+    env = new_machine_env()
+    env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none " * 100)]
+    env.settle(MACHINE)
 
-    assert world.names("Machine") == []
-    event = world.events("InsufficientCapacityError")[0]
+    assert env.names("Machine") == []
+    event = env.events("InsufficientCapacityError")[0]
     assert event.is_warning
     assert "..." in event.message
     assert len(event.message) < 350
-    assert [f.labels["reason"] for f in world.facts if f.name == "machines_terminated"] == [
+    assert [f.labels["reason"] for f in env.metrics if f.name == "machines_terminated"] == [
         "insufficient_capacity"
     ]
 
 
-def test_the_attempt_is_written_down_before_it_is_made() -> None:
-    world = new()
-    world.settle(MACHINE)
+def test_attempt_is_persisted_before_launch() -> None:
+    env = new_machine_env()
+    env.settle(MACHINE)
     written = next(
         n
-        for n, effect in enumerate(world.effects)
+        for n, effect in enumerate(env.effects)
         if isinstance(effect, Patch) and names.LAUNCH_ATTEMPT in str(effect.body)
     )
-    launch = next(n for n, effect in enumerate(world.effects) if isinstance(effect, Launch))
+    launch = next(n for n, effect in enumerate(env.effects) if isinstance(effect, Launch))
 
     assert written < launch
-    assert world.done(Launch)[0].request.token == "uid-machine-m-a-1"
+    assert env.effects_by_type(Launch)[0].request.token == "uid-machine-m-a-1"
 
 
-def test_a_lost_answer_is_repeated_with_the_same_token() -> None:
-    world = new()
-    world.lost_launches = 3
-    world.run(MACHINE, for_s=20)
+def test_lost_response_is_retried_with_same_token() -> None:
+    env = new_machine_env()
+    env.lost_launches = 3
+    env.run(MACHINE, for_s=20)
 
-    assert [effect.request.token for effect in world.done(Launch)] == ["uid-machine-m-a-1"] * 4
-    assert len(world.cloud) == 1
+    assert [effect.request.token for effect in env.effects_by_type(Launch)] == [
+        "uid-machine-m-a-1"
+    ] * 4
+    assert len(env.cloud) == 1
 
 
 def test_a_lost_status_does_not_launch_twice() -> None:
-    world = new()
-    world.fails = lambda effect: isinstance(effect, Patch) and effect.subresource == "status"
-    world.run(MACHINE, for_s=5)
-    world.restart()
-    world.fails = lambda _: False
-    world.run(MACHINE, for_s=5)
+    env = new_machine_env()
+    env.fails = lambda effect: isinstance(effect, Patch) and effect.subresource == "status"
+    env.run(MACHINE, for_s=5)
+    env.restart()
+    env.fails = lambda _: False
+    env.run(MACHINE, for_s=5)
 
-    assert len(world.cloud) == 1
-    assert the_machine(world).is_launched
+    assert len(env.cloud) == 1
+    assert get_machine(env).is_launched
 
 
-def test_a_definite_failure_makes_a_new_attempt_later_each_time() -> None:
-    world = new()
-    world.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 5
+def test_definite_failure_starts_new_attempt_with_backoff() -> None:
+    env = new_machine_env()
+    env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 5
     times = []
     for _ in range(60):
-        before = len(world.done(Launch))
-        world.settle(MACHINE)
-        times += [world.moment.mono - 1000.0] * (len(world.done(Launch)) - before)
-        world.wait(1)
+        before = len(env.effects_by_type(Launch))
+        env.settle(MACHINE)
+        times += [env.moment.mono - 1000.0] * (len(env.effects_by_type(Launch)) - before)
+        env.wait(1)
 
     assert times == [0, 1, 3, 7, 15, 31]
-    assert [effect.request.token[-2:] for effect in world.done(Launch)] == [
+    assert [effect.request.token[-2:] for effect in env.effects_by_type(Launch)] == [
         f"-{number}" for number in range(1, 7)
     ]
-    assert the_machine(world).is_launched
+    assert get_machine(env).is_launched
 
 
-def test_a_failure_is_a_condition() -> None:
-    world = new()
-    world.launch_problems = [Problem(ProblemKind.FAILED, "quota")]
-    world.settle(MACHINE)
-    failed = the_machine(world).condition(MACHINE_LAUNCHED)
+def test_launch_failure_sets_condition() -> None:
+    env = new_machine_env()
+    env.launch_problems = [Problem(ProblemKind.FAILED, "quota")]
+    env.settle(MACHINE)
+    failed = get_machine(env).condition(MACHINE_LAUNCHED)
 
     assert failed is not None
     assert (failed.status, failed.reason, failed.message) == ("False", "LaunchFailed", "quota")
@@ -172,211 +174,215 @@ def test_a_failure_is_a_condition() -> None:
         {"requirements": (NodeSelectorRequirement(key="a", operator="Like"),)},
     ],
 )
-def test_an_invalid_machine_is_reported_and_left_alone(bad: dict[str, Any]) -> None:
-    world = new(**bad)
-    world.run(MACHINE, for_s=5)
+def test_invalid_machine_is_reported_and_not_launched(bad: dict[str, Any]) -> None:
+    env = new_machine_env(**bad)
+    env.run(MACHINE, for_s=5)
 
-    assert world.done(Launch) == []
-    assert "machine/m-a: spec." in world.events("Invalid")[0].message
+    assert env.effects_by_type(Launch) == []
+    assert "machine/m-a: spec." in env.events("Invalid")[0].message
 
 
 def test_r4_the_provisioner_owns_its_machines() -> None:
-    world = World(machine(is_new=True), provisioner())
-    world.settle(MACHINE)
-    owners = the_machine(world).metadata.owner_references
+    env = FakeEnvironment(machine(is_new=True), provisioner())
+    env.settle(MACHINE)
+    owners = get_machine(env).metadata.owner_references
 
-    assert [(one.kind, one.uid) for one in owners] == [("Provisioner", "uid-provisioner-default")]
+    assert [(ref.kind, ref.uid) for ref in owners] == [("Provisioner", "uid-provisioner-default")]
     assert owners[0].block_owner_deletion
 
 
-def test_foreign_machines_are_left_alone() -> None:
-    world = World(machine(is_new=True, is_ours=False), machine("m-b", provider_id="aws:///z/i-1"))
-    world.run(MACHINE, for_s=5)
+def test_unmanaged_machines_are_ignored() -> None:
+    env = FakeEnvironment(
+        machine(is_new=True, is_ours=False), machine("m-b", provider_id="aws:///z/i-1")
+    )
+    env.run(MACHINE, for_s=5)
 
-    assert world.effects == world.done(Publish)
-
-
-# ----------------------------------------------------------------------------------------- liveness
-
-
-def test_t127_a_registered_machine_lives() -> None:
-    world = launched(node(is_joined=False))
-    world.settle(MACHINE)
-    assert the_machine(world).is_registered
-
-    world.run(MACHINE, for_s=1300, tick_s=60)
-
-    assert world.names("Machine") == ["m-a"]
-    assert world.names("Node") == ["a"]
+    assert env.effects == env.effects_by_type(Publish)
 
 
-def test_t128_without_a_node_it_is_given_up() -> None:
-    world = new(created_at=builders.NOW)
-    world.run(MACHINE, for_s=890, tick_s=10)
-    assert the_machine(world).is_launched
+# Liveness
 
-    world.run(MACHINE, for_s=20, tick_s=10)  # 15 min, and 20 are too long
-    assert world.names("Machine") == []
-    assert [f.labels["reason"] for f in world.facts if f.name == "machines_terminated"] == [
+
+def test_t127_registered_machine_is_kept() -> None:
+    env = launched_env(node(is_joined=False))
+    env.settle(MACHINE)
+    assert get_machine(env).is_registered
+
+    env.run(MACHINE, for_s=1300, tick_s=60)
+
+    assert env.names("Machine") == ["m-a"]
+    assert env.names("Node") == ["a"]
+
+
+def test_t128_machine_without_node_is_deleted() -> None:
+    env = new_machine_env(created_at=builders.NOW)
+    env.run(MACHINE, for_s=890, tick_s=10)
+    assert get_machine(env).is_launched
+
+    env.run(MACHINE, for_s=20, tick_s=10)  # The timeout is 15 min.
+    assert env.names("Machine") == []
+    assert [f.labels["reason"] for f in env.metrics if f.name == "machines_terminated"] == [
         "liveness"
     ]
 
 
-def test_t129_a_launch_that_keeps_failing_is_given_up() -> None:
-    world = new(created_at=builders.NOW)
-    world.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 1000
-    world.run(MACHINE, for_s=890, tick_s=10)
-    assert not the_machine(world).is_launched
-    assert len(world.done(Launch)) > 10
+def test_t129_machine_whose_launch_keeps_failing_is_deleted() -> None:
+    env = new_machine_env(created_at=builders.NOW)
+    env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 1000
+    env.run(MACHINE, for_s=890, tick_s=10)
+    assert not get_machine(env).is_launched
+    assert len(env.effects_by_type(Launch)) > 10
 
-    world.run(MACHINE, for_s=20, tick_s=10)
-    assert world.names("Machine") == []
-    assert world.cloud == {}
-
-
-def test_the_liveness_clock_does_not_restart_with_another_reason() -> None:
-    world = new(created_at=builders.NOW)
-    world.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 9
-    world.run(MACHINE, for_s=600, tick_s=10)
-    found = the_machine(world).condition(MACHINE_REGISTERED)
-
-    assert found is not None
-    assert (found.reason, found.last_transition_time) == ("NodeNotFound", builders.NOW)
+    env.run(MACHINE, for_s=20, tick_s=10)
+    assert env.names("Machine") == []
+    assert env.cloud == {}
 
 
-# --------------------------------------------------------------------------------------------- end
+def test_new_reason_does_not_reset_liveness_timeout() -> None:
+    env = new_machine_env(created_at=builders.NOW)
+    env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 9
+    env.run(MACHINE, for_s=600, tick_s=10)
+    current = get_machine(env).condition(MACHINE_REGISTERED)
+
+    assert current is not None
+    assert (current.reason, current.last_transition_time) == ("NodeNotFound", builders.NOW)
 
 
-def ended(*others: Any, instances: tuple[str, ...] = ("a",), **fields: Any) -> World:
-    return World(
+# Deletion
+
+
+def deleted_machine_env(
+    *others: Any, instances: tuple[str, ...] = ("a",), **fields: Any
+) -> FakeEnvironment:
+    return FakeEnvironment(
         machine(deleted_at=builders.NOW, **fields),
         *others,
         instances=[instance(name) for name in instances],
     )
 
 
-def test_t081_the_node_goes_first_then_the_instance() -> None:
-    world = ended(node())
-    world.settle(MACHINE)
-    assert the_node(world).is_deleting
-    assert world.done(Terminate) == []
-    assert world.names("Machine") == ["m-a"]
+def test_t081_node_is_deleted_before_instance() -> None:
+    env = deleted_machine_env(node())
+    env.settle(MACHINE)
+    assert get_node(env).is_deleting
+    assert env.effects_by_type(Terminate) == []
+    assert env.names("Machine") == ["m-a"]
 
-    world.drop(the_node(world))
-    world.settle(MACHINE)
-    assert [effect.provider_id for effect in world.done(Terminate)] == ["sim:///a"]
-    assert world.names("Machine") == []
-
-
-def test_t081_its_node_is_drained_and_ends_the_instance_for_both() -> None:
-    world = ended(node(), pod())
-    world.run(MACHINE, TERMINATION, for_s=29)
-    assert world.done(Terminate) == []
-
-    world.run(MACHINE, TERMINATION, for_s=2)
-    assert world.names("Node") == world.names("Machine") == []
-    assert [effect.provider_id for effect in world.done(Terminate)] == ["sim:///a"]
+    env.drop(get_node(env))
+    env.settle(MACHINE)
+    assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///a"]
+    assert env.names("Machine") == []
 
 
-def test_t082_all_nodes_of_the_machine_go() -> None:
-    world = ended(*(node(name, provider_id="sim:///a") for name in "abc"))
-    world.settle(MACHINE)
+def test_t081_node_is_drained_and_instance_terminated_once() -> None:
+    env = deleted_machine_env(node(), pod())
+    env.run(MACHINE, TERMINATION, for_s=29)
+    assert env.effects_by_type(Terminate) == []
 
-    assert [the_node(world, name).is_deleting for name in "abc"] == [True] * 3
-    assert sorted(effect.ref.uid for effect in world.done(Delete)) == [
+    env.run(MACHINE, TERMINATION, for_s=2)
+    assert env.names("Node") == env.names("Machine") == []
+    assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///a"]
+
+
+def test_t082_all_nodes_of_the_machine_are_deleted() -> None:
+    env = deleted_machine_env(*(node(name, provider_id="sim:///a") for name in "abc"))
+    env.settle(MACHINE)
+
+    assert [get_node(env, name).is_deleting for name in "abc"] == [True] * 3
+    assert sorted(effect.ref.uid for effect in env.effects_by_type(Delete)) == [
         "uid-node-a",
         "uid-node-b",
         "uid-node-c",
     ]
 
 
-def test_t083_a_linked_machine_ends_the_linked_instance() -> None:
-    world = ended(
+def test_t083_linked_machine_terminates_linked_instance() -> None:
+    env = deleted_machine_env(
         annotations={names.LINKED: "sim:///old"}, provider_id="", instances=("old",), conditions=()
     )
-    world.settle(MACHINE)
+    env.settle(MACHINE)
 
-    assert [effect.provider_id for effect in world.done(Terminate)] == ["sim:///old"]
-    assert world.names("Machine") == []
-
-
-def test_t084_the_machine_stays_while_its_node_is_there() -> None:
-    world = ended(node(), pod(), builders.budget())
-    world.run(MACHINE, TERMINATION, for_s=60)
-
-    assert world.names("Machine") == ["m-a"]
-    assert world.done(Terminate) == []
+    assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///old"]
+    assert env.names("Machine") == []
 
 
-def test_t085_a_machine_that_was_never_launched_just_goes() -> None:
-    world = ended(provider_id="", conditions=())
-    world.settle(MACHINE)
+def test_t084_machine_is_kept_while_its_node_exists() -> None:
+    env = deleted_machine_env(node(), pod(), builders.pdb())
+    env.run(MACHINE, TERMINATION, for_s=60)
 
-    assert world.done(Terminate) == []
-    assert world.names("Machine") == []
+    assert env.names("Machine") == ["m-a"]
+    assert env.effects_by_type(Terminate) == []
 
 
-def test_t086_nodes_without_a_provider_id_are_nobodys() -> None:
+def test_t085_unlaunched_machine_is_removed_without_termination() -> None:
+    env = deleted_machine_env(provider_id="", conditions=())
+    env.settle(MACHINE)
+
+    assert env.effects_by_type(Terminate) == []
+    assert env.names("Machine") == []
+
+
+def test_t086_nodes_without_provider_id_are_not_deleted() -> None:
     nodes = [node(name, provider_id="") for name in "abcdefghij"]
-    world = ended(*nodes, provider_id="", conditions=())
-    world.run(MACHINE, for_s=5)
+    env = deleted_machine_env(*nodes, provider_id="", conditions=())
+    env.run(MACHINE, for_s=5)
 
-    assert [the_node(world, name).is_deleting for name in "abcdefghij"] == [False] * 10
-    assert world.names("Machine") == []
-
-
-def test_a_launch_that_was_just_answered_is_not_forgotten_at_the_end() -> None:
-    world = new(created_at=at(0))
-    world.fails = lambda effect: isinstance(effect, Patch) and "cloud launched" in effect.why
-    world.settle(MACHINE)
-    world.change(the_machine(world), metadata__deletion_timestamp=builders.NOW)
-    world.fails = lambda _: False
-    world.settle(MACHINE)
-
-    assert [effect.provider_id for effect in world.done(Terminate)] == ["sim:///i-0"]
+    assert [get_node(env, name).is_deleting for name in "abcdefghij"] == [False] * 10
+    assert env.names("Machine") == []
 
 
-def test_a_link_that_cannot_be_looked_at_is_tried_again() -> None:
-    world = World(
+def test_unrecorded_launch_is_terminated_on_deletion() -> None:
+    env = new_machine_env(created_at=at(0))
+    env.fails = lambda effect: isinstance(effect, Patch) and "launched instance" in effect.cause
+    env.settle(MACHINE)
+    env.change(get_machine(env), metadata__deletion_timestamp=builders.NOW)
+    env.fails = lambda _: False
+    env.settle(MACHINE)
+
+    assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///i-0"]
+
+
+def test_failed_read_of_linked_instance_is_retried() -> None:
+    env = FakeEnvironment(
         machine(is_new=True, annotations={names.LINKED: "sim:///old"}), instances=[instance("old")]
     )
-    world.fails = lambda effect: isinstance(effect, Observe)
-    world.run(MACHINE, for_s=5)
-    failed = the_machine(world).condition(MACHINE_LAUNCHED)
+    env.fails = lambda effect: isinstance(effect, Observe)
+    env.run(MACHINE, for_s=5)
+    failed = get_machine(env).condition(MACHINE_LAUNCHED)
     assert failed is not None
     assert failed.reason == "LinkFailed"
 
-    world.fails = lambda _: False
-    world.run(MACHINE, for_s=10)
-    assert the_machine(world).is_launched
+    env.fails = lambda _: False
+    env.run(MACHINE, for_s=10)
+    assert get_machine(env).is_launched
 
 
-def test_a_wish_for_one_value_becomes_a_label_unless_the_cloud_knows_better() -> None:
-    wishes = (
+def test_single_valued_requirement_becomes_label_unless_cloud_sets_it() -> None:
+    requirements = (
         NodeSelectorRequirement(key="team", operator="In", values=("shop",)),
         NodeSelectorRequirement(key="rack", operator="In", values=("r1",)),
         NodeSelectorRequirement(key="size", operator="In", values=("s", "m")),
     )
-    world = new(requirements=wishes, labels={"own": "1"})
-    world.cloud["sim:///x"] = instance("x", token="uid-machine-m-a-1", labels={"rack": "r2"})
-    world.settle(MACHINE)
-    labels = the_machine(world).metadata.labels
+    env = new_machine_env(requirements=requirements, labels={"own": "1"})
+    env.cloud["sim:///x"] = instance("x", token="uid-machine-m-a-1", labels={"rack": "r2"})
+    env.settle(MACHINE)
+    labels = get_machine(env).metadata.labels
 
     assert (labels["team"], labels["rack"], labels["own"]) == ("shop", "r2", "1")
     assert "size" not in labels
 
 
-def test_a_refused_termination_is_repeated() -> None:
-    world = ended()
-    world.fails = lambda effect: isinstance(effect, Terminate)
-    world.run(MACHINE, for_s=12)
+def test_failed_termination_is_retried() -> None:
+    env = deleted_machine_env()
+    env.fails = lambda effect: isinstance(effect, Terminate)
+    env.run(MACHINE, for_s=12)
 
-    assert 2 <= len(world.done(Terminate)) <= 4
-    assert world.names("Machine") == ["m-a"]
+    assert 2 <= len(env.effects_by_type(Terminate)) <= 4
+    assert env.names("Machine") == ["m-a"]
 
 
-def test_a_deleted_machine_without_our_finalizer_is_not_ours_to_end() -> None:
-    world = ended(finalizers=("example.org/other",))
-    world.run(MACHINE, for_s=5)
+def test_deleted_machine_without_termination_finalizer_is_ignored() -> None:
+    env = deleted_machine_env(finalizers=("example.org/other",))
+    env.run(MACHINE, for_s=5)
 
-    assert world.effects == []
+    assert env.effects == []

@@ -1,4 +1,4 @@
-"""R3: after a command the next one waits until the pods that moved are ready again."""
+"""The next command waits until evicted workloads are ready again (R3)."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any
 from tests import builders
 from tests.builders import at, condition, disruption, instance, machine, node, pod, provisioner
 from tests.lifecycle import replacing
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING, MACHINE, TERMINATION
-from tests.lifecycle.test_deprovisioning import command, reasons
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION, MACHINE, TERMINATION
+from tests.lifecycle.test_deprovisioning import only_command, verdict_reasons
 from tests.policy import underused
 from unmoor.lifecycle import commitment
 from unmoor.model.base import ObjectMeta
@@ -19,7 +19,7 @@ from unmoor.policy import settling
 from unmoor.policy.command import Command
 from unmoor.policy.verdict import Method, Reason
 
-GOING = Command(
+COMMAND = Command(
     method=Method.EMPTINESS, reason="a test", nodes=(DisruptedNode(name="a", uid="uid-node-a"),)
 )
 
@@ -35,28 +35,28 @@ def web(replicas: int) -> ReplicaSet:
     )
 
 
-def moving(ready: int, *others: Any) -> World:
-    """A command whose nodes are gone and that moved pods of ReplicaSet web, ``ready`` before."""
+def recovering_env(ready: int, *others: Any) -> FakeEnvironment:
+    """A command whose nodes are gone; ReplicaSet web had ``ready`` ready pods before it."""
     owner = MovedOwner(
         kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web", ready=ready
     )
-    one = disruption(phase=DisruptionPhase.SETTLING, phase_since=builders.NOW)
-    one = builders.changed(one, spec__moved=(owner,))
-    return World(one, web(3), *others)
+    recorded = disruption(phase=DisruptionPhase.WORKLOAD_RECOVERY, phase_since=builders.NOW)
+    recorded = builders.replace_fields(recorded, spec__moved=(owner,))
+    return FakeEnvironment(recorded, web(3), *others)
 
 
-def committed(*others: Any) -> World:
-    """A command was written down, and its last look was good: its node is cordoned."""
-    world = World(provisioner(), node(), machine(), *others, instances=[instance()])
-    world.act(commitment.commit(world.view, GOING, world.moment))
-    world.change(command(world), status__phase=DisruptionPhase.DELETING)
-    world.put(node(disruption=command(world).name))
-    return world
+def committed_env(*others: Any) -> FakeEnvironment:
+    """A validated command whose node is cordoned."""
+    env = FakeEnvironment(provisioner(), node(), machine(), *others, instances=[instance()])
+    env.apply(commitment.commit(env.view, COMMAND, env.moment))
+    env.change(only_command(env), status__phase=DisruptionPhase.DELETING)
+    env.put(node(disruption=only_command(env).name))
+    return env
 
 
-def test_r3_whose_pods_will_move_is_written_down_with_the_command() -> None:
-    world = committed(web(2), pod("web-1"), pod("web-2", on="b"))
-    [moved] = command(world).spec.moved
+def test_r3_affected_workloads_are_recorded_with_the_command() -> None:
+    env = committed_env(web(2), pod("web-1"), pod("web-2", on="b"))
+    [moved] = only_command(env).spec.moved
     assert (moved.kind, moved.namespace, moved.name, moved.ready) == (
         "ReplicaSet",
         "shop",
@@ -64,109 +64,118 @@ def test_r3_whose_pods_will_move_is_written_down_with_the_command() -> None:
         2,
     )
 
-    world.run(DEPROVISIONING, TERMINATION, MACHINE, for_s=60)
-    assert world.names("Node") == []
-    assert world.names("Pod") == ["web-2"]
-    assert command(world).phase is DisruptionPhase.SETTLING
-    assert Reason.PODS_SETTLING in reasons(world)
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=60)
+    assert env.names("Node") == []
+    assert env.names("Pod") == ["web-2"]
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+    assert Reason.WORKLOADS_RECOVERING in verdict_reasons(env)
 
-    world.put(pod("web-3", on="b"))
-    world.settle(DEPROVISIONING)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+    env.put(pod("web-3", on="b"))
+    env.settle(DISRUPTION)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_r3_who_came_after_it_was_written_down_is_waited_for_as_well() -> None:
-    """And is no more moved by a replacement for a while than those of the beginning."""
-    world = World(provisioner(), node(), machine(), web(1), pod("web-1"), instances=[instance()])
-    world.act(commitment.commit(world.view, GOING, world.moment))
+def test_r3_pods_bound_after_commit_are_awaited_too() -> None:
+    """Their workload gets the move cooldown as well."""
+    env = FakeEnvironment(
+        provisioner(), node(), machine(), web(1), pod("web-1"), instances=[instance()]
+    )
+    env.apply(commitment.commit(env.view, COMMAND, env.moment))
     api = builders.owner("ReplicaSet", "api")
-    world.put(pod("api-1", owners=(api,)))
-    world.put(pod("api-2", on="b", owners=(api,)))
-    made = command(world)
-    found = settling.newcomers(world.view, made, world.moment)
+    env.put(pod("api-1", owners=(api,)))
+    env.put(pod("api-2", on="b", owners=(api,)))
+    recorded = only_command(env)
+    late_owners = settling.find_new_owners(env.view, recorded, env.moment)
 
-    assert [(one.name, one.ready) for one in found] == [("api", 2)]
-    status = builders.changed(made.status, moved=found)
-    late = builders.changed(made, status=status)
-    assert [one.name for one in late.moved] == ["web", "api"]
-    assert settling.newcomers(world.view, late, world.moment) == ()
+    assert [(created.name, created.ready) for created in late_owners] == [("api", 2)]
+    status = builders.replace_fields(recorded.status, moved=late_owners)
+    late = builders.replace_fields(recorded, status=status)
+    assert [workload.name for workload in late.moved] == ["web", "api"]
+    assert settling.find_new_owners(env.view, late, env.moment) == ()
 
 
-def test_r3_the_last_look_writes_down_who_has_come() -> None:
+def test_r3_validation_records_late_workloads() -> None:
     """A pod is bound to the node after the decision."""
-    seen = replacing.underused()
-    seen.run(DEPROVISIONING, for_s=1)
-    assert replacing.command(seen).phase is DisruptionPhase.PENDING
-    seen.put(underused.pod("api-1", "a", "1m", status=READY))
-    seen.run(*replacing.ROWS, for_s=replacing.QUIET_S + 5)
-    assert replacing.command(seen).status.moved == ()  # it may be gone again by the last look
-    replacing.joins(seen)
-    seen.run(*replacing.ROWS, for_s=60)
+    env = replacing.underutilized_env()
+    env.run(DISRUPTION, for_s=1)
+    assert replacing.last_command(env).phase is DisruptionPhase.PENDING
+    env.put(underused.pod("api-1", "a", "1m", status=READY))
+    env.run(*replacing.RECONCILERS, for_s=replacing.VALIDATION_S + 5)
+    # The pod may be gone again by the final validation.
+    assert replacing.last_command(env).status.moved == ()
+    replacing.register_replacement_node(env)
+    env.run(*replacing.RECONCILERS, for_s=60)
 
-    made = replacing.command(seen)
-    assert [(one.name, one.ready) for one in made.status.moved] == [("api", 1)]
-    assert replacing.deleted_nodes(seen)[0] == "a"
+    recorded = replacing.last_command(env)
+    assert [(workload.name, workload.ready) for workload in recorded.status.moved] == [("api", 1)]
+    assert replacing.deleted_nodes(env)[0] == "a"
 
 
-def test_r3_a_command_that_moves_nobody_is_over_with_its_nodes() -> None:
-    world = committed(pod("agent", owners=(builders.DAEMON_SET,)))
-    assert command(world).spec.moved == ()
+def test_r3_command_without_evictions_ends_with_its_nodes() -> None:
+    env = committed_env(pod("agent", owners=(builders.DAEMON_SET,)))
+    assert only_command(env).spec.moved == ()
 
-    world.run(DEPROVISIONING, TERMINATION, MACHINE, for_s=60)
-    assert world.names("Node") == []
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=60)
+    assert env.names("Node") == []
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
 def test_r3_the_next_command_waits_for_the_moved_pods() -> None:
-    world = moving(2, pod("web-1"), pod("web-2", is_ready=False))
-    world.run(DEPROVISIONING, for_s=30)
-    assert command(world).phase is DisruptionPhase.SETTLING
-    assert Reason.PODS_SETTLING in reasons(world)
+    env = recovering_env(2, pod("web-1"), pod("web-2", is_ready=False))
+    env.run(DISRUPTION, for_s=30)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+    assert Reason.WORKLOADS_RECOVERING in verdict_reasons(env)
 
-    world.put(pod("web-3"))
-    world.settle(DEPROVISIONING)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-
-
-def test_r3_after_ten_minutes_it_is_given_up_and_told() -> None:
-    world = moving(2, pod("web-1"))
-    world.run(DEPROVISIONING, for_s=599, tick_s=1)
-    assert command(world).phase is DisruptionPhase.SETTLING
-
-    world.run(DEPROVISIONING, for_s=2)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    assert "ReplicaSet shop/web has 1 of 2 pods ready" in command(world).status.message
-    assert world.events("DeprovisioningUnsettled")[0].is_warning
+    env.put(pod("web-3"))
+    env.settle(DISRUPTION)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_r3_an_unplaceable_pod_ends_the_wait_once_the_scheduler_has_had_time_to_retry() -> None:
-    nowhere = (condition("PodScheduled", "False", reason="Unschedulable"),)
-    successor = pod("web-2", on="", phase="Pending", conditions=nowhere, created_at=at(0))
-    world = moving(2, pod("web-1"), successor)
-    world.run(DEPROVISIONING, for_s=12)
-    assert command(world).phase is DisruptionPhase.SETTLING
+def test_r3_recovery_wait_times_out_after_ten_minutes() -> None:
+    env = recovering_env(2, pod("web-1"))
+    env.run(DISRUPTION, for_s=599, tick_s=1)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
 
-    world.run(DEPROVISIONING, for_s=5)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    assert "shop/web-2 fits nowhere" in command(world).status.message
-    assert list(command(world).status.homeless.values()) == ["shop/web-2"]
-    assert set(command(world).status.homeless) == {one.uid for one in command(world).spec.moved}
+    env.run(DISRUPTION, for_s=2)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert "ReplicaSet shop/web has 1 of 2 pods ready" in only_command(env).status.message
+    assert env.events("DeprovisioningUnsettled")[0].is_warning
+
+
+def test_r3_unschedulable_pod_ends_the_wait_after_scheduler_retry() -> None:
+    unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
+    replacement_pod = pod(
+        "web-2", on="", phase="Pending", conditions=unschedulable, created_at=at(0)
+    )
+    env = recovering_env(2, pod("web-1"), replacement_pod)
+    env.run(DISRUPTION, for_s=12)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
+
+    env.run(DISRUPTION, for_s=5)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert "shop/web-2 fits nowhere" in only_command(env).status.message
+    assert list(only_command(env).status.unschedulable.values()) == ["shop/web-2"]
+    assert set(only_command(env).status.unschedulable) == {
+        workload.uid for workload in only_command(env).spec.moved
+    }
 
 
 def test_r3_a_pod_that_was_pending_before_the_command_does_not_end_the_wait() -> None:
-    nowhere = (condition("PodScheduled", "False", reason="Unschedulable"),)
-    world = moving(2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=nowhere))
-    world.run(DEPROVISIONING, for_s=30)
+    unschedulable = (condition("PodScheduled", "False", reason="Unschedulable"),)
+    env = recovering_env(
+        2, pod("web-1"), pod("web-2", on="", phase="Pending", conditions=unschedulable)
+    )
+    env.run(DISRUPTION, for_s=30)
 
-    assert command(world).phase is DisruptionPhase.SETTLING
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
 
 
-def test_a_phase_that_says_not_since_when_is_as_old_as_its_command() -> None:
-    """Somebody has edited the status; all that is to go would wait for it for ever."""
-    world = moving(3)
-    world.change(command(world), status__phase_since=None)
-    world.run(DEPROVISIONING, for_s=590, tick_s=10)
-    assert command(world).phase is DisruptionPhase.SETTLING
+def test_missing_phase_since_falls_back_to_creation_time() -> None:
+    """Otherwise an edited status would block all disruption forever."""
+    env = recovering_env(3)
+    env.change(only_command(env), status__phase_since=None)
+    env.run(DISRUPTION, for_s=590, tick_s=10)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
 
-    world.run(DEPROVISIONING, for_s=20, tick_s=10)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+    env.run(DISRUPTION, for_s=20, tick_s=10)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED

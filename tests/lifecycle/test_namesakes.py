@@ -1,35 +1,46 @@
-"""A node may have the name of a machine that is another: nobody takes one for the other."""
+"""A node may have the same name as an unrelated Machine."""
 
 from __future__ import annotations
 
 from tests.builders import node
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import APART, launched, made, planned, the_one, waiting
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import (
+    ANTI_AFFINITY,
+    launch_machines,
+    list_machines,
+    only_machine,
+    pending_pod,
+    provisioned_env,
+)
 from tests.lifecycle.rows import PROVISIONING
 from unmoor.lifecycle.effects import Nominate
 
 
-def test_a_machine_is_not_taken_for_a_node_that_has_its_name() -> None:
-    """Neither before it is launched nor after, and pods that keep apart are on two hosts."""
-    apart = {"affinity": APART}
-    name = the_one(planned(waiting("web-1", spec=apart))).name
-    namesake = node(name, provider_id="sim:///other", allocatable={"cpu": "0", "pods": "5"})
-    world = planned(namesake, waiting("web-0", on=name, spec=apart), waiting("web-1", spec=apart))
-    assert [one.name for one in made(world)] == [name]
-    assert last_nominated(world) == {f"machine/{name}": (("shop", "web-1"),)}
+def test_machine_is_not_confused_with_same_named_node() -> None:
+    """Before and after the launch; pods with anti-affinity count as on two hosts."""
+    anti_affinity = {"affinity": ANTI_AFFINITY}
+    name = only_machine(provisioned_env(pending_pod("web-1", spec=anti_affinity))).name
+    same_named = node(name, provider_id="sim:///other", allocatable={"cpu": "0", "pods": "5"})
+    env = provisioned_env(
+        same_named,
+        pending_pod("web-0", on=name, spec=anti_affinity),
+        pending_pod("web-1", spec=anti_affinity),
+    )
+    assert [machine.name for machine in list_machines(env)] == [name]
+    assert last_nominated(env) == {f"machine/{name}": (("shop", "web-1"),)}
 
-    world.restart()
-    world.run(PROVISIONING, for_s=15, tick_s=5)
-    assert last_nominated(world) == {f"machine/{name}": (("shop", "web-1"),)}
-    launched(world)
-    world.restart()
-    world.run(PROVISIONING, for_s=15, tick_s=5)
+    env.restart()
+    env.run(PROVISIONING, for_s=15, tick_s=5)
+    assert last_nominated(env) == {f"machine/{name}": (("shop", "web-1"),)}
+    launch_machines(env)
+    env.restart()
+    env.run(PROVISIONING, for_s=15, tick_s=5)
 
-    assert [one.name for one in made(world)] == [name]
-    assert last_nominated(world) == {f"machine/{name}": (("shop", "web-1"),)}
+    assert [machine.name for machine in list_machines(env)] == [name]
+    assert last_nominated(env) == {f"machine/{name}": (("shop", "web-1"),)}
 
 
-def last_nominated(world: World) -> dict[str, tuple[tuple[str, str], ...]]:
-    places = dict(world.done(Nominate)[-1].places)
-    world.effects.clear()
-    return places
+def last_nominated(env: FakeEnvironment) -> dict[str, tuple[tuple[str, str], ...]]:
+    nominations = dict(env.effects_by_type(Nominate)[-1].nominations)
+    env.effects.clear()
+    return nominations

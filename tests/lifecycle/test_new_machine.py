@@ -1,4 +1,4 @@
-"""What a machine looks like that is made for pods."""
+"""The Machines that provisioning creates."""
 
 from __future__ import annotations
 
@@ -10,27 +10,34 @@ import pytest
 from tests import builders
 from tests.builders import machine
 from tests.engine.scenes import TYPES, as_object, instance_type
-from tests.lifecycle.pending import asked, homeless, planned, provisioner, the_one, waiting, wanting
+from tests.lifecycle.pending import (
+    only_machine,
+    pending_env,
+    pending_pod,
+    provisioned_env,
+    provisioner,
+    requirements_by_key,
+    unschedulable_pods,
+)
 from tests.lifecycle.rows import PROVISIONING
-from tests.lifecycle.test_node_template import FOUND
+from tests.lifecycle.test_node_template import SELECTION
 from unmoor.lifecycle import new_machine
 from unmoor.lifecycle.effects import Create
 from unmoor.model import names
 from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import Machine
 from unmoor.model.node_template import Subnet
-from unmoor.model.snapshot import Unreadable, View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.snapshot import DecodeFailure, View
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.model.workload import DaemonSet
 
 
-def made_by(pod: Any = None, **spec: Any) -> Machine:
-    """The machine that a provisioner with this spec makes for a pod."""
-    return the_one(planned(pod or waiting(), provisioner(**spec)))
+def provisioned_machine(pod: Any = None, **spec: Any) -> Machine:
+    """The Machine that a provisioner with this spec creates for a pod."""
+    return only_machine(provisioned_env(pod or pending_pod(), provisioner(**spec)))
 
 
-def wants(*expressions: tuple[str, ...]) -> dict[str, Any]:
-    """The spec of a pod that requires this of its node."""
+def node_affinity_spec(*expressions: tuple[str, ...]) -> dict[str, Any]:
     listed = [{"key": key, "operator": op, "values": values} for key, op, *values in expressions]
     terms = {"nodeSelectorTerms": [{"matchExpressions": listed}]}
     affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
@@ -38,39 +45,41 @@ def wants(*expressions: tuple[str, ...]) -> dict[str, Any]:
 
 
 def test_t235_annotations_of_the_provisioner() -> None:
-    given = made_by(annotations={"team": "shop"}).metadata.annotations
+    actual = provisioned_machine(annotations={"team": "shop"}).metadata.annotations
 
-    assert given["team"] == "shop"
-    assert given[names.MANAGED_BY] == builders.CLUSTER
-    assert given[names.PROVISIONER_HASH] == hash_of(provisioner(annotations={"team": "shop"}))
+    assert actual["team"] == "shop"
+    assert actual[names.MANAGED_BY] == builders.CLUSTER
+    assert actual[names.PROVISIONER_HASH] == provisioner_hash(
+        provisioner(annotations={"team": "shop"})
+    )
 
 
 def test_t236_labels_of_the_provisioner() -> None:
-    labels = made_by(labels={"team": "shop"}).metadata.labels
+    labels = provisioned_machine(labels={"team": "shop"}).metadata.labels
 
     assert labels == {"team": "shop", names.PROVISIONER_NAME: "default"}
 
 
 def test_t237_labels_in_excepted_domains() -> None:
-    given = {"node-restriction.kubernetes.io/team": "shop", "kops.k8s.io/instancegroup": "one"}
+    labels = {"node-restriction.kubernetes.io/team": "shop", "kops.k8s.io/instancegroup": "one"}
 
-    assert given.items() <= made_by(labels=given).metadata.labels.items()
+    assert labels.items() <= provisioned_machine(labels=labels).metadata.labels.items()
 
 
 def test_t238_taints_and_startup_taints() -> None:
     taint = {"key": "example.org/gpu", "effect": "NoSchedule"}
     startup = {"key": "example.org/agent", "effect": "NoExecute"}
-    tolerant = waiting(spec={"tolerations": [{"operator": "Exists"}]})
-    given = made_by(tolerant, taints=[taint], startupTaints=[startup]).spec
+    tolerant = pending_pod(spec={"tolerations": [{"operator": "Exists"}]})
+    actual = provisioned_machine(tolerant, taints=[taint], startupTaints=[startup]).spec
 
-    assert [one.key for one in given.taints] == ["example.org/gpu"]
-    assert [one.key for one in given.startup_taints] == ["example.org/agent"]
-    world = planned(waiting(), provisioner(taints=[taint]))
-    assert world.names("Machine") == []
+    assert [node_taint.key for node_taint in actual.taints] == ["example.org/gpu"]
+    assert [node_taint.key for node_taint in actual.startup_taints] == ["example.org/agent"]
+    env = provisioned_env(pending_pod(), provisioner(taints=[taint]))
+    assert env.names("Machine") == []
 
 
-def test_t239_what_it_may_be() -> None:
-    requirements = asked(made_by())
+def test_t239_instance_type_and_provisioner_requirements() -> None:
+    requirements = requirements_by_key(provisioned_machine())
 
     assert requirements[names.PROVISIONER_NAME].values == ("default",)
     assert set(requirements[names.INSTANCE_TYPE].values) == {
@@ -85,32 +94,35 @@ def test_t239_what_it_may_be() -> None:
 
 
 def test_the_cheapest_type_is_the_first() -> None:
-    [effect] = planned(waiting()).done(Create)
+    [effect] = provisioned_env(pending_pod()).effects_by_type(Create)
     [of_type] = [
-        one for one in effect.body["spec"]["requirements"] if one["key"] == names.INSTANCE_TYPE
+        requirement
+        for requirement in effect.body["spec"]["requirements"]
+        if requirement["key"] == names.INSTANCE_TYPE
     ]
 
     assert of_type["values"][0] == "small-instance-type"
-    assert effect.why.startswith("for 1 pod (shop/web-1): small-instance-type, ")
-    assert effect.why.endswith(", in any zone, from 0.4147 USD/h")
+    assert effect.cause.startswith("for 1 pod (shop/web-1): small-instance-type, ")
+    assert effect.cause.endswith(", in any zone, from 0.4147 USD/h")
 
 
 @pytest.mark.parametrize(
-    ("price", "said"), [(0.25, "from 0.25 USD/h (my prices)"), (None, "price unknown (my prices)")]
+    ("price", "expected"),
+    [(0.25, "from 0.25 USD/h (my prices)"), (None, "price unknown (my prices)")],
 )
-def test_the_order_names_the_prices_that_its_figure_is_of(price: float | None, said: str) -> None:
-    sold = msgspec.structs.replace(instance_type("one", price=price), price_book="my prices")
-    [effect] = planned(waiting(), types=(sold,)).done(Create)
+def test_create_cause_names_the_price_book(price: float | None, expected: str) -> None:
+    priced = msgspec.structs.replace(instance_type("one", price=price), price_book="my prices")
+    [effect] = provisioned_env(pending_pod(), types=(priced,)).effects_by_type(Create)
 
-    assert effect.why.endswith(f", in any zone, {said}")
+    assert effect.cause.endswith(f", in any zone, {expected}")
 
 
-def test_t240_requirements_of_its_own() -> None:
+def test_t240_custom_requirements() -> None:
     requirements = [{"key": "example.org/rack", "operator": "In", "values": ["b", "a"]}]
-    given = made_by(requirements=requirements)
+    actual = provisioned_machine(requirements=requirements)
 
-    assert asked(given)["example.org/rack"].values == ("a", "b")
-    assert given.metadata.labels["example.org/rack"] == "a"
+    assert requirements_by_key(actual)["example.org/rack"].values == ("a", "b")
+    assert actual.metadata.labels["example.org/rack"] == "a"
 
 
 @pytest.mark.parametrize(
@@ -123,24 +135,28 @@ def test_t240_requirements_of_its_own() -> None:
 )
 def test_requirements_narrow_the_types(key: str, value: str, types: set[str]) -> None:
     windows = instance_type("windows-instance-type", os="windows")
-    world = planned(waiting(spec=wants((key, "In", value))), types=(*TYPES, windows))
+    env = provisioned_env(
+        pending_pod(spec=node_affinity_spec((key, "In", value))), types=(*TYPES, windows)
+    )
 
-    found = {
+    actual = {
         name
-        for effect in world.done(Create)
-        for one in effect.body["spec"]["requirements"]
-        if one["key"] == names.INSTANCE_TYPE
-        for name in one["values"]
+        for effect in env.effects_by_type(Create)
+        for requirement in effect.body["spec"]["requirements"]
+        if requirement["key"] == names.INSTANCE_TYPE
+        for name in requirement["values"]
     }
-    assert found == types
+    assert actual == types
 
 
 def test_t243_requests_narrow_the_types() -> None:
-    assert asked(made_by(waiting(cpu="14")))[names.INSTANCE_TYPE].values == ("arm-instance-type",)
+    assert requirements_by_key(provisioned_machine(pending_pod(cpu="14")))[
+        names.INSTANCE_TYPE
+    ].values == ("arm-instance-type",)
 
 
-def test_t244_it_belongs_to_its_provisioner() -> None:
-    [owner] = made_by().metadata.owner_references
+def test_t244_machine_is_owned_by_its_provisioner() -> None:
+    [owner] = provisioned_machine().metadata.owner_references
 
     assert (owner.kind, owner.name, owner.uid) == (
         "Provisioner",
@@ -151,16 +167,16 @@ def test_t244_it_belongs_to_its_provisioner() -> None:
     assert owner.block_owner_deletion
 
 
-def test_it_is_held_from_the_start() -> None:
-    assert made_by().metadata.finalizers == (names.TERMINATION_FINALIZER,)
+def test_machine_is_created_with_finalizer() -> None:
+    assert provisioned_machine().metadata.finalizers == (names.TERMINATION_FINALIZER,)
 
 
 def test_t245_the_node_template() -> None:
-    ref = made_by(providerRef={"name": "gpu", "kind": "T", "apiVersion": "x/v1"}).spec
-    given = ref.machine_template_ref
+    ref = provisioned_machine(providerRef={"name": "gpu", "kind": "T", "apiVersion": "x/v1"}).spec
+    actual = ref.machine_template_ref
 
-    assert given is not None
-    assert (given.name, given.kind, given.api_version) == ("gpu", "T", "x/v1")
+    assert actual is not None
+    assert (actual.name, actual.kind, actual.api_version) == ("gpu", "T", "x/v1")
 
 
 def test_t246_an_inline_provider_gets_a_machine_with_valid_annotations() -> None:
@@ -169,29 +185,31 @@ def test_t246_an_inline_provider_gets_a_machine_with_valid_annotations() -> None
         {"key": key, "operator": "DoesNotExist"}
         for key in (names.INSTANCE_CATEGORY, names.INSTANCE_GENERATION)
     ]
-    world = wanting(
-        waiting(), provisioner(provider=inline, providerRef=None, requirements=any_type)
+    env = pending_env(
+        pending_pod(), provisioner(provider=inline, providerRef=None, requirements=any_type)
     )
-    world.selection = msgspec.structs.replace(FOUND, subnets=(Subnet(zone="test-zone-1"),))
-    world.run(PROVISIONING, for_s=2)
-    given = the_one(world)
+    env.selection = msgspec.structs.replace(SELECTION, subnets=(Subnet(zone="test-zone-1"),))
+    env.run(PROVISIONING, for_s=2)
+    actual = only_machine(env)
 
     # Karpenter's key karpenter.sh/compatibility/provider is invalid: the API server rejects it.
-    assert [key for key in given.metadata.annotations if key.count("/") > 1] == []
-    assert given.spec.machine_template_ref is None
+    assert [key for key in actual.metadata.annotations if key.count("/") > 1] == []
+    assert actual.spec.machine_template_ref is None
 
 
-def test_t247_it_has_room_for_its_pods() -> None:
+def test_t247_requests_cover_the_pods() -> None:
     containers = [
         {"name": "a", "resources": {"requests": {"cpu": "250m", "memory": "1Gi"}}},
         {"name": "b", "resources": {"limits": {"cpu": "500m"}}},
     ]
-    given = made_by(waiting(spec={"containers": containers})).spec.resources.requests
+    actual = provisioned_machine(
+        pending_pod(spec={"containers": containers})
+    ).spec.resources.requests
 
-    assert given == {"cpu": "750m", "memory": "1Gi", "pods": "1"}
+    assert actual == {"cpu": "750m", "memory": "1Gi", "pods": "1"}
 
 
-def test_t248_and_for_daemon_pods() -> None:
+def test_t248_requests_include_daemon_pods() -> None:
     agent = {
         "metadata": {"name": "agent", "namespace": "kube-system", "uid": "uid-agent"},
         "spec": {
@@ -202,17 +220,19 @@ def test_t248_and_for_daemon_pods() -> None:
             }
         },
     }
-    world = planned(waiting(cpu="1"), as_object(DaemonSet, agent))
+    env = provisioned_env(pending_pod(cpu="1"), as_object(DaemonSet, agent))
 
-    assert the_one(world).spec.resources.requests == {"cpu": "1300m", "pods": "2"}
+    assert only_machine(env).spec.resources.requests == {"cpu": "1300m", "pods": "2"}
 
 
 def test_the_kubelet_configuration() -> None:
-    given = made_by(kubeletConfiguration={"maxPods": 40, "kubeReserved": {"cpu": "200m"}})
+    actual = provisioned_machine(
+        kubeletConfiguration={"maxPods": 40, "kubeReserved": {"cpu": "200m"}}
+    )
 
-    assert given.spec.kubelet is not None
-    assert given.spec.kubelet.max_pods == 40
-    assert given.spec.kubelet.kube_reserved == {"cpu": "200m"}
+    assert actual.spec.kubelet is not None
+    assert actual.spec.kubelet.max_pods == 40
+    assert actual.spec.kubelet.kube_reserved == {"cpu": "200m"}
 
 
 @pytest.mark.parametrize(
@@ -226,13 +246,11 @@ def test_the_kubelet_configuration() -> None:
         (("DoesNotExist",), None),
     ],
 )
-def test_a_label_that_no_cloud_knows_gets_its_value(
-    expression: tuple[str, ...], value: str | None
-) -> None:
+def test_custom_label_gets_a_value(expression: tuple[str, ...], value: str | None) -> None:
     operator, *values = expression
     rack = [{"key": "example.org/rack", "operator": operator, "values": values}]
 
-    assert made_by(requirements=rack).metadata.labels.get("example.org/rack") == value
+    assert provisioned_machine(requirements=rack).metadata.labels.get("example.org/rack") == value
 
 
 def test_a_value_that_is_excluded_is_not_chosen() -> None:
@@ -241,46 +259,50 @@ def test_a_value_that_is_excluded_is_not_chosen() -> None:
         {"key": "example.org/rack", "operator": "NotIn", "values": ["0", "1"]},
     ]
 
-    assert made_by(requirements=rack).metadata.labels["example.org/rack"] == "2"
+    assert provisioned_machine(requirements=rack).metadata.labels["example.org/rack"] == "2"
 
 
-def test_a_name_is_not_given_twice() -> None:
-    pod = waiting()
-    name = new_machine.name_for(View(), "default", pod, ())
-    taken = View.of(machine(name))
-    broken = View()
-    broken._broken[MACHINES.kind][("", name)] = Unreadable("spec: not an object")
+def test_names_are_unique() -> None:
+    pod = pending_pod()
+    name = new_machine.name_for_pod(View(), "default", pod, ())
+    with_machine = View.from_objects(machine(name))
+    with_undecodable = View()
+    with_undecodable._undecodable[MACHINES.kind][("", name)] = DecodeFailure("spec: not an object")
 
-    assert new_machine.name_for(taken, "default", pod, ()) == f"{name}-2"
-    assert new_machine.name_for(broken, "default", pod, ()) == f"{name}-2"
-    assert new_machine.name_for(taken, "default", pod, {f"{name}-2"}) == f"{name}-3"
+    assert new_machine.name_for_pod(with_machine, "default", pod, ()) == f"{name}-2"
+    assert new_machine.name_for_pod(with_undecodable, "default", pod, ()) == f"{name}-2"
+    assert new_machine.name_for_pod(with_machine, "default", pod, {f"{name}-2"}) == f"{name}-3"
 
 
-def test_a_long_name_of_a_provisioner_is_cut_where_a_name_may_end() -> None:
-    name = new_machine.name_for(View(), "a" * 199 + ".b", waiting(), ())
+def test_long_provisioner_name_is_truncated_to_a_valid_prefix() -> None:
+    name = new_machine.name_for_pod(View(), "a" * 199 + ".b", pending_pod(), ())
 
     assert name.startswith("a" * 199 + "-")
 
 
-def test_a_label_that_types_have_gets_no_value_of_ours() -> None:
-    """With another one it would be none of them: the next look would make another machine."""
-    world = planned(waiting(), provisioner(requirements=[{"key": "size", "operator": "Exists"}]))
-    world.run(PROVISIONING, for_s=60)
+def test_instance_type_label_gets_no_generated_value() -> None:
+    """Another value would match no type, and each pass would create another Machine."""
+    env = provisioned_env(
+        pending_pod(), provisioner(requirements=[{"key": "size", "operator": "Exists"}])
+    )
+    env.run(PROVISIONING, for_s=60)
 
-    assert "size" not in the_one(world).metadata.labels
+    assert "size" not in only_machine(env).metadata.labels
 
 
-@pytest.mark.parametrize(("operator", "values", "given"), [("Exists", [], "0"), ("Gt", ["4"], "5")])
-def test_a_label_to_which_we_give_a_value_has_that_value_in_the_plan_too(
-    operator: str, values: list[str], given: str
+@pytest.mark.parametrize(
+    ("operator", "values", "expected"), [("Exists", [], "0"), ("Gt", ["4"], "5")]
+)
+def test_generated_label_value_is_used_in_the_plan(
+    operator: str, values: list[str], expected: str
 ) -> None:
-    """Of two pods that must not share it one would have another machine made for ever."""
-    rule = provisioner(requirements=[{"key": "rack", "operator": operator, "values": values}])
-    apart = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "web"}}}
-    terms = {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}
-    pods = [waiting(name, spec={"affinity": {"podAntiAffinity": terms}}) for name in ("a", "b")]
-    world = planned(*pods, rule)
-    world.run(PROVISIONING, for_s=60)
+    """Otherwise a pod with anti-affinity on that label would get new Machines forever."""
+    pool = provisioner(requirements=[{"key": "rack", "operator": operator, "values": values}])
+    anti_affinity = {"topologyKey": "rack", "labelSelector": {"matchLabels": {"app": "web"}}}
+    terms = {"requiredDuringSchedulingIgnoredDuringExecution": [anti_affinity]}
+    pods = [pending_pod(name, spec={"affinity": {"podAntiAffinity": terms}}) for name in ("a", "b")]
+    env = provisioned_env(*pods, pool)
+    env.run(PROVISIONING, for_s=60)
 
-    assert the_one(world).metadata.labels["rack"] == given
-    assert homeless(world) == ["b"]
+    assert only_machine(env).metadata.labels["rack"] == expected
+    assert unschedulable_pods(env) == ["b"]

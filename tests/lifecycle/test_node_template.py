@@ -1,4 +1,4 @@
-"""What a node template says of itself: its hash, what it selects, and what is wrong with it."""
+"""A node template's hash annotation, status and events."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from tests.builders import machine
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.pending import provisioner
 from tests.lifecycle.rows import NODE_TEMPLATE
 from tests.model.test_drift_fields import template as described
@@ -16,153 +16,153 @@ from unmoor.model import names
 from unmoor.model.kinds import NODE_TEMPLATES
 from unmoor.model.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
 from unmoor.model.selection import Selection
-from unmoor.model.static_hash import template_hash_of
+from unmoor.model.static_hash import template_hash
 
-FOUND = Selection(
+SELECTION = Selection(
     subnets=(Subnet(id="subnet-a", zone="z1"),),
     security_groups=(SecurityGroup(id="sg-1"),),
     images=(AMI(id="ami-2", name="newest"), AMI(id="ami-1", name="old")),
 )
-USER = provisioner("default", providerRef={"name": "default"})
+PROVISIONER = provisioner("default", providerRef={"name": "default"})
 
 
 def template(**spec: Any) -> AWSNodeTemplate:
-    one = described(**spec)
-    meta = msgspec.structs.replace(one.metadata, uid="uid-template", resource_version="1")
-    return msgspec.structs.replace(one, metadata=meta)
+    base = described(**spec)
+    meta = msgspec.structs.replace(base.metadata, uid="uid-template", resource_version="1")
+    return msgspec.structs.replace(base, metadata=meta)
 
 
-def world_of(*objects: Any, selection: Selection = FOUND) -> World:
-    world = World(*objects)
-    world.selection = selection
-    return world
+def make_env(*objects: Any, selection: Selection = SELECTION) -> FakeEnvironment:
+    env = FakeEnvironment(*objects)
+    env.selection = selection
+    return env
 
 
-def there(world: World) -> AWSNodeTemplate:
-    found = world.view.get(NODE_TEMPLATES, "default")
-    assert found is not None
-    return found
+def get_template(env: FakeEnvironment) -> AWSNodeTemplate:
+    current = env.view.get(NODE_TEMPLATES, "default")
+    assert current is not None
+    return current
 
 
-def test_it_lists_what_it_selects_and_bears_its_hash() -> None:
-    world = world_of(template(), USER)
-    world.settle(NODE_TEMPLATE)
+def test_status_and_hash_are_written() -> None:
+    env = make_env(template(), PROVISIONER)
+    env.settle(NODE_TEMPLATE)
 
-    status = there(world).status
-    assert status.subnets == FOUND.subnets
-    assert status.security_groups == FOUND.security_groups
-    assert status.amis == FOUND.images
-    assert there(world).metadata.annotations == {
-        names.NODE_TEMPLATE_HASH: template_hash_of(template())
+    status = get_template(env).status
+    assert status.subnets == SELECTION.subnets
+    assert status.security_groups == SELECTION.security_groups
+    assert status.amis == SELECTION.images
+    assert get_template(env).metadata.annotations == {
+        names.NODE_TEMPLATE_HASH: template_hash(template())
     }
-    assert world.events() == []
+    assert env.events() == []
 
 
 def test_selectors_are_resolved_again_every_minute() -> None:
-    world = world_of(template(), USER)
-    wake_at = world.settle(NODE_TEMPLATE)
+    env = make_env(template(), PROVISIONER)
+    wake_at = env.settle(NODE_TEMPLATE)
 
-    assert wake_at == world.moment.mono + 60
-    newer = msgspec.structs.replace(FOUND, images=(AMI(id="ami-3"),))
-    world.selection = newer
-    world.wait(59)
-    world.settle(NODE_TEMPLATE)
-    assert there(world).status.amis == FOUND.images
-    world.wait(1)
-    world.settle(NODE_TEMPLATE)
-    assert there(world).status.amis == newer.images
-    assert len(world.done(Observe)) == 2
+    assert wake_at == env.moment.mono + 60
+    newer = msgspec.structs.replace(SELECTION, images=(AMI(id="ami-3"),))
+    env.selection = newer
+    env.wait(59)
+    env.settle(NODE_TEMPLATE)
+    assert get_template(env).status.amis == SELECTION.images
+    env.wait(1)
+    env.settle(NODE_TEMPLATE)
+    assert get_template(env).status.amis == newer.images
+    assert len(env.effects_by_type(Observe)) == 2
 
 
-def test_another_selector_is_asked_for_at_once() -> None:
-    world = world_of(template(), USER)
-    world.settle(NODE_TEMPLATE)
+def test_edited_selector_is_resolved_at_once() -> None:
+    env = make_env(template(), PROVISIONER)
+    env.settle(NODE_TEMPLATE)
     spec = template(amiSelector={"a": "new"}).spec
-    world.change(there(world), spec=spec)
-    world.settle(NODE_TEMPLATE)
+    env.change(get_template(env), spec=spec)
+    env.settle(NODE_TEMPLATE)
 
-    assert len(world.done(Observe)) == 2
-
-
-def test_a_selector_that_finds_nothing_is_told() -> None:
-    world = world_of(template(), USER, selection=Selection(subnets=FOUND.subnets))
-    world.settle(NODE_TEMPLATE)
-
-    assert there(world).status.amis == ()
-    told = [event.message for event in world.events("NothingSelected")]
-    assert len(told) >= 2
-    assert "spec.securityGroupSelector finds nothing" in told[0]
-    assert "spec.amiSelector finds nothing" in told[1]
+    assert len(env.effects_by_type(Observe)) == 2
 
 
-def test_a_cloud_that_does_not_answer_changes_nothing() -> None:
-    world = world_of(template(), USER)
-    world.settle(NODE_TEMPLATE)
-    world.selection = None
-    world.wait(300)
-    wake_at = world.settle(NODE_TEMPLATE)
+def test_empty_selector_result_is_reported() -> None:
+    env = make_env(template(), PROVISIONER, selection=Selection(subnets=SELECTION.subnets))
+    env.settle(NODE_TEMPLATE)
 
-    assert there(world).status.amis == FOUND.images
-    assert "cannot resolve its selectors" in world.events("NothingSelected")[-1].message
-    assert wake_at == world.moment.mono + 10
-
-
-def test_one_that_is_wrong_is_told_and_asks_nothing() -> None:
-    world = world_of(template(subnetSelector={}), USER)
-    world.settle(NODE_TEMPLATE)
-
-    assert [event.reason for event in world.events()][:1] == ["Invalid"]
-    assert "spec.subnetSelector" in world.events()[0].message
-    assert world.done(Observe) == []
+    assert get_template(env).status.amis == ()
+    messages = [event.message for event in env.events("NothingSelected")]
+    assert len(messages) >= 2
+    assert "spec.securityGroupSelector finds nothing" in messages[0]
+    assert "spec.amiSelector finds nothing" in messages[1]
 
 
-def test_one_of_nobody_or_of_others_is_left_alone() -> None:
-    for others in ((), (USER, machine(is_ours=False))):
-        world = world_of(template(), *others)
-        world.settle(NODE_TEMPLATE)
-        assert world.effects == []
+def test_failed_refresh_keeps_status() -> None:
+    env = make_env(template(), PROVISIONER)
+    env.settle(NODE_TEMPLATE)
+    env.selection = None
+    env.wait(300)
+    wake_at = env.settle(NODE_TEMPLATE)
+
+    assert get_template(env).status.amis == SELECTION.images
+    assert "cannot resolve its selectors" in env.events("NothingSelected")[-1].message
+    assert wake_at == env.moment.mono + 10
 
 
-def status_patches(world: World) -> int:
-    return sum(patch.subresource == "status" for patch in world.done(Patch))
+def test_invalid_template_is_reported_and_not_resolved() -> None:
+    env = make_env(template(subnetSelector={}), PROVISIONER)
+    env.settle(NODE_TEMPLATE)
+
+    assert [event.reason for event in env.events()][:1] == ["Invalid"]
+    assert "spec.subnetSelector" in env.events()[0].message
+    assert env.effects_by_type(Observe) == []
 
 
-def refresh(world: World, *subnets: Subnet) -> None:
-    world.selection = msgspec.structs.replace(FOUND, subnets=subnets)
-    world.wait(60)
-    world.settle(NODE_TEMPLATE)
+def test_unused_or_unmanaged_template_is_ignored() -> None:
+    for others in ((), (PROVISIONER, machine(is_ours=False))):
+        env = make_env(template(), *others)
+        env.settle(NODE_TEMPLATE)
+        assert env.effects == []
+
+
+def status_patches(env: FakeEnvironment) -> int:
+    return sum(patch.subresource == "status" for patch in env.effects_by_type(Patch))
+
+
+def refresh(env: FakeEnvironment, *subnets: Subnet) -> None:
+    env.selection = msgspec.structs.replace(SELECTION, subnets=subnets)
+    env.wait(60)
+    env.settle(NODE_TEMPLATE)
 
 
 def test_the_status_is_not_rewritten_when_only_the_order_of_subnets_changes() -> None:
     first, second = Subnet(id="subnet-b", zone="z1"), Subnet(id="subnet-a", zone="z1")
-    world = world_of(template(), USER)
-    refresh(world, first, second)
-    refresh(world, second, first)
+    env = make_env(template(), PROVISIONER)
+    refresh(env, first, second)
+    refresh(env, second, first)
 
-    assert there(world).status.subnets == (first, second)
-    assert status_patches(world) == 1
+    assert get_template(env).status.subnets == (first, second)
+    assert status_patches(env) == 1
 
 
 def test_a_zone_id_that_an_older_crd_prunes_is_written_once() -> None:
-    (pruned,) = FOUND.subnets
+    (pruned,) = SELECTION.subnets
     subnet = msgspec.structs.replace(pruned, zone_id="use1-az1")
-    world = world_of(template(), USER)
-    refresh(world, pruned)
-    old_status = there(world).status
-    refresh(world, subnet)
-    assert there(world).status.subnets == (subnet,)
+    env = make_env(template(), PROVISIONER)
+    refresh(env, pruned)
+    old_status = get_template(env).status
+    refresh(env, subnet)
+    assert get_template(env).status.subnets == (subnet,)
 
-    world.change(there(world), status=old_status)
-    refresh(world, subnet)
-    refresh(world, subnet)
-    assert status_patches(world) == 2
+    env.change(get_template(env), status=old_status)
+    refresh(env, subnet)
+    refresh(env, subnet)
+    assert status_patches(env) == 2
 
 
 def test_the_event_of_an_empty_selector_has_object_field_value_and_remedy() -> None:
-    world = world_of(template(subnetSelector={"team": "shpo"}), USER)
-    refresh(world)
+    env = make_env(template(subnetSelector={"team": "shpo"}), PROVISIONER)
+    refresh(env)
 
-    [message] = {event.message for event in world.events("NothingSelected")}
+    [message] = {event.message for event in env.events("NothingSelected")}
     assert message.startswith(
         'awsnodetemplate/default: spec.subnetSelector finds nothing for {"team":"shpo"}; '
         "tag the subnets, or correct the selector"

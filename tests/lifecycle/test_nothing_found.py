@@ -1,7 +1,4 @@
-"""A selector of a node template that finds nothing any more: nothing drifts by it, and it is said.
-
-(D08, R44, R60)
-"""
+"""A selector that matches nothing is reported and causes no drift (D08, R44, R60)."""
 
 from __future__ import annotations
 
@@ -10,87 +7,92 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.lifecycle.rows import CONDITIONS, DEPROVISIONING, NODE_TEMPLATE
-from tests.lifecycle.test_drifted import AS_LAUNCHED, drift, image, said, world_of
-from tests.lifecycle.test_node_template import FOUND
+from tests.lifecycle.rows import CONDITIONS, DISRUPTION, NODE_TEMPLATE
+from tests.lifecycle.test_drifted import (
+    AS_LAUNCHED,
+    drift_condition,
+    drift_reason,
+    make_env,
+    selection_with_image,
+)
+from tests.lifecycle.test_node_template import SELECTION
 from unmoor.model.selection import Selection
 
-NOTHING: dict[str, tuple[str, dict[str, Any]]] = {
+EMPTY_CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "images": ("spec.amiSelector", {"image": "ami-1"}),
     "security_groups": ("spec.securityGroupSelector", {"security_groups": ("sg-9",)}),
     "subnets": ("spec.subnetSelector", {"subnet": "subnet-z"}),
 }
-"""What finds nothing, by which selector, and how a machine that has drifted by it is."""
+"""By Selection field: its selector, and the fields of an instance that drifted in it."""
 
 
-def without(what: str) -> Selection:
-    """What the account has, but for this."""
-    return msgspec.structs.replace(FOUND, **{what: ()})
+def selection_without(field: str) -> Selection:
+    return msgspec.structs.replace(SELECTION, **{field: ()})
 
 
-@pytest.mark.parametrize("what", NOTHING)
-def test_no_machine_drifts_by_it_and_the_template_says_which(what: str) -> None:
-    world = world_of()
-    assert drift(world) is None
-    world.selection = without(what)
-    world.wait(300)
+@pytest.mark.parametrize("field", EMPTY_CASES)
+def test_empty_selector_is_reported_and_causes_no_drift(field: str) -> None:
+    env = make_env()
+    assert drift_condition(env) is None
+    env.selection = selection_without(field)
+    env.wait(300)
 
-    assert drift(world) is None
-    told = {event.message for event in world.events("NothingSelected")}
-    selector, _ = NOTHING[what]
-    [words] = told
-    assert f"awsnodetemplate/default: {selector} finds nothing" in words
-    assert "machines do not drift by it while this lasts" in words
-    world.run(NODE_TEMPLATE, CONDITIONS, DEPROVISIONING, for_s=60, tick_s=5)
-    assert world.names("Disruption") == []
+    assert drift_condition(env) is None
+    messages = {event.message for event in env.events("NothingSelected")}
+    selector, _ = EMPTY_CASES[field]
+    [message] = messages
+    assert f"awsnodetemplate/default: {selector} finds nothing" in message
+    assert "machines do not drift by it while this lasts" in message
+    env.run(NODE_TEMPLATE, CONDITIONS, DISRUPTION, for_s=60, tick_s=5)
+    assert env.names("Disruption") == []
 
 
-@pytest.mark.parametrize("what", NOTHING)
-def test_what_has_drifted_by_it_before_has_drifted_still(what: str) -> None:
-    """Neither is it forgotten, and its clock does not begin again."""
-    _, other = NOTHING[what]
-    world = world_of(cloud=msgspec.structs.replace(AS_LAUNCHED, **other))
-    before = drift(world)
+@pytest.mark.parametrize("field", EMPTY_CASES)
+def test_existing_drift_is_kept(field: str) -> None:
+    """Its transition time is kept too."""
+    _, other = EMPTY_CASES[field]
+    env = make_env(cloud=msgspec.structs.replace(AS_LAUNCHED, **other))
+    before = drift_condition(env)
     assert before is not None
-    world.selection = without(what)
-    world.wait(300)
+    env.selection = selection_without(field)
+    env.wait(300)
 
-    assert drift(world) == before
+    assert drift_condition(env) == before
 
 
-@pytest.mark.parametrize("what", NOTHING)
-def test_it_keeps_nothing_else_from_being_compared(what: str) -> None:
-    others = [other for name, (_, other) in NOTHING.items() if name != what]
+@pytest.mark.parametrize("field", EMPTY_CASES)
+def test_other_fields_are_still_compared(field: str) -> None:
+    others = [other for name, (_, other) in EMPTY_CASES.items() if name != field]
     for other in others:
         cloud = msgspec.structs.replace(AS_LAUNCHED, **other)
-        assert said(world_of(cloud=cloud, selection=without(what)))[0]
+        assert drift_reason(make_env(cloud=cloud, selection=selection_without(field)))[0]
 
 
-def test_when_it_finds_something_again_that_is_what_counts() -> None:
-    world = world_of(selection=without("images"))
-    assert drift(world) is None
-    world.selection = image("ami-3")
-    world.wait(60)
-    assert drift(world) is None
-    world.wait(60)
+def test_comparison_resumes_when_selector_matches_again() -> None:
+    env = make_env(selection=selection_without("images"))
+    assert drift_condition(env) is None
+    env.selection = selection_with_image("ami-3")
+    env.wait(60)
+    assert drift_condition(env) is None
+    env.wait(60)
 
-    assert said(world) == ("AMIDrift", "image ami-2 -> ami-3")
+    assert drift_reason(env) == ("AMIDrift", "image ami-2 -> ami-3")
 
 
-@pytest.mark.parametrize("what", NOTHING)
-def test_a_drifted_node_is_held_until_it_finds_something_again(what: str) -> None:
-    selector, other = NOTHING[what]
-    world = world_of(cloud=msgspec.structs.replace(AS_LAUNCHED, **other))
-    assert drift(world) is not None
-    found, world.selection = world.selection, without(what)
-    world.wait(300)
-    world.run(NODE_TEMPLATE, CONDITIONS, DEPROVISIONING, for_s=30, tick_s=5)
+@pytest.mark.parametrize("field", EMPTY_CASES)
+def test_drifted_node_is_blocked_until_selector_matches_again(field: str) -> None:
+    selector, other = EMPTY_CASES[field]
+    env = make_env(cloud=msgspec.structs.replace(AS_LAUNCHED, **other))
+    assert drift_condition(env) is not None
+    original, env.selection = env.selection, selection_without(field)
+    env.wait(300)
+    env.run(NODE_TEMPLATE, CONDITIONS, DISRUPTION, for_s=30, tick_s=5)
 
-    assert world.names("Disruption") == []
-    [words] = {event.message for event in world.events("DeprovisioningBlocked")}
-    assert f"awsnodetemplate/default selects nothing by {selector}" in words
+    assert env.names("Disruption") == []
+    [message] = {event.message for event in env.events("DeprovisioningBlocked")}
+    assert f"awsnodetemplate/default selects nothing by {selector}" in message
 
-    world.selection = found
-    world.wait(300)
-    world.run(NODE_TEMPLATE, CONDITIONS, DEPROVISIONING, for_s=30, tick_s=5)
-    assert len(world.names("Disruption")) == 1
+    env.selection = original
+    env.wait(300)
+    env.run(NODE_TEMPLATE, CONDITIONS, DISRUPTION, for_s=30, tick_s=5)
+    assert len(env.names("Disruption")) == 1

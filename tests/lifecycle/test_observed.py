@@ -1,4 +1,4 @@
-"""Commands that are only observed: recorded once, carried out never, and in nobody's way."""
+"""Observed commands are recorded once, never run, and block nothing."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.builders import IDENTITY, changed, disruption, instance
-from tests.lifecycle.driver import Row, World
-from tests.lifecycle.replacing import is_free
-from tests.lifecycle.rows import CONDITIONS, DEPROVISIONING, MACHINE, TERMINATION
-from tests.policy.test_graceful import due
-from tests.policy.underused import SMALL, TYPES, consolidated, node, pod
+from tests.builders import IDENTITY, disruption, instance, replace_fields
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
+from tests.lifecycle.replacing import is_uncordoned
+from tests.lifecycle.rows import CONDITIONS, DISRUPTION, MACHINE, TERMINATION
+from tests.policy.test_graceful import due_node
+from tests.policy.underused import SMALL, TYPES, consolidating_pool, node, pod
 from unmoor.lifecycle.effects import AnyEffect, Create, Delete, Observe, Patch, Publish, Suppose
 from unmoor.model import names
 from unmoor.model.base import Object
@@ -20,46 +20,51 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.machine import MACHINE_EMPTY
 from unmoor.model.settings import Settings
-from unmoor.policy.observing import STANDING_MAX
+from unmoor.policy.observing import MAX_ACTIVE_OBSERVED
 from unmoor.policy.verdict import Method
-from unmoor.runtime.reconcilers import OBSERVING
+from unmoor.runtime.reconcilers import OBSERVE_MODE_RECONCILERS
 
-ACTING = (DEPROVISIONING, TERMINATION, MACHINE, CONDITIONS)
-STEPS = {row.name: row.step for row in OBSERVING}
-WATCHING = tuple(Row(one.name, STEPS[one.name], one.keys) for one in (DEPROVISIONING, CONDITIONS))
-"""What a process with --observe runs."""
-
-
-def watched(name: str = "default", **given: Any) -> Object:
-    found = consolidated(name, **given)
-    found.metadata.annotations[names.OBSERVE] = "true"
-    return found
+ACTING = (DISRUPTION, TERMINATION, MACHINE, CONDITIONS)
+STEPS = {reconciler.name: reconciler.step for reconciler in OBSERVE_MODE_RECONCILERS}
+OBSERVE_ONLY = tuple(
+    FakeReconciler(reconciler.name, STEPS[reconciler.name], reconciler.keys)
+    for reconciler in (DISRUPTION, CONDITIONS)
+)
+"""The reconcilers of a process with --observe."""
 
 
-def world(*objects: Any, settings: Settings = Settings(), is_observing: bool = False) -> World:
-    given = [one for some in objects for one in (some if isinstance(some, tuple) else (some,))]
-    nodes = [one.name for one in given if one.metadata.uid.startswith("uid-node-")]
-    made = World(*given, instances=[instance(name) for name in nodes], settings=settings)
-    made.types = TYPES
+def observed_provisioner(name: str = "default", **overrides: Any) -> Object:
+    pool = consolidating_pool(name, **overrides)
+    pool.metadata.annotations[names.OBSERVE] = "true"
+    return pool
+
+
+def make_env(
+    *objects: Any, settings: Settings = Settings(), is_observing: bool = False
+) -> FakeEnvironment:
+    flat = [obj for group in objects for obj in (group if isinstance(group, tuple) else (group,))]
+    nodes = [obj.name for obj in flat if obj.metadata.uid.startswith("uid-node-")]
+    env = FakeEnvironment(*flat, instances=[instance(name) for name in nodes], settings=settings)
+    env.types = TYPES
     if is_observing:
-        made.view.identity = msgspec.structs.replace(IDENTITY, is_observing=True)
-    return made
+        env.view.identity = msgspec.structs.replace(IDENTITY, is_observing=True)
+    return env
 
 
-def commands(seen: World) -> list[Disruption]:
-    return seen.view.sorted(DISRUPTIONS)
+def commands(env: FakeEnvironment) -> list[Disruption]:
+    return env.view.sorted(DISRUPTIONS)
 
 
-def phases(seen: World) -> list[str]:
-    return [one.phase for one in commands(seen)]
+def phases(env: FakeEnvironment) -> list[str]:
+    return [cmd.phase for cmd in commands(env)]
 
 
-def touched(seen: World) -> list[str]:
-    """What was written to nodes, pods and machines, or asked of the cloud."""
-    return [str(one) for one in seen.effects if _touches(one)]
+def cluster_writes(env: FakeEnvironment) -> list[str]:
+    """The effects that write to nodes, pods, Machines or the cloud."""
+    return [str(effect) for effect in env.effects if _is_write(effect)]
 
 
-def _touches(effect: AnyEffect) -> bool:
+def _is_write(effect: AnyEffect) -> bool:
     match effect:
         case Observe() | Publish() | Suppose():
             return False
@@ -69,306 +74,319 @@ def _touches(effect: AnyEffect) -> bool:
             return True
 
 
-OF_A_PROVISIONER: dict[str, Any] = {"provisioner": watched()}
-OF_A_METHOD: dict[str, Any] = {"settings": Settings(observe=("consolidation",))}
-OF_A_PROCESS: dict[str, Any] = {"is_observing": True}
-WAYS = (OF_A_PROVISIONER, OF_A_METHOD, OF_A_PROCESS)
+BY_PROVISIONER: dict[str, Any] = {"provisioner": observed_provisioner()}
+BY_METHOD: dict[str, Any] = {"settings": Settings(observe=("consolidation",))}
+BY_PROCESS: dict[str, Any] = {"is_observing": True}
+SCOPES = (BY_PROVISIONER, BY_METHOD, BY_PROCESS)
 
 
-def observed(way: dict[str, Any], *objects: Any) -> World:
-    given = dict(way)
-    return world(given.pop("provisioner", consolidated()), *objects, **given)
+def observing_env(scope: dict[str, Any], *objects: Any) -> FakeEnvironment:
+    overrides = dict(scope)
+    return make_env(overrides.pop("provisioner", consolidating_pool()), *objects, **overrides)
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_what_would_be_done_is_recorded_once_and_nothing_is_touched(way: dict[str, Any]) -> None:
-    seen = observed(way, node("a"), pod("web-1", "a"))
-    seen.run(DEPROVISIONING, for_s=120)
+@pytest.mark.parametrize("scope", SCOPES)
+def test_command_is_recorded_once_without_writes(scope: dict[str, Any]) -> None:
+    env = observing_env(scope, node("a"), pod("web-1", "a"))
+    env.run(DISRUPTION, for_s=120)
 
-    [command] = commands(seen)
+    [command] = commands(env)
     assert command.spec.is_observed
     assert command.phase is DisruptionPhase.OBSERVED
     assert command.metadata.labels == {names.OBSERVED: "true"}
     assert command.spec.action == "replace"
     assert float(command.spec.saving_per_hour) > 0
     assert command.spec.moved == ()
-    assert len(seen.done(Create)) == 1
-    assert touched(seen) == []
-    assert [one.regarding.name for one in seen.events("DeprovisioningObserved")] == ["a"]
+    assert len(env.effects_by_type(Create)) == 1
+    assert cluster_writes(env) == []
+    assert [event.regarding.name for event in env.events("DeprovisioningObserved")] == ["a"]
 
 
-def test_nothing_is_observed_where_nobody_asks_for_it() -> None:
-    seen = world(consolidated(), node("a"), pod("web-1", "a"))
-    seen.settle(DEPROVISIONING)
+def test_nothing_is_observed_by_default() -> None:
+    env = make_env(consolidating_pool(), node("a"), pod("web-1", "a"))
+    env.settle(DISRUPTION)
 
-    assert [one.spec.is_observed for one in commands(seen)] == [False]
-    assert not is_free(seen)
+    assert [cmd.spec.is_observed for cmd in commands(env)] == [False]
+    assert not is_uncordoned(env)
 
 
 @pytest.mark.parametrize(
-    ("said", "observes"),
+    ("value", "observes"),
     [("false", False), ("False", False), ("", False), ("True", True), ("yes", True), ("1", True)],
 )
-def test_whatever_is_not_false_means_it(said: str, *, observes: bool) -> None:
-    provisioner = consolidated()
-    provisioner.metadata.annotations[names.OBSERVE] = said
-    seen = world(provisioner, node("a"), pod("web-1", "a"))
-    seen.settle(DEPROVISIONING)
+def test_any_value_but_false_enables_observe_mode(value: str, *, observes: bool) -> None:
+    provisioner = consolidating_pool()
+    provisioner.metadata.annotations[names.OBSERVE] = value
+    env = make_env(provisioner, node("a"), pod("web-1", "a"))
+    env.settle(DISRUPTION)
 
-    assert [one.spec.is_observed for one in commands(seen)] == [observes]
+    assert [cmd.spec.is_observed for cmd in commands(env)] == [observes]
 
 
-def test_another_method_acts() -> None:
-    seen = world(
-        consolidated(),
+def test_unobserved_method_still_acts() -> None:
+    env = make_env(
+        consolidating_pool(),
         node("a", SMALL),
         settings=Settings(observe=("emptiness", "drift")),
     )
-    seen.settle(DEPROVISIONING)
+    env.settle(DISRUPTION)
 
-    assert [one.spec.is_observed for one in commands(seen)] == [False]
+    assert [cmd.spec.is_observed for cmd in commands(env)] == [False]
 
 
-def test_it_does_not_stand_in_the_way_of_real_ones() -> None:
-    """The node of another provisioner goes for real, before and after."""
+def test_observed_command_does_not_block_real_ones() -> None:
+    """Nodes of another provisioner are deleted both before and after it."""
     real = node("b", SMALL, provisioner="other")
-    seen = world(watched(), consolidated("other"), node("a", SMALL), real)
-    seen.run(*ACTING, for_s=60)
+    env = make_env(observed_provisioner(), consolidating_pool("other"), node("a", SMALL), real)
+    env.run(*ACTING, for_s=60)
 
-    assert seen.names("Node") == ["a"]
-    assert is_free(seen)
-    assert {one.spec.nodes[0].name: one.spec.is_observed for one in commands(seen)} == {
+    assert env.names("Node") == ["a"]
+    assert is_uncordoned(env)
+    assert {cmd.spec.nodes[0].name: cmd.spec.is_observed for cmd in commands(env)} == {
         "a": True,
         "b": False,
     }
-    assert sorted(phases(seen)) == ["Observed", "Succeeded"]
+    assert sorted(phases(env)) == ["Observed", "Succeeded"]
 
-    again = node("c", SMALL, provisioner="other")
-    for one in again:
-        seen.put(one)
-    seen.cloud[instance("c").provider_id] = instance("c")
-    seen.run(*ACTING, for_s=60)
+    second = node("c", SMALL, provisioner="other")
+    for obj in second:
+        env.put(obj)
+    env.cloud[instance("c").provider_id] = instance("c")
+    env.run(*ACTING, for_s=60)
 
-    assert seen.names("Node") == ["a"]
+    assert env.names("Node") == ["a"]
 
 
-def test_what_is_observed_next_counts_on_what_would_be_gone() -> None:
-    """Only one of the two can go onto the other; an observer must not see both go."""
+def test_next_command_assumes_observed_nodes_are_gone() -> None:
+    """Only one node's pods fit on the other, so only one may be proposed."""
     full = {"cpu": "1200m"}
-    seen = observed(
-        OF_A_PROCESS,
+    env = observing_env(
+        BY_PROCESS,
         node("a", SMALL),
         node("b", SMALL),
         pod("web-1", "a", "300m"),
         pod("api-1", "b", **full),
     )
-    seen.run(DEPROVISIONING, for_s=120)
+    env.run(DISRUPTION, for_s=120)
 
-    assert [[node.name for node in one.spec.nodes] for one in commands(seen)] == [["a"]]
-    assert phases(seen) == ["Observed"]
+    assert [[node.name for node in cmd.spec.nodes] for cmd in commands(env)] == [["a"]]
+    assert phases(env) == ["Observed"]
 
 
-def test_budgets_are_used_up_as_if_it_were_real() -> None:
-    provisioner = watched()
+def test_observed_commands_consume_budgets() -> None:
+    provisioner = observed_provisioner()
     provisioner.metadata.annotations[names.BUDGETS] = '[{"nodes": "2"}]'
-    seen = world(provisioner, *(node(name, SMALL) for name in "abc"))
-    seen.run(DEPROVISIONING, for_s=120)
+    env = make_env(provisioner, *(node(name, SMALL) for name in "abc"))
+    env.run(DISRUPTION, for_s=120)
 
-    [command] = commands(seen)
-    assert [one.name for one in command.spec.nodes] == ["a", "b"]
-    assert touched(seen) == []
+    [command] = commands(env)
+    assert [candidate.name for candidate in command.spec.nodes] == ["a", "b"]
+    assert cluster_writes(env) == []
 
 
-def test_it_ends_when_the_same_would_not_be_decided_any_more() -> None:
-    seen = observed(OF_A_PROCESS, node("a", SMALL))
-    seen.run(DEPROVISIONING, for_s=30)
-    assert phases(seen) == ["Observed"]
+def test_command_is_cancelled_when_no_longer_valid() -> None:
+    env = observing_env(BY_PROCESS, node("a", SMALL))
+    env.run(DISRUPTION, for_s=30)
+    assert phases(env) == ["Observed"]
 
-    seen.put(pod("web-1", "a"))
-    seen.run(DEPROVISIONING, for_s=30)
+    env.put(pod("web-1", "a"))
+    env.run(DISRUPTION, for_s=30)
 
-    [command] = commands(seen)
+    [command] = commands(env)
     assert command.phase is DisruptionPhase.CANCELLED
     assert command.status.message.startswith("observed only: ")
     assert command.status.finished_at is not None
 
 
-def test_it_ends_when_its_node_is_gone() -> None:
-    seen = observed(OF_A_PROCESS, node("a", SMALL))
-    seen.run(DEPROVISIONING, for_s=30)
-    seen.drop(seen.view.node("a"))
-    seen.run(DEPROVISIONING, for_s=30)
+def test_command_is_cancelled_when_its_node_is_gone() -> None:
+    env = observing_env(BY_PROCESS, node("a", SMALL))
+    env.run(DISRUPTION, for_s=30)
+    env.drop(env.view.node("a"))
+    env.run(DISRUPTION, for_s=30)
 
-    [command] = commands(seen)
+    [command] = commands(env)
     assert command.status.message == "observed only: node a is gone"
-    assert phases(seen) == ["Cancelled"]
+    assert phases(env) == ["Cancelled"]
 
 
-def test_a_restart_forgets_nothing() -> None:
-    seen = observed(OF_A_PROCESS, node("a", SMALL))
+def test_restart_creates_no_duplicate() -> None:
+    env = observing_env(BY_PROCESS, node("a", SMALL))
     for _ in range(5):
-        seen.step(DEPROVISIONING, "all")
-        seen.restart()
-    seen.run(DEPROVISIONING, for_s=30)
+        env.step(DISRUPTION, "all")
+        env.restart()
+    env.run(DISRUPTION, for_s=30)
 
-    assert phases(seen) == ["Observed"]
-    assert len(seen.done(Create)) == 1
-
-
-def test_an_observer_leaves_a_real_command_to_whoever_runs_it() -> None:
-    seen = world(consolidated(), node("a"), pod("web-1", "a"))
-    seen.settle(DEPROVISIONING)
-    before = len(seen.effects)
-    seen.view.identity = msgspec.structs.replace(IDENTITY, is_observing=True)
-    seen.run(DEPROVISIONING, for_s=120)
-
-    assert all(isinstance(one, Observe | Publish) for one in seen.effects[before:])
-    assert [one.spec.is_observed for one in commands(seen)] == [False]
+    assert phases(env) == ["Observed"]
+    assert len(env.effects_by_type(Create)) == 1
 
 
-def test_who_asks_for_it_in_the_middle_gets_the_nodes_back() -> None:
-    seen = world(consolidated(), node("a"), pod("web-1", "a"))
-    seen.settle(DEPROVISIONING)
-    seen.put(watched())
-    seen.run(*ACTING, for_s=60)
+def test_observer_does_not_run_a_real_command() -> None:
+    env = make_env(consolidating_pool(), node("a"), pod("web-1", "a"))
+    env.settle(DISRUPTION)
+    before = len(env.effects)
+    env.view.identity = msgspec.structs.replace(IDENTITY, is_observing=True)
+    env.run(DISRUPTION, for_s=120)
 
-    assert is_free(seen)
-    assert sorted((one.phase, one.spec.is_observed) for one in commands(seen)) == [
+    assert all(isinstance(effect, Observe | Publish) for effect in env.effects[before:])
+    assert [cmd.spec.is_observed for cmd in commands(env)] == [False]
+
+
+def test_enabling_observe_mode_cancels_running_command() -> None:
+    env = make_env(consolidating_pool(), node("a"), pod("web-1", "a"))
+    env.settle(DISRUPTION)
+    env.put(observed_provisioner())
+    env.run(*ACTING, for_s=60)
+
+    assert is_uncordoned(env)
+    assert sorted((cmd.phase, cmd.spec.is_observed) for cmd in commands(env)) == [
         ("Cancelled", False),
         ("Observed", True),
     ]
 
 
-def test_an_observer_remembers_the_conditions_that_it_does_not_write() -> None:
-    """A node that is empty, says nobody: its time runs all the same."""
-    seen = world(
-        consolidated(consolidation=None, ttlSecondsAfterEmpty=30), node("a", SMALL), **OF_A_PROCESS
+def test_observer_keeps_conditions_in_memory() -> None:
+    """The emptiness TTL runs although no condition is written."""
+    env = make_env(
+        consolidating_pool(consolidation=None, ttlSecondsAfterEmpty=30),
+        node("a", SMALL),
+        **BY_PROCESS,
     )
-    seen.run(*WATCHING, for_s=25)
-    assert commands(seen) == []
+    env.run(*OBSERVE_ONLY, for_s=25)
+    assert commands(env) == []
 
-    seen.run(*WATCHING, for_s=20)
+    env.run(*OBSERVE_ONLY, for_s=20)
 
-    [command] = commands(seen)
+    [command] = commands(env)
     assert (command.spec.method, command.spec.is_observed) == ("emptiness", True)
-    machine = seen.view.machine("m-a")
+    machine = env.view.machine("m-a")
     assert machine is not None
     assert not machine.has(MACHINE_EMPTY)
-    assert touched(seen) == []
+    assert cluster_writes(env) == []
 
 
-def test_the_ledger_keeps_both_kinds_apart() -> None:
-    seen = observed(OF_A_PROCESS, node("a", SMALL))
-    seen.view.settings = Settings(kept_disruptions=1)
+def test_history_limit_applies_to_observed_commands() -> None:
+    env = observing_env(BY_PROCESS, node("a", SMALL))
+    env.view.settings = Settings(kept_disruptions=1)
     for number in range(3):
-        seen.run(DEPROVISIONING, for_s=30)
-        seen.put(pod(f"web-{number}", "a"))
-        seen.run(DEPROVISIONING, for_s=30)
-        seen.drop(seen.view.pods_on("a")[0])
+        env.run(DISRUPTION, for_s=30)
+        env.put(pod(f"web-{number}", "a"))
+        env.run(DISRUPTION, for_s=30)
+        env.drop(env.view.pods_on("a")[0])
 
-    assert phases(seen).count("Cancelled") == 1
+    assert phases(env).count("Cancelled") == 1
 
 
-def figures(seen: World) -> dict[str, float]:
-    """What is told of consolidation, by the last word of the metric."""
+def observed_gauges(env: FakeEnvironment) -> dict[str, float]:
+    """The observed gauges of consolidation, by metric suffix."""
     prefix = "deprovisioning_observed_"
-    step = seen.step(DEPROVISIONING, "all")
+    step = env.step(DISRUPTION, "all")
     return {
-        fact.name.removeprefix(prefix): fact.value or 0.0
-        for fact in step.facts
-        if fact.name.startswith(prefix) and fact.labels == {"deprovisioner": "consolidation"}
+        sample.name.removeprefix(prefix): sample.value or 0.0
+        for sample in step.metrics
+        if sample.name.startswith(prefix) and sample.labels == {"deprovisioner": "consolidation"}
     }
 
 
-@pytest.mark.parametrize("way", WAYS)
-def test_what_would_be_done_is_counted_while_it_stands(way: dict[str, Any]) -> None:
+@pytest.mark.parametrize("scope", SCOPES)
+def test_gauges_count_active_observed_commands(scope: dict[str, Any]) -> None:
     nodes = [node("a"), pod("web-1", "a"), node("b", SMALL), node("c", SMALL)]
-    seen = observed(way, *nodes)
-    seen.run(DEPROVISIONING, for_s=120)
+    env = observing_env(scope, *nodes)
+    env.run(DISRUPTION, for_s=120)
 
-    told = figures(seen)
-    stands = [one for one in commands(seen) if one.is_standing]
-    assert told["commands"] == len(stands) == 2
-    assert told["machines"] == sum(len(one.nodes) for one in stands) == 3
-    saved = sum(float(one.spec.saving_per_hour) for one in stands)
-    assert told["saving_usd_per_hour"] == pytest.approx(saved)
+    gauges = observed_gauges(env)
+    active = [cmd for cmd in commands(env) if cmd.is_active_observation]
+    assert gauges["commands"] == len(active) == 2
+    assert gauges["machines"] == sum(len(cmd.nodes) for cmd in active) == 3
+    saved = sum(float(cmd.spec.saving_per_hour) for cmd in active)
+    assert gauges["saving_usd_per_hour"] == pytest.approx(saved)
 
 
-def test_nothing_is_counted_where_nothing_is_observed() -> None:
-    assert figures(world(consolidated(), node("a"))) == {
+def test_gauges_are_zero_without_observed_commands() -> None:
+    assert observed_gauges(make_env(consolidating_pool(), node("a"))) == {
         "commands": 0,
         "machines": 0,
         "saving_usd_per_hour": 0,
     }
 
 
-@pytest.mark.parametrize("said", ["", "much", "inf", "nan"])
-def test_a_saving_that_means_nothing_counts_as_nothing(said: str) -> None:
-    made = disruption("x", method="consolidation", phase=DisruptionPhase.OBSERVED)
-    spec = msgspec.structs.replace(made.spec, is_observed=True, saving_per_hour=said)
+@pytest.mark.parametrize("value", ["", "much", "inf", "nan"])
+def test_malformed_savings_count_as_zero(value: str) -> None:
+    recorded = disruption("x", method="consolidation", phase=DisruptionPhase.OBSERVED)
+    spec = msgspec.structs.replace(recorded.spec, is_observed=True, saving_per_hour=value)
 
-    told = figures(world(watched(), node("a"), msgspec.structs.replace(made, spec=spec)))
+    gauges = observed_gauges(
+        make_env(observed_provisioner(), node("a"), msgspec.structs.replace(recorded, spec=spec))
+    )
 
-    assert (told["commands"], told["saving_usd_per_hour"]) == (1, 0.0)
+    assert (gauges["commands"], gauges["saving_usd_per_hour"]) == (1, 0.0)
 
 
-# Many that stand.
+# Many active observed commands
 
 
-def drifted(many: int) -> World:
-    """Nodes that have drifted, each with pods that need a machine of their own; none has room."""
+def drifted_env(count: int) -> FakeEnvironment:
+    """Drifted nodes that are full, so that each needs its own replacement."""
     objects: list[Any] = []
-    for at in range(many):
-        name = f"n{at}"
-        objects += [due(name, Method.DRIFT), *(pod(f"w{at}-{n}", name, cpu="15") for n in range(2))]
-    return world(consolidated(consolidation=None), *objects, settings=Settings(observe=("drift",)))
+    for index in range(count):
+        name = f"n{index}"
+        objects += [
+            due_node(name, Method.DRIFT),
+            *(pod(f"w{index}-{n}", name, cpu="15") for n in range(2)),
+        ]
+    return make_env(
+        consolidating_pool(consolidation=None), *objects, settings=Settings(observe=("drift",))
+    )
 
 
-def look_on(seen: World, looks: int) -> None:
-    """Look again after each command, as is done; the server's times have no parts of a second."""
-    for _ in range(looks):
-        seen.step(DEPROVISIONING, "all")
-        for one in commands(seen):
-            made = one.metadata.creation_timestamp
-            assert made is not None
-            whole = made.replace(microsecond=0)
-            if made != whole:
-                seen.change(one, metadata__creation_timestamp=whole)
-        seen.wait(0.1)
+def run_passes(env: FakeEnvironment, passes: int) -> None:
+    """Run passes, truncating creation times to seconds as the API server does."""
+    for _ in range(passes):
+        env.step(DISRUPTION, "all")
+        for cmd in commands(env):
+            created_at = cmd.metadata.creation_timestamp
+            assert created_at is not None
+            truncated = created_at.replace(microsecond=0)
+            if created_at != truncated:
+                env.change(cmd, metadata__creation_timestamp=truncated)
+        env.wait(0.1)
 
 
-def test_those_of_one_second_do_not_call_each_other_off() -> None:
-    """Each had been counted on another number of machines, and so it went round for ever."""
-    seen = drifted(6)
-    look_on(seen, 30)
+def test_commands_created_in_one_second_do_not_cancel_each_other() -> None:
+    """An ambiguous order made them invalidate each other in an endless loop."""
+    env = drifted_env(6)
+    run_passes(env, 30)
 
-    assert phases(seen) == [DisruptionPhase.OBSERVED] * 6
-    assert len(seen.done(Create)) == 6
-    assert {len(one.spec.replacements) for one in commands(seen)} == {1}
-
-
-def test_when_one_is_over_the_others_stand() -> None:
-    seen = drifted(6)
-    look_on(seen, 30)
-    first = min(commands(seen), key=lambda one: (one.order[0], str(one.status.started_at)))
-    held = seen.view.node(first.nodes[0].name)
-    assert held is not None
-    seen.change(held, metadata__annotations={names.PAUSED: "true"})
-    look_on(seen, 30)
-
-    assert sorted(phases(seen)) == ["Cancelled", *["Observed"] * 5]
-    assert len(seen.done(Create)) == 6
+    assert phases(env) == [DisruptionPhase.OBSERVED] * 6
+    assert len(env.effects_by_type(Create)) == 6
+    assert {len(cmd.spec.replacements) for cmd in commands(env)} == {1}
 
 
-def test_no_more_are_looked_for_than_may_stand() -> None:
-    stands = [
-        changed(disruption(f"o-{at}", phase=DisruptionPhase.OBSERVED), spec__is_observed=True)
-        for at in range(STANDING_MAX)
+def test_cancelling_one_command_keeps_the_others() -> None:
+    env = drifted_env(6)
+    run_passes(env, 30)
+    first = min(commands(env), key=lambda cmd: (cmd.sort_key[0], str(cmd.status.started_at)))
+    paused = env.view.node(first.nodes[0].name)
+    assert paused is not None
+    env.change(paused, metadata__annotations={names.PAUSED: "true"})
+    run_passes(env, 30)
+
+    assert sorted(phases(env)) == ["Cancelled", *["Observed"] * 5]
+    assert len(env.effects_by_type(Create)) == 6
+
+
+def test_search_stops_at_the_observed_command_limit() -> None:
+    active = [
+        replace_fields(
+            disruption(f"o-{at}", phase=DisruptionPhase.OBSERVED), spec__is_observed=True
+        )
+        for at in range(MAX_ACTIVE_OBSERVED)
     ]
-    seen = world(watched(), node("b"), *stands)
-    seen.step(DEPROVISIONING, "all")
-    assert seen.done(Create) == []  # some of them are over, as their node is gone
+    env = make_env(observed_provisioner(), node("b"), *active)
+    env.step(DISRUPTION, "all")
+    assert (
+        env.effects_by_type(Create) == []
+    )  # Some are cancelled in this step, as their node is gone.
 
-    for _ in range(2):  # what is on sale is asked first
-        seen.step(DEPROVISIONING, "all")
-    assert len(seen.done(Create)) == 1
+    for _ in range(2):  # The first step requests the instance types.
+        env.step(DISRUPTION, "all")
+    assert len(env.effects_by_type(Create)) == 1

@@ -1,4 +1,4 @@
-"""With --observe nothing is written on machines; what they are compared by is kept in mind."""
+"""With --observe, drift hashes and conditions are kept in memory instead of written."""
 
 from __future__ import annotations
 
@@ -8,78 +8,83 @@ import msgspec
 
 from tests import builders
 from tests.builders import IDENTITY
-from tests.lifecycle.driver import Row, World
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
 from tests.lifecycle.pending import provisioner
 from tests.lifecycle.rows import CONDITIONS, NODE_TEMPLATE
-from tests.lifecycle.test_drifted import image, owner, world_of
-from tests.lifecycle.test_observed import STEPS, touched
-from tests.lifecycle.worlds import the_machine
+from tests.lifecycle.test_drifted import hashed_provisioner, make_env, selection_with_image
+from tests.lifecycle.test_observed import STEPS, cluster_writes
+from tests.lifecycle.worlds import get_machine
 from unmoor.model import names
 from unmoor.model.machine import MACHINE_DRIFTED
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.selection import Selection
 from unmoor.policy import observing
 
-ROWS = (NODE_TEMPLATE, CONDITIONS)
-WATCHING = tuple(Row(one.name, STEPS[one.name], one.keys) for one in ROWS)
+RECONCILERS = (NODE_TEMPLATE, CONDITIONS)
+OBSERVE_ONLY = tuple(
+    FakeReconciler(reconciler.name, STEPS[reconciler.name], reconciler.keys)
+    for reconciler in RECONCILERS
+)
 
 
-def observed(**given: Any) -> World:
-    """A machine that bears nothing to compare it by, in a process with --observe."""
-    world = world_of(**given)
+def observing_env(**overrides: Any) -> FakeEnvironment:
+    """A Machine without drift hashes, in a process with --observe."""
+    env = make_env(**overrides)
     bare = {names.MANAGED_BY: builders.CLUSTER, names.LAUNCH_ATTEMPT: "1"}
-    world.change(the_machine(world), metadata__annotations=bare)
-    world.view.identity = msgspec.structs.replace(IDENTITY, is_observing=True)
-    return world
+    env.change(get_machine(env), metadata__annotations=bare)
+    env.view.identity = msgspec.structs.replace(IDENTITY, is_observing=True)
+    return env
 
 
-def supposed(world: World) -> tuple[str, str]:
-    """What its condition would be."""
-    world.settle(*WATCHING)
-    found = observing.as_supposed(world.view, the_machine(world)).condition(MACHINE_DRIFTED)
-    return ("", "") if found is None else (found.reason, found.message)
+def assumed_drift(env: FakeEnvironment) -> tuple[str, str]:
+    """The reason and message of the Drifted condition that would be written."""
+    env.settle(*OBSERVE_ONLY)
+    current = observing.with_observed_conditions(env.view, get_machine(env)).condition(
+        MACHINE_DRIFTED
+    )
+    return ("", "") if current is None else (current.reason, current.message)
 
 
-def test_a_machine_without_stamps_is_compared_all_the_same() -> None:
-    world = observed(selection=image("ami-3"))
+def test_machine_without_hashes_is_still_compared() -> None:
+    env = observing_env(selection=selection_with_image("ami-3"))
 
-    assert supposed(world) == ("AMIDrift", "image ami-2 -> ami-3")
-    assert touched(world) == []
+    assert assumed_drift(env) == ("AMIDrift", "image ami-2 -> ami-3")
+    assert cluster_writes(env) == []
 
 
-def test_what_changes_from_now_on_is_drift() -> None:
-    """Nobody knows what it was made from, so that it has not drifted as it is (R15)."""
+def test_later_edit_is_drift() -> None:
+    """The original spec is unknown, so the current one is the baseline (R15)."""
     bare = provisioner("default", providerRef={"name": "default"}, labels={"a": "b"})
-    world = observed(now=bare)
-    assert supposed(world) == ("", "")
+    env = observing_env(now=bare)
+    assert assumed_drift(env) == ("", "")
 
-    world.put(provisioner("default", providerRef={"name": "default"}, labels={"a": "c"}))
-    assert supposed(world) == ("ProvisionerDrifted", 'labels: {"a":"b"} -> {"a":"c"}')
-    assert touched(world) == []
-
-
-def test_what_is_forgotten_is_taken_down_anew() -> None:
-    world = observed(now=owner(labels={"a": "b"}))
-    assert supposed(world) == ("", "")
-    world.put(owner(labels={"a": "c"}))
-    world.restart()
-
-    assert supposed(world) == ("", "")
+    env.put(provisioner("default", providerRef={"name": "default"}, labels={"a": "c"}))
+    assert assumed_drift(env) == ("ProvisionerDrifted", 'labels: {"a":"b"} -> {"a":"c"}')
+    assert cluster_writes(env) == []
 
 
-def test_a_machine_that_is_too_old_is_seen_to_be() -> None:
-    world = observed(now=owner(ttlSecondsUntilExpired=60))
-    world.settle(*WATCHING)
+def test_restart_resets_the_baseline() -> None:
+    env = observing_env(now=hashed_provisioner(labels={"a": "b"}))
+    assert assumed_drift(env) == ("", "")
+    env.put(hashed_provisioner(labels={"a": "c"}))
+    env.restart()
 
-    found = world.view.answer(Asked.SUPPOSED, the_machine(world).uid)
-    assert found is not None
-    assert [one.type for one in found.result or ()].count("MachineExpired") == 1
+    assert assumed_drift(env) == ("", "")
 
 
-def test_a_selector_that_finds_nothing_is_told() -> None:
-    world = observed(selection=Selection())
-    assert supposed(world) == ("", "")
+def test_expiration_is_detected() -> None:
+    env = observing_env(now=hashed_provisioner(ttlSecondsUntilExpired=60))
+    env.settle(*OBSERVE_ONLY)
 
-    told = [event.message for event in world.events("NothingSelected")]
-    assert any("spec.amiSelector finds nothing" in one for one in told)
-    assert touched(world) == []
+    observation = env.view.observation(QueryKind.ASSUMED_CONDITIONS, get_machine(env).uid)
+    assert observation is not None
+    assert [condition.type for condition in observation.result or ()].count("MachineExpired") == 1
+
+
+def test_empty_selector_result_is_reported() -> None:
+    env = observing_env(selection=Selection())
+    assert assumed_drift(env) == ("", "")
+
+    messages = [event.message for event in env.events("NothingSelected")]
+    assert any("spec.amiSelector finds nothing" in message for message in messages)
+    assert cluster_writes(env) == []

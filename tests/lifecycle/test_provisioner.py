@@ -1,4 +1,4 @@
-"""A provisioner says what it has and what is wrong with it, once, and stops nothing else."""
+"""A provisioner's status, hash annotation and validation events."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import IDENTITY, at, changed, machine, node, provisioner
-from tests.lifecycle.asked_of_provisioners import active, held
-from tests.lifecycle.driver import World
+from tests.builders import IDENTITY, at, machine, node, provisioner, replace_fields
+from tests.lifecycle.asked_of_provisioners import active_condition, get_provisioner
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import PROVISIONER
 from unmoor.lifecycle import provisioner as provisioners
 from unmoor.lifecycle import unreadable
@@ -19,128 +19,138 @@ from unmoor.model import names
 from unmoor.model.base import Condition, Object
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.node import Node
-from unmoor.model.snapshot import Identity, Unreadable
-from unmoor.model.static_hash import hash_of
+from unmoor.model.snapshot import DecodeFailure, OperatorIdentity
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.model.taint import Taint
 from unmoor.policy.verdict import Reason
 
 HASH = names.PROVISIONER_HASH
 FOREIGN = "2048156721467254012"
-"""As another controller writes it."""
+"""A hash that another controller wrote."""
 
 
-def world_of(*objects: Object, identity: Identity = IDENTITY) -> World:
-    world = World(*objects, identity=identity)
-    world.settle(PROVISIONER)
-    return world
+def make_env(*objects: Object, identity: OperatorIdentity = IDENTITY) -> FakeEnvironment:
+    env = FakeEnvironment(*objects, identity=identity)
+    env.settle(PROVISIONER)
+    return env
 
 
-def writes(world: World) -> list[Patch]:
-    """What was written since the last look at it."""
-    done = world.done(Patch)
-    world.effects.clear()
-    return done
+def take_patches(env: FakeEnvironment) -> list[Patch]:
+    """Return and clear the recorded patches."""
+    patches = env.effects_by_type(Patch)
+    env.effects.clear()
+    return patches
 
 
-def of(name: str = "default", *, on: str = "a", **status: Any) -> Node:
-    """A node of a provisioner."""
+def provisioner_node(name: str = "default", *, on: str = "a", **status: Any) -> Node:
     labels = {**node(on).metadata.labels, names.PROVISIONER_NAME: name}
-    return changed(node(on), metadata__labels=labels, **status)
+    return replace_fields(node(on), metadata__labels=labels, **status)
 
 
-# In order, or not.
+# Validation
 
 
-def test_what_is_in_order_says_so_once() -> None:
-    world = world_of(provisioner())
+def test_valid_provisioner_becomes_active_once() -> None:
+    env = make_env(provisioner())
 
-    assert (active(world).status, active(world).last_transition_time) == ("True", at(0))
-    assert world.events() == []
-    assert len(writes(world)) == 2
-    world.run(PROVISIONER, for_s=1000, tick_s=50)
-    assert writes(world) == []
+    assert (active_condition(env).status, active_condition(env).last_transition_time) == (
+        "True",
+        at(0),
+    )
+    assert env.events() == []
+    assert len(take_patches(env)) == 2
+    env.run(PROVISIONER, for_s=1000, tick_s=50)
+    assert take_patches(env) == []
 
 
-def test_what_is_wrong_is_told_with_field_value_and_remedy() -> None:
-    world = world_of(provisioner(weight=1000))
+def test_error_has_field_value_and_remedy() -> None:
+    env = make_env(provisioner(weight=1000))
 
-    assert (active(world).status, active(world).reason) == ("False", "Invalid")
-    assert active(world).message == "spec.weight is '1000': it is above 100; use 1 to 100"
-    (event,) = world.events("Invalid")
-    assert event.message == f"provisioner/default: {active(world).message}"
+    assert (active_condition(env).status, active_condition(env).reason) == ("False", "Invalid")
+    assert active_condition(env).message == "spec.weight is '1000': it is above 100; use 1 to 100"
+    (event,) = env.events("Invalid")
+    assert event.message == f"provisioner/default: {active_condition(env).message}"
     assert event.is_warning
     assert event.regarding.name == "default"
 
 
-def test_w01_a_budget_that_means_nothing_is_told_on_its_provisioner() -> None:
-    """It keeps nodes from going, and is no reason to make none."""
+def test_w01_malformed_budget_is_reported_on_its_provisioner() -> None:
+    """It blocks disruption, but not provisioning."""
     bad = '[{"nodes": "10%", "schedule": "0 0 * * sat-sun", "duration": "24h"}]'
-    world = world_of(provisioner(annotations={names.BUDGETS: bad}))
+    env = make_env(provisioner(annotations={names.BUDGETS: bad}))
 
-    (event,) = world.events("Invalid")
+    (event,) = env.events("Invalid")
     assert (
         "metadata.annotations[unmoor.dev/budgets][0].schedule is '0 0 * * sat-sun'" in event.message
     )
     assert 'as in "0 0 * * sat,sun"' in event.message
-    assert active(world).status == "True"
+    assert active_condition(env).status == "True"
 
 
-def test_of_many_errors_the_first_are_told_and_the_rest_counted() -> None:
+def test_excess_errors_are_counted() -> None:
     many = tuple(Taint(key=f"t{number}", effect="Boom") for number in range(90))
-    world = world_of(changed(provisioner(), spec__taints=many))
+    env = make_env(replace_fields(provisioner(), spec__taints=many))
 
-    assert active(world).message.count("is not a known choice") == provisioners.SHOWN_MAX
-    assert active(world).message.endswith(". 87 more fields are wrong")
-    assert len(world.events("Invalid")) == provisioners.TOLD_MAX + 1
-    assert "80 more" in world.events("Invalid")[-1].message
-
-
-def test_a_broken_one_stops_no_other() -> None:
-    world = world_of(provisioner(weight=1000), provisioner("good"), machine(provisioner="good"))
-
-    assert (active(world).status, active(world, "good").status) == ("False", "True")
-    assert held(world, "good").status.resources["cpu"] == "4"
+    assert (
+        active_condition(env).message.count("is not a known choice")
+        == provisioners.MAX_CONDITION_ERRORS
+    )
+    assert active_condition(env).message.endswith(". 87 more fields are wrong")
+    assert len(env.events("Invalid")) == provisioners.MAX_REPORTED_ERRORS + 1
+    assert "80 more" in env.events("Invalid")[-1].message
 
 
-def test_the_time_of_the_condition_moves_only_with_its_status() -> None:
-    world = world_of(provisioner(weight=1000))
-    world.wait(60)
-    world.change(held(world), spec__weight=2000)
-    world.settle(PROVISIONER)
-    assert "'2000'" in active(world).message
-    assert active(world).last_transition_time == at(0)
+def test_invalid_provisioner_does_not_affect_others() -> None:
+    env = make_env(provisioner(weight=1000), provisioner("good"), machine(provisioner="good"))
 
-    world.change(held(world), spec__weight=10)
-    world.settle(PROVISIONER)
-    assert (active(world).status, active(world).last_transition_time) == ("True", at(60))
+    assert (active_condition(env).status, active_condition(env, "good").status) == ("False", "True")
+    assert get_provisioner(env, "good").status.resources["cpu"] == "4"
 
 
-def test_conditions_of_others_stay() -> None:
-    other = Condition(type="Other", status="True", last_transition_time=at(-5))
-    world = world_of(changed(provisioner(), status__conditions=(other,)))
+def test_transition_time_changes_only_with_status() -> None:
+    env = make_env(provisioner(weight=1000))
+    env.wait(60)
+    env.change(get_provisioner(env), spec__weight=2000)
+    env.settle(PROVISIONER)
+    assert "'2000'" in active_condition(env).message
+    assert active_condition(env).last_transition_time == at(0)
 
-    assert held(world).status.conditions[0] == other
-    assert len(held(world).status.conditions) == 2
-
-
-# What it has.
-
-
-def test_all_that_is_paid_for_counts_once() -> None:
-    going = machine("m-c", node_name="c", deleted_at=at(0))
-    world = world_of(
-        provisioner(),
-        machine("m-a", node_name="a"),
-        of(on="a"),
-        machine("m-b", node_name=""),
-        going,
-        machine("m-new", is_new=True),
-        machine("m-other", provisioner="other"),
-        of(on="d", status__capacity={"cpu": "1500m", "nvidia.com/gpu": 1, "hugepages-2Mi": "0"}),
-        of("other", on="e"),
+    env.change(get_provisioner(env), spec__weight=10)
+    env.settle(PROVISIONER)
+    assert (active_condition(env).status, active_condition(env).last_transition_time) == (
+        "True",
+        at(60),
     )
 
-    assert held(world).status.resources == {
+
+def test_foreign_conditions_are_kept() -> None:
+    other = Condition(type="Other", status="True", last_transition_time=at(-5))
+    env = make_env(replace_fields(provisioner(), status__conditions=(other,)))
+
+    assert get_provisioner(env).status.conditions[0] == other
+    assert len(get_provisioner(env).status.conditions) == 2
+
+
+# Resources
+
+
+def test_each_instance_counts_once() -> None:
+    deleting = machine("m-c", node_name="c", deleted_at=at(0))
+    env = make_env(
+        provisioner(),
+        machine("m-a", node_name="a"),
+        provisioner_node(on="a"),
+        machine("m-b", node_name=""),
+        deleting,
+        machine("m-new", is_new=True),
+        machine("m-other", provisioner="other"),
+        provisioner_node(
+            on="d", status__capacity={"cpu": "1500m", "nvidia.com/gpu": 1, "hugepages-2Mi": "0"}
+        ),
+        provisioner_node("other", on="e"),
+    )
+
+    assert get_provisioner(env).status.resources == {
         "cpu": "13500m",
         "memory": "24Gi",
         "pods": "330",
@@ -148,205 +158,216 @@ def test_all_that_is_paid_for_counts_once() -> None:
     }
 
 
-def test_a_young_node_has_what_its_machine_promised() -> None:
-    promised = machine(capacity={"cpu": "4", "nvidia.com/gpu": "2", "memory": "8Gi"})
-    young = of(status__capacity={"cpu": "4", "nvidia.com/gpu": "0"})
-    young = changed(young, metadata__labels={names.PROVISIONER_NAME: "default"})
-    world = world_of(provisioner(), promised, young)
+def test_uninitialized_node_uses_machine_capacity() -> None:
+    launched = machine(capacity={"cpu": "4", "nvidia.com/gpu": "2", "memory": "8Gi"})
+    uninitialized = provisioner_node(status__capacity={"cpu": "4", "nvidia.com/gpu": "0"})
+    uninitialized = replace_fields(
+        uninitialized, metadata__labels={names.PROVISIONER_NAME: "default"}
+    )
+    env = make_env(provisioner(), launched, uninitialized)
 
-    assert held(world).status.resources == {"cpu": "4", "memory": "8Gi", "nvidia.com/gpu": "2"}
+    assert get_provisioner(env).status.resources == {
+        "cpu": "4",
+        "memory": "8Gi",
+        "nvidia.com/gpu": "2",
+    }
 
 
-def test_what_cannot_be_read_counts_as_nothing() -> None:
-    world = world_of(provisioner(), machine(capacity={"cpu": "lots", "memory": "8Gi"}))
+def test_malformed_quantity_is_ignored() -> None:
+    env = make_env(provisioner(), machine(capacity={"cpu": "lots", "memory": "8Gi"}))
 
-    assert held(world).status.resources == {"memory": "8Gi"}
+    assert get_provisioner(env).status.resources == {"memory": "8Gi"}
 
 
 def test_an_instance_with_two_machines_counts_once() -> None:
     twice = machine("m-b", provider_id=machine().provider_id)
-    world = world_of(provisioner(), machine(), twice, of())
+    env = make_env(provisioner(), machine(), twice, provisioner_node())
 
-    assert held(world).status.resources["cpu"] == "4"
-
-
-def test_what_is_gone_is_taken_off() -> None:
-    world = world_of(provisioner(), machine(capacity={"cpu": "4", "nvidia.com/gpu": "1"}))
-    world.drop(world.view.machine("m-a"))
-    world.put(machine("m-b", capacity={"cpu": "2"}))
-    world.wait(1)
-    world.settle(PROVISIONER)
-
-    assert held(world).status.resources == {"cpu": "2"}
+    assert get_provisioner(env).status.resources["cpu"] == "4"
 
 
-def test_of_many_changes_at_once_few_are_written() -> None:
-    world = world_of(provisioner())
-    writes(world)
+def test_removed_resources_leave_the_status() -> None:
+    env = make_env(provisioner(), machine(capacity={"cpu": "4", "nvidia.com/gpu": "1"}))
+    env.drop(env.view.machine("m-a"))
+    env.put(machine("m-b", capacity={"cpu": "2"}))
+    env.wait(1)
+    env.settle(PROVISIONER)
+
+    assert get_provisioner(env).status.resources == {"cpu": "2"}
+
+
+def test_status_writes_are_rate_limited() -> None:
+    env = make_env(provisioner())
+    take_patches(env)
     for number in range(100):
-        world.put(machine(f"m-{number}"))
-        world.settle(PROVISIONER)
-        world.wait(0.03)
-    world.run(PROVISIONER, for_s=2)
+        env.put(machine(f"m-{number}"))
+        env.settle(PROVISIONER)
+        env.wait(0.03)
+    env.run(PROVISIONER, for_s=2)
 
-    assert held(world).status.resources["cpu"] == "400"
-    assert 2 <= len(writes(world)) <= 4
-
-
-def test_its_last_growth_is_when_its_newest_machine_was_created() -> None:
-    world = world_of(provisioner(), machine("m-a", created_at=at(-50)))
-    assert held(world).status.last_scale_time == at(-50)
-
-    world.put(machine("m-b", created_at=at(3), is_new=True))
-    world.wait(5)
-    world.settle(PROVISIONER)
-    world.drop(world.view.machine("m-b"))
-    world.run(PROVISIONER, for_s=5)
-
-    assert held(world).status.last_scale_time == at(3)
+    assert get_provisioner(env).status.resources["cpu"] == "400"
+    assert 2 <= len(take_patches(env)) <= 4
 
 
-# Its hash.
+def test_last_scale_time_is_newest_machine_creation() -> None:
+    env = make_env(provisioner(), machine("m-a", created_at=at(-50)))
+    assert get_provisioner(env).status.last_scale_time == at(-50)
+
+    env.put(machine("m-b", created_at=at(3), is_new=True))
+    env.wait(5)
+    env.settle(PROVISIONER)
+    env.drop(env.view.machine("m-b"))
+    env.run(PROVISIONER, for_s=5)
+
+    assert get_provisioner(env).status.last_scale_time == at(3)
 
 
-def test_t373_the_annotation_follows_what_is_static() -> None:
-    world = world_of(provisioner(annotations={"mine": "stays"}))
-    before = held(world).metadata.annotations
-    assert before == {"mine": "stays", HASH: hash_of(held(world))}
+# Hash
+
+
+def test_t373_hash_follows_static_fields() -> None:
+    env = make_env(provisioner(annotations={"mine": "stays"}))
+    before = get_provisioner(env).metadata.annotations
+    assert before == {"mine": "stays", HASH: provisioner_hash(get_provisioner(env))}
 
     kubelet = KubeletConfiguration(max_pods=20)
-    world.change(held(world), spec__kubelet_configuration=kubelet)
-    world.settle(PROVISIONER)
-    after = held(world).metadata.annotations
-    assert after == {"mine": "stays", HASH: hash_of(held(world))}
+    env.change(get_provisioner(env), spec__kubelet_configuration=kubelet)
+    env.settle(PROVISIONER)
+    after = get_provisioner(env).metadata.annotations
+    assert after == {"mine": "stays", HASH: provisioner_hash(get_provisioner(env))}
     assert after != before
 
 
-def test_t373_and_nothing_else() -> None:
-    world = world_of(provisioner())
-    before = held(world).metadata.annotations
-    writes(world)
-    world.change(held(world), spec__weight=7, spec__ttl_seconds_after_empty=30)
-    world.settle(PROVISIONER)
+def test_t373_hash_ignores_behavioural_fields() -> None:
+    env = make_env(provisioner())
+    before = get_provisioner(env).metadata.annotations
+    take_patches(env)
+    env.change(get_provisioner(env), spec__weight=7, spec__ttl_seconds_after_empty=30)
+    env.settle(PROVISIONER)
 
-    assert held(world).metadata.annotations == before
-    assert writes(world) == []
+    assert get_provisioner(env).metadata.annotations == before
+    assert take_patches(env) == []
 
 
 def test_t373_the_hash_of_another_program_or_version_is_replaced() -> None:
-    world = world_of(provisioner(annotations={HASH: FOREIGN}), machine())
+    env = make_env(provisioner(annotations={HASH: FOREIGN}), machine())
 
-    assert held(world).metadata.annotations[HASH] == hash_of(held(world))
-
-
-def test_a_slip_of_the_pen_changes_no_hash() -> None:
-    world = world_of(provisioner())
-    before = held(world).metadata.annotations
-    world.change(held(world), spec__labels={"team": "?"})
-    world.settle(PROVISIONER)
-
-    assert active(world).status == "False"
-    assert held(world).metadata.annotations == before
+    assert get_provisioner(env).metadata.annotations[HASH] == provisioner_hash(get_provisioner(env))
 
 
-# Whose it is, and who writes.
+def test_invalid_spec_keeps_the_hash() -> None:
+    env = make_env(provisioner())
+    before = get_provisioner(env).metadata.annotations
+    env.change(get_provisioner(env), spec__labels={"team": "?"})
+    env.settle(PROVISIONER)
+
+    assert active_condition(env).status == "False"
+    assert get_provisioner(env).metadata.annotations == before
+
+
+# Ownership and other writers
 
 
 @pytest.mark.parametrize(
     "objects",
     [
         pytest.param([machine(is_ours=False)], id="a machine"),
-        pytest.param([changed(of(), metadata__annotations={})], id="a node without one"),
+        pytest.param(
+            [replace_fields(provisioner_node(), metadata__annotations={})], id="a node without one"
+        ),
     ],
 )
-def test_nothing_is_written_where_only_others_have_instances(objects: list[Object]) -> None:
-    world = world_of(provisioner(weight=1000, annotations={HASH: FOREIGN}), *objects)
+def test_no_writes_when_all_instances_are_unmanaged(objects: list[Object]) -> None:
+    env = make_env(provisioner(weight=1000, annotations={HASH: FOREIGN}), *objects)
 
-    assert writes(world) == []
-    assert held(world).status.resources == {}
-
-
-def test_where_one_is_ours_all_count() -> None:
-    world = world_of(provisioner(), machine("m-a", is_ours=False), machine("m-b"))
-
-    assert held(world).status.resources["cpu"] == "8"
+    assert take_patches(env) == []
+    assert get_provisioner(env).status.resources == {}
 
 
-@pytest.mark.parametrize("identity", [Identity(), Identity(cluster="shop"), Identity(scheme="sim")])
-def test_whoever_can_own_nothing_writes_nothing(identity: Identity) -> None:
-    world = world_of(provisioner(weight=1000), identity=identity)
+def test_all_instances_count_if_one_is_managed() -> None:
+    env = make_env(provisioner(), machine("m-a", is_ours=False), machine("m-b"))
 
-    assert writes(world) == []
+    assert get_provisioner(env).status.resources["cpu"] == "8"
 
 
-def test_whoever_writes_something_else_is_right_for_a_while() -> None:
-    world = world_of(provisioner(), machine())
-    writes(world)
+@pytest.mark.parametrize(
+    "identity",
+    [OperatorIdentity(), OperatorIdentity(cluster="shop"), OperatorIdentity(scheme="sim")],
+)
+def test_no_writes_without_cluster_name_and_cloud(identity: OperatorIdentity) -> None:
+    env = make_env(provisioner(weight=1000), identity=identity)
+
+    assert take_patches(env) == []
+
+
+def test_overwritten_status_is_restored_after_a_delay() -> None:
+    env = make_env(provisioner(), machine())
+    take_patches(env)
     for _ in range(20):
-        world.change(held(world), status__resources={"cpu": "1"})
-        world.run(PROVISIONER, for_s=5)
-    assert writes(world) == []
+        env.change(get_provisioner(env), status__resources={"cpu": "1"})
+        env.run(PROVISIONER, for_s=5)
+    assert take_patches(env) == []
 
-    world.run(PROVISIONER, for_s=300, tick_s=10)
-    assert held(world).status.resources["cpu"] == "4"
-    assert len(writes(world)) == 1
+    env.run(PROVISIONER, for_s=300, tick_s=10)
+    assert get_provisioner(env).status.resources["cpu"] == "4"
+    assert len(take_patches(env)) == 1
 
 
-def test_the_same_in_other_words_is_left_as_it_is() -> None:
-    world = world_of(provisioner(), machine())
-    writes(world)
+def test_equivalent_quantities_are_not_rewritten() -> None:
+    env = make_env(provisioner(), machine())
+    take_patches(env)
     same = {"cpu": "4000m", "memory": "8192Mi", "pods": 110}
-    world.change(held(world), status__resources=same)
-    world.run(PROVISIONER, for_s=400, tick_s=10)
+    env.change(get_provisioner(env), status__resources=same)
+    env.run(PROVISIONER, for_s=400, tick_s=10)
 
-    assert writes(world) == []
+    assert take_patches(env) == []
 
 
 @pytest.mark.parametrize("status", [{"cpu": "lots"}, {"cpu": "4", "memory": "?"}])
-def test_nonsense_in_its_status_is_replaced(status: Any) -> None:
-    world = world_of(changed(provisioner(), status__resources=status), machine())
+def test_malformed_status_is_replaced(status: Any) -> None:
+    env = make_env(replace_fields(provisioner(), status__resources=status), machine())
 
-    assert held(world).status.resources["cpu"] == "4"
-
-
-def test_a_write_that_fails_is_repeated() -> None:
-    world = World(provisioner(), machine(), identity=IDENTITY)
-    world.fails = lambda effect: isinstance(effect, Patch)
-    world.run(PROVISIONER, for_s=5)
-    world.fails = lambda _: False
-    world.run(PROVISIONER, for_s=5)
-
-    assert held(world).status.resources["cpu"] == "4"
-    assert HASH in held(world).metadata.annotations
+    assert get_provisioner(env).status.resources["cpu"] == "4"
 
 
-def test_without_memory_nothing_is_written_twice() -> None:
-    world = world_of(provisioner(), machine())
-    writes(world)
-    world.restart()
-    world.run(PROVISIONER, for_s=5)
+def test_failed_write_is_retried() -> None:
+    env = FakeEnvironment(provisioner(), machine(), identity=IDENTITY)
+    env.fails = lambda effect: isinstance(effect, Patch)
+    env.run(PROVISIONER, for_s=5)
+    env.fails = lambda _: False
+    env.run(PROVISIONER, for_s=5)
 
-    assert writes(world) == []
-
-
-def test_one_that_is_going_is_left_alone() -> None:
-    world = World(provisioner(weight=1000, deleted_at=at(0)), identity=IDENTITY)
-
-    assert world.step(PROVISIONER, "default") == Step()
+    assert get_provisioner(env).status.resources["cpu"] == "4"
+    assert HASH in get_provisioner(env).metadata.annotations
 
 
-# One that cannot be read.
+def test_restart_causes_no_writes() -> None:
+    env = make_env(provisioner(), machine())
+    take_patches(env)
+    env.restart()
+    env.run(PROVISIONER, for_s=5)
+
+    assert take_patches(env) == []
 
 
-def test_one_that_cannot_be_read_any_more_is_told_and_not_written_to() -> None:
-    world = world_of(provisioner())
-    writes(world)
-    world.view._broken["Provisioner"]["", "default"] = Unreadable("Expected `int`, got `str`")
-    world.put(machine())
-    world.run(PROVISIONER, for_s=5)
-    step = unreadable.advance(world.view, "the cluster", None, builders.moment())
+def test_deleting_provisioner_is_ignored() -> None:
+    env = FakeEnvironment(provisioner(weight=1000, deleted_at=at(0)), identity=IDENTITY)
 
-    assert writes(world) == []
+    assert env.step(PROVISIONER, "default") == Step()
+
+
+# Undecodable provisioners
+
+
+def test_undecodable_provisioner_is_reported_and_not_written() -> None:
+    env = make_env(provisioner())
+    take_patches(env)
+    env.view._undecodable["Provisioner"]["", "default"] = DecodeFailure("Expected `int`, got `str`")
+    env.put(machine())
+    env.run(PROVISIONER, for_s=5)
+    step = unreadable.reconcile(env.view, "the cluster", None, builders.moment())
+
+    assert take_patches(env) == []
     (verdict,) = step.verdicts
     assert verdict.reason is Reason.INVALID
     assert "provisioner/default cannot be read: Expected `int`, got `str`" in verdict.message

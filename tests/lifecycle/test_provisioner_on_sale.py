@@ -1,84 +1,89 @@
-"""A Provisioner whose requirements nothing on sale meets says so; when that is searched for."""
+"""A Provisioner reports requirements that no instance type meets."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from tests.builders import changed, provisioner
+from tests.builders import provisioner, replace_fields
 from tests.engine.scenes import instance_type
-from tests.lifecycle.asked_of_provisioners import active, held
-from tests.lifecycle.driver import World
+from tests.lifecycle.asked_of_provisioners import active_condition, get_provisioner
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import PROVISIONER
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.requirement import NodeSelectorRequirement
 
-USUAL = {names.INSTANCE_CATEGORY: "m", names.INSTANCE_GENERATION: "6"}
-"""Labels of a type that a provisioner without requirements takes."""
+DEFAULT_LABELS = {names.INSTANCE_CATEGORY: "m", names.INSTANCE_GENERATION: "6"}
+"""Labels that meet a provisioner's default requirements."""
 
 
-def world_of(*provisioners: Provisioner) -> World:
-    world = World(*provisioners)
-    world.settle(PROVISIONER)
-    return world
+def make_env(*provisioners: Provisioner) -> FakeEnvironment:
+    env = FakeEnvironment(*provisioners)
+    env.settle(PROVISIONER)
+    return env
 
 
 def in_zone(zone: str) -> dict[str, Any]:
-    asks = NodeSelectorRequirement(key=names.ZONE, operator="In", values=(zone,))
-    return {"spec__requirements": (asks,)}
+    requirement = NodeSelectorRequirement(key=names.ZONE, operator="In", values=(zone,))
+    return {"spec__requirements": (requirement,)}
 
 
-def sell(world: World, *types: InstanceType) -> None:
-    sold = Answer(world.moment, result=types)
-    world.view._answers[Asked.INSTANCE_TYPES][world.view.identity.scheme] = sold
+def set_instance_types(env: FakeEnvironment, *types: InstanceType) -> None:
+    observation = Observation(env.moment, result=types)
+    env.view._observations[QueryKind.INSTANCE_TYPES][env.view.identity.scheme] = observation
 
 
-def test_one_that_nothing_on_sale_meets_says_which_requirement_is_to_blame() -> None:
-    """Once it is known what is on sale; what is only sold out is no fault of its own."""
-    world = world_of(changed(provisioner(), **in_zone("us-east-1x")), provisioner("good"))
-    assert active(world).status == "True"
-    sell(world, instance_type("small", labels=USUAL))
-    world.run(PROVISIONER, for_s=60, tick_s=10)
+def test_unsatisfiable_requirement_is_named() -> None:
+    """Only once the instance types are known. Insufficient capacity does not count."""
+    env = make_env(replace_fields(provisioner(), **in_zone("us-east-1x")), provisioner("good"))
+    assert active_condition(env).status == "True"
+    set_instance_types(env, instance_type("small", labels=DEFAULT_LABELS))
+    env.run(PROVISIONER, for_s=60, tick_s=10)
 
-    said = f"spec.requirements: nothing is sold with {names.ZONE} In [us-east-1x]; there is "
-    assert (active(world).status, active(world).reason) == ("False", "NothingOnSale")
-    assert active(world).message.startswith(said)
-    (event,) = world.events("NothingOnSale")
-    assert event.message == f"provisioner/default: {active(world).message}"
-    assert active(world, "good").status == "True"
-
-
-def test_until_it_is_known_what_is_on_sale_it_is_looked_for_every_few_seconds() -> None:
-    world = world_of(provisioner())
-    cadence = world.view.settings.cadence
-    world.wait(cadence.provisioner_status_s)
-    assert world.settle(PROVISIONER) == world.moment.after(cadence.pending_pod_retry_s)
-
-    sell(world, instance_type("small", labels=USUAL))
-    world.wait(cadence.pending_pod_retry_s)
-    assert world.settle(PROVISIONER) is None
+    prefix = f"spec.requirements: nothing is sold with {names.ZONE} In [us-east-1x]; there is "
+    assert (active_condition(env).status, active_condition(env).reason) == (
+        "False",
+        "NothingOnSale",
+    )
+    assert active_condition(env).message.startswith(prefix)
+    (event,) = env.events("NothingOnSale")
+    assert event.message == f"provisioner/default: {active_condition(env).message}"
+    assert active_condition(env, "good").status == "True"
 
 
-def test_what_is_on_sale_is_searched_again_only_when_it_or_what_is_asked_for_has_changed() -> None:
-    world = world_of(changed(provisioner(), **in_zone("us-east-1x")))
+def test_polls_until_instance_types_are_known() -> None:
+    env = make_env(provisioner())
+    cadence = env.view.settings.cadence
+    env.wait(cadence.provisioner_status_s)
+    assert env.settle(PROVISIONER) == env.moment.after(cadence.pending_pod_retry_s)
 
-    def found() -> object:
-        world.run(PROVISIONER, for_s=60, tick_s=10)
-        return world.memories[PROVISIONER.name, "default"].sought
+    set_instance_types(env, instance_type("small", labels=DEFAULT_LABELS))
+    env.wait(cadence.pending_pod_retry_s)
+    assert env.settle(PROVISIONER) is None
 
-    sell(world, instance_type("small", labels=USUAL))
-    first = found()
-    assert found() is first
-    world.change(held(world), metadata__labels={"team": "shop"})
-    assert found() is first
 
-    there = [("us-east-1x", "on-demand")]
-    sell(world, instance_type("small", labels=USUAL, zones=("us-east-1x",), sold=there))
-    assert found() is not first
-    assert active(world).status == "True"
+def test_check_is_cached_until_types_or_requirements_change() -> None:
+    env = make_env(replace_fields(provisioner(), **in_zone("us-east-1x")))
 
-    world.change(held(world), **in_zone("us-east-1y"))
-    found()
-    assert "us-east-1y" in active(world).message
+    def cached_check() -> object:
+        env.run(PROVISIONER, for_s=60, tick_s=10)
+        return env.memories[PROVISIONER.name, "default"].type_check
+
+    set_instance_types(env, instance_type("small", labels=DEFAULT_LABELS))
+    first = cached_check()
+    assert cached_check() is first
+    env.change(get_provisioner(env), metadata__labels={"team": "shop"})
+    assert cached_check() is first
+
+    offerings = [("us-east-1x", "on-demand")]
+    set_instance_types(
+        env, instance_type("small", labels=DEFAULT_LABELS, zones=("us-east-1x",), sold=offerings)
+    )
+    assert cached_check() is not first
+    assert active_condition(env).status == "True"
+
+    env.change(get_provisioner(env), **in_zone("us-east-1y"))
+    cached_check()
+    assert "us-east-1y" in active_condition(env).message

@@ -1,4 +1,4 @@
-"""What is said of a plan: where pods go, why they go nowhere, and how often."""
+"""Provisioning events and verdicts, and their rate limits."""
 
 from __future__ import annotations
 
@@ -7,165 +7,189 @@ from typing import Any
 import pytest
 
 from tests.builders import machine, node
-from tests.engine.pieces import instance_type, view_of
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import homeless, planned, provisioner, the_one, waiting, wanting
+from tests.engine.pieces import instance_type, make_view
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import (
+    only_machine,
+    pending_env,
+    pending_pod,
+    provisioned_env,
+    provisioner,
+    unschedulable_pods,
+)
 from tests.lifecycle.rows import PROVISIONING
 from unmoor.engine import solving
-from unmoor.engine.plan import Plan
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.scene import Scene
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.scene import ClusterState
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.lifecycle import provisioning_report as report
-from unmoor.lifecycle.provisioning_report import Result
+from unmoor.lifecycle.provisioning_report import ProvisioningResult
 from unmoor.model import names
 from unmoor.model.base import Key
-from unmoor.policy.provisionable import Wanting
+from unmoor.policy.provisionable import PendingPods
 from unmoor.policy.verdict import Reason, Verdict
 
 
-def said(world: World, reason: Reason) -> list[Verdict]:
-    """What the next look at pods says for a reason."""
-    world.memories.clear()
-    world.step(PROVISIONING, "all")
-    world.wait(1)
-    steps = [world.step(PROVISIONING, "all") for _ in range(2)]  # the first may ask what is sold
-    return [one for step in steps for one in step.verdicts if one.reason is reason]
+def next_verdicts(env: FakeEnvironment, reason: Reason) -> list[Verdict]:
+    """The verdicts with this reason from the next pass."""
+    env.memories.clear()
+    env.step(PROVISIONING, "all")
+    env.wait(1)
+    # The first may only request the instance types.
+    steps = [env.step(PROVISIONING, "all") for _ in range(2)]
+    return [verdict for step in steps for verdict in step.verdicts if verdict.reason is reason]
 
 
-def test_a_pod_is_told_where_it_goes() -> None:
-    world = planned(waiting())
-    [event] = world.events("Nominated")
+def test_nominated_event_names_the_machine() -> None:
+    env = provisioned_env(pending_pod())
+    [event] = env.events("Nominated")
 
     assert (event.regarding.name, event.is_warning) == ("web-1", False)
-    assert event.message == f"it is to run on machine {the_one(world).name}, which is coming up"
+    assert event.message == f"it is to run on machine {only_machine(env).name}, which is coming up"
 
 
-def test_once_as_long_as_it_is_the_same_place() -> None:
-    world = planned(node(), machine(), waiting())
-    world.run(PROVISIONING, for_s=300, tick_s=10)
-    assert [event.message for event in world.events("Nominated")] == ["it is to run on node a"]
-    world.drop(world.view.node("a"))
-    world.drop(world.view.machine("m-a"))
-    world.run(PROVISIONING, for_s=15)
+def test_nominated_event_is_published_once_per_target() -> None:
+    env = provisioned_env(node(), machine(), pending_pod())
+    env.run(PROVISIONING, for_s=300, tick_s=10)
+    assert [event.message for event in env.events("Nominated")] == ["it is to run on node a"]
+    env.drop(env.view.node("a"))
+    env.drop(env.view.machine("m-a"))
+    env.run(PROVISIONING, for_s=15)
 
-    assert len(world.events("Nominated")) == 2
-
-
-def test_ten_pods_are_told_at_once_and_five_more_each_second() -> None:
-    pods = [waiting(f"web-{number:02}", cpu="10m") for number in range(40)]
-    there = node(allocatable={"cpu": "8", "pods": "100"})
-    world = planned(there, machine(), *pods)
-    assert len(world.events("Nominated")) == 10
-    world.wait(10)
-    world.settle(PROVISIONING)
-
-    assert len(world.events("Nominated")) == 20
-    assert len({event.regarding.name for event in world.events("Nominated")}) == 20
+    assert len(env.events("Nominated")) == 2
 
 
-def test_a_pod_without_a_place_is_told_why_every_five_minutes() -> None:
-    world = planned(waiting(cpu="100"))
-    [event] = world.events("FailedScheduling")
+def test_nominated_events_are_rate_limited() -> None:
+    pods = [pending_pod(f"web-{number:02}", cpu="10m") for number in range(40)]
+    large_node = node(allocatable={"cpu": "8", "pods": "100"})
+    env = provisioned_env(large_node, machine(), *pods)
+    assert len(env.events("Nominated")) == 10
+    env.wait(10)
+    env.settle(PROVISIONING)
+
+    assert len(env.events("Nominated")) == 20
+    assert len({event.regarding.name for event in env.events("Nominated")}) == 20
+
+
+def test_failed_scheduling_is_published_every_five_minutes() -> None:
+    env = provisioned_env(pending_pod(cpu="100"))
+    [event] = env.events("FailedScheduling")
     assert event.is_warning
     assert event.message.startswith("there is no place for pod shop/web-1, nor can one be made: ")
-    world.run(PROVISIONING, for_s=285, tick_s=5)
-    assert len(homeless(world)) == 1
-    world.run(PROVISIONING, for_s=20, tick_s=5)
+    env.run(PROVISIONING, for_s=285, tick_s=5)
+    assert len(unschedulable_pods(env)) == 1
+    env.run(PROVISIONING, for_s=20, tick_s=5)
 
-    assert len(homeless(world)) == 2
-
-
-def test_a_hundred_are_told_in_one_look_the_others_in_the_next() -> None:
-    world = planned(*(waiting(f"web-{number}", cpu="100") for number in range(130)))
-    assert len(homeless(world)) == 100
-    world.run(PROVISIONING, for_s=20, tick_s=10)
-
-    assert len(homeless(world)) == 130
-    assert len(set(homeless(world))) == 130
+    assert len(unschedulable_pods(env)) == 2
 
 
-class OnlyOne(dict[Key, tuple[Refusal, ...]]):
-    """Reasons of which only the first that is asked for is worked out."""
+def test_failed_scheduling_events_are_capped_per_pass() -> None:
+    env = provisioned_env(*(pending_pod(f"web-{number}", cpu="100") for number in range(130)))
+    assert len(unschedulable_pods(env)) == 100
+    env.run(PROVISIONING, for_s=20, tick_s=10)
+
+    assert len(unschedulable_pods(env)) == 130
+    assert len(set(unschedulable_pods(env))) == 130
+
+
+class FirstOnlyDiagnosis(dict[Key, tuple[FilterFailure, ...]]):
+    """Diagnoses only the first pod that is looked up."""
 
     def get(self, key: Key, default: Any = None) -> Any:
         is_first = not any(self.values())
-        self[key] = self[key] or ((Refusal(Constraint.RESOURCES, "cpu", "4 short"),) * is_first)
+        self[key] = self[key] or (
+            (FilterFailure(Constraint.RESOURCES, "cpu", "4 short"),) * is_first
+        )
         return self[key] or default
 
 
-def test_where_each_look_finds_another_plan_everybody_is_told_why_all_the_same() -> None:
-    hopeless = tuple(waiting(f"web-{number}", cpu="100") for number in range(4))
-    world, wanted = wanting(*hopeless), Wanting(pending=hopeless)
-    told, heard = report.Told(), []
-    for _ in hopeless:
-        refused = OnlyOne.fromkeys((pod.key for pod in hopeless), ())
-        anew = Result(scene=Scene(view=world.view), plan=Plan(refused=refused))
-        said, told = report.events(world.view, wanted, anew, told, world.moment)
-        heard += [event.regarding.name for event in said]
-        world.wait(10)
+def test_every_pod_eventually_gets_a_diagnosis() -> None:
+    too_large = tuple(pending_pod(f"web-{number}", cpu="100") for number in range(4))
+    env, demand = pending_env(*too_large), PendingPods(unschedulable=too_large)
+    published, received = report.PublishedEvents(), []
+    for _ in too_large:
+        failures = FirstOnlyDiagnosis.fromkeys((pod.key for pod in too_large), ())
+        result = ProvisioningResult(
+            cluster=ClusterState(view=env.view), plan=SchedulingResult(unschedulable=failures)
+        )
+        events, published = report.build_events(env.view, demand, result, published, env.moment)
+        received += [event.regarding.name for event in events]
+        env.wait(10)
 
-    assert heard == [pod.name for pod in hopeless]
+    assert received == [pod.name for pod in too_large]
 
 
-def test_who_cannot_be_told_why_now_is_told_in_a_later_look() -> None:
-    one, other = waiting("one", cpu="100"), waiting("other", cpu="200")
-    world, wanted = wanting(one, other), Wanting(pending=(one, other))
-    known = Refusal(Constraint.RESOURCES, "cpu", "4 short")
-    scene, told = Scene(view=world.view), report.Told()
-    first = Result(scene=scene, plan=Plan(refused={one.key: (), other.key: (known,)}))
-    later = Result(scene=scene, plan=Plan(refused={one.key: (known,), other.key: ()}))
+def test_undiagnosed_pod_gets_its_event_in_a_later_pass() -> None:
+    first_pod, second_pod = pending_pod("one", cpu="100"), pending_pod("other", cpu="200")
+    env, demand = (
+        pending_env(first_pod, second_pod),
+        PendingPods(unschedulable=(first_pod, second_pod)),
+    )
+    failure = FilterFailure(Constraint.RESOURCES, "cpu", "4 short")
+    cluster, published = ClusterState(view=env.view), report.PublishedEvents()
+    first = ProvisioningResult(
+        cluster=cluster,
+        plan=SchedulingResult(unschedulable={first_pod.key: (), second_pod.key: (failure,)}),
+    )
+    later = ProvisioningResult(
+        cluster=cluster,
+        plan=SchedulingResult(unschedulable={first_pod.key: (failure,), second_pod.key: ()}),
+    )
 
-    at_first, told = report.events(world.view, wanted, first, told, world.moment)
-    then, told = report.events(world.view, wanted, later, told, world.moment)
+    first_events, published = report.build_events(env.view, demand, first, published, env.moment)
+    later_events, published = report.build_events(env.view, demand, later, published, env.moment)
 
-    assert [event.regarding.name for event in (*at_first, *then)] == ["other", "one"]
-    assert {verdict.message for verdict in report.verdicts(wanted, first)} == {
+    assert [event.regarding.name for event in (*first_events, *later_events)] == ["other", "one"]
+    assert {verdict.message for verdict in report.build_verdicts(demand, first)} == {
         "there is no place for pod shop/one, nor can one be made; a later look says why",
         "there is no place for pod shop/other, nor can one be made: resources: cpu: 4 short",
     }
 
 
-def test_a_pod_of_a_node_that_goes_is_told_nothing() -> None:
-    leaving = waiting("old", on="a", cpu="100")
-    world = planned(node(deleted_at=node().metadata.creation_timestamp), machine(), leaving)
-    [verdict] = said(world, Reason.UNPLACEABLE)
+def test_pod_of_deleting_node_gets_no_event() -> None:
+    leaving = pending_pod("old", on="a", cpu="100")
+    env = provisioned_env(node(deleted_at=node().metadata.creation_timestamp), machine(), leaving)
+    [verdict] = next_verdicts(env, Reason.UNPLACEABLE)
 
-    assert world.events() == []
+    assert env.events() == []
     assert (verdict.subject.name, verdict.is_warning) == ("old", False)
 
 
-def test_how_much_is_made_is_said() -> None:
-    world = wanting(waiting("web-1"), waiting("web-2"))
-    world.run(PROVISIONING, for_s=0.9, tick_s=0.9)
-    [verdict] = said(world, Reason.PLANNED)
+def test_created_machines_are_summarized() -> None:
+    env = pending_env(pending_pod("web-1"), pending_pod("web-2"))
+    env.run(PROVISIONING, for_s=0.9, tick_s=0.9)
+    [verdict] = next_verdicts(env, Reason.PLANNED)
 
     assert verdict.message == "2 pods without a place: provisioner default makes 1 machine"
     assert verdict.evidence == {"pods": 2, "machines": 1}
     assert not verdict.is_refusal
 
 
-def test_pods_that_still_run_are_not_said_to_wait() -> None:
-    leaving = waiting("old", on="a")
-    world = wanting(node(deleted_at=node().metadata.creation_timestamp), machine(), leaving)
-    world.run(PROVISIONING, for_s=0.9, tick_s=0.9)
-    [verdict] = said(world, Reason.PLANNED)
+def test_summary_counts_pods_still_to_be_evicted() -> None:
+    leaving = pending_pod("old", on="a")
+    env = pending_env(node(deleted_at=node().metadata.creation_timestamp), machine(), leaving)
+    env.run(PROVISIONING, for_s=0.9, tick_s=0.9)
+    [verdict] = next_verdicts(env, Reason.PLANNED)
 
     assert verdict.message == (
         "1 pod without a place, 1 of them still to be evicted: provisioner default makes 1 machine"
     )
 
 
-def test_a_limit_that_is_exceeded_is_said_of_each_pod() -> None:
+def test_exceeded_limit_is_reported_for_each_pod() -> None:
     full = provisioner(limits={"resources": {"cpu": "2"}}, used={"cpu": "3"})
-    pods = [waiting(f"web-{number}", cpu="100m") for number in range(3)]
-    world = planned(*pods, full)
-    found, [skipped] = said(world, Reason.UNPLACEABLE), said(world, Reason.PROVISIONER_SKIPPED)
-    words = "provisioner default may have 2 (spec.limits.resources), 3 already in use"
+    pods = [pending_pod(f"web-{number}", cpu="100m") for number in range(3)]
+    env = provisioned_env(*pods, full)
+    verdicts, [skipped] = (
+        next_verdicts(env, Reason.UNPLACEABLE),
+        next_verdicts(env, Reason.PROVISIONER_SKIPPED),
+    )
+    expected_text = "provisioner default may have 2 (spec.limits.resources), 3 already in use"
 
-    assert [one.subject.name for one in found] == ["web-0", "web-1", "web-2"]
-    assert words in found[0].message
-    assert (skipped.subject.name, words in skipped.message) == ("default", True)
+    assert [created.subject.name for created in verdicts] == ["web-0", "web-1", "web-2"]
+    assert expected_text in verdicts[0].message
+    assert (skipped.subject.name, expected_text in skipped.message) == ("default", True)
 
 
 def preference() -> dict[str, Any]:
@@ -176,41 +200,45 @@ def preference() -> dict[str, Any]:
     }
 
 
-def test_a_preference_that_may_hinder_is_said_for_everybody_to_read() -> None:
-    [verdict] = said(planned(waiting(spec=preference())), Reason.MAY_HINDER)
+def test_preference_that_may_block_consolidation_is_logged() -> None:
+    [verdict] = next_verdicts(
+        provisioned_env(pending_pod(spec=preference())), Reason.MAY_HINDER_CONSOLIDATION
+    )
 
     assert not verdict.is_refusal
     assert verdict.event == ""
     assert "pod shop/web-1 prefers to be apart" in verdict.message
 
 
-def test_what_was_given_up_is_said() -> None:
+def test_relaxed_preference_is_reported() -> None:
     zone = {"key": "topology.kubernetes.io/zone", "operator": "In", "values": ["nowhere"]}
-    wish = [{"weight": 1, "preference": {"matchExpressions": [zone]}}]
-    spec = {"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": wish}}}
-    [verdict] = said(planned(waiting(spec=spec)), Reason.PREFERENCE_GIVEN_UP)
+    preferred = [{"weight": 1, "preference": {"matchExpressions": [zone]}}]
+    spec = {
+        "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}
+    }
+    [verdict] = next_verdicts(provisioned_env(pending_pod(spec=spec)), Reason.PREFERENCE_RELAXED)
 
     assert verdict.is_refusal
     assert "pod shop/web-1 is placed without what it would prefer" in verdict.message
 
 
-def test_every_provisioner_says_why_not_and_of_many_the_rest_are_counted() -> None:
+def test_failures_are_listed_per_provisioner_up_to_a_limit() -> None:
     own = [{"key": "own", "effect": "NoSchedule"}]
     tainted = [provisioner(f"own-{number}", taints=own) for number in range(6)]
-    world = planned(waiting(cpu="1000"), *tainted, provisioner("general"))
+    env = provisioned_env(pending_pod(cpu="1000"), *tainted, provisioner("general"))
 
-    (event,) = world.events("FailedScheduling")
+    (event,) = env.events("FailedScheduling")
     assert event.message.count("no type has room") == 1
     assert "(at general, own-0, own-1, own-2); taint: own" in event.message
     assert event.message.endswith(" (at own-0, own-1, own-2); and 3 more provisioners")
 
 
-def test_of_several_that_are_not_in_order_one_says_what_is_wrong() -> None:
+def test_only_first_misconfigured_provisioner_is_explained() -> None:
     broken = [provisioner(f"broken-{number}", weight=200) for number in range(5)]
     tainted = provisioner("general", taints=[{"key": "own", "effect": "NoSchedule"}])
-    world = planned(waiting(), *broken, tainted)
+    env = provisioned_env(pending_pod(), *broken, tainted)
 
-    (event,) = world.events("FailedScheduling")
+    (event,) = env.events("FailedScheduling")
     assert event.message.endswith(
         "(at general); provisioner/broken-0: spec.weight is '200': it is above 100; use 1 to 100; "
         "not in order either, as kubectl describe provisioner says: "
@@ -218,53 +246,65 @@ def test_of_several_that_are_not_in_order_one_says_what_is_wrong() -> None:
     )
 
 
-def test_who_is_out_of_stock_is_not_among_those_that_are_not_in_order() -> None:
+def test_insufficient_capacity_is_not_listed_as_misconfigured() -> None:
     typo = [{"key": names.ZONE, "operator": "In", "values": ["nowhere"]}]
     bad = [provisioner(name, requirements=typo) for name in ("a-bad", "b-bad")]
-    sold_out = instance_type("m.large", is_available=False)
-    on, pod = scene_of(view_of(*bad, provisioner("sound")), (sold_out,)), waiting()
-    result = Result(scene=on, plan=solving.solve(on, [pod]))
-    [words] = [
-        one.message
-        for one in report.verdicts(Wanting(pending=(pod,)), result)
-        if one.reason is Reason.UNPLACEABLE
+    unavailable = instance_type("m.large", is_available=False)
+    cluster, pod = (
+        build_cluster_state(make_view(*bad, provisioner("sound")), (unavailable,)),
+        pending_pod(),
+    )
+    result = ProvisioningResult(cluster=cluster, plan=solving.solve(cluster, [pod]))
+    [message] = [
+        verdict.message
+        for verdict in report.build_verdicts(PendingPods(unschedulable=(pod,)), result)
+        if verdict.reason is Reason.UNPLACEABLE
     ]
 
-    assert ": provisioner/sound: spec.requirements: m.large would suit, none is to be had" in words
-    assert words.index("provisioner/sound") < words.index("provisioner/a-bad")
-    assert words.endswith("says: b-bad")
+    assert (
+        ": provisioner/sound: spec.requirements: m.large would suit, none is to be had" in message
+    )
+    assert message.index("provisioner/sound") < message.index("provisioner/a-bad")
+    assert message.endswith("says: b-bad")
 
 
-def test_of_two_values_that_nobody_sells_a_pod_hears_of_one() -> None:
+def test_only_first_unsatisfiable_requirement_is_explained() -> None:
     keys = {names.ZONE: "nowhere", names.ARCH: "mips"}
     typos = [{"key": key, "operator": "In", "values": [value]} for key, value in keys.items()]
-    world = planned(waiting(), provisioner("unsold", requirements=typos))
+    env = provisioned_env(pending_pod(), provisioner("unsold", requirements=typos))
 
-    (event,) = world.events("FailedScheduling")
+    (event,) = env.events("FailedScheduling")
     assert "In [mips]; there is " in event.message
     assert event.message.endswith("; and 1 more")
 
 
-def told(*looks: tuple[float, Refusal]) -> list[str]:
-    """What a pod hears that is refused for these reasons, each at its second."""
-    pod = waiting("web", cpu="100")
-    world, wanted, known = wanting(pod), Wanting(pending=(pod,)), report.Told()
-    heard, at = [], 0.0
-    for when, why in looks:
-        world.wait(when - at)
+def published_causes(*passes: tuple[float, FilterFailure]) -> list[str]:
+    """The causes that are published for a pod with these failures at these times."""
+    pod = pending_pod("web", cpu="100")
+    env, demand, published = (
+        pending_env(pod),
+        PendingPods(unschedulable=(pod,)),
+        report.PublishedEvents(),
+    )
+    received, at = [], 0.0
+    for when, failure in passes:
+        env.wait(when - at)
         at = when
-        result = Result(scene=Scene(view=world.view), plan=Plan(refused={pod.key: (why,)}))
-        events, known = report.events(world.view, wanted, result, known, world.moment)
-        heard += [event.message.rpartition(": ")[2] for event in events]
-    return heard
+        result = ProvisioningResult(
+            cluster=ClusterState(view=env.view),
+            plan=SchedulingResult(unschedulable={pod.key: (failure,)}),
+        )
+        events, published = report.build_events(env.view, demand, result, published, env.moment)
+        received += [event.message.rpartition(": ")[2] for event in events]
+    return received
 
 
-TAINTED = Refusal(Constraint.TAINT, "own", "no toleration")
-SHORT, SHORTER = (Refusal(Constraint.RESOURCES, "cpu", f"{n} short") for n in (4, 31))
+TAINTED = FilterFailure(Constraint.TAINT, "own", "no toleration")
+SHORT, SHORTER = (FilterFailure(Constraint.RESOURCES, "cpu", f"{n} short") for n in (4, 31))
 
 
 @pytest.mark.parametrize(
-    ("looks", "heard"),
+    ("passes", "received"),
     [
         pytest.param([(0, SHORT), (10, SHORT)], ["4 short"], id="the same"),
         pytest.param([(0, SHORT), (10, SHORTER)], ["4 short"], id="only the figure is another"),
@@ -282,7 +322,7 @@ SHORT, SHORTER = (Refusal(Constraint.RESOURCES, "cpu", f"{n} short") for n in (4
         pytest.param([(0, SHORT), (301, SHORTER)], ["4 short", "31 short"], id="later"),
     ],
 )
-def test_another_reason_replaces_the_one_that_was_told(
-    looks: list[tuple[float, Refusal]], heard: list[str]
+def test_changed_cause_is_published_at_once(
+    passes: list[tuple[float, FilterFailure]], received: list[str]
 ) -> None:
-    assert told(*looks) == heard
+    assert published_causes(*passes) == received

@@ -1,31 +1,31 @@
-"""Provisioning does not second-guess a consolidation for pods that wait for their eviction."""
+"""Provisioning trusts a consolidation's plan for pods that await their eviction."""
 
 from tests.builders import at
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import waiting
-from tests.lifecycle.replacing import bodies
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import pending_pod
+from tests.lifecycle.replacing import created_bodies
 from tests.lifecycle.rows import PROVISIONING
-from tests.policy.test_eviction_order import PATIENCE_S, command
-from tests.policy.underused import TYPES, consolidated, node, pod
+from tests.policy.test_eviction_order import TIMEOUT_S, command
+from tests.policy.underused import TYPES, consolidating_pool, node, pod
 
 
-def draining() -> World:
-    going = node("a", is_cordoned=True, disruption="one", deleted_at=at(0))
-    world = World(consolidated(), *going, pod("web-1", "a"), command())
-    world.types = TYPES
-    world.run(PROVISIONING, for_s=15)
-    assert bodies(world, "Machine") == []
-    return world
+def draining() -> FakeEnvironment:
+    deleting = node("a", is_cordoned=True, disruption="one", deleted_at=at(0))
+    env = FakeEnvironment(consolidating_pool(), *deleting, pod("web-1", "a"), command())
+    env.types = TYPES
+    env.run(PROVISIONING, for_s=15)
+    assert created_bodies(env, "Machine") == []
+    return env
 
 
-def test_a_machine_is_bought_only_once_the_drain_takes_long() -> None:
-    world = draining()
-    world.run(PROVISIONING, for_s=PATIENCE_S)
-    assert len(bodies(world, "Machine")) == 1
+def test_machine_is_created_only_after_a_long_drain() -> None:
+    env = draining()
+    env.run(PROVISIONING, for_s=TIMEOUT_S)
+    assert len(created_bodies(env, "Machine")) == 1
 
 
 def test_a_pending_pod_gets_its_machine_meanwhile() -> None:
-    world = draining()
-    world.put(waiting("other-1"))
-    world.run(PROVISIONING, for_s=3)
-    assert len(bodies(world, "Machine")) == 1
+    env = draining()
+    env.put(pending_pod("other-1"))
+    env.run(PROVISIONING, for_s=3)
+    assert len(created_bodies(env, "Machine")) == 1

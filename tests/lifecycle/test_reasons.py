@@ -1,4 +1,4 @@
-"""What a step says, for the reasons that the stories only see as events or effects."""
+"""Verdict messages for the reasons that other tests see only as events or effects."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Callable
 import pytest
 
 from tests import builders
-from tests.builders import budget, instance, machine, node, pod
-from tests.lifecycle.driver import Row, World
-from tests.lifecycle.rows import CONSISTENCY, DEPROVISIONING, GARBAGE, MACHINE, TERMINATION
-from tests.lifecycle.test_moved_pods import moving
+from tests.builders import instance, machine, node, pdb, pod
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
+from tests.lifecycle.rows import CONSISTENCY, DISRUPTION, GARBAGE_COLLECTION, MACHINE, TERMINATION
+from tests.lifecycle.test_moved_pods import recovering_env
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model.base import Object
 from unmoor.model.machine import MACHINE_REGISTERED
@@ -20,75 +20,81 @@ from unmoor.policy.verdict import Reason, Verdict
 NEVER_JOINED = (builders.condition(MACHINE_REGISTERED, "False"),)
 
 
-def said(world: World, row: Row, key: str, for_s: int) -> list[Verdict]:
-    """Everything that one row says about one key within some seconds."""
+def collect_verdicts(
+    env: FakeEnvironment, reconciler: FakeReconciler, key: str, for_s: int
+) -> list[Verdict]:
+    """All verdicts of one reconciler for one key within ``for_s``."""
     verdicts: list[Verdict] = []
     for _ in range(for_s * 2):
-        verdicts += world.step(row, key).verdicts
-        verdicts += world.step(row, key).verdicts
-        world.wait(0.5)
+        verdicts += env.step(reconciler, key).verdicts
+        verdicts += env.step(reconciler, key).verdicts
+        env.wait(0.5)
     return verdicts
 
 
-def deleted(*others: Object) -> World:
-    return World(node(deleted_at=builders.NOW), machine(), *others, instances=[instance()])
+def deleted_node_env(*others: Object) -> FakeEnvironment:
+    return FakeEnvironment(
+        node(deleted_at=builders.NOW), machine(), *others, instances=[instance()]
+    )
 
 
-def machine_gone() -> tuple[World, Row, str]:
-    world = deleted(pod(), budget())
-    world.cloud.clear()
-    return world, TERMINATION, "a"
+def machine_gone() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = deleted_node_env(pod(), pdb())
+    env.cloud.clear()
+    return env, TERMINATION, "a"
 
 
-def termination_refused() -> tuple[World, Row, str]:
-    world = deleted()
-    world.fails = lambda effect: isinstance(effect, Terminate)
-    return world, TERMINATION, "a"
+def termination_refused() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = deleted_node_env()
+    env.fails = lambda effect: isinstance(effect, Terminate)
+    return env, TERMINATION, "a"
 
 
-def insufficient_capacity() -> tuple[World, Row, str]:
-    world = World(machine(is_new=True))
-    world.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none")]
-    return world, MACHINE, "m-a"
+def insufficient_capacity() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = FakeEnvironment(machine(is_new=True))
+    env.launch_problems = [Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none")]
+    return env, MACHINE, "m-a"
 
 
-def launch_failed() -> tuple[World, Row, str]:
-    world = World(machine(is_new=True))
-    world.launch_problems = [Problem(ProblemKind.FAILED, "quota")]
-    return world, MACHINE, "m-a"
+def launch_failed() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    env = FakeEnvironment(machine(is_new=True))
+    env.launch_problems = [Problem(ProblemKind.FAILED, "quota")]
+    return env, MACHINE, "m-a"
 
 
-def never_registered() -> tuple[World, Row, str]:
-    return World(machine(conditions=NEVER_JOINED, node_name="")), MACHINE, "m-a"
+def never_registered() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine(conditions=NEVER_JOINED, node_name="")), MACHINE, "m-a"
 
 
-def instance_missing() -> tuple[World, Row, str]:
-    return World(machine()), GARBAGE, "all"
+def instance_missing() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine()), GARBAGE_COLLECTION, "all"
 
 
-def nodes_left() -> tuple[World, Row, str]:
-    return World(machine(deleted_at=builders.NOW), node()), MACHINE, "m-a"
+def nodes_left() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine(deleted_at=builders.NOW), node()), MACHINE, "m-a"
 
 
-def no_machine() -> tuple[World, Row, str]:
-    return World(instances=[instance()]), GARBAGE, "all"
+def no_machine() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(instances=[instance()]), GARBAGE_COLLECTION, "all"
 
 
-def inconsistent() -> tuple[World, Row, str]:
-    return World(machine(capacity={"cpu": "64"}), node()), CONSISTENCY, "m-a"
+def inconsistent() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    return FakeEnvironment(machine(capacity={"cpu": "64"}), node()), CONSISTENCY, "m-a"
 
 
-def settling_given_up() -> tuple[World, Row, str]:
-    nowhere = (builders.condition("PodScheduled", "False", reason="Unschedulable"),)
-    lost = pod("web-2", on="", phase="Pending", conditions=nowhere, created_at=builders.at(0))
-    world = moving(2, pod("web-1"), lost)
-    world.settle(DEPROVISIONING)
-    world.wait(15)
-    return world, DEPROVISIONING, "all"
+def recovery_abandoned() -> tuple[FakeEnvironment, FakeReconciler, str]:
+    unschedulable = (builders.condition("PodScheduled", "False", reason="Unschedulable"),)
+    pending = pod(
+        "web-2", on="", phase="Pending", conditions=unschedulable, created_at=builders.at(0)
+    )
+    env = recovering_env(2, pod("web-1"), pending)
+    env.settle(DISRUPTION)
+    env.wait(15)
+    return env, DISRUPTION, "all"
 
 
 @pytest.mark.parametrize(
-    ("make", "reason", "words"),
+    ("make", "reason", "expected_text"),
     [
         (machine_gone, Reason.MACHINE_GONE, "sim:///a of node a does not exist any more"),
         (termination_refused, Reason.TERMINATION_REFUSED, "sim:///a (unknown): timeout"),
@@ -99,15 +105,21 @@ def settling_given_up() -> tuple[World, Row, str]:
         (nodes_left, Reason.NODES_LEFT, "waits for its nodes to be drained: a"),
         (no_machine, Reason.NO_MACHINE, "instance sim:///a has no machine"),
         (inconsistent, Reason.INCONSISTENT, "6.2% of the cpu"),
-        (settling_given_up, Reason.SETTLING_GIVEN_UP, "pod shop/web-2 fits nowhere"),
+        (recovery_abandoned, Reason.RECOVERY_ABANDONED, "pod shop/web-2 fits nowhere"),
     ],
     ids=lambda value: str(value) if isinstance(value, Reason) else "",
 )
-def test_what_is_said(
-    make: Callable[[], tuple[World, Row, str]], reason: Reason, words: str
+def test_verdict_message(
+    make: Callable[[], tuple[FakeEnvironment, FakeReconciler, str]],
+    reason: Reason,
+    expected_text: str,
 ) -> None:
-    world, row, key = make()
-    found = [one.message for one in said(world, row, key, 15) if one.reason is reason]
+    env, reconciler, key = make()
+    messages = [
+        verdict.message
+        for verdict in collect_verdicts(env, reconciler, key, 15)
+        if verdict.reason is reason
+    ]
 
-    assert found
-    assert words in found[0]
+    assert messages
+    assert expected_text in messages[0]

@@ -1,4 +1,4 @@
-"""A pod waits for a place while a command has cordoned nodes that it would fit onto."""
+"""A pod becomes pending while a command has cordoned nodes that it would fit."""
 
 from __future__ import annotations
 
@@ -6,94 +6,94 @@ from typing import Any
 
 import pytest
 
-from tests.builders import changed
-from tests.lifecycle.driver import World
-from tests.lifecycle.pending import waiting
+from tests.builders import replace_fields
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.pending import pending_pod
 from tests.lifecycle.replacing import (
-    QUIET_S,
-    ROWS,
-    bodies,
-    command,
+    RECONCILERS,
+    VALIDATION_S,
+    created_bodies,
     deleted_nodes,
     first_command,
-    is_free,
-    underused,
+    is_uncordoned,
+    last_command,
+    underutilized_env,
 )
 from tests.lifecycle.rows import PROVISIONING
-from tests.lifecycle.test_consolidation import going, world_of
+from tests.lifecycle.test_consolidation import candidate_names, make_env
 from tests.policy.underused import SMALL, node, pod
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import NODES
 from unmoor.model.taint import Taint
 
-BOTH = (*ROWS, PROVISIONING)
+WITH_PROVISIONING = (*RECONCILERS, PROVISIONING)
 CORDON = Taint(key=names.UNSCHEDULABLE, effect="NoSchedule")
 
 
-def scheduled(world: World) -> None:
-    """The scheduler puts everybody who waits where there is room: on a node without a cordon."""
-    free = [one for one in world.view.sorted(NODES) if not one.is_cordoned]
-    for one in world.view.pods_without_node():
+def schedule_pending(env: FakeEnvironment) -> None:
+    """Bind each pending pod to the first schedulable node."""
+    free = [stored for stored in env.view.sorted(NODES) if not stored.is_cordoned]
+    for pending in env.view.pods_without_node():
         if free:
-            world.put(pod(one.name, free[0].name, "1"))
+            env.put(pod(pending.name, free[0].name, "1"))
 
 
-def cordoned(*given: Any, **more: Any) -> World:
-    world = world_of(*(node(name, SMALL) for name in "abc"), *given, nodes="abc", **more)
-    world.run(*BOTH, for_s=3)
-    assert going(world) == ["a", "b", "c"]
+def cordoned_env(*objects: Any, **fields: Any) -> FakeEnvironment:
+    env = make_env(*(node(name, SMALL) for name in "abc"), *objects, nodes="abc", **fields)
+    env.run(*WITH_PROVISIONING, for_s=3)
+    assert candidate_names(env) == ["a", "b", "c"]
     for name in "abc":
-        held = world.view.node(name)
-        assert held is not None
-        assert held.is_cordoned
-        world.put(changed(held, spec=changed(held.spec, taints=(CORDON,))))
-    return world
+        current = env.view.node(name)
+        assert current is not None
+        assert current.is_cordoned
+        env.put(replace_fields(current, spec=replace_fields(current.spec, taints=(CORDON,))))
+    return env
 
 
-def test_the_node_is_called_back_and_no_machine_is_made() -> None:
-    world = cordoned()
-    world.put(waiting("new-1", cpu="1"))
-    world.run(*BOTH, for_s=6)
-    assert is_free(world, "a")
+def test_node_is_uncordoned_instead_of_creating_a_machine() -> None:
+    env = cordoned_env()
+    env.put(pending_pod("new-1", cpu="1"))
+    env.run(*WITH_PROVISIONING, for_s=6)
+    assert is_uncordoned(env, "a")
 
-    scheduled(world)
-    world.run(*BOTH, for_s=60)
-    assert bodies(world, "Machine") == []
-    assert deleted_nodes(world) == ["b", "c"]
-    assert first_command(world).phase is DisruptionPhase.SUCCEEDED
+    schedule_pending(env)
+    env.run(*WITH_PROVISIONING, for_s=60)
+    assert created_bodies(env, "Machine") == []
+    assert deleted_nodes(env) == ["b", "c"]
+    assert first_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_as_many_as_are_needed_are_called_back() -> None:
-    world = cordoned()
+def test_only_the_needed_nodes_are_uncordoned() -> None:
+    env = cordoned_env()
     for number in range(2):
-        world.put(waiting(f"new-{number}", cpu="1"))
-    world.run(*BOTH, for_s=6)
+        env.put(pending_pod(f"new-{number}", cpu="1"))
+    env.run(*WITH_PROVISIONING, for_s=6)
 
-    assert [is_free(world, name) for name in "abc"] == [True, True, False]
-    assert bodies(world, "Machine") == []
+    assert [is_uncordoned(env, name) for name in "abc"] == [True, True, False]
+    assert created_bodies(env, "Machine") == []
 
 
-def test_a_node_that_was_to_be_replaced_is_called_back_as_well() -> None:
-    world = underused()
-    world.run(*BOTH, for_s=3)
-    assert command(world).phase is DisruptionPhase.PENDING
-    world.put(waiting("new-1", cpu="1"))
-    world.run(*BOTH, for_s=6)
+def test_replacement_candidate_is_uncordoned_too() -> None:
+    env = underutilized_env()
+    env.run(*WITH_PROVISIONING, for_s=3)
+    assert last_command(env).phase is DisruptionPhase.PENDING
+    env.put(pending_pod("new-1", cpu="1"))
+    env.run(*WITH_PROVISIONING, for_s=6)
 
-    assert first_command(world).phase is DisruptionPhase.CANCELLED
-    assert is_free(world)
-    assert bodies(world, "Machine") == []
+    assert first_command(env).phase is DisruptionPhase.CANCELLED
+    assert is_uncordoned(env)
+    assert created_bodies(env, "Machine") == []
 
 
 @pytest.mark.parametrize("cordon_again", [True, False])
-def test_past_the_last_look_a_machine_is_made(*, cordon_again: bool) -> None:
-    """And a person's cordon stays closed at any time."""
-    world = world_of(node("a", SMALL, is_cordoned=cordon_again), nodes="a")
+def test_machine_is_created_after_validation(*, cordon_again: bool) -> None:
+    """A user's cordon is never removed for a pending pod."""
+    env = make_env(node("a", SMALL, is_cordoned=cordon_again), nodes="a")
     if not cordon_again:
-        world.run(*BOTH, for_s=QUIET_S + 1)
-        assert first_command(world).phase is not DisruptionPhase.PENDING
-    world.put(waiting("new-1", cpu="1"))
-    world.run(*BOTH, for_s=6)
+        env.run(*WITH_PROVISIONING, for_s=VALIDATION_S + 1)
+        assert first_command(env).phase is not DisruptionPhase.PENDING
+    env.put(pending_pod("new-1", cpu="1"))
+    env.run(*WITH_PROVISIONING, for_s=6)
 
-    assert len(bodies(world, "Machine")) == 1
+    assert len(created_bodies(env, "Machine")) == 1

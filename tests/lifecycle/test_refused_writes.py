@@ -1,14 +1,19 @@
-"""A node that the server does not let us change: a webhook, a policy, rights that are missing."""
+"""The API server rejects writes to a node, because of a webhook, a policy or RBAC."""
 
 from __future__ import annotations
 
 from tests.builders import pod
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import DEPROVISIONING, MACHINE, TERMINATION
-from tests.lifecycle.test_deprovisioning import EVERYTHING, command, empties, reasons
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import DISRUPTION, MACHINE, TERMINATION
+from tests.lifecycle.test_deprovisioning import (
+    WITH_CONDITIONS,
+    empty_nodes_env,
+    only_command,
+    verdict_reasons,
+)
 from unmoor.lifecycle.effects import AnyEffect, Delete, Patch
-from unmoor.model.cadence import Cadence
-from unmoor.model.disruption import DisruptionPhase, LeftOutReason
+from unmoor.model.cadence import Timing
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason
 from unmoor.model.settings import Settings
 from unmoor.policy.verdict import Reason
 
@@ -16,115 +21,117 @@ BAD = "uid-node-a"
 REFUSED = "the API server refuses to change it"
 
 
-def is_about_it(effect: AnyEffect) -> bool:
+def is_write_to_bad_node(effect: AnyEffect) -> bool:
     return isinstance(effect, Patch | Delete) and effect.ref.uid == BAD
 
 
-def unpatchable(nodes: str, settings: Settings = Settings()) -> World:
+def unpatchable_env(nodes: str, settings: Settings = Settings()) -> FakeEnvironment:
     """These nodes are empty, and node a cannot be changed."""
-    world = empties(nodes, settings=settings)
-    world.refuses = is_about_it
-    return world
+    env = empty_nodes_env(nodes, settings=settings)
+    env.refuses = is_write_to_bad_node
+    return env
 
 
-def test_the_others_go_without_it_after_a_minute_and_it_is_told_in_the_servers_words() -> None:
-    world = unpatchable("ab")
-    world.run(*EVERYTHING, for_s=55)
-    assert command(world).phase is DisruptionPhase.PENDING
+def test_node_is_excluded_after_a_minute_with_the_server_error() -> None:
+    env = unpatchable_env("ab")
+    env.run(*WITH_CONDITIONS, for_s=55)
+    assert only_command(env).phase is DisruptionPhase.PENDING
 
-    world.run(*EVERYTHING, for_s=40)
-    assert world.names("Node") == ["a"]
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    left_out = command(world).status.left_out["a"]
-    assert left_out.reason is LeftOutReason.WRITE_REFUSED
-    assert left_out.message.startswith(f"{REFUSED} (forbidden): a webhook says no; emptiness-")
-    (event,) = {(one.regarding.name, one.is_warning) for one in world.events("WriteRefused")}
+    env.run(*WITH_CONDITIONS, for_s=40)
+    assert env.names("Node") == ["a"]
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    exclusion = only_command(env).status.excluded["a"]
+    assert exclusion.reason is ExclusionReason.WRITE_REFUSED
+    assert exclusion.message.startswith(f"{REFUSED} (forbidden): a webhook says no; emptiness-")
+    (event,) = {
+        (published.regarding.name, published.is_warning) for published in env.events("WriteRefused")
+    }
     assert event == ("a", True)
 
 
-def test_alone_it_ends_the_command_and_is_left_alone_for_a_while() -> None:
-    world = unpatchable("a")
-    world.run(*EVERYTHING, for_s=100)
-    assert command(world).phase is DisruptionPhase.CANCELLED
-    assert Reason.WRITE_REFUSED in reasons(world)
-    assert any(REFUSED in one.message for one in world.events("DeprovisioningBlocked"))
-    assert len(world.names("Disruption")) == 1
+def test_sole_node_cancels_command_and_starts_cooldown() -> None:
+    env = unpatchable_env("a")
+    env.run(*WITH_CONDITIONS, for_s=100)
+    assert only_command(env).phase is DisruptionPhase.CANCELLED
+    assert Reason.WRITE_REFUSED in verdict_reasons(env)
+    assert any(REFUSED in event.message for event in env.events("DeprovisioningBlocked"))
+    assert len(env.names("Disruption")) == 1
 
-    world.refuses = lambda _: False
-    world.run(*EVERYTHING, for_s=900, tick_s=5)
-    assert world.names("Node") == []
-
-
-def test_how_long_is_a_setting() -> None:
-    world = unpatchable("a", Settings(cadence=Cadence(refused_write_limit_s=5)))
-    world.run(DEPROVISIONING, for_s=8)
-
-    assert command(world).phase is DisruptionPhase.CANCELLED
+    env.refuses = lambda _: False
+    env.run(*WITH_CONDITIONS, for_s=900, tick_s=5)
+    assert env.names("Node") == []
 
 
-def test_one_that_may_be_changed_again_in_time_goes_with_the_others() -> None:
-    world = unpatchable("ab")
-    world.run(*EVERYTHING, for_s=50)
-    world.refuses = lambda _: False
-    world.run(*EVERYTHING, for_s=30)
+def test_timeout_is_configurable() -> None:
+    env = unpatchable_env("a", Settings(cadence=Timing(refused_write_limit_s=5)))
+    env.run(DISRUPTION, for_s=8)
 
-    assert world.names("Node") == []
-    assert command(world).status.left_out == {}
+    assert only_command(env).phase is DisruptionPhase.CANCELLED
 
 
-def test_a_server_that_says_nothing_refuses_nothing() -> None:
-    world = unpatchable("a")
-    world.refuses, world.fails = lambda _: False, is_about_it
-    world.run(DEPROVISIONING, for_s=300)
+def test_node_that_becomes_writable_in_time_is_deleted() -> None:
+    env = unpatchable_env("ab")
+    env.run(*WITH_CONDITIONS, for_s=50)
+    env.refuses = lambda _: False
+    env.run(*WITH_CONDITIONS, for_s=30)
 
-    assert command(world).phase is DisruptionPhase.PENDING
-
-
-def test_an_old_refusal_says_nothing_about_a_new_command() -> None:
-    world = unpatchable("a")
-    world.run(DEPROVISIONING, for_s=10)
-    world.refuses, world.fails = lambda _: False, is_about_it
-    world.memories.clear()
-    world.run(DEPROVISIONING, for_s=300)
-
-    assert command(world).phase is DisruptionPhase.PENDING
+    assert env.names("Node") == []
+    assert only_command(env).status.excluded == {}
 
 
-def test_a_restart_costs_time_and_nothing_else() -> None:
-    world = unpatchable("ab")
-    world.run(*EVERYTHING, for_s=50)
-    world.restart()
-    world.run(*EVERYTHING, for_s=50)
-    assert command(world).phase is DisruptionPhase.PENDING
+def test_timeouts_are_not_rejections() -> None:
+    env = unpatchable_env("a")
+    env.refuses, env.fails = lambda _: False, is_write_to_bad_node
+    env.run(DISRUPTION, for_s=300)
 
-    world.run(*EVERYTHING, for_s=50)
-    assert world.names("Node") == ["a"]
+    assert only_command(env).phase is DisruptionPhase.PENDING
 
 
-def test_one_that_cannot_be_let_go_holds_nobody() -> None:
-    """It bears the mark already; then a pod comes, and a webhook."""
-    world = empties("ab")
-    world.settle(DEPROVISIONING)
-    world.put(pod(on="a"))
-    world.refuses = is_about_it
-    world.run(*EVERYTHING, for_s=60)
-    assert world.names("Node") == ["a"]
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+def test_stale_rejection_is_ignored() -> None:
+    env = unpatchable_env("a")
+    env.run(DISRUPTION, for_s=10)
+    env.refuses, env.fails = lambda _: False, is_write_to_bad_node
+    env.memories.clear()
+    env.run(DISRUPTION, for_s=300)
 
-    world.refuses = lambda _: False
-    world.run(*EVERYTHING, for_s=20)
-    left = world.view.node("a")
-    assert left is not None
-    assert (left.is_cordoned, left.disruption) == (False, "")
+    assert only_command(env).phase is DisruptionPhase.PENDING
 
 
-def test_one_that_may_not_be_deleted_is_left_out_after_the_last_look_too() -> None:
-    world = empties("ab")
-    world.refuses = lambda effect: is_about_it(effect) and isinstance(effect, Delete)
-    world.run(DEPROVISIONING, TERMINATION, MACHINE, for_s=100)
+def test_restart_only_resets_the_timeout() -> None:
+    env = unpatchable_env("ab")
+    env.run(*WITH_CONDITIONS, for_s=50)
+    env.restart()
+    env.run(*WITH_CONDITIONS, for_s=50)
+    assert only_command(env).phase is DisruptionPhase.PENDING
 
-    assert world.names("Node") == ["a"]
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    left = world.view.node("a")
-    assert left is not None
-    assert (left.is_cordoned, left.disruption) == (False, "")
+    env.run(*WITH_CONDITIONS, for_s=50)
+    assert env.names("Node") == ["a"]
+
+
+def test_node_that_cannot_be_uncordoned_blocks_nothing() -> None:
+    """The node is already annotated when a pod arrives and writes start to fail."""
+    env = empty_nodes_env("ab")
+    env.settle(DISRUPTION)
+    env.put(pod(on="a"))
+    env.refuses = is_write_to_bad_node
+    env.run(*WITH_CONDITIONS, for_s=60)
+    assert env.names("Node") == ["a"]
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+
+    env.refuses = lambda _: False
+    env.run(*WITH_CONDITIONS, for_s=20)
+    kept = env.view.node("a")
+    assert kept is not None
+    assert (kept.is_cordoned, kept.disruption) == (False, "")
+
+
+def test_node_whose_deletion_is_rejected_is_excluded() -> None:
+    env = empty_nodes_env("ab")
+    env.refuses = lambda effect: is_write_to_bad_node(effect) and isinstance(effect, Delete)
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=100)
+
+    assert env.names("Node") == ["a"]
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
+    kept = env.view.node("a")
+    assert kept is not None
+    assert (kept.is_cordoned, kept.disruption) == (False, "")

@@ -1,4 +1,4 @@
-"""A node becomes its machine's node, and is ready for pods when all that was promised is there."""
+"""Node registration and initialization."""
 
 from __future__ import annotations
 
@@ -8,9 +8,16 @@ import pytest
 
 from tests import builders
 from tests.builders import node
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import MACHINE
-from tests.lifecycle.worlds import LAUNCHED, launched, new, registered, the_machine, the_node
+from tests.lifecycle.worlds import (
+    LAUNCHED,
+    get_machine,
+    get_node,
+    launched_env,
+    new_machine_env,
+    registered_env,
+)
 from unmoor.model import names
 from unmoor.model.base import OwnerReference
 from unmoor.model.machine import (
@@ -21,7 +28,7 @@ from unmoor.model.machine import (
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.taint import Taint
 
-MINE = Taint(key="example.org/mine", value="1", effect="NoSchedule")
+CUSTOM_TAINT = Taint(key="example.org/mine", value="1", effect="NoSchedule")
 STARTUP = Taint(key="example.org/agent", effect="NoExecute")
 EPHEMERAL = (
     "node.kubernetes.io/not-ready",
@@ -30,241 +37,243 @@ EPHEMERAL = (
 )
 
 
-# ------------------------------------------------------------------------------------- registration
+# Registration
 
 
-def test_t130_its_node_is_registered() -> None:
-    world = launched(node(is_joined=False))
-    world.settle(MACHINE)
+def test_t130_node_is_registered() -> None:
+    env = launched_env(node(is_joined=False))
+    env.settle(MACHINE)
 
-    assert the_machine(world).is_registered
-    assert the_machine(world).node_name == "a"
-    assert world.counted("machines_registered") == world.counted("nodes_created") == 1
+    assert get_machine(env).is_registered
+    assert get_machine(env).node_name == "a"
+    assert env.metric_total("machines_registered") == env.metric_total("nodes_created") == 1
 
 
 def test_t131_the_machine_owns_its_node() -> None:
     old = OwnerReference(kind="Provisioner", name="default", uid="uid-provisioner-default")
-    world = launched(node(is_joined=False, owners=(old,)))
-    world.settle(MACHINE)
-    owners = the_node(world).metadata.owner_references
+    env = launched_env(node(is_joined=False, owners=(old,)))
+    env.settle(MACHINE)
+    owners = get_node(env).metadata.owner_references
 
-    assert [(one.kind, one.name, one.block_owner_deletion) for one in owners] == [
+    assert [(ref.kind, ref.name, ref.block_owner_deletion) for ref in owners] == [
         ("Machine", "m-a", True)
     ]
-    assert the_node(world).metadata.finalizers == (names.TERMINATION_FINALIZER,)
+    assert get_node(env).metadata.finalizers == (names.TERMINATION_FINALIZER,)
 
 
-def test_t132_the_node_says_that_it_is_registered() -> None:
-    world = launched(node(is_joined=False))
-    world.settle(MACHINE)
+def test_t132_node_gets_registered_label() -> None:
+    env = launched_env(node(is_joined=False))
+    env.settle(MACHINE)
 
-    assert the_node(world).metadata.labels["karpenter.sh/registered"] == "true"
+    assert get_node(env).metadata.labels["karpenter.sh/registered"] == "true"
 
 
-def test_t133_a_lost_label_comes_back() -> None:
-    world = registered(node())
-    kept = {k: v for k, v in the_node(world).metadata.labels.items() if k != names.REGISTERED}
-    world.change(the_node(world), metadata__labels=kept)
-    world.settle(MACHINE)
+def test_t133_removed_registered_label_is_restored() -> None:
+    env = registered_env(node())
+    kept = {k: v for k, v in get_node(env).metadata.labels.items() if k != names.REGISTERED}
+    env.change(get_node(env), metadata__labels=kept)
+    env.settle(MACHINE)
 
-    assert the_node(world).metadata.labels == kept | {"karpenter.sh/registered": "true"}
+    assert get_node(env).metadata.labels == kept | {"karpenter.sh/registered": "true"}
 
 
 def test_t134_labels_are_copied() -> None:
-    world = launched(node(is_joined=False), labels={"team": "shop"})
-    world.settle(MACHINE)
+    env = launched_env(node(is_joined=False), labels={"team": "shop"})
+    env.settle(MACHINE)
 
-    assert the_node(world).metadata.labels["team"] == "shop"
+    assert get_node(env).metadata.labels["team"] == "shop"
 
 
 def test_t135_annotations_are_copied() -> None:
-    world = launched(node(is_joined=False), annotations={"note": "1", names.LAUNCH_ATTEMPT: "1"})
-    world.settle(MACHINE)
-    annotations = the_node(world).metadata.annotations
+    env = launched_env(node(is_joined=False), annotations={"note": "1", names.LAUNCH_ATTEMPT: "1"})
+    env.settle(MACHINE)
+    annotations = get_node(env).metadata.annotations
 
     assert annotations == {"note": "1", names.MANAGED_BY: builders.CLUSTER}
 
 
 def test_t136_taints_are_merged() -> None:
-    held = Taint(key=MINE.key, value="other", effect=MINE.effect)
+    existing = Taint(key=CUSTOM_TAINT.key, value="other", effect=CUSTOM_TAINT.effect)
     other = Taint(key="example.org/two", effect="NoSchedule")
-    world = launched(node(is_joined=False, taints=(held,)), taints=(MINE, other))
-    world.settle(MACHINE)
+    env = launched_env(node(is_joined=False, taints=(existing,)), taints=(CUSTOM_TAINT, other))
+    env.settle(MACHINE)
 
-    assert the_node(world).spec.taints == (held, other)
+    assert get_node(env).spec.taints == (existing, other)
 
 
 def test_t137_startup_taints_are_merged() -> None:
-    world = launched(node(is_joined=False), startup_taints=(STARTUP,))
-    world.settle(MACHINE)
+    env = launched_env(node(is_joined=False), startup_taints=(STARTUP,))
+    env.settle(MACHINE)
 
-    assert the_node(world).spec.taints == (STARTUP,)
+    assert get_node(env).spec.taints == (STARTUP,)
 
 
 def test_t138_a_removed_startup_taint_does_not_come_back() -> None:
-    world = launched(node(is_joined=False), startup_taints=(STARTUP,))
-    world.settle(MACHINE)
-    world.change(the_node(world), spec__taints=())
-    world.run(MACHINE, for_s=5)
-    assert the_node(world).spec.taints == ()
+    env = launched_env(node(is_joined=False), startup_taints=(STARTUP,))
+    env.settle(MACHINE)
+    env.change(get_node(env), spec__taints=())
+    env.run(MACHINE, for_s=5)
+    assert get_node(env).spec.taints == ()
 
-    # N02: not even when the machine does not know yet that its node is registered.
-    world.change(the_machine(world), status__conditions=LAUNCHED)
-    world.settle(MACHINE)
-    assert the_node(world).spec.taints == ()
-    assert the_machine(world).is_registered
+    # Not even if the Machine's status does not show the registration yet (N02).
+    env.change(get_machine(env), status__conditions=LAUNCHED)
+    env.settle(MACHINE)
+    assert get_node(env).spec.taints == ()
+    assert get_machine(env).is_registered
 
 
-def test_several_nodes_are_none() -> None:
+def test_multiple_nodes_block_registration() -> None:
     twin = node("b", is_joined=False, provider_id="sim:///a")
-    world = launched(node(is_joined=False), twin)
-    world.settle(MACHINE)
-    found = the_machine(world).condition(MACHINE_REGISTERED)
+    env = launched_env(node(is_joined=False), twin)
+    env.settle(MACHINE)
+    current = get_machine(env).condition(MACHINE_REGISTERED)
 
-    assert found is not None
-    assert found.reason == "MultipleNodesFound"
-    assert the_node(world).metadata.finalizers == ()
+    assert current is not None
+    assert current.reason == "MultipleNodesFound"
+    assert get_node(env).metadata.finalizers == ()
 
 
 def test_n15_an_empty_provider_id_matches_nothing() -> None:
-    world = new()
-    world.put(node(is_joined=False, provider_id=""))
-    world.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 100
-    world.run(MACHINE, for_s=5)
+    env = new_machine_env()
+    env.put(node(is_joined=False, provider_id=""))
+    env.launch_problems = [Problem(ProblemKind.FAILED, "no")] * 100
+    env.run(MACHINE, for_s=5)
 
-    assert the_node(world).metadata.finalizers == ()
+    assert get_node(env).metadata.finalizers == ()
 
 
-# ----------------------------------------------------------------------------------- initialization
+# Initialization
 
 
 def test_t139_a_ready_node_is_initialized() -> None:
-    world = launched(node(is_joined=False), requests={"cpu": "1"})
-    world.settle(MACHINE)
-    found = the_machine(world)
+    env = launched_env(node(is_joined=False), requests={"cpu": "1"})
+    env.settle(MACHINE)
+    current = get_machine(env)
 
     assert ("MachineInitialized", "True") in [
-        (one.type, one.status) for one in found.status.conditions
+        (condition.type, condition.status) for condition in current.status.conditions
     ]
-    assert found.has(READY)
-    assert world.counted("machines_initialized") == 1
+    assert current.has(READY)
+    assert env.metric_total("machines_initialized") == 1
 
 
-def test_t140_the_node_says_that_it_is_initialized() -> None:
-    world = launched(node(is_joined=False))
-    world.settle(MACHINE)
+def test_t140_node_gets_initialized_label() -> None:
+    env = launched_env(node(is_joined=False))
+    env.settle(MACHINE)
 
-    assert the_node(world).metadata.labels["karpenter.sh/initialized"] == "true"
+    assert get_node(env).metadata.labels["karpenter.sh/initialized"] == "true"
 
 
-def reason_of(world: World) -> str:
-    world.settle(MACHINE)
-    found = the_machine(world).condition(MACHINE_INITIALIZED)
-    assert found is not None
-    assert found.status == "False"
-    return found.reason
+def not_initialized_reason(env: FakeEnvironment) -> str:
+    env.settle(MACHINE)
+    current = get_machine(env).condition(MACHINE_INITIALIZED)
+    assert current is not None
+    assert current.status == "False"
+    return current.reason
 
 
 def test_t141_a_node_that_is_not_ready_is_not_initialized() -> None:
-    world = registered(node(is_ready=False, labels={names.INITIALIZED: ""}))
+    env = registered_env(node(is_ready=False, labels={names.INITIALIZED: ""}))
 
-    assert reason_of(world) == "NodeNotReady"
-    assert not the_node(world).is_initialized
+    assert not_initialized_reason(env) == "NodeNotReady"
+    assert not get_node(env).is_initialized
 
 
 @pytest.mark.parametrize("reported", [{}, {"example.org/gpu": "0"}], ids=["absent", "zero"])
-def test_t142_a_missing_resource_holds_it_back(reported: dict[str, Any]) -> None:
-    world = registered(node(allocatable=reported), requests={"example.org/gpu": "1"})
+def test_t142_missing_resource_blocks_initialization(reported: dict[str, Any]) -> None:
+    env = registered_env(node(allocatable=reported), requests={"example.org/gpu": "1"})
 
-    assert reason_of(world) == "ResourceNotRegistered"
-
-
-def test_t143_once_it_is_reported_it_is_initialized() -> None:
-    world = registered(node(allocatable={}), requests={"example.org/gpu": "1"})
-    assert reason_of(world) == "ResourceNotRegistered"
-
-    world.change(the_node(world), status__allocatable={"example.org/gpu": "1"})
-    world.settle(MACHINE)
-
-    assert the_machine(world).is_initialized
+    assert not_initialized_reason(env) == "ResourceNotRegistered"
 
 
-def test_t144_a_startup_taint_holds_it_back() -> None:
-    world = registered(node(taints=(STARTUP,)), startup_taints=(STARTUP,))
+def test_t143_initialized_once_resource_is_reported() -> None:
+    env = registered_env(node(allocatable={}), requests={"example.org/gpu": "1"})
+    assert not_initialized_reason(env) == "ResourceNotRegistered"
 
-    assert reason_of(world) == "StartupTaintsExist"
+    env.change(get_node(env), status__allocatable={"example.org/gpu": "1"})
+    env.settle(MACHINE)
 
-
-def test_t145_removed_it_is_initialized() -> None:
-    world = registered(node(taints=(STARTUP,)), startup_taints=(STARTUP,))
-    assert reason_of(world) == "StartupTaintsExist"
-
-    world.change(the_node(world), spec__taints=())
-    world.settle(MACHINE)
-
-    assert the_machine(world).is_initialized
+    assert get_machine(env).is_initialized
 
 
-@pytest.mark.parametrize("key", EPHEMERAL)
-def test_t146_an_ephemeral_taint_holds_it_back(key: str) -> None:
-    world = registered(node(taints=(Taint(key=key, value="true", effect="NoSchedule"),)))
+def test_t144_startup_taint_blocks_initialization() -> None:
+    env = registered_env(node(taints=(STARTUP,)), startup_taints=(STARTUP,))
 
-    assert reason_of(world) == "KnownEphemeralTaintsExist"
+    assert not_initialized_reason(env) == "StartupTaintsExist"
+
+
+def test_t145_initialized_once_startup_taint_is_removed() -> None:
+    env = registered_env(node(taints=(STARTUP,)), startup_taints=(STARTUP,))
+    assert not_initialized_reason(env) == "StartupTaintsExist"
+
+    env.change(get_node(env), spec__taints=())
+    env.settle(MACHINE)
+
+    assert get_machine(env).is_initialized
 
 
 @pytest.mark.parametrize("key", EPHEMERAL)
-def test_t147_removed_it_is_initialized(key: str) -> None:
-    world = registered(node(taints=(Taint(key=key, value="true", effect="NoSchedule"),)))
-    assert reason_of(world) == "KnownEphemeralTaintsExist"
+def test_t146_ephemeral_taint_blocks_initialization(key: str) -> None:
+    env = registered_env(node(taints=(Taint(key=key, value="true", effect="NoSchedule"),)))
 
-    world.change(the_node(world), spec__taints=())
-    world.settle(MACHINE)
+    assert not_initialized_reason(env) == "KnownEphemeralTaintsExist"
 
-    assert the_machine(world).is_initialized
+
+@pytest.mark.parametrize("key", EPHEMERAL)
+def test_t147_initialized_once_ephemeral_taint_is_removed(key: str) -> None:
+    env = registered_env(node(taints=(Taint(key=key, value="true", effect="NoSchedule"),)))
+    assert not_initialized_reason(env) == "KnownEphemeralTaintsExist"
+
+    env.change(get_node(env), spec__taints=())
+    env.settle(MACHINE)
+
+    assert get_machine(env).is_initialized
 
 
 def test_t148_the_finalizer_comes_first() -> None:
-    world = new()
-    step = world.step(MACHINE, "m-a")
+    env = new_machine_env()
+    step = env.step(MACHINE, "m-a")
 
     assert len(step.effects) == 1
-    assert the_machine(world).metadata.finalizers == ("karpenter.sh/termination",)
+    assert get_machine(env).metadata.finalizers == ("karpenter.sh/termination",)
 
 
 def test_a_linked_node_keeps_its_own_annotations_and_taints() -> None:
-    world = launched(
+    env = launched_env(
         node(is_joined=False, finalizers=()),
         annotations={names.LINKED: "sim:///a", "note": "1"},
-        taints=(MINE,),
+        taints=(CUSTOM_TAINT,),
         labels={"team": "shop"},
     )
-    world.settle(MACHINE)
-    found = the_node(world)
+    env.settle(MACHINE)
+    current = get_node(env)
 
-    assert found.metadata.annotations == {names.MANAGED_BY: builders.CLUSTER}
-    assert found.spec.taints == ()
-    assert found.metadata.labels["team"] == "shop"
-    assert world.counted("nodes_created") == 0
+    assert current.metadata.annotations == {names.MANAGED_BY: builders.CLUSTER}
+    assert current.spec.taints == ()
+    assert current.metadata.labels["team"] == "shop"
+    assert env.metric_total("nodes_created") == 0
 
 
-def test_nothing_is_added_to_a_node_that_goes() -> None:
-    going = node(
+def test_deleting_node_is_not_registered() -> None:
+    deleting = node(
         is_joined=False, deleted_at=builders.NOW, labels={names.PROVISIONER_NAME: "default"}
     )
-    world = launched(builders.changed(going, metadata__finalizers=("example.org/other",)))
-    world.run(MACHINE, for_s=5)
+    env = launched_env(
+        builders.replace_fields(deleting, metadata__finalizers=("example.org/other",))
+    )
+    env.run(MACHINE, for_s=5)
 
-    assert the_node(world).metadata.finalizers == ("example.org/other",)
-
-
-def test_a_node_that_is_lost_before_it_was_ready_is_waited_for() -> None:
-    world = registered(node(is_ready=False))
-    world.drop(the_node(world))
-
-    assert reason_of(world) == "NodeLost"
+    assert get_node(env).metadata.finalizers == ("example.org/other",)
 
 
-def test_a_quantity_that_is_none_holds_it_back() -> None:
-    world = registered(node(), requests={"cpu": "much"})
+def test_node_lost_before_initialization_is_awaited() -> None:
+    env = registered_env(node(is_ready=False))
+    env.drop(get_node(env))
 
-    assert reason_of(world) == "ResourceNotRegistered"
+    assert not_initialized_reason(env) == "NodeLost"
+
+
+def test_malformed_quantity_blocks_initialization() -> None:
+    env = registered_env(node(), requests={"cpu": "much"})
+
+    assert not_initialized_reason(env) == "ResourceNotRegistered"

@@ -1,172 +1,172 @@
-"""A person wants a node back while its replacement comes up; and what becomes of that one."""
+"""A user cancels a command while its replacement launches."""
 
 from __future__ import annotations
 
 from tests import builders
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.replacing import (
-    ROWS,
-    command,
-    is_free,
-    joins,
-    launched,
-    reasons,
+    RECONCILERS,
+    is_uncordoned,
+    last_command,
+    launching_env,
+    register_replacement_node,
     replacement,
+    verdict_reasons,
 )
-from tests.lifecycle.rows import DEPROVISIONING
+from tests.lifecycle.rows import DISRUPTION
 from tests.policy.underused import pod
 from unmoor.lifecycle.effects import Patch
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import PODS
 from unmoor.model.machine import Machine
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.settings import Settings
 from unmoor.policy.verdict import Reason
 
-# A person in the middle.
+# User actions
 
 
-def test_an_uncordon_cancels_and_the_replacement_that_serves_nobody_goes() -> None:
-    world = launched()
-    joins(world)
-    world.fails = lambda effect: isinstance(effect, Patch) and "Deleting" in str(effect.body)
-    world.run(*ROWS, for_s=5)
-    world.change(world.view.node("a"), spec__unschedulable=False)
-    world.fails = lambda _: False
-    world.run(*ROWS, for_s=20)
+def test_uncordon_cancels_command_and_deletes_unused_replacement() -> None:
+    env = launching_env()
+    register_replacement_node(env)
+    env.fails = lambda effect: isinstance(effect, Patch) and "Deleting" in str(effect.body)
+    env.run(*RECONCILERS, for_s=5)
+    env.change(env.view.node("a"), spec__unschedulable=False)
+    env.fails = lambda _: False
+    env.run(*RECONCILERS, for_s=20)
 
-    assert command(world).phase is DisruptionPhase.CANCELLED
-    assert is_free(world)
-    assert world.names("Node") == ["a"]
-    assert world.names("Machine") == ["m-a"]
-    [fact] = [one for one in world.facts if one.name == "machines_terminated"]
-    assert fact.labels["reason"] == "replacement_not_needed"
-    assert Reason.TAKEN_BACK in reasons(world)
-
-
-def test_one_that_serves_somebody_by_then_stays() -> None:
-    world = launched()
-    joins(world)
-    world.put(pod("other-1", "new"))
-    world.change(world.view.node("a"), spec__unschedulable=False)
-    world.run(*ROWS, for_s=20)
-
-    assert command(world).phase is DisruptionPhase.CANCELLED
-    assert world.names("Node") == ["a", "new"]
-    assert replacement(world).replacement_for == ""  # type: ignore[union-attr]
+    assert last_command(env).phase is DisruptionPhase.CANCELLED
+    assert is_uncordoned(env)
+    assert env.names("Node") == ["a"]
+    assert env.names("Machine") == ["m-a"]
+    [sample] = [sample for sample in env.metrics if sample.name == "machines_terminated"]
+    assert sample.labels["reason"] == "replacement_not_needed"
+    assert Reason.MANUALLY_UNCORDONED in verdict_reasons(env)
 
 
-def test_one_onto_which_a_pod_is_planned_stays() -> None:
-    world = launched()
-    machine = replacement(world)
+def test_replacement_with_a_pod_is_kept() -> None:
+    env = launching_env()
+    register_replacement_node(env)
+    env.put(pod("other-1", "new"))
+    env.change(env.view.node("a"), spec__unschedulable=False)
+    env.run(*RECONCILERS, for_s=20)
+
+    assert last_command(env).phase is DisruptionPhase.CANCELLED
+    assert env.names("Node") == ["a", "new"]
+    assert replacement(env).replacement_for == ""  # type: ignore[union-attr]
+
+
+def test_replacement_with_a_nominated_pod_is_kept() -> None:
+    env = launching_env()
+    machine = replacement(env)
     assert machine is not None
-    world.put(pod("coming-1", ""))
-    world.view._answers[Asked.NOMINATION][f"machine/{machine.name}"] = Answer(
-        world.moment, (("shop", "coming-1"),)
+    env.put(pod("coming-1", ""))
+    env.view._observations[QueryKind.NOMINATION][f"machine/{machine.name}"] = Observation(
+        env.moment, (("shop", "coming-1"),)
     )
-    world.change(world.view.node("a"), spec__unschedulable=False)
-    world.run(*ROWS, for_s=5)
+    env.change(env.view.node("a"), spec__unschedulable=False)
+    env.run(*RECONCILERS, for_s=5)
 
-    assert replacement(world).replacement_for == ""  # type: ignore[union-attr]
-
-
-def test_an_annotation_on_a_pod_ends_it() -> None:
-    world = launched()
-    found = world.view.get(PODS, "web-1", "shop")
-    world.change(found, metadata__annotations={names.DO_NOT_EVICT: "true"})
-    world.run(*ROWS, for_s=20)
-
-    assert command(world).phase is DisruptionPhase.CANCELLED
-    assert is_free(world)
-    assert world.names("Machine") == ["m-a"]
+    assert replacement(env).replacement_for == ""  # type: ignore[union-attr]
 
 
-def test_a_persons_deletion_is_obeyed_and_the_replacement_kept_for_the_pods() -> None:
-    world = launched()
-    world.change(world.view.node("a"), metadata__deletion_timestamp=world.moment.wall)
-    world.run(*ROWS, for_s=40)
+def test_do_not_evict_annotation_cancels_command() -> None:
+    env = launching_env()
+    web_pod = env.view.get(PODS, "web-1", "shop")
+    env.change(web_pod, metadata__annotations={names.DO_NOT_EVICT: "true"})
+    env.run(*RECONCILERS, for_s=20)
 
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
-    assert replacement(world) is not None
-    assert world.names("Node") == []
-
-
-def test_a_node_that_is_taken_away_counts_as_gone() -> None:
-    world = launched()
-    world.drop(world.view.node("a"))
-    world.run(DEPROVISIONING, for_s=10)
-
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+    assert last_command(env).phase is DisruptionPhase.CANCELLED
+    assert is_uncordoned(env)
+    assert env.names("Machine") == ["m-a"]
 
 
-def test_who_removes_the_command_gets_the_nodes_back_and_the_replacement_goes() -> None:
-    world = launched()
-    made = command(world).spec.replacements[0].name
-    world.drop(command(world))
-    world.change(world.view.provisioner("default"), spec__consolidation=None)
-    world.run(*ROWS, for_s=20)
+def test_user_deletion_of_candidate_keeps_replacement() -> None:
+    env = launching_env()
+    env.change(env.view.node("a"), metadata__deletion_timestamp=env.moment.wall)
+    env.run(*RECONCILERS, for_s=40)
 
-    assert is_free(world)
-    assert made not in world.names("Machine")
+    assert last_command(env).phase is DisruptionPhase.SUCCEEDED
+    assert replacement(env) is not None
+    assert env.names("Node") == []
 
 
-def test_who_takes_the_mark_off_a_machine_keeps_it() -> None:
-    world = launched()
-    machine = replacement(world)
+def test_force_deleted_candidate_counts_as_gone() -> None:
+    env = launching_env()
+    env.drop(env.view.node("a"))
+    env.run(DISRUPTION, for_s=10)
+
+    assert last_command(env).phase is DisruptionPhase.SUCCEEDED
+
+
+def test_deleting_disruption_uncordons_nodes_and_deletes_replacement() -> None:
+    env = launching_env()
+    name = last_command(env).spec.replacements[0].name
+    env.drop(last_command(env))
+    env.change(env.view.provisioner("default"), spec__consolidation=None)
+    env.run(*RECONCILERS, for_s=20)
+
+    assert is_uncordoned(env)
+    assert name not in env.names("Machine")
+
+
+def test_removing_replacement_annotation_cancels_command_and_keeps_machine() -> None:
+    env = launching_env()
+    machine = replacement(env)
     assert machine is not None
-    world.change(machine, metadata__annotations={names.MANAGED_BY: builders.CLUSTER})
-    world.run(*ROWS, for_s=20)
+    env.change(machine, metadata__annotations={names.MANAGED_BY: builders.CLUSTER})
+    env.run(*RECONCILERS, for_s=20)
 
-    assert command(world).phase is DisruptionPhase.CANCELLED
-    assert machine.name in world.names("Machine")
-    assert is_free(world)
-
-
-# The ledger.
+    assert last_command(env).phase is DisruptionPhase.CANCELLED
+    assert machine.name in env.names("Machine")
+    assert is_uncordoned(env)
 
 
-def test_a_command_stays_in_the_ledger_as_long_as_a_machine_bears_its_name() -> None:
-    world = launched(settings=Settings(kept_disruptions=1))
-    joins(world)
-    world.fails = lambda effect: isinstance(effect, Patch) and effect.ref.kind == "Machine"
-    world.run(*ROWS, for_s=2)
+# History
+
+
+def test_command_is_kept_while_a_machine_references_it() -> None:
+    env = launching_env(settings=Settings(kept_disruptions=1))
+    register_replacement_node(env)
+    env.fails = lambda effect: isinstance(effect, Patch) and effect.ref.kind == "Machine"
+    env.run(*RECONCILERS, for_s=2)
     for number in range(3):
-        world.put(
+        env.put(
             builders.disruption(
                 f"later-{number}", phase=DisruptionPhase.SUCCEEDED, finished_at=builders.at(9000)
             )
         )
-    world.fails = lambda effect: isinstance(effect, Patch) and "replacement-for" in str(effect.body)
-    world.run(*ROWS, for_s=4)
-    world.change(world.view.provisioner("default"), spec__consolidation=None)
-    world.run(*ROWS, for_s=40)
-    done = [one for one in world.names("Disruption") if one.startswith("consolidation")]
-    assert len(done) == 1
+    env.fails = lambda effect: isinstance(effect, Patch) and "replacement-for" in str(effect.body)
+    env.run(*RECONCILERS, for_s=4)
+    env.change(env.view.provisioner("default"), spec__consolidation=None)
+    env.run(*RECONCILERS, for_s=40)
+    kept = [name for name in env.names("Disruption") if name.startswith("consolidation")]
+    assert len(kept) == 1
 
-    world.fails = lambda _: False
-    world.run(*ROWS, for_s=5)
-    assert [one for one in world.names("Disruption") if one.startswith("consolidation")] == []
-    assert world.names("Node") == ["new"]
+    env.fails = lambda _: False
+    env.run(*RECONCILERS, for_s=5)
+    assert [name for name in env.names("Disruption") if name.startswith("consolidation")] == []
+    assert env.names("Node") == ["new"]
 
 
-def test_machines_of_others_are_left_alone() -> None:
+def test_unmanaged_machines_are_ignored() -> None:
     foreign: Machine = builders.machine(
         "theirs", is_ours=False, annotations={names.REPLACEMENT_FOR: "nobody"}
     )
-    world = World(foreign)
-    world.run(DEPROVISIONING, for_s=5)
+    env = FakeEnvironment(foreign)
+    env.run(DISRUPTION, for_s=5)
 
-    assert world.view.machine("theirs").replacement_for == "nobody"  # type: ignore[union-attr]
+    assert env.view.machine("theirs").replacement_for == "nobody"  # type: ignore[union-attr]
 
 
-def test_a_budget_does_not_hide_the_annotation_that_ends_it() -> None:
-    """A budget that allows nothing is waited for; what a person has asked for is not."""
-    world = launched()
-    found = world.view.get(PODS, "web-1", "shop")
-    world.change(found, metadata__annotations={names.DO_NOT_EVICT: "true"})
-    world.put(builders.budget("held", namespace="shop", allowed=0, selector={"app": "web"}))
-    world.run(*ROWS, for_s=20)
+def test_exhausted_pdb_does_not_mask_do_not_evict() -> None:
+    """An exhausted PDB is waited for; the annotation cancels at once."""
+    env = launching_env()
+    web_pod = env.view.get(PODS, "web-1", "shop")
+    env.change(web_pod, metadata__annotations={names.DO_NOT_EVICT: "true"})
+    env.put(builders.pdb("held", namespace="shop", allowed=0, selector={"app": "web"}))
+    env.run(*RECONCILERS, for_s=20)
 
-    assert command(world).phase is DisruptionPhase.CANCELLED
-    assert is_free(world)
+    assert last_command(env).phase is DisruptionPhase.CANCELLED
+    assert is_uncordoned(env)

@@ -1,17 +1,17 @@
-"""Stories of public bug reports, played in the small world (`tests/reports.toml`)."""
+"""Scenarios from public bug reports, in the fake environment (`tests/reports.toml`)."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.builders import at, budget, changed, machine, node, pod
-from tests.lifecycle.pending import made, planned, waiting
-from tests.lifecycle.replacing import QUIET_S, ROWS, deleted_nodes, is_free
-from tests.lifecycle.rows import DEPROVISIONING, MACHINE, TERMINATION
-from tests.lifecycle.test_consolidation import going, small
-from tests.lifecycle.test_drain import attached, claimed
+from tests.builders import at, machine, node, pdb, pod, replace_fields
+from tests.lifecycle.pending import list_machines, pending_pod, provisioned_env
+from tests.lifecycle.replacing import RECONCILERS, VALIDATION_S, deleted_nodes, is_uncordoned
+from tests.lifecycle.rows import DISRUPTION, MACHINE, TERMINATION
+from tests.lifecycle.test_consolidation import candidate_names, small_nodes_env
+from tests.lifecycle.test_drain import volume_attachment, volume_claim
 from tests.lifecycle.test_termination import evicted
-from tests.lifecycle.worlds import deleted, registered, the_machine, the_node
+from tests.lifecycle.worlds import deleted_node_env, get_machine, get_node, registered_env
 from tests.policy import underused
 from unmoor.lifecycle.effects import Nominate
 from unmoor.model import names
@@ -24,96 +24,97 @@ CLOUD = Taint(
 )
 
 
-def test_c20_what_changes_while_nothing_is_found_is_seen_in_the_next_look() -> None:
-    held = underused.pod("job-1", "b", "100m", annotations={names.DO_NOT_EVICT: "true"})
-    world = small("ab", underused.pod("web-1", "a", "1850m"), held)
-    world.run(*ROWS, for_s=300, tick_s=10)
-    assert world.names("Disruption") == []
+def test_c20_change_is_seen_in_the_next_pass_after_idle_passes() -> None:
+    blocker = underused.pod("job-1", "b", "100m", annotations={names.DO_NOT_EVICT: "true"})
+    env = small_nodes_env("ab", underused.pod("web-1", "a", "1850m"), blocker)
+    env.run(*RECONCILERS, for_s=300, tick_s=10)
+    assert env.names("Disruption") == []
 
-    world.drop(held)
-    world.run(*ROWS, for_s=10)
+    env.drop(blocker)
+    env.run(*RECONCILERS, for_s=10)
 
-    assert going(world) == ["b"]
+    assert candidate_names(env) == ["b"]
 
 
 @pytest.mark.parametrize("is_late", [False, True], ids=["before", "after the last look"])
-def test_c15_a_budget_that_allows_nothing_any_more_ends_the_command(*, is_late: bool) -> None:
-    """Before the last look nothing goes; afterwards the eviction is refused, and waited for."""
-    world = small(
+def test_c15_exhausted_pdb_cancels_before_validation_and_blocks_after(*, is_late: bool) -> None:
+    env = small_nodes_env(
         "ab",
         underused.pod("web-1", "a", "100m"),
         underused.pod("web-2", "a", "100m"),
         underused.pod("api-1", "b", "100m", labels={"app": "api"}),
     )
-    world.run(*ROWS, for_s=QUIET_S - 5)
-    assert going(world) == ["b"]
+    env.run(*RECONCILERS, for_s=VALIDATION_S - 5)
+    assert candidate_names(env) == ["b"]
     if is_late:
-        world.eviction_problem = Problem(ProblemKind.TOO_MANY_REQUESTS, "budget", 429, 10.0)
+        env.eviction_problem = Problem(ProblemKind.TOO_MANY_REQUESTS, "budget", 429, 10.0)
     else:
-        world.put(budget("api", selector={"app": "api"}))
-    world.run(*ROWS, for_s=60)
+        env.put(pdb("api", selector={"app": "api"}))
+    env.run(*RECONCILERS, for_s=60)
 
-    assert [one.is_deleting for one in world.view.pods_on("b")] == [False]
-    assert ("b" in deleted_nodes(world)) is is_late
-    assert "b" in world.names("Node")
-    assert is_free(world, "b") is not is_late
+    assert [item.is_deleting for item in env.view.pods_on("b")] == [False]
+    assert ("b" in deleted_nodes(env)) is is_late
+    assert "b" in env.names("Node")
+    assert is_uncordoned(env, "b") is not is_late
 
 
 @pytest.mark.parametrize("grace_s", [1200, 40_000])
-def test_e22_a_pod_gets_the_grace_that_it_asks_for_however_long(grace_s: int) -> None:
-    world = deleted(pod(grace_s=grace_s))
-    world.run(TERMINATION, for_s=grace_s - 60, tick_s=30)
-    assert (world.names("Pod"), world.names("Node")) == (["web-1"], ["a"])
-    assert evicted(world) == ["web-1"]
+def test_e22_long_grace_period_is_honoured(grace_s: int) -> None:
+    env = deleted_node_env(pod(grace_s=grace_s))
+    env.run(TERMINATION, for_s=grace_s - 60, tick_s=30)
+    assert (env.names("Pod"), env.names("Node")) == (["web-1"], ["a"])
+    assert evicted(env) == ["web-1"]
 
-    world.run(TERMINATION, for_s=120, tick_s=10)
-    assert world.names("Node") == []
-
-
-def test_e16_a_claim_of_the_same_name_is_another() -> None:
-    """Its successor's volume is on another node: nobody waits for that one."""
-    world = deleted(attached("v1"), claimed("v1"))
-    world.run(TERMINATION, for_s=30)
-    assert world.names("Node") == ["a"]
-
-    world.drop(world.view._objects["VolumeAttachment"]["", "attached-v1"])
-    successor = changed(claimed("v9"), metadata__name=claimed("v1").name, metadata__uid="second")
-    there = attached("v9")
-    world.put(successor)
-    world.put(changed(there, spec__node_name="elsewhere"))
-    world.run(TERMINATION, for_s=2)
-
-    assert world.names("Node") == []
+    env.run(TERMINATION, for_s=120, tick_s=10)
+    assert env.names("Node") == []
 
 
-def test_n03_a_node_that_its_cloud_has_not_set_up_is_no_candidate() -> None:
-    world = registered(node(taints=(CLOUD,), labels={names.INITIALIZED: ""}))
-    assert not the_machine(world).is_initialized
-    why = {one.reason for one in world.step(DEPROVISIONING, "all").verdicts}
-    assert why == {Reason.NOT_INITIALIZED}
+def test_e16_recreated_claim_with_same_name_is_not_awaited() -> None:
+    """Its volume is attached to another node."""
+    env = deleted_node_env(volume_attachment("v1"), volume_claim("v1"))
+    env.run(TERMINATION, for_s=30)
+    assert env.names("Node") == ["a"]
 
-    world.change(the_node(world), spec__taints=())
-    world.settle(MACHINE)
+    env.drop(env.view._objects["VolumeAttachment"]["", "attached-v1"])
+    recreated = replace_fields(
+        volume_claim("v9"), metadata__name=volume_claim("v1").name, metadata__uid="second"
+    )
+    attachment = volume_attachment("v9")
+    env.put(recreated)
+    env.put(replace_fields(attachment, spec__node_name="elsewhere"))
+    env.run(TERMINATION, for_s=2)
 
-    assert the_machine(world).is_initialized
+    assert env.names("Node") == []
+
+
+def test_n03_node_uninitialized_by_cloud_is_not_a_candidate() -> None:
+    env = registered_env(node(taints=(CLOUD,), labels={names.INITIALIZED: ""}))
+    assert not get_machine(env).is_initialized
+    reasons = {verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts}
+    assert reasons == {Reason.NOT_INITIALIZED}
+
+    env.change(get_node(env), spec__taints=())
+    env.settle(MACHINE)
+
+    assert get_machine(env).is_initialized
     assert Reason.NOT_INITIALIZED not in {
-        one.reason for one in world.step(DEPROVISIONING, "all").verdicts
+        verdict.reason for verdict in env.step(DISRUPTION, "all").verdicts
     }
 
 
-def test_n16_pods_of_a_node_that_goes_may_be_moved_to_one_that_comes_up() -> None:
-    going_away = node("a", deleted_at=at(0))
-    coming = (node("b", labels={names.INITIALIZED: ""}), machine("m-b", node_name="b"))
+def test_n16_pods_of_deleting_node_may_use_an_uninitialized_node() -> None:
+    deleting = node("a", deleted_at=at(0))
+    uninitialized = (node("b", labels={names.INITIALIZED: ""}), machine("m-b", node_name="b"))
 
-    alone = planned(going_away, machine(), waiting("web-1", on="a"))
-    both = planned(going_away, machine(), waiting("web-1", on="a"), *coming)
+    alone = provisioned_env(deleting, machine(), pending_pod("web-1", on="a"))
+    both = provisioned_env(deleting, machine(), pending_pod("web-1", on="a"), *uninitialized)
 
-    assert len(made(alone)) == 2
-    assert len(made(both)) == 2  # m-a and m-b: none is bought
+    assert len(list_machines(alone)) == 2
+    assert len(list_machines(both)) == 2  # Only m-a and m-b.
 
 
-def test_n21_pods_of_a_node_that_is_gone_count_for_no_spreading() -> None:
-    apart = {
+def test_n21_pods_of_missing_node_do_not_count_for_topology_spread() -> None:
+    spread = {
         "topologySpreadConstraints": [
             {
                 "topologyKey": names.HOSTNAME,
@@ -123,11 +124,13 @@ def test_n21_pods_of_a_node_that_is_gone_count_for_no_spreading() -> None:
             }
         ]
     }
-    ghosts = [waiting(f"web-{number}", on="gone", spec=apart) for number in range(2)]
+    orphans = [pending_pod(f"web-{number}", on="gone", spec=spread) for number in range(2)]
     nodes = (node("a"), machine(), node("b"), machine("m-b", node_name="b"))
 
-    world = planned(*nodes, waiting("web-8", on="a"), waiting("web-9", spec=apart), *ghosts)
+    env = provisioned_env(
+        *nodes, pending_pod("web-8", on="a"), pending_pod("web-9", spec=spread), *orphans
+    )
 
-    assert len(made(world)) == 2
-    [place] = world.done(Nominate)[-1].places
-    assert place == "node/b"
+    assert len(list_machines(env)) == 2
+    [target] = env.effects_by_type(Nominate)[-1].nominations
+    assert target == "node/b"

@@ -1,4 +1,4 @@
-"""Nodes that are to go soon bear a taint of ours while a command runs, and no longer."""
+"""The likely next candidates have a soft taint while a command runs."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 
 from tests import builders
 from tests.builders import disruption
-from tests.lifecycle.driver import Row, World
-from tests.policy.test_graceful import due
-from tests.policy.underused import SMALL, consolidated, node, pod
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
+from tests.policy.test_graceful import due_node
+from tests.policy.underused import SMALL, consolidating_pool, node, pod
 from unmoor.lifecycle import steering
 from unmoor.lifecycle.effects import Patch
 from unmoor.model import names, taint
@@ -20,241 +20,253 @@ from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
 from unmoor.model.node import Node
 from unmoor.model.settings import Settings
-from unmoor.model.snapshot import Identity
+from unmoor.model.snapshot import OperatorIdentity
 from unmoor.model.taint import Taint
 from unmoor.policy.verdict import Method
 
-STEERING = Row("steering", steering.advance, lambda _: ["all"])
+SOFT_TAINT = FakeReconciler("steering", steering.reconcile, lambda _: ["all"])
 SPARE = Taint(key="example.com/spare", effect="PreferNoSchedule")
 LINGER_S = 60
 
 
-def moves(of: Disruption, **places: tuple[str, ...]) -> Disruption:
-    planned = {f"node/{name}": pods for name, pods in places.items()}
-    return builders.changed(of, spec__moves=planned)
+def with_moves(command: Disruption, **destinations: tuple[str, ...]) -> Disruption:
+    planned = {f"node/{name}": pods for name, pods in destinations.items()}
+    return builders.replace_fields(command, spec__moves=planned)
 
 
 def running(**fields: Any) -> Disruption:
-    given = {"name": "consolidation-1", "nodes": ("a",), "method": "consolidation"} | fields
-    return disruption(**given)
+    overrides = {"name": "consolidation-1", "nodes": ("a",), "method": "consolidation"} | fields
+    return disruption(**overrides)
 
 
-def world(
+def make_env(
     *others: Object,
     command: Disruption | None = None,
     settings: Settings = Settings(),
-    **given: Any,
-) -> World:
-    """Node ``a`` goes; of eight others two may bear the taint, the emptiest: ``b``, then ``c``."""
+    **overrides: Any,
+) -> FakeEnvironment:
+    """Node ``a`` is disrupted. Two of eight others may be tainted: the emptiest, ``b`` and
+    ``c``.
+    """
     nodes: list[Object] = [*node("a", SMALL, is_cordoned=True, disruption="consolidation-1")]
     for number, name in enumerate("bcdefghi"):
         nodes += node(name, SMALL)
         nodes.append(pod(f"{name}-1", name, cpu=f"{(number + 1) * 100}m"))
-    return World(
-        given.pop("provisioner", consolidated()),
+    return FakeEnvironment(
+        overrides.pop("provisioner", consolidating_pool()),
         *nodes,
         pod("web-1", "a"),
         command or running(),
         *others,
         settings=settings,
-        **given,
+        **overrides,
     )
 
 
-def marked(of: World) -> str:
-    return "".join(one.name for one in of.view.sorted(NODES) if one.is_going_soon)
+def tainted_names(env: FakeEnvironment) -> str:
+    return "".join(stored.name for stored in env.view.sorted(NODES) if stored.has_soft_taint)
 
 
-def written(of: World) -> list[str]:
-    return [one.ref.name for one in of.done(Patch)]
+def patched_names(env: FakeEnvironment) -> list[str]:
+    return [effect.ref.name for effect in env.effects_by_type(Patch)]
 
 
-def node_of(of: World, name: str) -> Node:
-    found = of.view.node(name)
-    assert found is not None
-    return found
+def get_node(env: FakeEnvironment, name: str) -> Node:
+    current = env.view.node(name)
+    assert current is not None
+    return current
 
 
-def end(of: World, phase: DisruptionPhase = DisruptionPhase.SUCCEEDED) -> None:
-    for one in of.view.sorted(DISRUPTIONS):
-        of.change(one, status__phase=phase)
+def finish_commands(
+    env: FakeEnvironment, phase: DisruptionPhase = DisruptionPhase.SUCCEEDED
+) -> None:
+    for cmd in env.view.sorted(DISRUPTIONS):
+        env.change(cmd, status__phase=phase)
 
 
-def test_the_emptiest_bear_the_taint_while_a_command_runs() -> None:
-    here = world()
-    here.run(STEERING, for_s=10)
-    assert marked(here) == "bc"
-    assert written(here) == ["b", "c"]
+def test_emptiest_nodes_are_tainted_while_a_command_runs() -> None:
+    env = make_env()
+    env.run(SOFT_TAINT, for_s=10)
+    assert tainted_names(env) == "bc"
+    assert patched_names(env) == ["b", "c"]
 
-    end(here)
-    here.run(STEERING, for_s=LINGER_S - 5)
-    assert marked(here) == "bc"
-    here.run(STEERING, for_s=10)
-    assert marked(here) == ""
-    assert node_of(here, "b").spec.taints == ()
-    assert written(here) == ["b", "c", "b", "c"]
-
-
-def test_who_is_planned_onto_is_not_to_go() -> None:
-    here = world(command=moves(running(), b=("shop/web-1",)))
-    here.run(STEERING, for_s=3)
-    assert marked(here) == "cd"
+    finish_commands(env)
+    env.run(SOFT_TAINT, for_s=LINGER_S - 5)
+    assert tainted_names(env) == "bc"
+    env.run(SOFT_TAINT, for_s=10)
+    assert tainted_names(env) == ""
+    assert get_node(env, "b").spec.taints == ()
+    assert patched_names(env) == ["b", "c", "b", "c"]
 
 
-def test_a_full_node_is_not_to_go_soon() -> None:
-    here = world()
+def test_destination_nodes_are_not_tainted() -> None:
+    env = make_env(command=with_moves(running(), b=("shop/web-1",)))
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == "cd"
+
+
+def test_full_nodes_are_not_tainted() -> None:
+    env = make_env()
     for name in "bcdefghi":
-        here.put(pod(f"{name}-2", name, cpu="1100m"))
-    here.run(STEERING, for_s=3)
-    assert marked(here) == ""
+        env.put(pod(f"{name}-2", name, cpu="1100m"))
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == ""
 
 
-def test_the_next_command_takes_what_bears_the_taint_first() -> None:
-    here = world()
-    here.run(STEERING, for_s=3)
-    end(here)
-    # By itself d would be the second now, but not by much.
-    here.put(pod("c-2", "c", cpu="200m"))
-    here.put(running(name="consolidation-2"))
-    here.run(STEERING, for_s=3)
-    assert marked(here) == "bc"
-    assert written(here) == ["b", "c"]
+def test_next_command_prefers_already_tainted_nodes() -> None:
+    env = make_env()
+    env.run(SOFT_TAINT, for_s=3)
+    finish_commands(env)
+    # d is now slightly emptier than c.
+    env.put(pod("c-2", "c", cpu="200m"))
+    env.put(running(name="consolidation-2"))
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == "bc"
+    assert patched_names(env) == ["b", "c"]
 
-    end(here)
-    here.put(pod("c-3", "c", cpu="500m"))
-    here.put(running(name="consolidation-3"))
-    here.run(STEERING, for_s=3)
-    assert marked(here) == "bd"
+    finish_commands(env)
+    env.put(pod("c-3", "c", cpu="500m"))
+    env.put(running(name="consolidation-3"))
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == "bd"
 
 
-KEPT = {names.DO_NOT_CONSOLIDATE: "true"}
+DO_NOT_CONSOLIDATE = {names.DO_NOT_CONSOLIDATE: "true"}
 PAUSED = {names.PAUSED: "by=anna"}
 
 
-@pytest.mark.parametrize("annotations", [KEPT, PAUSED, {}])
-def test_what_a_person_keeps_loses_the_taint_at_once(annotations: dict[str, str]) -> None:
-    here = world()
-    here.run(STEERING, for_s=3)
-    held = node_of(here, "b")
-    given = held.metadata.annotations | annotations
-    here.change(held, metadata__annotations=given, spec__unschedulable=not annotations)
-    here.run(STEERING, for_s=3)
-    assert marked(here) == "c"
+@pytest.mark.parametrize("annotations", [DO_NOT_CONSOLIDATE, PAUSED, {}])
+def test_protected_node_loses_the_taint_at_once(annotations: dict[str, str]) -> None:
+    env = make_env()
+    env.run(SOFT_TAINT, for_s=3)
+    current = get_node(env, "b")
+    merged = current.metadata.annotations | annotations
+    env.change(current, metadata__annotations=merged, spec__unschedulable=not annotations)
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == "c"
 
 
-def test_a_person_who_removes_the_taint_has_the_last_word() -> None:
-    here = world()
-    here.run(STEERING, for_s=3)
-    here.change(node_of(here, "b"), spec__taints=())
-    here.run(STEERING, for_s=30)
-    assert marked(here) == "c"
+def test_taint_removed_by_user_is_not_restored() -> None:
+    env = make_env()
+    env.run(SOFT_TAINT, for_s=3)
+    env.change(get_node(env, "b"), spec__taints=())
+    env.run(SOFT_TAINT, for_s=30)
+    assert tainted_names(env) == "c"
 
-    end(here)
-    here.put(running(name="consolidation-2"))
-    here.run(STEERING, for_s=30)
-    assert marked(here) == "c"
-
-
-def test_taints_of_others_stay() -> None:
-    here = world()
-    here.change(node_of(here, "b"), spec__taints=(SPARE,))
-    here.run(STEERING, for_s=3)
-    assert node_of(here, "b").spec.taints == (SPARE, taint.GOING_SOON)
-    end(here)
-    here.run(STEERING, for_s=LINGER_S + 5)
-    assert node_of(here, "b").spec.taints == (SPARE,)
+    finish_commands(env)
+    env.put(running(name="consolidation-2"))
+    env.run(SOFT_TAINT, for_s=30)
+    assert tainted_names(env) == "c"
 
 
-def test_the_same_taint_with_another_value_is_a_persons() -> None:
-    here = world()
-    theirs = msgspec.structs.replace(taint.GOING_SOON, value="by-hand")
-    here.change(node_of(here, "b"), spec__taints=(theirs,))
-    here.run(STEERING, for_s=LINGER_S)
-    end(here)
-    here.run(STEERING, for_s=LINGER_S + 5)
-    assert node_of(here, "b").spec.taints == (theirs,)
-    assert "b" not in written(here)
+def test_foreign_taints_are_kept() -> None:
+    env = make_env()
+    env.change(get_node(env, "b"), spec__taints=(SPARE,))
+    env.run(SOFT_TAINT, for_s=3)
+    assert get_node(env, "b").spec.taints == (SPARE, taint.SOFT_TAINT)
+    finish_commands(env)
+    env.run(SOFT_TAINT, for_s=LINGER_S + 5)
+    assert get_node(env, "b").spec.taints == (SPARE,)
 
 
-def test_a_restart_finds_its_own() -> None:
-    here = world()
-    here.run(STEERING, for_s=3)
-    here.restart()
-    here.run(STEERING, for_s=3)
-    assert written(here) == ["b", "c"]
-
-    end(here)
-    here.restart()
-    here.run(STEERING, for_s=LINGER_S + 5)
-    assert marked(here) == ""
+def test_same_key_with_another_value_is_not_touched() -> None:
+    env = make_env()
+    user_taint = msgspec.structs.replace(taint.SOFT_TAINT, value="by-hand")
+    env.change(get_node(env, "b"), spec__taints=(user_taint,))
+    env.run(SOFT_TAINT, for_s=LINGER_S)
+    finish_commands(env)
+    env.run(SOFT_TAINT, for_s=LINGER_S + 5)
+    assert get_node(env, "b").spec.taints == (user_taint,)
+    assert "b" not in patched_names(env)
 
 
-def test_switched_off_they_go_at_once() -> None:
-    here = world()
-    here.run(STEERING, for_s=3)
-    here.view.settings = Settings(steering=False)
-    here.run(STEERING, for_s=3)
-    assert marked(here) == ""
+def test_taints_are_recognized_after_restart() -> None:
+    env = make_env()
+    env.run(SOFT_TAINT, for_s=3)
+    env.restart()
+    env.run(SOFT_TAINT, for_s=3)
+    assert patched_names(env) == ["b", "c"]
+
+    finish_commands(env)
+    env.restart()
+    env.run(SOFT_TAINT, for_s=LINGER_S + 5)
+    assert tainted_names(env) == ""
+
+
+def test_disabling_removes_taints_at_once() -> None:
+    env = make_env()
+    env.run(SOFT_TAINT, for_s=3)
+    env.view.settings = Settings(steering=False)
+    env.run(SOFT_TAINT, for_s=3)
+    assert tainted_names(env) == ""
 
 
 @pytest.mark.parametrize(
-    "given",
+    "overrides",
     [
         {"settings": Settings(steering=False)},
         {"settings": Settings(observe=("consolidation",))},
         {"settings": Settings(paused="by=anna")},
-        {"identity": Identity(cluster=builders.CLUSTER, is_observing=True)},
-        {"provisioner": consolidated(consolidation={"enabled": False})},
+        {"identity": OperatorIdentity(cluster=builders.CLUSTER, is_observing=True)},
+        {"provisioner": consolidating_pool(consolidation={"enabled": False})},
     ],
 )
-def test_nobody_is_marked(given: dict[str, Any]) -> None:
-    here = world(**given)
-    here.run(STEERING, for_s=10)
-    assert written(here) == []
+def test_no_taints_when_disabled_paused_or_observing(overrides: dict[str, Any]) -> None:
+    env = make_env(**overrides)
+    env.run(SOFT_TAINT, for_s=10)
+    assert patched_names(env) == []
 
 
-def test_a_lost_write_is_made_again() -> None:
-    here = world()
-    here.fails = lambda _: True
-    here.run(STEERING, for_s=2)
-    assert marked(here) == ""
-    here.fails = lambda _: False
-    here.run(STEERING, for_s=2)
-    assert marked(here) == "bc"
+def test_failed_patch_is_retried() -> None:
+    env = make_env()
+    env.fails = lambda _: True
+    env.run(SOFT_TAINT, for_s=2)
+    assert tainted_names(env) == ""
+    env.fails = lambda _: False
+    env.run(SOFT_TAINT, for_s=2)
+    assert tainted_names(env) == "bc"
 
 
-def landed(of: World) -> dict[str, float]:
-    """What the next two looks count."""
-    facts = [fact for _ in range(2) for fact in of.step(STEERING, "all").facts]
-    said = [one for one in facts if one.name == "moved_pods_landed_total"]
-    return {one.labels["where"]: one.value or 0 for one in said}
+def placement_counts(env: FakeEnvironment) -> dict[str, float]:
+    """The placement metric over the next two passes."""
+    samples = [sample for _ in range(2) for sample in env.step(SOFT_TAINT, "all").metrics]
+    placements = [sample for sample in samples if sample.name == "moved_pods_landed_total"]
+    return {sample.labels["where"]: sample.value or 0 for sample in placements}
 
 
-def test_where_moved_pods_have_landed_is_counted_once() -> None:
+def test_placements_of_evicted_pods_are_counted_once() -> None:
     plan = ("shop/web-1", "shop/web-2", "shop/web-3")
-    here = world(
-        pod("web-2", "a"), pod("web-3", "a"), pod("web-old", "h"), command=moves(running(), h=plan)
+    env = make_env(
+        pod("web-2", "a"),
+        pod("web-3", "a"),
+        pod("web-old", "h"),
+        command=with_moves(running(), h=plan),
     )
-    here.run(STEERING, for_s=3)
+    env.run(SOFT_TAINT, for_s=3)
     for name, to in (("new-1", "h"), ("new-2", "b"), ("new-3", "i")):
-        here.put(pod(f"web-{name}", to))
+        env.put(pod(f"web-{name}", to))
     for name in ("web-1", "web-2", "web-3"):
-        here.drop(here.view.get(PODS, name, "shop"))
-    end(here)
-    assert landed(here) == {"planned": 1, "going-soon": 1, "elsewhere": 1}
-    assert landed(here) == {}
+        env.drop(env.view.get(PODS, name, "shop"))
+    finish_commands(env)
+    assert placement_counts(env) == {"planned": 1, "going-soon": 1, "elsewhere": 1}
+    assert placement_counts(env) == {}
 
 
-def test_a_cancelled_command_has_moved_nobody() -> None:
-    here = world(command=moves(running(), h=("shop/web-1",)))
-    here.run(STEERING, for_s=3)
-    here.put(pod("web-2", "h"))
-    end(here, DisruptionPhase.CANCELLED)
-    assert landed(here) == {}
+def test_cancelled_command_counts_no_placements() -> None:
+    env = make_env(command=with_moves(running(), h=("shop/web-1",)))
+    env.run(SOFT_TAINT, for_s=3)
+    env.put(pod("web-2", "h"))
+    finish_commands(env, DisruptionPhase.CANCELLED)
+    assert placement_counts(env) == {}
 
 
-def test_of_a_long_roll_those_that_go_next_bear_the_taint() -> None:
-    fleet = [one for i in range(52) for one in due(f"n{i:02}", Method.DRIFT, since_s=-60 - i)]
-    here = World(consolidated(consolidation=None), *fleet, running(method="drift"))
-    here.run(STEERING, for_s=3)
-    assert [one.name for one in here.view.sorted(NODES) if not one.is_going_soon] == ["n00", "n01"]
+def test_next_nodes_of_a_long_rollout_are_tainted() -> None:
+    drifted = [
+        obj for i in range(52) for obj in due_node(f"n{i:02}", Method.DRIFT, since_s=-60 - i)
+    ]
+    env = FakeEnvironment(consolidating_pool(consolidation=None), *drifted, running(method="drift"))
+    env.run(SOFT_TAINT, for_s=3)
+    assert [stored.name for stored in env.view.sorted(NODES) if not stored.has_soft_taint] == [
+        "n00",
+        "n01",
+    ]

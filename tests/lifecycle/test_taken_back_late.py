@@ -1,13 +1,18 @@
-"""A person takes a node back while others of its command are being deleted. (R65)"""
+"""A user uncordons a node while others of its command are being deleted (R65)."""
 
 from __future__ import annotations
 
 from tests import builders
 from tests.builders import pod
-from tests.lifecycle.driver import World
-from tests.lifecycle.replacing import first_command, is_free
-from tests.lifecycle.rows import DEPROVISIONING, MACHINE, TERMINATION
-from tests.lifecycle.test_deprovisioning import EVERYTHING, command, empties, reasons
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.replacing import first_command, is_uncordoned
+from tests.lifecycle.rows import DISRUPTION, MACHINE, TERMINATION
+from tests.lifecycle.test_deprovisioning import (
+    WITH_CONDITIONS,
+    empty_nodes_env,
+    only_command,
+    verdict_reasons,
+)
 from unmoor.lifecycle.effects import Delete
 from unmoor.model.base import ObjectMeta
 from unmoor.model.disruption import DisruptionPhase, MovedOwner
@@ -15,65 +20,65 @@ from unmoor.model.workload import ReplicaSet, WorkloadSpec
 from unmoor.policy.verdict import Reason
 
 
-def half_deleted() -> World:
-    """Of three empty nodes one is being deleted; the server takes no deletion of the others."""
-    world = empties("abc")
-    world.fails = lambda effect: isinstance(effect, Delete) and effect.ref.name != "a"
-    world.run(*EVERYTHING, for_s=8)
-    assert command(world).phase is DisruptionPhase.DELETING
-    return world
+def half_deleted() -> FakeEnvironment:
+    """One of three empty nodes is being deleted; deleting the others fails."""
+    env = empty_nodes_env("abc")
+    env.fails = lambda effect: isinstance(effect, Delete) and effect.ref.name != "a"
+    env.run(*WITH_CONDITIONS, for_s=8)
+    assert only_command(env).phase is DisruptionPhase.DELETING
+    return env
 
 
-def test_r65_an_uncordon_while_deleting_cancels_what_is_not_deleted_yet() -> None:
-    """What was asked to go goes on, and is waited for; what was not is let go."""
-    world = half_deleted()
-    world.change(world.view.node("b"), spec__unschedulable=False)
-    world.fails = lambda _: False
-    said = world.step(DEPROVISIONING, "all").verdicts
-    assert [(one.subject.name, one.reason) for one in said] == [
+def test_r65_uncordon_keeps_the_nodes_not_yet_deleted() -> None:
+    """Started deletions continue and are awaited."""
+    env = half_deleted()
+    env.change(env.view.node("b"), spec__unschedulable=False)
+    env.fails = lambda _: False
+    verdicts = env.step(DISRUPTION, "all").verdicts
+    assert [(verdict.subject.name, verdict.reason) for verdict in verdicts] == [
         ("b", Reason.CANCELLED_BY_UNCORDON),
-        ("c", Reason.NO_LONGER_RIGHT),
+        ("c", Reason.VALIDATION_FAILED),
     ]
-    world.run(DEPROVISIONING, TERMINATION, MACHINE, for_s=30)
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=30)
 
-    first = first_command(world)
+    first = first_command(env)
     assert first.phase is DisruptionPhase.SUCCEEDED
-    assert {name: one.reason for name, one in first.status.left_out.items()} == {
+    assert {name: exclusion.reason for name, exclusion in first.status.excluded.items()} == {
         "b": "Uncordoned",
         "c": "Unfit",
     }
-    # Nobody took the third back: the next command has it.
-    assert world.names("Node") == ["b"]
-    assert is_free(world, "b")
-    assert Reason.TAKEN_BACK in reasons(world)
+    # The third node has no cooldown, so the next command deletes it.
+    assert env.names("Node") == ["b"]
+    assert is_uncordoned(env, "b")
+    assert Reason.MANUALLY_UNCORDONED in verdict_reasons(env)
 
 
-def test_r65_the_wait_for_the_pods_of_the_others_goes_on() -> None:
-    world = half_deleted()
+def test_r65_recovery_wait_continues_for_deleted_nodes() -> None:
+    env = half_deleted()
     owner = MovedOwner(
         kind="ReplicaSet", namespace="shop", name="web", uid="uid-ReplicaSet-web", ready=2
     )
-    world.put(builders.changed(command(world), spec__moved=(owner,)))
+    env.put(builders.replace_fields(only_command(env), spec__moved=(owner,)))
     meta = ObjectMeta(name="web", namespace="shop", uid=owner.uid, resource_version="1")
-    world.put(ReplicaSet(metadata=meta, spec=WorkloadSpec(replicas=2)))
+    env.put(ReplicaSet(metadata=meta, spec=WorkloadSpec(replicas=2)))
     for node_name in "bc":
-        world.change(world.view.node(node_name), spec__unschedulable=False)
-    world.fails = lambda _: False
-    world.run(DEPROVISIONING, TERMINATION, MACHINE, for_s=30)
-    assert command(world).phase is DisruptionPhase.SETTLING
+        env.change(env.view.node(node_name), spec__unschedulable=False)
+    env.fails = lambda _: False
+    env.run(DISRUPTION, TERMINATION, MACHINE, for_s=30)
+    assert only_command(env).phase is DisruptionPhase.WORKLOAD_RECOVERY
 
     for name in ("web-1", "web-2"):
-        world.put(pod(name, on="b"))
-    world.run(DEPROVISIONING, for_s=5)
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+        env.put(pod(name, on="b"))
+    env.run(DISRUPTION, for_s=5)
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED
 
 
-def test_an_uncordon_before_anything_was_deleted_ends_it() -> None:
-    world = empties("ab")
-    world.fails = lambda effect: isinstance(effect, Delete)
-    world.run(*EVERYTHING, for_s=8)
-    assert command(world).phase is DisruptionPhase.DELETING
-    world.change(world.view.node("b"), spec__unschedulable=False)
-    world.step(DEPROVISIONING, "all")
+def test_uncordon_before_any_deletion_cancels_command() -> None:
+    env = empty_nodes_env("ab")
+    env.fails = lambda effect: isinstance(effect, Delete)
+    env.run(*WITH_CONDITIONS, for_s=8)
+    assert only_command(env).phase is DisruptionPhase.DELETING
+    env.change(env.view.node("b"), spec__unschedulable=False)
+    env.step(DISRUPTION, "all")
 
-    assert command(world).phase is DisruptionPhase.CANCELLED
+    assert only_command(env).phase is DisruptionPhase.CANCELLED

@@ -1,4 +1,4 @@
-"""The same is not said at every look, and not for ever forgotten either."""
+"""Repeated events are dropped for a limited time."""
 
 from __future__ import annotations
 
@@ -6,39 +6,39 @@ from tests.builders import moment
 from unmoor.lifecycle import telling
 from unmoor.lifecycle.effects import Evict, Publish
 from unmoor.model.base import Ref
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 
 NODE = Ref("Node", "a", uid="1")
-HELD = Publish(regarding=NODE, reason="FailedDraining", message="held")
+BLOCKED = Publish(regarding=NODE, reason="FailedDraining", message="held")
 OTHER = Publish(regarding=NODE, reason="FailedDraining", message="something else")
 EVICT = Evict(ref=Ref("Pod", "web", namespace="shop", uid="2"))
 
 
-def test_an_event_is_offered_again_only_after_the_set_time() -> None:
-    view = View.of(settings=Settings(cadence=Cadence(event_dedupe_s=60)))
-    first, told = telling.once(view, (EVICT, HELD), {}, moment())
-    soon, told = telling.once(view, (EVICT, HELD, OTHER), told, moment(59))
-    late, _ = telling.once(view, (EVICT, HELD, OTHER), told, moment(60))
+def test_event_is_repeated_only_after_the_interval() -> None:
+    view = View.from_objects(settings=Settings(cadence=Timing(event_dedupe_s=60)))
+    first, published = telling.deduplicate(view, (EVICT, BLOCKED), {}, moment())
+    soon, published = telling.deduplicate(view, (EVICT, BLOCKED, OTHER), published, moment(59))
+    late, _ = telling.deduplicate(view, (EVICT, BLOCKED, OTHER), published, moment(60))
 
-    assert first == (EVICT, HELD)
+    assert first == (EVICT, BLOCKED)
     assert soon == (EVICT, OTHER)
-    assert late == (EVICT, HELD)
+    assert late == (EVICT, BLOCKED)
 
 
-def test_without_memory_everything_is_offered() -> None:
-    kept, _ = telling.once(View(), (HELD, OTHER, HELD), {}, moment())
+def test_first_occurrences_are_kept() -> None:
+    kept, _ = telling.deduplicate(View(), (BLOCKED, OTHER, BLOCKED), {}, moment())
 
-    assert kept == (HELD, OTHER)
+    assert kept == (BLOCKED, OTHER)
 
 
 def test_memory_is_bounded_and_forgets_the_oldest() -> None:
-    told: dict[Publish, float] = {}
-    view = View.of(settings=Settings(cadence=Cadence(event_dedupe_s=1e6)))
-    for number in range(telling.TOLD_MAX + 50):
+    published: dict[Publish, float] = {}
+    view = View.from_objects(settings=Settings(cadence=Timing(event_dedupe_s=1e6)))
+    for number in range(telling.MAX_TRACKED_EVENTS + 50):
         event = Publish(regarding=NODE, reason="Evicted", message=str(number))
-        _, told = telling.once(view, (event,), told, moment(number))
+        _, published = telling.deduplicate(view, (event,), published, moment(number))
 
-    assert len(told) == telling.TOLD_MAX
-    assert min(told.values()) == moment(50).mono
+    assert len(published) == telling.MAX_TRACKED_EVENTS
+    assert min(published.values()) == moment(50).mono

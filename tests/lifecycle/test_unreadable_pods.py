@@ -1,4 +1,4 @@
-"""A pod that cannot be read is there all the same: it holds its node, and that is told."""
+"""An undecodable pod blocks the drain and disruption of its node, and is reported."""
 
 from __future__ import annotations
 
@@ -6,153 +6,155 @@ from typing import Any
 
 import pytest
 
-from tests.builders import at, budget, condition, daemon_pod, node, pod
-from tests.lifecycle.driver import World
-from tests.lifecycle.rows import CONDITIONS, DEPROVISIONING, TERMINATION
-from tests.lifecycle.test_deprovisioning import EVERYTHING, command, empties
-from tests.lifecycle.test_disruption_conditions import EMPTY, empty, world_of
-from tests.lifecycle.test_drain import by_person
+from tests.builders import at, condition, daemon_pod, node, pdb, pod
+from tests.lifecycle.driver import FakeEnvironment
+from tests.lifecycle.rows import CONDITIONS, DISRUPTION, TERMINATION
+from tests.lifecycle.test_deprovisioning import WITH_CONDITIONS, empty_nodes_env, only_command
+from tests.lifecycle.test_disruption_conditions import EMPTY, empty_condition, make_env
+from tests.lifecycle.test_drain import manual_drain
 from tests.lifecycle.test_termination import evicted
-from tests.lifecycle.worlds import deleted
+from tests.lifecycle.worlds import deleted_node_env
 from unmoor.lifecycle.effects import Delete, Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.machine import MACHINE_INITIALIZED
-from unmoor.model.snapshot import Unreadable
+from unmoor.model.snapshot import DecodeFailure
 from unmoor.policy.verdict import Method, Reason
 
 KEY = ("shop", "odd-1")
 PROBLEM = 'Expected `int`, got `str` - at `$.spec.priority`, where "high" stands'
 
 
-def spoil(world: World, *, on: str = "a") -> None:
-    """The server has a pod that nobody can make out."""
-    world.view._broken["Pod"][KEY] = Unreadable(PROBLEM, on)
+def add_undecodable_pod(env: FakeEnvironment, *, on: str = "a") -> None:
+    env.view._undecodable["Pod"][KEY] = DecodeFailure(PROBLEM, on)
 
 
-def mend(world: World) -> None:
-    world.view._broken["Pod"].clear()
+def clear_decode_errors(env: FakeEnvironment) -> None:
+    env.view._undecodable["Pod"].clear()
 
 
-def test_it_holds_the_drain_and_is_named_with_field_value_and_remedy() -> None:
-    world = deleted(pod(grace_s=5))
-    spoil(world)
-    world.run(TERMINATION, for_s=120)
-    assert evicted(world) == ["web-1"]
-    assert world.names("Node") == ["a"]
-    assert world.done(Terminate) == []
+def test_blocks_drain_and_is_reported_with_field_value_and_remedy() -> None:
+    env = deleted_node_env(pod(grace_s=5))
+    add_undecodable_pod(env)
+    env.run(TERMINATION, for_s=120)
+    assert evicted(env) == ["web-1"]
+    assert env.names("Node") == ["a"]
+    assert env.effects_by_type(Terminate) == []
 
     (verdict,) = [
-        one for one in world.step(TERMINATION, "a").verdicts if one.reason is Reason.UNREADABLE_POD
+        item for item in env.step(TERMINATION, "a").verdicts if item.reason is Reason.UNREADABLE_POD
     ]
     assert "pod shop/odd-1 cannot be read" in verdict.message
     assert '`$.spec.priority`, where "high" stands' in verdict.message
     assert "delete the pod" in verdict.message
-    assert any("shop/odd-1" in event.message for event in world.events("FailedDraining"))
+    assert any("shop/odd-1" in event.message for event in env.events("FailedDraining"))
 
 
-def test_when_it_is_mended_or_gone_the_drain_goes_on() -> None:
-    world = deleted()
-    spoil(world)
-    world.run(TERMINATION, for_s=60)
-    mend(world)
-    world.put(pod("odd-1", grace_s=10))
-    world.run(TERMINATION, for_s=9)
-    assert evicted(world) == ["odd-1"]
-    assert world.names("Node") == ["a"]
+def test_drain_continues_once_pod_is_decodable() -> None:
+    env = deleted_node_env()
+    add_undecodable_pod(env)
+    env.run(TERMINATION, for_s=60)
+    clear_decode_errors(env)
+    env.put(pod("odd-1", grace_s=10))
+    env.run(TERMINATION, for_s=9)
+    assert evicted(env) == ["odd-1"]
+    assert env.names("Node") == ["a"]
 
-    world.run(TERMINATION, for_s=3)
-    assert world.names("Node") == []
+    env.run(TERMINATION, for_s=3)
+    assert env.names("Node") == []
 
 
 @pytest.mark.parametrize("place", ["b", ""], ids=["another node", "nobody can say where"])
-def test_nodes_where_it_is_not_are_not_held(place: str) -> None:
-    """Where it is, the API server says when it is asked: it looks at the field for us."""
-    world = deleted()
-    spoil(world, on=place)
-    world.run(TERMINATION, for_s=8)
+def test_other_nodes_are_not_blocked(place: str) -> None:
+    """The live read's field selector tells which node the pod is on."""
+    env = deleted_node_env()
+    add_undecodable_pod(env, on=place)
+    env.run(TERMINATION, for_s=8)
 
-    assert world.names("Node") == []
-
-
-def test_who_was_readable_there_before_is_what_it_was() -> None:
-    """Evicted as an ordinary pod, or left alone as a DaemonSet's."""
-    world = deleted(pod("odd-1", grace_s=10))
-    spoil(world)
-    world.settle(TERMINATION)
-    assert evicted(world) == ["odd-1"]
-
-    world = deleted(daemon_pod("odd-1"))
-    world.view._broken["Pod"]["kube-system", "odd-1"] = Unreadable(PROBLEM, "a")
-    world.run(TERMINATION, for_s=8)
-    assert world.names("Node") == []
+    assert env.names("Node") == []
 
 
-def test_who_was_readable_while_it_was_pending_holds_the_node_it_is_on_now() -> None:
-    world = deleted(pod("odd-1", on=""))
-    spoil(world)
-    world.run(TERMINATION, for_s=60)
+def test_last_decodable_version_is_used() -> None:
+    """An ordinary pod is evicted, and a DaemonSet pod is ignored."""
+    env = deleted_node_env(pod("odd-1", grace_s=10))
+    add_undecodable_pod(env)
+    env.settle(TERMINATION)
+    assert evicted(env) == ["odd-1"]
 
-    assert world.names("Node") == ["a"]
-
-
-def test_a_deadline_ends_the_drain_and_says_who_was_left() -> None:
-    world = deleted(pod(), budget(), annotations={names.DRAIN_DEADLINE: "1m"})
-    world.stuck_pods.add("web-1")
-    spoil(world)
-    world.run(TERMINATION, for_s=69)
-    assert world.done(Terminate) == []
-
-    world.run(TERMINATION, for_s=3)
-    (terminate,) = world.done(Terminate)
-    assert terminate.why.endswith("2 pods still there: shop/web-1, shop/odd-1")
-    assert any(event.message == terminate.why for event in world.events())
+    env = deleted_node_env(daemon_pod("odd-1"))
+    env.view._undecodable["Pod"]["kube-system", "odd-1"] = DecodeFailure(PROBLEM, "a")
+    env.run(TERMINATION, for_s=8)
+    assert env.names("Node") == []
 
 
-def test_a_person_is_told_of_it() -> None:
-    world = deleted()
-    spoil(world)
-    world.run(by_person(), for_s=20)
-    verdicts = world.step(by_person(), "a").verdicts
+def test_pod_last_decoded_while_pending_blocks_its_current_node() -> None:
+    env = deleted_node_env(pod("odd-1", on=""))
+    add_undecodable_pod(env)
+    env.run(TERMINATION, for_s=60)
 
-    assert [one.reason for one in verdicts] == [Reason.UNREADABLE_POD]
+    assert env.names("Node") == ["a"]
 
 
-# -------------------------------------------------------------------------------------- emptiness
+def test_deadline_ends_drain_and_names_remaining_pods() -> None:
+    env = deleted_node_env(pod(), pdb(), annotations={names.DRAIN_DEADLINE: "1m"})
+    env.stuck_pods.add("web-1")
+    add_undecodable_pod(env)
+    env.run(TERMINATION, for_s=69)
+    assert env.effects_by_type(Terminate) == []
+
+    env.run(TERMINATION, for_s=3)
+    (terminate,) = env.effects_by_type(Terminate)
+    assert terminate.cause.endswith("2 pods still there: shop/web-1, shop/odd-1")
+    assert any(event.message == terminate.cause for event in env.events())
+
+
+def test_manual_drain_reports_the_pod() -> None:
+    env = deleted_node_env()
+    add_undecodable_pod(env)
+    env.run(manual_drain(), for_s=20)
+    verdicts = env.step(manual_drain(), "a").verdicts
+
+    assert [verdict.reason for verdict in verdicts] == [Reason.UNREADABLE_POD]
+
+
+# Emptiness
 
 
 @pytest.mark.parametrize("before", [EMPTY, None], ids=["was empty", "was not"])
-def test_a_node_with_one_is_not_empty(before: Any) -> None:
-    known = (condition(MACHINE_INITIALIZED), *((before,) if before else ()))
-    world = world_of(node(), conditions=known)
-    spoil(world)
-    assert empty(world) is None
-    assert world.step(CONDITIONS, "m-a").wake_at is not None  # nobody says when it is gone
+def test_node_with_undecodable_pod_is_not_empty(before: Any) -> None:
+    conditions = (condition(MACHINE_INITIALIZED), *((before,) if before else ()))
+    env = make_env(node(), conditions=conditions)
+    add_undecodable_pod(env)
+    assert empty_condition(env) is None
+    # No event signals that the pod is gone.
+    assert env.step(CONDITIONS, "m-a").wake_at is not None
 
-    mend(world)
-    found = empty(world)
-    assert found is not None
-    assert found.last_transition_time == at(0)
-
-
-def test_a_node_with_one_is_no_candidate_and_that_is_said() -> None:
-    world = empties("a")
-    spoil(world)
-    step = world.step(DEPROVISIONING, "all")
-
-    (said,) = [one for one in step.verdicts if one.method is Method.EMPTINESS]
-    assert said.reason is Reason.UNREADABLE_POD
-    assert "emptiness is blocked: pod shop/odd-1 cannot be read" in said.message
-    assert world.view.sorted(DISRUPTIONS) == []
+    clear_decode_errors(env)
+    current = empty_condition(env)
+    assert current is not None
+    assert current.last_transition_time == at(0)
 
 
-def test_a_node_that_gets_one_is_left_out_of_its_command() -> None:
-    world = empties("ab")
-    world.settle(DEPROVISIONING)
-    spoil(world)
-    world.run(*EVERYTHING, for_s=30)
+def test_node_with_undecodable_pod_is_not_a_candidate() -> None:
+    env = empty_nodes_env("a")
+    add_undecodable_pod(env)
+    step = env.step(DISRUPTION, "all")
 
-    assert world.names("Node") == ["a"]
-    assert [one.ref.name for one in world.done(Delete) if one.ref.kind == "Node"] == ["b"]
-    assert command(world).phase is DisruptionPhase.SUCCEEDED
+    (verdict,) = [verdict for verdict in step.verdicts if verdict.method is Method.EMPTINESS]
+    assert verdict.reason is Reason.UNREADABLE_POD
+    assert "emptiness is blocked: pod shop/odd-1 cannot be read" in verdict.message
+    assert env.view.sorted(DISRUPTIONS) == []
+
+
+def test_node_that_gets_undecodable_pod_is_excluded() -> None:
+    env = empty_nodes_env("ab")
+    env.settle(DISRUPTION)
+    add_undecodable_pod(env)
+    env.run(*WITH_CONDITIONS, for_s=30)
+
+    assert env.names("Node") == ["a"]
+    assert [
+        effect.ref.name for effect in env.effects_by_type(Delete) if effect.ref.kind == "Node"
+    ] == ["b"]
+    assert only_command(env).phase is DisruptionPhase.SUCCEEDED

@@ -2,15 +2,15 @@
 
 import pytest
 
-from tests.builders import NOW, changed, instance, machine, node, provisioner
+from tests.builders import NOW, instance, machine, node, provisioner, replace_fields
 from tests.lifecycle import replacing, test_drifted
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.pending import provisioner as provisioner_with
 from tests.lifecycle.rows import ALL, NODE_TEMPLATE
 from tests.lifecycle.test_node_template import template
 from tests.model.test_drift_fields import OTHER
 from tests.policy import underused
-from tests.policy.test_graceful import due
+from tests.policy.test_graceful import due_node
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model import names
 from unmoor.model.disruption import DisruptionPhase
@@ -26,7 +26,7 @@ def test_t421_only_old_unclaimed_instances_of_this_cluster_are_collected():
         instance("untagged", cluster=""),
         instance("linked"),
     ]
-    world = World(
+    env = FakeEnvironment(
         provisioner(),
         *(machine(f"m-owned-{number}", node_name=f"owned-{number}") for number in range(100)),
         machine("m-link", is_new=True, annotations={names.LINKED: "sim:///linked"}),
@@ -34,16 +34,16 @@ def test_t421_only_old_unclaimed_instances_of_this_cluster_are_collected():
         node("owned-0"),
         instances=[*orphans, *kept],
     )
-    world.run(*ALL, for_s=20, tick_s=10)
+    env.run(*ALL, for_s=20, tick_s=10)
 
-    terminated = {effect.provider_id for effect in world.done(Terminate)}
+    terminated = {effect.provider_id for effect in env.effects_by_type(Terminate)}
     assert terminated == {orphan.provider_id for orphan in orphans}
-    assert world.names("Node") == ["owned-0"]
+    assert env.names("Node") == ["owned-0"]
 
 
-def edit_template(world, **spec):
-    world.settle(NODE_TEMPLATE)
-    world.put(changed(world.view.get(NODE_TEMPLATES, "default"), spec=template(**spec).spec))
+def edit_template(env, **spec):
+    env.settle(NODE_TEMPLATE)
+    env.put(replace_fields(env.view.get(NODE_TEMPLATES, "default"), spec=template(**spec).spec))
 
 
 @pytest.mark.parametrize(
@@ -59,11 +59,11 @@ def edit_template(world, **spec):
     ],
 )
 def test_t441_a_static_field_of_the_node_template_is_drift(field):
-    world = test_drifted.world_of()
-    assert test_drifted.drift(world) is None
+    env = test_drifted.make_env()
+    assert test_drifted.drift_condition(env) is None
 
-    edit_template(world, **{field: OTHER[field]})
-    reason, message = test_drifted.said(world)
+    edit_template(env, **{field: OTHER[field]})
+    reason, message = test_drifted.drift_reason(env)
 
     assert reason == "NodeTemplateDrift"
     assert field in message
@@ -80,17 +80,21 @@ def test_t441_a_static_field_of_the_node_template_is_drift(field):
 )
 def test_a_replacement_that_never_initializes_leaves_the_original_node(method, registers):
     spec = {"ttlSecondsUntilExpired": 60} if method is Method.EXPIRATION else {}
-    objects = (provisioner_with("default", **spec), *due("a", method), underused.pod("web-1", "a"))
-    world = World(*objects, instances=[instance("a")])
-    world.types = underused.TYPES
-    world.run(*replacing.ROWS, for_s=replacing.QUIET_S + 5, tick_s=5)
-    assert replacing.command(world).spec.method == method
-    assert not replacing.is_free(world)
+    objects = (
+        provisioner_with("default", **spec),
+        *due_node("a", method),
+        underused.pod("web-1", "a"),
+    )
+    env = FakeEnvironment(*objects, instances=[instance("a")])
+    env.types = underused.TYPES
+    env.run(*replacing.RECONCILERS, for_s=replacing.VALIDATION_S + 5, tick_s=5)
+    assert replacing.last_command(env).spec.method == method
+    assert not replacing.is_uncordoned(env)
 
     if registers:
-        replacing.joins(world, is_ready=False)
-    world.run(*replacing.ROWS, for_s=replacing.LIMIT_S + 10, tick_s=10)
+        replacing.register_replacement_node(env, is_ready=False)
+    env.run(*replacing.RECONCILERS, for_s=replacing.REPLACEMENT_TIMEOUT_S + 10, tick_s=10)
 
-    assert replacing.first_command(world).phase is DisruptionPhase.CANCELLED
-    assert replacing.is_free(world)
-    assert (world.names("Node"), world.names("Machine")) == (["a"], ["m-a"])
+    assert replacing.first_command(env).phase is DisruptionPhase.CANCELLED
+    assert replacing.is_uncordoned(env)
+    assert (env.names("Node"), env.names("Machine")) == (["a"], ["m-a"])

@@ -1,4 +1,4 @@
-"""Whatever is refused, or waited for, is an event: the same words, however long it waits."""
+"""Every wait or rejection has an event, whose message stays constant."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ import pytest
 
 from tests import builders
 from tests.builders import disruption, instance, machine, node, pod, provisioner
-from tests.lifecycle.driver import Row, World
-from tests.lifecycle.rows import DEPROVISIONING, GARBAGE, MACHINE, TERMINATION
-from tests.lifecycle.test_drain import attached, claimed
-from tests.lifecycle.test_moved_pods import moving
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
+from tests.lifecycle.rows import DISRUPTION, GARBAGE_COLLECTION, MACHINE, TERMINATION
+from tests.lifecycle.test_drain import volume_attachment, volume_claim
+from tests.lifecycle.test_moved_pods import recovering_env
 from unmoor import lifecycle
 from unmoor.lifecycle import garbage, ledger
 from unmoor.lifecycle.effects import Observe, Terminate
@@ -21,227 +21,241 @@ from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked, Problem, ProblemKind
+from unmoor.model.observation import Problem, ProblemKind, QueryKind
 from unmoor.model.settings import Settings
 
 LOST = Problem(ProblemKind.UNKNOWN, "timeout")
 ELSEWHERE = {names.PROVISIONER_NAME: "lost"}
-Story = Callable[[], tuple[World, Row]]
+Scenario = Callable[[], tuple[FakeEnvironment, FakeReconciler]]
 
 
-def deleted(*others: Object, held: Node = node(), settings: Settings = Settings()) -> World:
-    gone = builders.changed(held, metadata__deletion_timestamp=builders.NOW)
-    return World(gone, *others, instances=[instance()], settings=settings)
+def deleted_node_env(
+    *others: Object, base: Node = node(), settings: Settings = Settings()
+) -> FakeEnvironment:
+    deleting = builders.replace_fields(base, metadata__deletion_timestamp=builders.NOW)
+    return FakeEnvironment(deleting, *others, instances=[instance()], settings=settings)
 
 
-def load_balancer() -> tuple[World, Row]:
+def load_balancer() -> tuple[FakeEnvironment, FakeReconciler]:
     settings = Settings(load_balancer_wait_s=60)
-    return deleted(machine(), pod(), settings=settings), TERMINATION
+    return deleted_node_env(machine(), pod(), settings=settings), TERMINATION
 
 
-def young_cordon() -> tuple[World, Row]:
-    return deleted(machine()), TERMINATION
+def recent_cordon() -> tuple[FakeEnvironment, FakeReconciler]:
+    return deleted_node_env(machine()), TERMINATION
 
 
-def volumes() -> tuple[World, Row]:
-    return deleted(machine(), attached("data"), claimed("data")), TERMINATION
+def volumes() -> tuple[FakeEnvironment, FakeReconciler]:
+    return deleted_node_env(machine(), volume_attachment("data"), volume_claim("data")), TERMINATION
 
 
-def refused() -> tuple[World, Row]:
-    world = deleted(machine())
-    world.fails = lambda effect: isinstance(effect, Terminate)
-    return world, TERMINATION
+def node_termination_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = deleted_node_env(machine())
+    env.fails = lambda effect: isinstance(effect, Terminate)
+    return env, TERMINATION
 
 
-def refused_to_a_machine() -> tuple[World, Row]:
-    world = World(machine(deleted_at=builders.NOW, node_name=""), instances=[instance()])
-    world.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
-    return world, MACHINE
+def machine_termination_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(machine(deleted_at=builders.NOW, node_name=""), instances=[instance()])
+    env.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
+    return env, MACHINE
 
 
-def refused_to_nobody() -> tuple[World, Row]:
-    world = World(instances=[instance()])
-    world.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
-    return world, GARBAGE
+def orphan_termination_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(instances=[instance()])
+    env.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
+    return env, GARBAGE_COLLECTION
 
 
-def not_ours() -> tuple[World, Row]:
-    return deleted(machine(is_ours=False), held=node(is_ours=False)), TERMINATION
+def unmanaged_node() -> tuple[FakeEnvironment, FakeReconciler]:
+    return deleted_node_env(machine(is_ours=False), base=node(is_ours=False)), TERMINATION
 
 
-def machine_unknown() -> tuple[World, Row]:
-    return deleted(held=node(provider_id="aws:///z/i-1")), TERMINATION
+def machine_unknown() -> tuple[FakeEnvironment, FakeReconciler]:
+    return deleted_node_env(base=node(provider_id="aws:///z/i-1")), TERMINATION
 
 
-def not_our_machine() -> tuple[World, Row]:
-    return World(machine(is_ours=False, deleted_at=builders.NOW)), MACHINE
+def unmanaged_machine() -> tuple[FakeEnvironment, FakeReconciler]:
+    return FakeEnvironment(machine(is_ours=False, deleted_at=builders.NOW)), MACHINE
 
 
-def our_machine_elsewhere() -> tuple[World, Row]:
-    return World(machine(provider_id="aws:///z/i-1")), MACHINE
+def machine_in_other_cloud() -> tuple[FakeEnvironment, FakeReconciler]:
+    return FakeEnvironment(machine(provider_id="aws:///z/i-1")), MACHINE
 
 
-def nodes_left() -> tuple[World, Row]:
-    return World(machine(deleted_at=builders.NOW), node()), MACHINE
+def nodes_left() -> tuple[FakeEnvironment, FakeReconciler]:
+    return FakeEnvironment(machine(deleted_at=builders.NOW), node()), MACHINE
 
 
-def pods_settling() -> tuple[World, Row]:
-    return moving(2, pod("web-1", on="b")), DEPROVISIONING
+def awaiting_recovery() -> tuple[FakeEnvironment, FakeReconciler]:
+    return recovering_env(2, pod("web-1", on="b")), DISRUPTION
 
 
-def nodes_still_there() -> tuple[World, Row]:
-    going = disruption(phase=DisruptionPhase.DELETING)
-    held = node(deleted_at=builders.NOW, disruption=going.name)
-    return World(going, held, machine(), instances=[instance()]), DEPROVISIONING
+def awaiting_node_deletion() -> tuple[FakeEnvironment, FakeReconciler]:
+    command = disruption(phase=DisruptionPhase.DELETING)
+    deleting = node(deleted_at=builders.NOW, disruption=command.name)
+    return FakeEnvironment(command, deleting, machine(), instances=[instance()]), DISRUPTION
 
 
-def mark_unclear() -> tuple[World, Row]:
-    world = World(node(disruption="lost"))
-    world.fails = lambda effect: isinstance(effect, Observe)
-    return world, DEPROVISIONING
+def disruption_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(node(disruption="lost"))
+    env.fails = lambda effect: isinstance(effect, Observe)
+    return env, DISRUPTION
 
 
-def launch_refused() -> tuple[World, Row]:
-    world = World(machine(is_new=True))
-    world.launch_problems = [Problem(ProblemKind.FAILED, "quota")] * 9
-    return world, MACHINE
+def launch_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(machine(is_new=True))
+    env.launch_problems = [Problem(ProblemKind.FAILED, "quota")] * 9
+    return env, MACHINE
 
 
-def pods_unclear() -> tuple[World, Row]:
-    world = deleted(machine())
-    world.roll_call_problem = LOST
-    return world, TERMINATION
+def pod_list_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = deleted_node_env(machine())
+    env.live_read_problem = LOST
+    return env, TERMINATION
 
 
-def instance_unclear() -> tuple[World, Row]:
-    world = World(machine())
-    world.fails = lambda effect: isinstance(effect, Observe) and effect.asked is Asked.INSTANCE
-    return world, GARBAGE
+def instance_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(machine())
+    env.fails = lambda effect: isinstance(effect, Observe) and effect.kind is QueryKind.INSTANCE
+    return env, GARBAGE_COLLECTION
 
 
-def nobodys_instance_unclear() -> tuple[World, Row]:
-    world = World(instances=[instance()])
-    world.fails = lambda effect: isinstance(effect, Observe) and effect.asked is Asked.INSTANCE
-    return world, GARBAGE
+def orphan_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(instances=[instance()])
+    env.fails = lambda effect: isinstance(effect, Observe) and effect.kind is QueryKind.INSTANCE
+    return env, GARBAGE_COLLECTION
 
 
-def its_machine_unclear() -> tuple[World, Row]:
-    world = World(node(), instances=[instance()])
-    world.fails = lambda effect: isinstance(effect, Observe) and effect.asked is Asked.OBJECT
-    return world, GARBAGE
+def machine_read_error() -> tuple[FakeEnvironment, FakeReconciler]:
+    env = FakeEnvironment(node(), instances=[instance()])
+    env.fails = lambda effect: isinstance(effect, Observe) and effect.kind is QueryKind.OBJECT
+    return env, GARBAGE_COLLECTION
 
 
-def nobodys_node() -> tuple[World, Row]:
-    return World(node(is_ours=False), instances=[instance()]), GARBAGE
+def orphan_with_unmanaged_node() -> tuple[FakeEnvironment, FakeReconciler]:
+    return FakeEnvironment(node(is_ours=False), instances=[instance()]), GARBAGE_COLLECTION
 
 
-def nobodys_provisioner() -> tuple[World, Row]:
-    return World(instances=[instance(labels=ELSEWHERE, machine_name="m-b")]), GARBAGE
+def orphan_without_provisioner() -> tuple[FakeEnvironment, FakeReconciler]:
+    return FakeEnvironment(
+        instances=[instance(labels=ELSEWHERE, machine_name="m-b")]
+    ), GARBAGE_COLLECTION
 
 
-STORIES: tuple[tuple[Story, str, str], ...] = (
+SCENARIOS: tuple[tuple[Scenario, str, str], ...] = (
     (load_balancer, "AwaitingLoadBalancers", "a"),
-    (young_cordon, "AwaitingScheduler", "a"),
+    (recent_cordon, "AwaitingScheduler", "a"),
     (volumes, "AwaitingVolumeDetachment", "a"),
-    (refused, "TerminationRefused", "a"),
-    (refused_to_a_machine, "TerminationRefused", "m-a"),
-    (refused_to_nobody, "TerminationRefused", "m-a"),
-    (not_ours, "NotOurs", "a"),
+    (node_termination_error, "TerminationRefused", "a"),
+    (machine_termination_error, "TerminationRefused", "m-a"),
+    (orphan_termination_error, "TerminationRefused", "m-a"),
+    (unmanaged_node, "NotOurs", "a"),
     (machine_unknown, "MachineUnknown", "a"),
-    (not_our_machine, "NotOurs", "m-a"),
-    (our_machine_elsewhere, "MachineUnknown", "m-a"),
+    (unmanaged_machine, "NotOurs", "m-a"),
+    (machine_in_other_cloud, "MachineUnknown", "m-a"),
     (nodes_left, "AwaitingNodes", "m-a"),
-    (pods_settling, "DeprovisioningWaiting", "emptiness-1"),
-    (nodes_still_there, "DeprovisioningWaiting", "emptiness-1"),
-    (mark_unclear, "NotConfirmed", "a"),
-    (launch_refused, "LaunchFailed", "m-a"),
-    (pods_unclear, "NotConfirmed", "a"),
-    (instance_unclear, "NotConfirmed", "m-a"),
-    (nobodys_instance_unclear, "NotConfirmed", "m-a"),
-    (its_machine_unclear, "NotConfirmed", "a"),
-    (nobodys_node, "InstanceLeftAlone", "a"),
-    (nobodys_provisioner, "InstanceLeftAlone", "m-b"),
+    (awaiting_recovery, "DeprovisioningWaiting", "emptiness-1"),
+    (awaiting_node_deletion, "DeprovisioningWaiting", "emptiness-1"),
+    (disruption_read_error, "NotConfirmed", "a"),
+    (launch_error, "LaunchFailed", "m-a"),
+    (pod_list_error, "NotConfirmed", "a"),
+    (instance_read_error, "NotConfirmed", "m-a"),
+    (orphan_read_error, "NotConfirmed", "m-a"),
+    (machine_read_error, "NotConfirmed", "a"),
+    (orphan_with_unmanaged_node, "InstanceLeftAlone", "a"),
+    (orphan_without_provisioner, "InstanceLeftAlone", "m-b"),
 )
 
 
 @pytest.mark.parametrize(
-    ("story", "event", "about"), [pytest.param(*row, id=row[0].__name__) for row in STORIES]
+    ("scenario", "event", "about"),
+    [pytest.param(*reconciler, id=reconciler[0].__name__) for reconciler in SCENARIOS],
 )
-def test_it_is_an_event_and_always_the_same(story: Story, event: str, about: str) -> None:
-    world, row = story()
-    world.run(row, for_s=40)
+def test_event_message_is_constant(scenario: Scenario, event: str, about: str) -> None:
+    env, case = scenario()
+    env.run(case, for_s=40)
 
-    assert {one.regarding.name for one in world.events(event)} == {about}
-    assert len({one.message for one in world.events(event)}) == 1
-
-
-@pytest.mark.parametrize("story", [load_balancer, young_cordon, volumes, refused, not_ours])
-def test_a_node_that_waits_says_it_once_in_two_minutes(story: Story) -> None:
-    world, row = story()
-    world.run(row, for_s=100)
-    told = world.events()
-
-    assert told
-    assert len({(one.reason, one.message) for one in told}) == len(told)
+    assert {published.regarding.name for published in env.events(event)} == {about}
+    assert len({published.message for published in env.events(event)}) == 1
 
 
-def test_machines_that_are_none_of_our_business_are_left_in_peace() -> None:
-    world = World(machine(is_ours=False), node(is_ours=False))
-    world.run(MACHINE, TERMINATION, for_s=100)
+@pytest.mark.parametrize(
+    "scenario", [load_balancer, recent_cordon, volumes, node_termination_error, unmanaged_node]
+)
+def test_waiting_node_publishes_each_event_once_in_two_minutes(scenario: Scenario) -> None:
+    env, reconciler = scenario()
+    env.run(reconciler, for_s=100)
+    events = env.events()
 
-    assert world.effects == []
+    assert events
+    assert len({(event.reason, event.message) for event in events}) == len(events)
 
 
-def test_an_instance_made_for_nobody_we_know_is_told_in_the_log_alone() -> None:
+def test_unmanaged_machines_get_no_events() -> None:
+    env = FakeEnvironment(machine(is_ours=False), node(is_ours=False))
+    env.run(MACHINE, TERMINATION, for_s=100)
+
+    assert env.effects == []
+
+
+def test_instance_without_related_object_is_only_logged() -> None:
     """No object would show the event."""
-    nobodys = builders.changed(instance(), machine="")
-    world = World(instances=[nobodys])
-    world.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
-    world.settle(GARBAGE)
-    step = world.step(GARBAGE, "all")
+    orphan = builders.replace_fields(instance(), machine="")
+    env = FakeEnvironment(instances=[orphan])
+    env.termination_problem = Problem(ProblemKind.FORBIDDEN, "no")
+    env.settle(GARBAGE_COLLECTION)
+    step = env.step(GARBAGE_COLLECTION, "all")
 
-    assert "termination-refused" in {one.reason for one in step.verdicts}
-    assert world.events() == []
-
-
-def test_many_of_a_kind_are_not_all_told_and_hold_nothing_up() -> None:
-    many = [instance(f"i{n:04}", labels=ELSEWHERE) for n in range(garbage.SUSPECTS_MAX + 50)]
-    world = World(provisioner(), instances=[*many, instance("z")])
-    world.settle(GARBAGE)
-
-    assert len(world.events()) % garbage.TOLD_MAX == 0
-    assert len({one.regarding.name for one in world.events()}) == garbage.TOLD_MAX
-    assert [one.provider_id for one in world.done(Terminate)] == ["sim:///z"]
+    assert "termination-refused" in {verdict.reason for verdict in step.verdicts}
+    assert env.events() == []
 
 
-def test_many_marks_that_nobody_can_speak_of_do_not_keep_the_others() -> None:
-    many = [node(f"n{n:04}", disruption="unclear") for n in range(ledger.MARKS_MAX + 50)]
+def test_skipped_instances_have_bounded_events_and_block_nothing() -> None:
+    many = [
+        instance(f"i{n:04}", labels=ELSEWHERE) for n in range(garbage.MAX_SUSPECTS_PER_STEP + 50)
+    ]
+    env = FakeEnvironment(provisioner(), instances=[*many, instance("z")])
+    env.settle(GARBAGE_COLLECTION)
+
+    assert len(env.events()) % garbage.MAX_EVENTS_PER_STEP == 0
+    assert len({event.regarding.name for event in env.events()}) == garbage.MAX_EVENTS_PER_STEP
+    assert [effect.provider_id for effect in env.effects_by_type(Terminate)] == ["sim:///z"]
+
+
+def test_failed_disruption_reads_do_not_block_other_rollbacks() -> None:
+    many = [
+        node(f"n{n:04}", disruption="unclear") for n in range(ledger.MAX_NODE_EFFECTS_PER_STEP + 50)
+    ]
     last = node("z", disruption="gone")
-    world = World(*many, last)
-    world.fails = lambda effect: isinstance(effect, Observe) and "unclear" in effect.subject
-    world.settle(DEPROVISIONING)
+    env = FakeEnvironment(*many, last)
+    env.fails = lambda effect: isinstance(effect, Observe) and "unclear" in effect.subject
+    env.settle(DISRUPTION)
 
-    found = world.view.node("z")
-    assert found is not None
-    assert found.disruption == ""
-    assert len({one.regarding.name for one in world.events("NotConfirmed")}) == ledger.TOLD_MAX
+    current = env.view.node("z")
+    assert current is not None
+    assert current.disruption == ""
+    assert (
+        len({event.regarding.name for event in env.events("NotConfirmed")})
+        == ledger.MAX_EVENTS_PER_STEP
+    )
 
 
-# ------------------------------------------------------------------------------------ the whole
+# Source scan
 
 
-def _silent_refusals() -> list[str]:
-    """Where a verdict is made that refuses, or waits, and no event is given."""
-    found = []
+def _blocking_verdicts_without_event() -> list[str]:
+    """Find the Verdict calls that block something and set no event."""
+    calls = []
     for path in sorted(Path(*lifecycle.__path__).glob("*.py")):
         for call in ast.walk(ast.parse(path.read_text())):
             if isinstance(call, ast.Call) and ast.unparse(call.func) == "Verdict":
-                given = {one.arg: ast.unparse(one.value) for one in call.keywords}
-                if given.get("is_refusal") != "False" and "event" not in given:
-                    found.append(f"{path.name} {given['reason']}")
-    return found
+                keywords = {keyword.arg: ast.unparse(keyword.value) for keyword in call.keywords}
+                if keywords.get("is_refusal") != "False" and "event" not in keywords:
+                    calls.append(f"{path.name} {keywords['reason']}")
+    return calls
 
 
-def test_no_refusal_of_the_state_machines_is_made_without_an_event() -> None:
-    """What ends an instance that nobody stands for is no refusal; its node shows what happens."""
-    assert _silent_refusals() == ["garbage.py reason"]
+def test_every_blocking_verdict_has_an_event() -> None:
+    """The exception is the termination of an orphaned instance, which blocks nothing."""
+    assert _blocking_verdicts_without_event() == ["garbage.py reason"]

@@ -1,4 +1,4 @@
-"""A machine that is not ours to act on is left alone, and whoever handed it to us hears why."""
+"""Unmanaged Machines are not changed; those annotated as ours get an event."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ import pytest
 
 from tests import builders
 from tests.builders import IDENTITY, condition, instance, machine, node
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from tests.lifecycle.rows import ALL, MACHINE
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.machine import MACHINE_LAUNCHED, MACHINE_REGISTERED
-from unmoor.model.snapshot import Identity
+from unmoor.model.snapshot import OperatorIdentity
 from unmoor.policy.verdict import Reason
 
-NO_CLOUD = Identity(cluster=IDENTITY.cluster)
+NO_CLOUD = OperatorIdentity(cluster=IDENTITY.cluster)
 LAUNCHED = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED, "False", since=builders.NOW))
 DAY_S = 86_400.0
 
@@ -31,15 +31,15 @@ DAY_S = 86_400.0
     ],
     ids=["new", "launched", "deleted", "not launched", "an id without a cloud"],
 )
-def test_without_a_cloud_nothing_is_done_to_a_machine(fields: dict[str, Any]) -> None:
-    world = World(machine(**fields), node(), instances=[instance()], identity=NO_CLOUD)
-    world.run(*ALL, for_s=DAY_S, tick_s=600)
+def test_machine_is_not_changed_without_a_cloud(fields: dict[str, Any]) -> None:
+    env = FakeEnvironment(machine(**fields), node(), instances=[instance()], identity=NO_CLOUD)
+    env.run(*ALL, for_s=DAY_S, tick_s=600)
 
-    assert world.effects == world.done(Publish)
-    assert world.names("Machine") == ["m-a"]
-    [told] = {event.message for event in world.events("MachineUnknown")}
-    assert "no cloud is configured" in told
-    assert "start with --cloud NAME" in told
+    assert env.effects == env.effects_by_type(Publish)
+    assert env.names("Machine") == ["m-a"]
+    [message] = {event.message for event in env.events("MachineUnknown")}
+    assert "no cloud is configured" in message
+    assert "start with --cloud NAME" in message
 
 
 @pytest.mark.parametrize(
@@ -47,17 +47,17 @@ def test_without_a_cloud_nothing_is_done_to_a_machine(fields: dict[str, Any]) ->
     [
         ({"is_new": True}, NO_CLOUD, Reason.MACHINE_UNKNOWN, True),
         ({"provider_id": "aws:///z/i-1"}, IDENTITY, Reason.MACHINE_UNKNOWN, True),
-        ({"is_ours": False}, IDENTITY, Reason.NOT_OURS, False),
-        ({"is_ours": False}, NO_CLOUD, Reason.NOT_OURS, False),
+        ({"is_ours": False}, IDENTITY, Reason.NOT_MANAGED, False),
+        ({"is_ours": False}, NO_CLOUD, Reason.NOT_MANAGED, False),
     ],
     ids=["no cloud", "another cloud", "somebody else's", "somebody else's, no cloud"],
 )
-def test_it_is_said_why(
-    fields: dict[str, Any], identity: Identity, reason: Reason, *, is_told: bool
+def test_verdict_gives_the_reason(
+    fields: dict[str, Any], identity: OperatorIdentity, reason: Reason, *, is_told: bool
 ) -> None:
-    world = World(machine(**fields), identity=identity)
-    [verdict] = world.step(MACHINE, "m-a").verdicts
+    env = FakeEnvironment(machine(**fields), identity=identity)
+    [verdict] = env.step(MACHINE, "m-a").verdicts
 
     assert verdict.reason is reason
     assert verdict.is_refusal
-    assert bool(world.events()) == is_told
+    assert bool(env.events()) == is_told

@@ -1,4 +1,4 @@
-"""The worlds in which the stories of several tests begin, and what they look up there."""
+"""Initial environments and accessors that several test modules share."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 from tests import builders
 from tests.builders import condition, instance, machine, node
-from tests.lifecycle.driver import World
+from tests.lifecycle.driver import FakeEnvironment
 from unmoor.lifecycle.effects import Terminate
 from unmoor.model.machine import MACHINE_LAUNCHED, MACHINE_REGISTERED, Machine
 from unmoor.model.node import Node
@@ -15,42 +15,44 @@ from unmoor.model.settings import Settings
 LAUNCHED = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED, "False", since=builders.NOW))
 
 
-def the_machine(world: World, name: str = "m-a") -> Machine:
-    found = world.view.machine(name)
-    assert found is not None
-    return found
+def get_machine(env: FakeEnvironment, name: str = "m-a") -> Machine:
+    current = env.view.machine(name)
+    assert current is not None
+    return current
 
 
-def the_node(world: World, name: str = "a") -> Node:
-    found = world.view.node(name)
-    assert found is not None
-    return found
+def get_node(env: FakeEnvironment, name: str = "a") -> Node:
+    current = env.view.node(name)
+    assert current is not None
+    return current
 
 
-def new(**fields: Any) -> World:
-    return World(machine(is_new=True, **fields))
+def new_machine_env(**fields: Any) -> FakeEnvironment:
+    return FakeEnvironment(machine(is_new=True, **fields))
 
 
-def launched(*others: Any, **fields: Any) -> World:
-    """A machine that is launched, and what else there is."""
+def launched_env(*others: Any, **fields: Any) -> FakeEnvironment:
+    """A launched Machine without a node."""
     fields.setdefault("conditions", LAUNCHED)
-    return World(machine(node_name="", **fields), *others, instances=[instance()])
+    return FakeEnvironment(machine(node_name="", **fields), *others, instances=[instance()])
 
 
-def registered(joined: Node, **fields: Any) -> World:
-    """A machine that this node has joined for."""
+def registered_env(joined: Node, **fields: Any) -> FakeEnvironment:
+    """A Machine for which this node has registered."""
     conditions = (condition(MACHINE_LAUNCHED), condition(MACHINE_REGISTERED))
-    return World(machine(conditions=conditions, **fields), joined, instances=[instance()])
+    return FakeEnvironment(machine(conditions=conditions, **fields), joined, instances=[instance()])
 
 
-def deleted(*others: Any, settings: Settings = Settings(), **fields: Any) -> World:
-    """Node a of ours was deleted just now, and its machine's finalizer is gone."""
+def deleted_node_env(
+    *others: Any, settings: Settings = Settings(), **fields: Any
+) -> FakeEnvironment:
+    """Managed node a was just deleted, and its Machine has no finalizer."""
     fields.setdefault("deleted_at", builders.NOW)
-    return World(
+    return FakeEnvironment(
         node(**fields), machine(finalizers=()), *others, instances=[instance()], settings=settings
     )
 
 
-def ended(world: World) -> list[str]:
-    """The instances that the cloud was told to end."""
-    return [effect.provider_id for effect in world.done(Terminate)]
+def terminated_ids(env: FakeEnvironment) -> list[str]:
+    """The provider IDs of all terminate calls."""
+    return [effect.provider_id for effect in env.effects_by_type(Terminate)]

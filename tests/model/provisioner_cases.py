@@ -1,7 +1,7 @@
-"""Each rule for a Provisioner (spec 1.1, T370): what it accepts and what it refuses.
+"""Valid and invalid Provisioner specs for each validation rule (T370).
 
-Cases are by name. A refused one has the field that is named, below ``spec`` where it is the
-kubelet's. tests/model asks our own code, tests/contract the API servers.
+Each rejected case has the field path that the error must name. The model tests run them against
+``validate``, the contract tests against the API servers.
 """
 
 from typing import Any
@@ -83,10 +83,10 @@ ACCEPTED: dict[str, dict[str, Any]] = {
     },
 }
 
-REFUSED: dict[str, tuple[dict[str, Any], str]] = {
+REJECTED: dict[str, tuple[dict[str, Any], str]] = {
     "expiry below zero": ({"ttlSecondsUntilExpired": -1}, "spec.ttlSecondsUntilExpired"),
     "emptiness without end": (
-        {"ttlSecondsAfterEmpty": provisioner.TTL_MOST_S + 1},
+        {"ttlSecondsAfterEmpty": provisioner.MAX_TTL_S + 1},
         "spec.ttlSecondsAfterEmpty",
     ),
     "emptiness below zero": ({"ttlSecondsAfterEmpty": -1}, "spec.ttlSecondsAfterEmpty"),
@@ -101,7 +101,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"provider": {"amiFamily": "AL7"}, "providerRef": None},
         "spec.provider.amiFamily",
     ),
-    "an inline provider that is none": (
+    "an inline provider that is invalid": (
         {"provider": {"tags": ["a"]}, "providerRef": None},
         "spec.provider",
     ),
@@ -109,9 +109,9 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"labels": {names.PROVISIONER_NAME: "x"}},
         f"spec.labels[{names.PROVISIONER_NAME}]",
     ),
-    "a label key that is none": ({"labels": {"a b": "x"}}, "spec.labels[a b]"),
+    "a label key that is invalid": ({"labels": {"a b": "x"}}, "spec.labels[a b]"),
     "an empty label key": ({"labels": {"": "x"}}, "spec.labels[]"),
-    "a label value that is none": ({"labels": {"a": "/"}}, "spec.labels[a]"),
+    "a label value that is invalid": ({"labels": {"a": "/"}}, "spec.labels[a]"),
     "a label in a restricted domain": (
         {"labels": {"kubernetes.io/x": "a"}},
         "spec.labels[kubernetes.io/x]",
@@ -122,19 +122,19 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "the host's name": ({"labels": {names.HOSTNAME: "a"}}, f"spec.labels[{names.HOSTNAME}]"),
     "a taint without key": ({"taints": [taint("")]}, "spec.taints[0].key"),
-    "a taint key that is none": ({"taints": [taint("a b")]}, "spec.taints[0].key"),
-    "a taint value that is none": ({"taints": [taint(value="?")]}, "spec.taints[0].value"),
+    "a taint key that is invalid": ({"taints": [taint("a b")]}, "spec.taints[0].key"),
+    "a taint value that is invalid": ({"taints": [taint(value="?")]}, "spec.taints[0].value"),
     "a taint value with a domain (R33)": (
         {"taints": [taint(value="example.com/x")]},
         "spec.taints[0].value",
     ),
-    "a taint effect that is none": ({"taints": [taint(effect="No")]}, "spec.taints[0].effect"),
+    "a taint effect that is invalid": ({"taints": [taint(effect="No")]}, "spec.taints[0].effect"),
     "a taint twice": ({"taints": [taint(), taint(value="x")]}, "spec.taints[1]"),
     "a taint in both lists": (
         {"taints": [taint()], "startupTaints": [taint()]},
         "spec.startupTaints[0]",
     ),
-    "a startup taint that is none": (
+    "a startup taint that is invalid": (
         {"startupTaints": [taint("???")]},
         "spec.startupTaints[0].key",
     ),
@@ -142,7 +142,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [require(names.PROVISIONER_NAME, "In", "x")]},
         "spec.requirements[0].key",
     ),
-    "an operator that is none": (
+    "an operator that is invalid": (
         {"requirements": [require("a", "Near", "x")]},
         "spec.requirements[0].operator",
     ),
@@ -154,7 +154,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [{"key": "a"}]},
         "spec.requirements[0].operator",
     ),
-    "a requirement key that is none": (
+    "a requirement key that is invalid": (
         {"requirements": [require("a b", "Exists")]},
         "spec.requirements[0].key",
     ),
@@ -166,7 +166,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [require("karpenter.sh/x", "Exists")]},
         "spec.requirements[0].key",
     ),
-    "a requirement value that is none": (
+    "a requirement value that is invalid": (
         {"requirements": [require("a", "In", "?")]},
         "spec.requirements[0].values",
     ),
@@ -192,7 +192,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"requirements": [require("a", "Lt", "-1")]},
         "spec.requirements[0].values",
     ),
-    "a limit that is none": (
+    "a limit that is invalid": (
         {"limits": {"resources": {"memory": "1GB"}}},
         "spec.limits.resources.memory",
     ),
@@ -243,8 +243,8 @@ KUBELET_ACCEPTED: dict[str, dict[str, Any]] = {
     "density": {"maxPods": 0, "podsPerCore": 0, "clusterDNS": ["10.0.0.10"], "cpuCFSQuota": False},
 }
 
-KUBELET_REFUSED: dict[str, tuple[dict[str, Any], str]] = {
-    "a reserved resource that is none": (
+KUBELET_REJECTED: dict[str, tuple[dict[str, Any], str]] = {
+    "a reserved resource that is invalid": (
         {"kubeReserved": {"gpu": "1"}},
         "kubeReserved.gpu",
     ),
@@ -252,11 +252,11 @@ KUBELET_REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"systemReserved": {"cpu": "-1"}},
         "systemReserved.cpu",
     ),
-    "a reservation for the system of what is none": (
+    "a reservation for the system of what is invalid": (
         {"systemReserved": {"gpu": "1"}},
         "systemReserved.gpu",
     ),
-    "a soft threshold that is none": (
+    "a soft threshold that is invalid": (
         {
             "evictionSoft": {"memory.available": "much"},
             "evictionSoftGracePeriod": {"memory.available": "1m"},
@@ -267,7 +267,7 @@ KUBELET_REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"kubeReserved": {"cpu": "much"}},
         "kubeReserved.cpu",
     ),
-    "a signal that is none": (
+    "a signal that is invalid": (
         {"evictionHard": {"memory": "5%"}},
         "evictionHard.memory",
     ),
@@ -287,7 +287,7 @@ KUBELET_REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"evictionHard": {"memory.available": "5Gi%"}},
         "evictionHard.memory.available",
     ),
-    "a threshold that is none": (
+    "a threshold that is invalid": (
         {"evictionHard": {"memory.available": "110GB"}},
         "evictionHard.memory.available",
     ),
@@ -310,7 +310,7 @@ KUBELET_REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         },
         "evictionSoftGracePeriod.memory.available",
     ),
-    "a grace for a signal that is none": (
+    "a grace for a signal that is invalid": (
         {"evictionSoft": {"memory": "5%"}, "evictionSoftGracePeriod": {"memory": "-1m"}},
         "evictionSoftGracePeriod.memory",
     ),
@@ -341,8 +341,8 @@ KUBELET_REFUSED: dict[str, tuple[dict[str, Any], str]] = {
 CODE_ONLY = frozenset(
     {
         "an inline provider with an error",
-        "an inline provider that is none",
+        "an inline provider that is invalid",
         "a silly limit (N19)",
     }
 )
-"""What no schema and no rule of an API server can say (``crd_rules.LEFT_TO_CODE``)."""
+"""Cases that neither a schema nor a CEL rule can reject."""

@@ -1,4 +1,4 @@
-"""The table of what drifts names every field, and the hashes hold exactly its static ones."""
+"""Every field has a drift class, and the hashes cover exactly the static ones."""
 
 from typing import Any
 
@@ -7,18 +7,18 @@ import pytest
 
 from tests.model.test_static_hash import FULL
 from unmoor.model.base import ObjectMeta
-from unmoor.model.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, Way, names_of
+from unmoor.model.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, DriftClass, field_names
 from unmoor.model.node_template import AWSNodeTemplate, AWSNodeTemplateSpec
 from unmoor.model.provisioner import Provisioner, ProvisionerSpec
 from unmoor.model.static_hash import (
-    NEVER_SHOWN,
-    SHOWN_CHARS_MAX,
+    MAX_SHOWN_CHARS,
+    REDACTED_FIELDS,
     VERSION,
-    hash_of,
     provisioner_fields,
-    record_of,
+    provisioner_hash,
+    serialize_fields,
     template_fields,
-    template_hash_of,
+    template_hash,
 )
 
 TEMPLATE: dict[str, Any] = {
@@ -53,35 +53,37 @@ OTHER: dict[str, Any] = {
 
 
 def template(**spec: Any) -> AWSNodeTemplate:
-    given = msgspec.convert(TEMPLATE | spec, AWSNodeTemplateSpec)
-    return AWSNodeTemplate(metadata=ObjectMeta(name="default"), spec=given)
+    decoded = msgspec.convert(TEMPLATE | spec, AWSNodeTemplateSpec)
+    return AWSNodeTemplate(metadata=ObjectMeta(name="default"), spec=decoded)
 
 
 @pytest.mark.parametrize(
     ("kind", "spec"), [(PROVISIONER, ProvisionerSpec), (NODE_TEMPLATE, AWSNodeTemplateSpec)]
 )
 def test_every_field_of_the_api_has_a_class(kind: str, spec: type[Any]) -> None:
-    named = [one.name for one in FIELDS if one.kind == kind]
+    classified = [field.name for field in FIELDS if field.kind == kind]
 
-    assert sorted(named) == sorted(one.encode_name for one in msgspec.structs.fields(spec))
-
-
-def test_the_hash_of_a_provisioner_holds_exactly_its_static_fields() -> None:
-    held = provisioner_fields(msgspec.convert({"spec": FULL}, Provisioner))
-
-    assert sorted(held) == sorted(names_of(PROVISIONER, Way.STATIC))
+    assert sorted(classified) == sorted(field.encode_name for field in msgspec.structs.fields(spec))
 
 
-def test_the_hash_of_a_template_holds_exactly_its_static_fields() -> None:
-    assert sorted(template_fields(template())) == sorted(names_of(NODE_TEMPLATE, Way.STATIC))
+def test_provisioner_hash_covers_exactly_the_static_fields() -> None:
+    hashed = provisioner_fields(msgspec.convert({"spec": FULL}, Provisioner))
+
+    assert sorted(hashed) == sorted(field_names(PROVISIONER, DriftClass.STATIC))
+
+
+def test_template_hash_covers_exactly_the_static_fields() -> None:
+    assert sorted(template_fields(template())) == sorted(
+        field_names(NODE_TEMPLATE, DriftClass.STATIC)
+    )
 
 
 # T427
 @pytest.mark.parametrize("field", sorted(OTHER))
-def test_a_template_changes_with_its_static_fields_only(field: str) -> None:
-    changed = template_hash_of(template(**{field: OTHER[field]})) != template_hash_of(template())
+def test_template_hash_changes_only_with_static_fields(field: str) -> None:
+    changed = template_hash(template(**{field: OTHER[field]})) != template_hash(template())
 
-    assert changed == (field in names_of(NODE_TEMPLATE, Way.STATIC))
+    assert changed == (field in field_names(NODE_TEMPLATE, DriftClass.STATIC))
 
 
 SAME: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
@@ -111,29 +113,33 @@ SAME: dict[str, tuple[dict[str, Any], dict[str, Any]]] = {
 }
 
 
-@pytest.mark.parametrize(("one", "other"), SAME.values(), ids=list(SAME))
-def test_the_same_meaning_has_the_same_hash(one: dict[str, Any], other: dict[str, Any]) -> None:
-    assert template_hash_of(template(**one)) == template_hash_of(template(**other))
+@pytest.mark.parametrize(("first", "second"), SAME.values(), ids=list(SAME))
+def test_equivalent_templates_have_the_same_hash(
+    first: dict[str, Any], second: dict[str, Any]
+) -> None:
+    assert template_hash(template(**first)) == template_hash(template(**second))
 
 
-def test_a_volumes_encryption_that_is_off_is_not_one_that_is_unset() -> None:
-    def of(**ebs: Any) -> str:
+def test_encrypted_false_differs_from_unset() -> None:
+    def hash_with(**ebs: Any) -> str:
         mappings = [{"deviceName": "a", "ebs": {"volumeSize": "1Gi", **ebs}}]
-        return template_hash_of(template(blockDeviceMappings=mappings))
+        return template_hash(template(blockDeviceMappings=mappings))
 
-    assert of(encrypted=False) != of()
-
-
-def test_a_template_hash_names_its_version_and_never_moves_unnoticed() -> None:
-    assert template_hash_of(template()).startswith(VERSION)
-    assert hash_of(Provisioner()).startswith(VERSION)
+    assert hash_with(encrypted=False) != hash_with()
 
 
-def test_the_record_shows_no_secrets_and_nothing_long() -> None:
-    record = record_of(template_fields(template(tags={f"tag-{i}": "x" * 20 for i in range(20)})))
+def test_hashes_have_the_version_prefix() -> None:
+    assert template_hash(template()).startswith(VERSION)
+    assert provisioner_hash(Provisioner()).startswith(VERSION)
+
+
+def test_serialized_fields_hide_secrets_and_long_values() -> None:
+    record = serialize_fields(
+        template_fields(template(tags={f"tag-{i}": "x" * 20 for i in range(20)}))
+    )
 
     assert "secret" not in str(record)
-    assert {"userData"} == NEVER_SHOWN
+    assert {"userData"} == REDACTED_FIELDS
     assert record["tags"].startswith("#")
-    assert all(len(text) <= SHOWN_CHARS_MAX for text in record.values())
+    assert all(len(text) <= MAX_SHOWN_CHARS for text in record.values())
     assert record["instanceProfile"] == '"p"'

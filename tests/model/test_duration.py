@@ -1,4 +1,4 @@
-"""Go durations, read and printed."""
+"""Parsing and formatting of Go durations."""
 
 import pytest
 from hypothesis import given
@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from unmoor.model import duration
 
-READ = {
+VALID = {
     "0": 0.0,
     "0s": 0.0,
     "10s": 10.0,
@@ -26,7 +26,7 @@ READ = {
     "720h": 2_592_000.0,
 }
 
-REFUSED = [
+INVALID = [
     "",
     "1",
     "1d",
@@ -44,22 +44,22 @@ REFUSED = [
 ]
 
 
-@pytest.mark.parametrize(("text", "seconds"), READ.items(), ids=READ)
-def test_durations_are_read_as_go_reads_them(text: str, seconds: float) -> None:
+@pytest.mark.parametrize(("text", "seconds"), VALID.items(), ids=VALID)
+def test_durations_parse_as_in_go(text: str, seconds: float) -> None:
     assert duration.parse(text) == seconds
 
 
-@pytest.mark.parametrize("text", REFUSED, ids=repr)
-def test_what_is_no_duration_is_refused_by_name(text: str) -> None:
+@pytest.mark.parametrize("text", INVALID, ids=repr)
+def test_invalid_duration_is_rejected_with_its_value(text: str) -> None:
     """W12: "1hr", "FooNever" and "" are rejected."""
-    with pytest.raises(duration.DurationError, match="is not a duration") as refused:
+    with pytest.raises(duration.DurationError, match="is not a duration") as raised:
         duration.parse(text)
 
-    assert refused.value.value == text
+    assert raised.value.value == text
 
 
 @pytest.mark.parametrize("text", ["9999999h", "1" * 1000 + "s"], ids=["300 years", "endless"])
-def test_what_is_too_long_is_refused(text: str) -> None:
+def test_overlong_duration_is_rejected(text: str) -> None:
     with pytest.raises(duration.DurationError, match="longer than"):
         duration.parse(text)
 
@@ -80,13 +80,13 @@ def test_what_is_too_long_is_refused(text: str) -> None:
         (-90, "-1m30s"),
     ],
 )
-def test_durations_are_printed_without_idle_parts(seconds: float, text: str) -> None:
+def test_format_omits_zero_parts(seconds: float, text: str) -> None:
     assert duration.format_duration(seconds) == text
     assert duration.parse(text) == seconds
 
 
 @given(st.integers(-(10**12), 10**12))
-def test_what_is_printed_is_read_back_unchanged(milliseconds: int) -> None:
+def test_format_and_parse_round_trip(milliseconds: int) -> None:
     text = duration.format_duration(milliseconds / 1000)
 
     assert duration.parse(text) == milliseconds / 1000

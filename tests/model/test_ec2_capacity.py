@@ -1,4 +1,4 @@
-"""Every rule of the capacity model, a row each. The plain machine: 4 cores, 16 GiB, 4 x 15."""
+"""The EC2 capacity model. The base type has 4 cores, 16 GiB and 4 ENIs of 15 addresses."""
 
 import msgspec
 import pytest
@@ -12,19 +12,19 @@ from unmoor.model.ec2_capacity import (
     GIB,
     MIB,
     DataSheet,
-    Interfaces,
-    amounts,
+    NetworkLimits,
+    compute_resources,
 )
 from unmoor.model.kubelet import KubeletConfiguration
 
-PLAIN = DataSheet(arch="amd64", vcpus=4, memory_mib=16384, network=Interfaces(4, 15))
+PLAIN = DataSheet(arch="amd64", vcpus=4, memory_mib=16384, network=NetworkLimits(4, 15))
 ARM = msgspec.structs.replace(PLAIN, arch="arm64")
 GPUS = msgspec.structs.replace(PLAIN, devices={"nvidia.com/gpu": 4})
 DEFAULTS = KubeletConfiguration()
 NO_OVERHEAD = AWSSettings(vm_memory_overhead_percent=0.0)
 DENSITY_OFF = AWSSettings(enable_eni_limited_pod_density=False)
 
-SEEN_MIB = 16384 - 1229
+VISIBLE_MIB = 16384 - 1229
 """16,384 MiB less 7.5 %, which is rounded up from 1228.8."""
 
 
@@ -47,7 +47,7 @@ def kubelet(**fields: object) -> KubeletConfiguration:
 @pytest.mark.parametrize(
     ("sheet", "settings", "mib"),
     [
-        pytest.param(PLAIN, AWSSettings(), SEEN_MIB, id="a share is kept, rounded up"),
+        pytest.param(PLAIN, AWSSettings(), VISIBLE_MIB, id="a share is kept, rounded up"),
         pytest.param(memory(8000), AWSSettings(), 7400, id="7.5 % of 8000 is exactly 600"),
         pytest.param(PLAIN, NO_OVERHEAD, 16384, id="no share"),
         pytest.param(ARM, NO_OVERHEAD, 16320, id="arm64 keeps 64 MiB"),
@@ -58,7 +58,7 @@ def kubelet(**fields: object) -> KubeletConfiguration:
     ],
 )
 def test_memory(sheet: DataSheet, settings: AWSSettings, mib: int) -> None:
-    assert amounts(sheet, settings=settings).capacity["memory"] == mib * MIB
+    assert compute_resources(sheet, settings=settings).capacity["memory"] == mib * MIB
 
 
 @pytest.mark.parametrize(
@@ -96,24 +96,24 @@ def test_pods(
     family: str,
     pods: int,
 ) -> None:
-    found = amounts(sheet, configured, settings, ami_family=family)
+    node = compute_resources(sheet, configured, settings, ami_family=family)
 
-    assert (found.capacity["pods"], found.allocatable["pods"]) == (pods, pods)
+    assert (node.capacity["pods"], node.allocatable["pods"]) == (pods, pods)
 
 
 @pytest.mark.parametrize(
     ("count", "milli"),
     [(1, 940), (2, 1930), (3, 2925), (4, 3920), (5, 4917), (8, 7910), (192, 191450)],
 )
-def test_each_core_keeps_its_share(count: int, milli: int) -> None:
+def test_cpu_is_reserved_per_core(count: int, milli: int) -> None:
     """6 %, 1 %, 0.5 %, 0.5 %, then 0.25 %; the fifth core makes 82.5 milli-cores 83."""
-    found = amounts(cores(count))
+    node = compute_resources(cores(count))
 
-    assert (found.capacity["cpu"], found.allocatable["cpu"]) == (count * 1000, milli)
+    assert (node.capacity["cpu"], node.allocatable["cpu"]) == (count * 1000, milli)
 
 
 @pytest.mark.parametrize(
-    ("configured", "family", "kept_mib"),
+    ("configured", "family", "reserved_mib"),
     [
         pytest.param(DEFAULTS, "AL2", 255 + 11 * 58 + 100, id="pods and eviction"),
         pytest.param(kubelet(maxPods=10), "AL2", 255 + 11 * 58 + 100, id="by addresses"),
@@ -133,15 +133,19 @@ def test_each_core_keeps_its_share(count: int, milli: int) -> None:
             kubelet(systemReserved={"memory": "-1Gi"}), "AL2", 255 + 638 + 100, id="negative"
         ),
         pytest.param(kubelet(kubeReserved={"pid": "1000"}), "AL2", 993, id="no pids on offer"),
-        pytest.param(kubelet(kubeReserved={"memory": "1Ei"}), "AL2", SEEN_MIB, id="more than all"),
+        pytest.param(
+            kubelet(kubeReserved={"memory": "1Ei"}), "AL2", VISIBLE_MIB, id="more than all"
+        ),
     ],
 )
-def test_memory_left_for_pods(configured: KubeletConfiguration, family: str, kept_mib: int) -> None:
+def test_allocatable_memory(
+    configured: KubeletConfiguration, family: str, reserved_mib: int
+) -> None:
     # T431
-    found = amounts(PLAIN, configured, ami_family=family)
+    node = compute_resources(PLAIN, configured, ami_family=family)
 
-    assert found.allocatable["memory"] == (SEEN_MIB - kept_mib) * MIB
-    assert found.allocatable.keys() == found.capacity.keys()
+    assert node.allocatable["memory"] == (VISIBLE_MIB - reserved_mib) * MIB
+    assert node.allocatable.keys() == node.capacity.keys()
 
 
 @pytest.mark.parametrize(
@@ -173,14 +177,14 @@ def test_eviction(configured: dict[str, str], family: str, memory_bytes: int) ->
     fields: dict[str, object] = {
         f"eviction{when.title()}": {"memory.available": text} for when, text in configured.items()
     }
-    found = amounts(PLAIN, kubelet(**fields), ami_family=family)
+    node = compute_resources(PLAIN, kubelet(**fields), ami_family=family)
 
-    assert found.capacity["memory"] == SEEN_MIB * MIB
-    assert found.allocatable["memory"] == (SEEN_MIB - 893) * MIB - memory_bytes
+    assert node.capacity["memory"] == VISIBLE_MIB * MIB
+    assert node.allocatable["memory"] == (VISIBLE_MIB - 893) * MIB - memory_bytes
 
 
 @pytest.mark.parametrize(
-    ("configured", "left"),
+    ("configured", "allocatable"),
     [
         pytest.param(DEFAULTS, 17 * GIB, id="a gibibyte and a tenth"),
         pytest.param(kubelet(evictionHard={"nodefs.available": "15%"}), 16 * GIB, id="eviction"),
@@ -189,26 +193,28 @@ def test_eviction(configured: dict[str, str], family: str, memory_bytes: int) ->
         pytest.param(kubelet(systemReserved={"ephemeral-storage": "3Gi"}), 14 * GIB, id="system"),
     ],
 )
-def test_disk(configured: KubeletConfiguration, left: int) -> None:
-    found = amounts(PLAIN, configured)
+def test_disk(configured: KubeletConfiguration, allocatable: int) -> None:
+    node = compute_resources(PLAIN, configured)
 
-    assert found.capacity["ephemeral-storage"] == 20 * GIB
-    assert found.allocatable["ephemeral-storage"] == left
-
-
-def test_cpu_that_a_person_reserves_counts_in_place_of_ours() -> None:
-    found = amounts(PLAIN, kubelet(kubeReserved={"cpu": "1"}, systemReserved={"cpu": "250m"}))
-
-    assert found.allocatable["cpu"] == 4000 - 1000 - 250
+    assert node.capacity["ephemeral-storage"] == 20 * GIB
+    assert node.allocatable["ephemeral-storage"] == allocatable
 
 
-def test_devices_are_all_for_pods() -> None:
-    found = amounts(GPUS)
+def test_configured_cpu_reservation_replaces_the_default() -> None:
+    node = compute_resources(
+        PLAIN, kubelet(kubeReserved={"cpu": "1"}, systemReserved={"cpu": "250m"})
+    )
 
-    assert found.capacity["nvidia.com/gpu"] == found.allocatable["nvidia.com/gpu"] == 4
+    assert node.allocatable["cpu"] == 4000 - 1000 - 250
 
 
-def test_every_family_that_may_be_written_is_known() -> None:
+def test_devices_are_fully_allocatable() -> None:
+    node = compute_resources(GPUS)
+
+    assert node.capacity["nvidia.com/gpu"] == node.allocatable["nvidia.com/gpu"] == 4
+
+
+def test_every_valid_ami_family_has_capacity_rules() -> None:
     assert set(AMI_FAMILIES) == set(node_template.AMI_FAMILIES)
 
 
@@ -232,7 +238,7 @@ NUMBERS = st.one_of(st.none(), st.integers(-5, 5), st.integers())
     ),
     family=st.sampled_from([*AMI_FAMILIES, "?"]),
 )
-def test_whatever_is_written_something_between_nothing_and_everything_is_left(
+def test_allocatable_is_between_zero_and_capacity_for_any_input(
     *,
     max_pods: int | None,
     pods_per_core: int | None,
@@ -249,6 +255,6 @@ def test_whatever_is_written_something_between_nothing_and_everything_is_left(
         eviction_hard=eviction,
         eviction_soft=eviction,
     )
-    found = amounts(ARM, configured, settings, ami_family=family)
+    node = compute_resources(ARM, configured, settings, ami_family=family)
 
-    assert all(0 <= found.allocatable[name] <= most for name, most in found.capacity.items())
+    assert all(0 <= node.allocatable[name] <= capacity for name, capacity in node.capacity.items())

@@ -1,46 +1,44 @@
-"""The kubelet's part of a Provisioner: each rule of spec 1.1, accepted and refused (T370)."""
+"""Validation of the kubelet configuration (T370)."""
 
 from typing import Any
 
 import msgspec
 import pytest
 
-from tests.model.provisioner_cases import KUBELET_ACCEPTED, KUBELET_REFUSED
+from tests.model.provisioner_cases import KUBELET_ACCEPTED, KUBELET_REJECTED
 from unmoor.model import kubelet
 from unmoor.model.kubelet import KubeletConfiguration
-from unmoor.model.validation import Findings
+from unmoor.model.validation import ErrorList
 
 
-def problems(**fields: Any) -> dict[str, str]:
-    """What is wrong, by field."""
+def errors_by_field(**fields: Any) -> dict[str, str]:
     decoded = msgspec.json.decode(msgspec.json.encode(fields), type=KubeletConfiguration)
-    findings = Findings("provisioner/default")
-    kubelet.check(findings, "spec.kubeletConfiguration", decoded)
+    errs = ErrorList("provisioner/default")
+    kubelet.check(errs, "spec.kubeletConfiguration", decoded)
     return {
-        error.field.removeprefix("spec.kubeletConfiguration."): str(error)
-        for error in findings.errors
+        error.field.removeprefix("spec.kubeletConfiguration."): str(error) for error in errs.errors
     }
 
 
 @pytest.mark.parametrize("fields", KUBELET_ACCEPTED.values(), ids=KUBELET_ACCEPTED)
 def test_t370_accepted(fields: dict[str, Any]) -> None:
-    assert problems(**fields) == {}
+    assert errors_by_field(**fields) == {}
 
 
-@pytest.mark.parametrize(("fields", "field"), KUBELET_REFUSED.values(), ids=KUBELET_REFUSED)
-def test_t370_refused(fields: dict[str, Any], field: str) -> None:
-    found = problems(**fields)
+@pytest.mark.parametrize(("fields", "field"), KUBELET_REJECTED.values(), ids=KUBELET_REJECTED)
+def test_t370_rejected(fields: dict[str, Any], field: str) -> None:
+    errors = errors_by_field(**fields)
 
-    assert field in found
-    assert found[field].startswith(f"provisioner/default: spec.kubeletConfiguration.{field}")
+    assert field in errors
+    assert errors[field].startswith(f"provisioner/default: spec.kubeletConfiguration.{field}")
 
 
-def test_soft_eviction_and_its_grace_are_looked_at_together() -> None:
-    found = problems(
+def test_soft_eviction_and_grace_period_are_validated_together() -> None:
+    errors = errors_by_field(
         evictionSoft={"memory.available": "5%"}, evictionSoftGracePeriod={"pid.available": "1m"}
     )
 
-    assert sorted(found) == [
+    assert sorted(errors) == [
         "evictionSoft.memory.available",
         "evictionSoftGracePeriod.pid.available",
     ]

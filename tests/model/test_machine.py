@@ -1,4 +1,4 @@
-"""Machines: what they say of themselves."""
+"""Machine properties and wire names."""
 
 from datetime import UTC, datetime
 from typing import Any
@@ -41,7 +41,7 @@ def test_a_condition_holds_only_when_it_is_true(kind: str, attribute: str) -> No
     assert not getattr(make(), attribute)
 
 
-def test_since_when_a_condition_holds() -> None:
+def test_since_returns_transition_time_of_true_conditions() -> None:
     empty = make((machine.MACHINE_EMPTY, "True"), (machine.MACHINE_DRIFTED, "False"))
 
     assert empty.since(machine.MACHINE_EMPTY) == datetime(2026, 1, 1, tzinfo=UTC)
@@ -49,17 +49,17 @@ def test_since_when_a_condition_holds() -> None:
     assert empty.since(machine.MACHINE_EXPIRED) is None
 
 
-def test_labels_and_annotations_say_what_it_is() -> None:
+def test_properties_read_labels_and_annotations() -> None:
     labels = {
         "karpenter.sh/provisioner-name": "default",
         "node.kubernetes.io/instance-type": "m5.large",
         "topology.kubernetes.io/zone": "a",
         "karpenter.sh/capacity-type": "spot",
     }
-    made = make(labels=labels, annotations={"unmoor.dev/managed-by": "prod"})
+    obj = make(labels=labels, annotations={"unmoor.dev/managed-by": "prod"})
 
-    assert (made.provisioner_name, made.instance_type) == ("default", "m5.large")
-    assert (made.zone, made.capacity_type, made.managed_by) == ("a", "spot", "prod")
+    assert (obj.provisioner_name, obj.instance_type) == ("default", "m5.large")
+    assert (obj.zone, obj.capacity_type, obj.managed_by) == ("a", "spot", "prod")
     assert (make().provisioner_name, make().managed_by, make().zone) == ("", "", "")
 
 
@@ -70,14 +70,14 @@ def test_wire_names() -> None:
         b'"imageGCHighThresholdPercent":80,"imageGCLowThresholdPercent":70}},'
         b'"status":{"providerID":"aws:///a/i-1","nodeName":"n1","capacity":{"cpu":4,"pods":"110"}}}'
     )
-    made = msgspec.json.decode(raw, type=Machine)
+    obj = msgspec.json.decode(raw, type=Machine)
 
-    assert (made.provider_id, made.node_name) == ("aws:///a/i-1", "n1")
-    assert made.status.capacity == {"cpu": 4, "pods": "110"}
-    assert made.spec.machine_template_ref is not None
-    assert made.spec.machine_template_ref.api_version == "x/v1"
-    assert made.spec.kubelet is not None
-    assert made.spec.kubelet.cluster_dns == ("10.0.0.10",)
-    assert made.spec.kubelet.cpu_cfs_quota is True
-    assert made.spec.kubelet.image_gc_high_threshold_percent == 80
-    assert made.spec.kubelet.image_gc_low_threshold_percent == 70
+    assert (obj.provider_id, obj.node_name) == ("aws:///a/i-1", "n1")
+    assert obj.status.capacity == {"cpu": 4, "pods": "110"}
+    assert obj.spec.machine_template_ref is not None
+    assert obj.spec.machine_template_ref.api_version == "x/v1"
+    assert obj.spec.kubelet is not None
+    assert obj.spec.kubelet.cluster_dns == ("10.0.0.10",)
+    assert obj.spec.kubelet.cpu_cfs_quota is True
+    assert obj.spec.kubelet.image_gc_high_threshold_percent == 80
+    assert obj.spec.kubelet.image_gc_low_threshold_percent == 70

@@ -1,13 +1,13 @@
-"""How amounts of money are said."""
+"""Formatting of prices."""
 
 import pytest
 
 from unmoor.model import money
-from unmoor.model.money import monthly
+from unmoor.model.money import format_monthly
 
 
 @pytest.mark.parametrize(
-    ("amount", "said"),
+    ("amount", "text"),
     [
         (0.0, "0"),
         (3.0, "3"),
@@ -23,13 +23,13 @@ from unmoor.model.money import monthly
         (0.99999, "1"),
     ],
 )
-def test_an_amount(amount: float, said: str) -> None:
-    assert money.usd(amount) == said
-    assert money.rounded_usd(amount) == float(said)
+def test_format_usd(amount: float, text: str) -> None:
+    assert money.format_usd(amount) == text
+    assert money.round_usd(amount) == float(text)
 
 
 @pytest.mark.parametrize(
-    ("price", "book", "said"),
+    ("price", "book", "text"),
     [
         (0.192, "", "0.192 USD/h"),
         (0.192, "mine.json", "0.192 USD/h (mine.json)"),
@@ -37,10 +37,12 @@ def test_an_amount(amount: float, said: str) -> None:
         (None, "mine.json", "price unknown (mine.json)"),
     ],
 )
-def test_a_price_and_whose_it_is(price: float | None, book: str, said: str) -> None:
-    assert money.usd_per_h(price, book) == said
+def test_hourly_price_includes_the_price_book(price: float | None, book: str, text: str) -> None:
+    assert money.format_usd_per_h(price, book) == text
 
 
 def test_a_monthly_amount_has_cents_only_when_it_is_small() -> None:
-    said = [monthly(one).removesuffix(" USD a month") for one in (0, 0.3, -3.066, 1095.4)]
-    assert said == ["0", "0.30", "-3.07", "1,095"]
+    text = [
+        format_monthly(amount).removesuffix(" USD a month") for amount in (0, 0.3, -3.066, 1095.4)
+    ]
+    assert text == ["0", "0.30", "-3.07", "1,095"]

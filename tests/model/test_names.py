@@ -1,4 +1,4 @@
-"""Names: what is valid, what is kept for the system, what was probably meant."""
+"""Label syntax, restricted names and typo suggestions."""
 
 import pytest
 
@@ -10,7 +10,7 @@ from unmoor.model import names
     ["a", "A1", "a-b_c.d", "example.com/a", "a.b.c/D", "x" * 63, f"{'a' * 63}.example/x"],
 )
 def test_qualified_names(key: str) -> None:
-    assert names.qualified_name_problem(key) == ""
+    assert names.check_qualified_name(key) == ""
 
 
 @pytest.mark.parametrize(
@@ -31,18 +31,18 @@ def test_qualified_names(key: str) -> None:
         "a\n",
     ],
 )
-def test_what_is_no_qualified_name(key: str) -> None:
-    assert names.qualified_name_problem(key)
+def test_invalid_qualified_names(key: str) -> None:
+    assert names.check_qualified_name(key)
 
 
 @pytest.mark.parametrize("value", ["", "a", "A-1_2.3", "x" * 63])
 def test_label_values(value: str) -> None:
-    assert names.label_value_problem(value) == ""
+    assert names.check_label_value(value) == ""
 
 
 @pytest.mark.parametrize("value", ["-a", "a-", "a b", "a/b", "x" * 64, "a\n"])
-def test_what_is_no_label_value(value: str) -> None:
-    assert names.label_value_problem(value)
+def test_invalid_label_values(value: str) -> None:
+    assert names.check_label_value(value)
 
 
 @pytest.mark.parametrize(
@@ -68,15 +68,15 @@ def test_what_is_no_label_value(value: str) -> None:
         (names.EMPTINESS_TIMESTAMP, True),
     ],
 )
-def test_labels_kept_for_the_system(key: str, *, is_restricted: bool) -> None:
-    """Spec 1.6: domains by suffix, exceptions by equality, well-known labels always allowed."""
-    assert bool(names.restricted_label_problem(key)) is is_restricted
+def test_restricted_labels(key: str, *, is_restricted: bool) -> None:
+    """Domains match by suffix, exceptions by equality; well-known labels are always allowed."""
+    assert bool(names.check_restricted_label(key)) is is_restricted
 
 
-def test_older_names_of_labels() -> None:
-    assert names.normalised("beta.kubernetes.io/arch") == names.ARCH
-    assert names.normalised("topology.ebs.csi.aws.com/zone") == names.ZONE
-    assert names.normalised("team") == "team"
+def test_label_aliases_are_normalized() -> None:
+    assert names.normalize_label("beta.kubernetes.io/arch") == names.ARCH
+    assert names.normalize_label("topology.ebs.csi.aws.com/zone") == names.ZONE
+    assert names.normalize_label("team") == "team"
     assert set(names.LABEL_ALIASES.values()) <= names.WELL_KNOWN_LABELS
 
 
@@ -93,13 +93,13 @@ def test_older_names_of_labels() -> None:
         ("Name", False),
     ],
 )
-def test_tags_kept_for_the_system(key: str, *, is_restricted: bool) -> None:
+def test_restricted_tags(key: str, *, is_restricted: bool) -> None:
     """T425, T426: parts of a restricted name are fine, and "." stands for itself."""
     assert names.is_restricted_tag(key) is is_restricted
 
 
 @pytest.mark.parametrize(
-    ("written", "meant"),
+    ("name", "suggestion"),
     [
         ("topology.kubernetes.io/zon", names.ZONE),
         ("topology.kubernetesio/zone", names.ZONE),
@@ -109,10 +109,10 @@ def test_tags_kept_for_the_system(key: str, *, is_restricted: bool) -> None:
         ("", ""),
     ],
 )
-def test_what_was_probably_meant(written: str, meant: str) -> None:
+def test_closest_match_suggests_known_labels(name: str, suggestion: str) -> None:
     """T382: truncation, edit distance, unknown."""
-    assert names.nearest(written, sorted(names.WELL_KNOWN_LABELS)) == meant
+    assert names.closest_match(name, sorted(names.WELL_KNOWN_LABELS)) == suggestion
 
 
-def test_what_is_no_name_at_all_is_not_compared() -> None:
-    assert names.nearest("In" * 500_000, ["In", "NotIn"]) == ""
+def test_overlong_name_is_not_compared() -> None:
+    assert names.closest_match("In" * 500_000, ["In", "NotIn"]) == ""

@@ -1,4 +1,4 @@
-"""Instance types as a node class makes them."""
+"""How a node class changes instance types."""
 
 import msgspec
 import pytest
@@ -8,7 +8,7 @@ from unmoor.model import names
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.ec2_capacity import GIB
 from unmoor.model.kubelet import KubeletConfiguration
-from unmoor.model.node_class import RAID0, Imported, NodeClass
+from unmoor.model.node_class import RAID0, ImportedNodeClass, NodeClass
 from unmoor.model.node_model import resolve_types
 from unmoor.model.node_template import AMI, BlockDevice, BlockDeviceMapping, Subnet
 from unmoor.model.requirement import NodeSelectorRequirement
@@ -73,7 +73,9 @@ def test_ephemeral_storage_is_the_familys_data_volume(family, mappings, gib):
 
 def test_root_volume_overrides_the_familys_device():
     mappings = (volume("/dev/xvda", "30Gi"), volume("/dev/xvdz", "300Gi"))
-    types = resolve(block_device_mappings=mappings, imported=Imported(root_device="/dev/xvdz"))
+    types = resolve(
+        block_device_mappings=mappings, imported=ImportedNodeClass(root_device="/dev/xvdz")
+    )
     assert types["m5.large"].capacity["ephemeral-storage"] == 300 * GIB
 
 
@@ -113,7 +115,9 @@ def test_types_without_a_matching_image_are_dropped():
 def test_offerings_are_limited_to_zones_with_a_subnet():
     subnets = (Subnet("subnet-1", "us-east-1b", "use1-az2"),)
     offerings = resolve(Selection(subnets=subnets))["m5.large"].offerings
-    assert {(sold.zone, sold.zone_id) for sold in offerings} == {("us-east-1b", "use1-az2")}
+    assert {(offering.zone, offering.zone_id) for offering in offerings} == {
+        ("us-east-1b", "use1-az2")
+    }
     assert resolve(Selection(subnets=(Subnet("subnet-1", "mars-1a"),))) == {}
 
 
@@ -127,7 +131,7 @@ def test_windows_types():
 
 
 def test_auto_mode_renames_instance_labels_and_drops_tiny_types():
-    types = resolve(imported=Imported(is_auto_mode=True))
+    types = resolve(imported=ImportedNodeClass(is_auto_mode=True))
     assert "t3.micro" not in types
     assert types["m5.large"].labels["eks.amazonaws.com/instance-family"] == "m5"
     assert names.INSTANCE_FAMILY not in types["m5.large"].labels

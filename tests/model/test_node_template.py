@@ -1,4 +1,4 @@
-"""AWSNodeTemplates: each rule of spec 1.4 with what it accepts and what it refuses (T426, R29)."""
+"""Validation of AWSNodeTemplates (T426, R29)."""
 
 from typing import Any
 
@@ -8,18 +8,18 @@ import pytest
 from unmoor.model import node_template
 from unmoor.model.node_template import AWSNodeTemplate
 
-FINE: dict[str, Any] = {
+VALID_SPEC: dict[str, Any] = {
     "subnetSelector": {"team": "shop"},
     "securityGroupSelector": {"team": "shop"},
 }
 
 
 def make(**spec: Any) -> AWSNodeTemplate:
-    raw = {"metadata": {"name": "default"}, "spec": {**FINE, **spec}}
+    raw = {"metadata": {"name": "default"}, "spec": {**VALID_SPEC, **spec}}
     return msgspec.json.decode(msgspec.json.encode(raw), type=AWSNodeTemplate)
 
 
-def problems(**spec: Any) -> dict[str, str]:
+def errors_by_field(**spec: Any) -> dict[str, str]:
     return {error.field: str(error) for error in node_template.validate(make(**spec))}
 
 
@@ -27,7 +27,7 @@ def mapping(**ebs: Any) -> dict[str, Any]:
     return {"blockDeviceMappings": [{"deviceName": "/dev/xvda", "ebs": ebs}]}
 
 
-LAUNCHED = {"launchTemplate": "mine", "securityGroupSelector": {}}
+WITH_LAUNCH_TEMPLATE = {"launchTemplate": "mine", "securityGroupSelector": {}}
 
 ACCEPTED: dict[str, dict[str, Any]] = {
     "selectors by tag": {},
@@ -36,7 +36,7 @@ ACCEPTED: dict[str, dict[str, Any]] = {
     "security groups by id": {"securityGroupSelector": {"aws::ids": "sg-0a1, sg-2"}},
     "images by id": {"amiSelector": {"aws-ids": "ami-123"}},
     "images by name and owner": {"amiSelector": {"aws::name": "mine", "aws::owners": "self"}},
-    "a launch template": LAUNCHED,
+    "a launch template": WITH_LAUNCH_TEMPLATE,
     "no user data": {"userData": ""},
     "tags": {"tags": {"team": "", "kubernetesxio/cluster/x": "a", "kubernetes.io/cluster": "a"}},
     "metadata options": {
@@ -55,7 +55,7 @@ ACCEPTED: dict[str, dict[str, Any]] = {
     **{f"family {name}": {"amiFamily": name} for name in node_template.AMI_FAMILIES[:-1]},
 }
 
-REFUSED: dict[str, tuple[dict[str, Any], str]] = {
+REJECTED: dict[str, tuple[dict[str, Any], str]] = {
     "no subnets": ({"subnetSelector": {}}, "spec.subnetSelector"),
     "no security groups": ({"securityGroupSelector": {}}, "spec.securityGroupSelector"),
     "an empty key": ({"subnetSelector": {"": "x"}}, "spec.subnetSelector[]"),
@@ -72,21 +72,21 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         {"amiSelector": {"aws-ids": "ami-1", "aws::name": "b"}},
         "spec.amiSelector[aws-ids]",
     ),
-    "an id that is none": (
+    "an id that is invalid": (
         {"subnetSelector": {"aws-ids": "subnet-1,sg-2"}},
         "spec.subnetSelector[aws-ids]",
     ),
     "a custom image that nobody selects": ({"amiFamily": "Custom"}, "spec.amiSelector"),
-    "a family that is none": ({"amiFamily": "AL2022"}, "spec.amiFamily"),
-    "an endpoint state that is none": (
+    "a family that is invalid": ({"amiFamily": "AL2022"}, "spec.amiFamily"),
+    "an endpoint state that is invalid": (
         {"metadataOptions": {"httpEndpoint": "on"}},
         "spec.metadataOptions.httpEndpoint",
     ),
-    "a protocol state that is none": (
+    "a protocol state that is invalid": (
         {"metadataOptions": {"httpProtocolIPv6": "on"}},
         "spec.metadataOptions.httpProtocolIPv6",
     ),
-    "a token state that is none": (
+    "a token state that is invalid": (
         {"metadataOptions": {"httpTokens": "enabled"}},
         "spec.metadataOptions.httpTokens",
     ),
@@ -112,11 +112,11 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         "spec.blockDeviceMappings[0].ebs.volumeSize",
     ),
     "a volume too large": (mapping(volumeSize="65T"), "spec.blockDeviceMappings[0].ebs.volumeSize"),
-    "a size that is none": (
+    "a size that is invalid": (
         mapping(volumeSize="20GB"),
         "spec.blockDeviceMappings[0].ebs.volumeSize",
     ),
-    "a volume type that is none": (
+    "a volume type that is invalid": (
         mapping(volumeSize="20Gi", volumeType="gp4"),
         "spec.blockDeviceMappings[0].ebs.volumeType",
     ),
@@ -134,7 +134,7 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         "spec.tags[karpenter.sh/managed-by]",
     ),
     **{
-        f"a launch template beside {name}": ({**LAUNCHED, name: value}, f"spec.{name}")
+        f"a launch template beside {name}": ({**WITH_LAUNCH_TEMPLATE, name: value}, f"spec.{name}")
         for name, value in {
             "securityGroupSelector": {"a": "b"},
             "metadataOptions": {},
@@ -150,24 +150,24 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
 
 @pytest.mark.parametrize("spec", ACCEPTED.values(), ids=ACCEPTED)
 def test_t426_accepted(spec: dict[str, Any]) -> None:
-    assert problems(**spec) == {}
+    assert errors_by_field(**spec) == {}
 
 
-@pytest.mark.parametrize(("spec", "field"), REFUSED.values(), ids=REFUSED)
-def test_t426_refused(spec: dict[str, Any], field: str) -> None:
-    found = problems(**spec)
+@pytest.mark.parametrize(("spec", "field"), REJECTED.values(), ids=REJECTED)
+def test_t426_rejected(spec: dict[str, Any], field: str) -> None:
+    errors = errors_by_field(**spec)
 
-    assert field in found
-    assert found[field].startswith(f"awsnodetemplate/default: {field}")
+    assert field in errors
+    assert errors[field].startswith(f"awsnodetemplate/default: {field}")
 
 
-def test_the_image_family_has_a_default_that_is_not_written() -> None:
+def test_ami_family_default_is_not_stored_in_spec() -> None:
     assert make().ami_family == "AL2"
     assert make().spec.ami_family is None
     assert make(amiFamily="AL2023").ami_family == "AL2023"
 
 
-def test_a_status_that_was_never_written_is_not_an_empty_one() -> None:
+def test_unset_status_differs_from_empty_status() -> None:
     assert make().status.subnets is None
 
     resolved = b'{"status":{"subnets":[],"securityGroups":[{"id":"sg-1","name":"x"}]}}'

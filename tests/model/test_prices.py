@@ -1,4 +1,4 @@
-"""A price book: what a type costs under it, and what it does not know."""
+"""Price books: listed, adjusted and unknown prices."""
 
 import msgspec
 import pytest
@@ -8,9 +8,9 @@ from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.prices import PriceBook, PriceError
 
 
-def shape(name: str, **own: float | None) -> InstanceType:
+def make_type(name: str, **offering_prices: float | None) -> InstanceType:
     """``a_spot=0.1``: zone a, spot."""
-    words = {key.partition("_")[::2]: price for key, price in own.items()}
+    by_offering = {key.partition("_")[::2]: price for key, price in offering_prices.items()}
     return InstanceType(
         name=name,
         arch="amd64",
@@ -18,14 +18,14 @@ def shape(name: str, **own: float | None) -> InstanceType:
         allocatable={"cpu": 1},
         offerings=tuple(
             Offering(zone=zone, capacity_type=kind.replace("_", "-"), price_usd_per_h=price)
-            for (zone, kind), price in words.items()
+            for (zone, kind), price in by_offering.items()
         ),
         labels={"team": "shop"},
     )
 
 
-SMALL = shape("small", a_on_demand=0.1, b_on_demand=0.1, b_spot=0.04)
-LARGE = shape("large", a_on_demand=0.8, a_spot=None)
+SMALL = make_type("small", a_on_demand=0.1, b_on_demand=0.1, b_spot=0.04)
+LARGE = make_type("large", a_on_demand=0.8, a_spot=None)
 LISTED = {
     ("small", "*", "on-demand"): 0.5,
     ("small", "b", "on-demand"): 0.6,
@@ -33,40 +33,42 @@ LISTED = {
 }
 
 
-def priced(book: PriceBook, *types: InstanceType) -> list[float | None]:
-    return [sold.price_usd_per_h for one in book.applied(types) for sold in one.offerings]
+def applied_prices(book: PriceBook, *types: InstanceType) -> list[float | None]:
+    return [offering.price_usd_per_h for kind in book.apply(types) for offering in kind.offerings]
 
 
 @pytest.mark.parametrize(
     ("book", "expected"),
     [
-        pytest.param(prices.own("own"), [0.1, 0.1, 0.04, 0.8, None], id="their own"),
+        pytest.param(prices.identity_book("own"), [0.1, 0.1, 0.04, 0.8, None], id="their own"),
         pytest.param(
             PriceBook(name="file", listed=LISTED),
             [0.5, 0.6, None, None, 0.3],
             id="what is not listed is unknown",
         ),
         pytest.param(
-            PriceBook(name="file", listed=LISTED, rest=0.5),
+            PriceBook(name="file", listed=LISTED, fallback_factor=0.5),
             [0.5, 0.6, 0.02, 0.4, 0.3],
             id="what is not listed has its own",
         ),
         pytest.param(
-            prices.adjusted("own", "+100%"), [0.2, 0.2, 0.08, 1.6, None], id="unknown stays unknown"
+            prices.adjusted_book("own", "+100%"),
+            [0.2, 0.2, 0.08, 1.6, None],
+            id="unknown stays unknown",
         ),
         pytest.param(PriceBook(name="empty"), [None] * 5, id="knows nothing"),
     ],
 )
-def test_what_offerings_cost(book: PriceBook, expected: list[float | None]) -> None:
-    assert priced(book, SMALL, LARGE) == expected
+def test_book_sets_offering_prices(book: PriceBook, expected: list[float | None]) -> None:
+    assert applied_prices(book, SMALL, LARGE) == expected
 
 
-def test_nothing_else_changes() -> None:
-    (changed,) = PriceBook(name="empty").applied([SMALL])
+def test_book_changes_only_prices() -> None:
+    (changed,) = PriceBook(name="empty").apply([SMALL])
     (restored,) = PriceBook(
         name="same",
         listed={("small", "*", "on-demand"): 0.1, ("small", "*", "spot"): 0.04},
-    ).applied([changed])
+    ).apply([changed])
 
     assert changed.offerings != SMALL.offerings
     assert (changed.price_book, restored.price_book) == ("empty", "same")
@@ -74,7 +76,7 @@ def test_nothing_else_changes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "share", "name"),
+    ("text", "factor", "name"),
     [
         ("+10%", 1.1, "catalogue +10 %"),
         ("-25%", 0.75, "catalogue -25 %"),
@@ -84,13 +86,13 @@ def test_nothing_else_changes() -> None:
         ("+1000%", 11.0, "catalogue +1000 %"),
     ],
 )
-def test_a_percentage(text: str, share: float, name: str) -> None:
+def test_percentage_adjusts_prices(text: str, factor: float, name: str) -> None:
     assert prices.is_percentage(text)
-    assert prices.adjusted("catalogue", text) == PriceBook(name=name, rest=share)
+    assert prices.adjusted_book("catalogue", text) == PriceBook(name=name, fallback_factor=factor)
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("10%", "'10%' is no percentage; write it with a sign, as in +10% or -25%"),
         ("+%", "'+%' is no percentage"),
@@ -101,14 +103,14 @@ def test_a_percentage(text: str, share: float, name: str) -> None:
         ("+" + "9" * 300 + "%", "(302 characters)' is no percentage"),
     ],
 )
-def test_what_is_no_percentage(text: str, words: str) -> None:
+def test_invalid_percentage_is_rejected(text: str, message: str) -> None:
     with pytest.raises(PriceError) as caught:
-        prices.adjusted("catalogue", text)
+        prices.adjusted_book("catalogue", text)
 
-    assert words in str(caught.value)
+    assert message in str(caught.value)
 
 
-def test_what_prices_nothing_is_told() -> None:
+def test_unused_entries_are_reported() -> None:
     listed = {
         **LISTED,
         ("smal", "a", "spot"): 1.0,
@@ -116,7 +118,7 @@ def test_what_prices_nothing_is_told() -> None:
         ("large", "*", "reserved"): 1.0,
     }
 
-    assert PriceBook(name="file", listed=listed).idle([SMALL, LARGE]) == (
+    assert PriceBook(name="file", listed=listed).unused_entries([SMALL, LARGE]) == (
         "large * reserved",
         "smal a spot",
         "small z spot",

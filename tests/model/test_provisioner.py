@@ -1,4 +1,4 @@
-"""Provisioners: each rule of spec 1.1, with what it accepts and refuses (T370, T416, T417).
+"""Validation and defaults of Provisioners (T370, T416, T417).
 
 The kubelet's part of T370 is in test_kubelet.
 """
@@ -8,42 +8,43 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.model.provisioner_cases import ACCEPTED, REFUSED, require, taint
+from tests.model.provisioner_cases import ACCEPTED, REJECTED, require, taint
 from unmoor.model import names, provisioner
-from unmoor.model.provisioner import Policy, Provisioner
+from unmoor.model.provisioner import DeprovisioningPolicy, Provisioner
 
-FINE: dict[str, Any] = {"providerRef": {"name": "default"}}
+VALID_SPEC: dict[str, Any] = {"providerRef": {"name": "default"}}
 
 
 def make(**spec: Any) -> Provisioner:
-    """Decode as the API would send it; what is not given is as in FINE."""
-    raw = {"metadata": {"name": "default"}, "spec": {**FINE, **spec}}
+    """Decode a Provisioner from VALID_SPEC with these fields added."""
+    raw = {"metadata": {"name": "default"}, "spec": {**VALID_SPEC, **spec}}
     return msgspec.json.decode(msgspec.json.encode(raw), type=Provisioner)
 
 
-def problems(**spec: Any) -> dict[str, str]:
-    """What is wrong, by field."""
+def errors_by_field(**spec: Any) -> dict[str, str]:
     return {error.field: str(error) for error in provisioner.validate(make(**spec))}
 
 
 @pytest.mark.parametrize("spec", ACCEPTED.values(), ids=ACCEPTED)
 def test_t370_accepted(spec: dict[str, Any]) -> None:
-    assert problems(**spec) == {}
+    assert errors_by_field(**spec) == {}
 
 
-@pytest.mark.parametrize(("spec", "field"), REFUSED.values(), ids=REFUSED)
-def test_t370_refused(spec: dict[str, Any], field: str) -> None:
-    found = problems(**spec)
+@pytest.mark.parametrize(("spec", "field"), REJECTED.values(), ids=REJECTED)
+def test_t370_rejected(spec: dict[str, Any], field: str) -> None:
+    errors = errors_by_field(**spec)
 
-    assert field in found
-    assert found[field].startswith(f"provisioner/default: {field}")
-
-
-def test_the_kubelet_s_errors_are_the_provisioner_s() -> None:
-    assert "spec.kubeletConfiguration.maxPods" in problems(kubeletConfiguration={"maxPods": -1})
+    assert field in errors
+    assert errors[field].startswith(f"provisioner/default: {field}")
 
 
-def test_every_error_is_found_at_once_and_says_what_to_do() -> None:
+def test_validate_includes_kubelet_errors() -> None:
+    assert "spec.kubeletConfiguration.maxPods" in errors_by_field(
+        kubeletConfiguration={"maxPods": -1}
+    )
+
+
+def test_all_errors_are_reported_with_remedies() -> None:
     errors = provisioner.validate(
         make(weight=200, labels={"a": "?"}, limits={"resources": {"cpu": "many"}})
     )
@@ -62,33 +63,39 @@ def test_every_error_is_found_at_once_and_says_what_to_do() -> None:
 @pytest.mark.parametrize(
     ("spec", "policy", "ttl_s"),
     [
-        ({}, Policy.NEVER, None),
-        ({"consolidation": {}}, Policy.NEVER, None),
-        ({"consolidation": {"enabled": False}}, Policy.NEVER, None),
-        ({"consolidation": {"enabled": True}}, Policy.WHEN_UNDERUTILIZED, None),
-        ({"ttlSecondsAfterEmpty": 0}, Policy.WHEN_EMPTY, 0),
-        ({"ttlSecondsAfterEmpty": 30, "consolidation": {"enabled": False}}, Policy.WHEN_EMPTY, 30),
+        ({}, DeprovisioningPolicy.NEVER, None),
+        ({"consolidation": {}}, DeprovisioningPolicy.NEVER, None),
+        ({"consolidation": {"enabled": False}}, DeprovisioningPolicy.NEVER, None),
+        ({"consolidation": {"enabled": True}}, DeprovisioningPolicy.WHEN_UNDERUTILIZED, None),
+        ({"ttlSecondsAfterEmpty": 0}, DeprovisioningPolicy.WHEN_EMPTY, 0),
+        (
+            {"ttlSecondsAfterEmpty": 30, "consolidation": {"enabled": False}},
+            DeprovisioningPolicy.WHEN_EMPTY,
+            30,
+        ),
         (
             {"ttlSecondsAfterEmpty": 30, "consolidation": {"enabled": True}},
-            Policy.WHEN_UNDERUTILIZED,
+            DeprovisioningPolicy.WHEN_UNDERUTILIZED,
             None,
         ),
     ],
 )
-def test_the_policy_that_follows(spec: dict[str, Any], policy: Policy, ttl_s: int | None) -> None:
-    """R6: what is not set never makes a node go."""
-    made = make(**spec)
+def test_policy_follows_from_spec(
+    spec: dict[str, Any], policy: DeprovisioningPolicy, ttl_s: int | None
+) -> None:
+    """R6: an unset field never causes disruption."""
+    obj = make(**spec)
 
-    assert made.policy is policy
-    assert made.ttl_after_empty_s == ttl_s
-
-
-def shown(**spec: Any) -> list[str]:
-    return [str(one) for one in make(**spec).requirements]
+    assert obj.policy is policy
+    assert obj.ttl_after_empty_s == ttl_s
 
 
-def test_t417_requirements_that_nobody_gave_have_the_defaults_of_aws() -> None:
-    assert shown() == [
+def requirement_strings(**spec: Any) -> list[str]:
+    return [str(req) for req in make(**spec).requirements]
+
+
+def test_t417_unconstrained_labels_get_aws_defaults() -> None:
+    assert requirement_strings() == [
         "kubernetes.io/os In [linux]",
         "kubernetes.io/arch In [amd64]",
         "karpenter.sh/capacity-type In [on-demand]",
@@ -107,8 +114,8 @@ def test_t417_requirements_that_nobody_gave_have_the_defaults_of_aws() -> None:
         "beta.kubernetes.io/instance-type",
     ],
 )
-def test_t417_whoever_narrows_the_types_gets_no_default_for_them(key: str) -> None:
-    assert shown(requirements=[require(key, "Exists")])[1:] == [
+def test_t417_instance_type_constraint_disables_type_defaults(key: str) -> None:
+    assert requirement_strings(requirements=[require(key, "Exists")])[1:] == [
         "kubernetes.io/os In [linux]",
         "kubernetes.io/arch In [amd64]",
         "karpenter.sh/capacity-type In [on-demand]",
@@ -116,27 +123,27 @@ def test_t417_whoever_narrows_the_types_gets_no_default_for_them(key: str) -> No
 
 
 def test_t417_a_label_is_a_requirement_too() -> None:
-    assert "kubernetes.io/os In [linux]" not in shown(labels={names.OS: "windows"})
-    assert "kubernetes.io/arch In [amd64]" not in shown(
+    assert "kubernetes.io/os In [linux]" not in requirement_strings(labels={names.OS: "windows"})
+    assert "kubernetes.io/arch In [amd64]" not in requirement_strings(
         requirements=[require("beta.kubernetes.io/arch", "In", "arm64")]
     )
 
 
 def test_r28_defaults_are_never_written_into_the_object() -> None:
-    """T416 for requirements: decoding defaults, and the spec stays what a person wrote."""
+    """T416 for requirements: defaults are computed, and the spec stays as written."""
     assert make().spec.requirements == ()
     assert b"requirements" not in msgspec.json.encode(make())
 
 
-def test_the_defaults_of_aws_are_for_aws() -> None:
+def test_aws_defaults_apply_only_to_aws_templates() -> None:
     other = {"providerRef": {"name": "x", "kind": "SimulatedTemplate"}}
 
     assert not make(**other).is_aws
-    assert shown(**other) == []
+    assert requirement_strings(**other) == []
 
 
-def test_all_that_binds_a_node() -> None:
-    bound = provisioner.requirements_of(
+def test_node_requirements_combine_requirements_labels_and_name() -> None:
+    requirements = provisioner.node_requirements(
         make(
             providerRef={"name": "x", "kind": "Other"},
             labels={"team": "shop"},
@@ -144,24 +151,24 @@ def test_all_that_binds_a_node() -> None:
         )
     )
 
-    assert str(bound) == (
+    assert str(requirements) == (
         "karpenter.sh/provisioner-name In [default], kubernetes.io/arch In [amd64, arm64], "
         "team In [shop]"
     )
 
 
-def test_fields_that_are_left_out_have_quiet_values() -> None:
-    made = make()
+def test_unset_fields_have_neutral_defaults() -> None:
+    obj = make()
 
-    assert (made.weight, made.limits) == (0, {})
+    assert (obj.weight, obj.limits) == (0, {})
     assert make(weight=7, limits={"resources": {"cpu": 1}}).limits == {"cpu": 1}
     assert not make(providerRef=None).is_aws
     assert make(provider={}, providerRef=None).is_aws
 
 
-def test_what_is_too_long_to_repeat_is_cut() -> None:
-    found = problems(labels={"x" * 70_000: "y" * 70_000}, taints=[taint("z" * 70_000)])
+def test_long_values_are_truncated_in_errors() -> None:
+    errors = errors_by_field(labels={"x" * 70_000: "y" * 70_000}, taints=[taint("z" * 70_000)])
 
-    assert found
-    assert all(len(said) < 1_000 for said in found.values())
-    assert any("(70000 characters)" in said for said in found.values())
+    assert errors
+    assert all(len(message) < 1_000 for message in errors.values())
+    assert any("(70000 characters)" in message for message in errors.values())

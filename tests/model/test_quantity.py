@@ -1,4 +1,4 @@
-"""Quantities: a table of notations, and the official client as a stranger who must agree."""
+"""Quantity parsing and formatting, checked against the official Kubernetes client."""
 
 from decimal import ROUND_UP, Context, Decimal, localcontext
 
@@ -69,7 +69,7 @@ ROUNDED_UP = {
 
 CAPPED = ["10E", "8Ei", "1e19", "1e30", "1e999999999999", "9" * 200, "9223372036854775808"]
 
-REFUSED = [
+INVALID = [
     "",
     " ",
     "1GB",
@@ -100,7 +100,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("text", "nano"), NOTATIONS.items(), ids=NOTATIONS)
-def test_every_legal_notation_is_read_exactly(text: str, nano: int) -> None:
+def test_valid_notations_parse_exactly(text: str, nano: int) -> None:
     assert quantity.parse(text) == nano
 
 
@@ -110,23 +110,23 @@ def test_below_a_nano_unit_is_rounded_away_from_zero(text: str, nano: int) -> No
 
 
 @pytest.mark.parametrize("text", CAPPED, ids=lambda text: text[:12])
-def test_what_exceeds_64_bits_is_capped_and_an_absurd_exponent_costs_nothing(text: str) -> None:
+def test_values_above_64_bits_are_capped(text: str) -> None:
     """N19: "1e30" is neither a crash nor a small number."""
-    assert quantity.parse(text) == quantity.QUANTITY_LIMIT
-    assert quantity.parse("-" + text) == -quantity.QUANTITY_LIMIT
+    assert quantity.parse(text) == quantity.MAX_QUANTITY
+    assert quantity.parse("-" + text) == -quantity.MAX_QUANTITY
 
 
-@pytest.mark.parametrize("text", REFUSED, ids=repr)
-def test_what_is_no_quantity_is_refused_by_name(text: str) -> None:
-    with pytest.raises(quantity.QuantityError) as refused:
+@pytest.mark.parametrize("text", INVALID, ids=repr)
+def test_invalid_quantity_is_rejected_with_its_value(text: str) -> None:
+    with pytest.raises(quantity.QuantityError) as raised:
         quantity.parse(text)
 
-    assert refused.value.value == text
-    assert repr(text) in str(refused.value)
+    assert raised.value.value == text
+    assert repr(text) in str(raised.value)
     assert not quantity.is_quantity(text)
 
 
-def test_an_endless_text_is_refused_before_it_costs_time() -> None:
+def test_overlong_text_is_rejected() -> None:
     with pytest.raises(quantity.QuantityError, match="longer than 256 characters"):
         quantity.parse("1" * 100_000)
 
@@ -137,16 +137,16 @@ def test_an_endless_text_is_refused_before_it_costs_time() -> None:
         (3, 3 * NANO),
         (-2, -2 * NANO),
         (0.1, 10**8),
-        (1e22, quantity.QUANTITY_LIMIT),
+        (1e22, quantity.MAX_QUANTITY),
         (2.5e-4, 250_000),
     ],
 )
-def test_bare_numbers_are_taken_as_json_writes_them(value: float, nano: int) -> None:
+def test_bare_numbers_are_accepted(value: float, nano: int) -> None:
     assert quantity.parse(value) == nano
 
 
 @pytest.mark.parametrize("value", [True, False, float("inf"), float("nan")], ids=str)
-def test_a_bare_value_that_is_no_number_is_refused(value: float) -> None:
+def test_booleans_and_non_finite_numbers_are_rejected(value: float) -> None:
     with pytest.raises(quantity.QuantityError):
         quantity.parse(value)
 
@@ -169,8 +169,8 @@ def test_thousandths_and_units_are_rounded_away_from_zero(
 ) -> None:
     nano = quantity.parse(text)
 
-    assert quantity.milli(nano) == milli
-    assert quantity.whole(nano) == whole
+    assert quantity.to_milli(nano) == milli
+    assert quantity.to_whole(nano) == whole
 
 
 @pytest.mark.parametrize(
@@ -196,11 +196,11 @@ def test_printing_takes_the_largest_suffix_without_a_fraction(
     assert quantity.format_binary(nano) == binary
 
 
-nanos = st.integers(-quantity.QUANTITY_LIMIT, quantity.QUANTITY_LIMIT)
+nanos = st.integers(-quantity.MAX_QUANTITY, quantity.MAX_QUANTITY)
 
 
 @given(nanos)
-def test_what_is_printed_is_read_back_unchanged(nano: int) -> None:
+def test_format_and_parse_round_trip(nano: int) -> None:
     assert quantity.parse(quantity.format_decimal(nano)) == nano
     assert quantity.parse(quantity.format_binary(nano)) == nano
 
@@ -217,28 +217,28 @@ notations = st.builds(
 
 
 @given(notations)
-def test_the_official_client_reads_the_same(text: str) -> None:
+def test_parse_agrees_with_the_official_client(text: str) -> None:
     with localcontext(prec=100):
         exact: Decimal = parse_quantity(text) * NANO  # type: ignore[no-untyped-call]
         rounded = int(exact.to_integral_value(ROUND_UP))
-    limit = quantity.QUANTITY_LIMIT  # the client has none
+    limit = quantity.MAX_QUANTITY  # the client has none
 
     assert quantity.parse(text) == max(-limit, min(rounded, limit))
 
 
 @given(st.decimals(allow_nan=False, allow_infinity=False, min_value=-(10**9), max_value=10**9))
-def test_every_decimal_python_prints_is_read(number: Decimal) -> None:
+def test_any_python_decimal_parses(number: Decimal) -> None:
     exact = int((number * NANO).to_integral_value(ROUND_UP, Context(prec=2000)))
 
     text = str(number)
-    if len(text) <= quantity.TEXT_LIMIT_CHARS:
+    if len(text) <= quantity.MAX_TEXT_CHARS:
         assert quantity.parse(text) == exact
 
 
 @given(st.text(alphabet="0123456789.+-eEinumkKMGTP ", max_size=12))
-def test_any_text_is_read_or_refused_in_words(text: str) -> None:
+def test_any_text_parses_or_raises_quantity_error(text: str) -> None:
     if quantity.is_quantity(text):
-        assert abs(quantity.parse(text)) <= quantity.QUANTITY_LIMIT
+        assert abs(quantity.parse(text)) <= quantity.MAX_QUANTITY
     else:
         with pytest.raises(quantity.QuantityError, match="is not a quantity"):
             quantity.parse(text)

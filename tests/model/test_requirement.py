@@ -1,4 +1,4 @@
-"""The algebra of requirements: laws for any two of them, and the tables of T382."""
+"""Algebraic laws of requirements, and the tables of T382."""
 
 import itertools
 
@@ -18,71 +18,74 @@ from unmoor.model.requirement import (
 PROBES = (None, "", "a", "b", "z", *map(str, range(-2, 13)), "007")
 
 
-def of(operator: str, *values: str, key: str = "key") -> Requirement:
-    return Requirement.of(key, operator, values)
+def req(operator: str, *values: str, key: str = "key") -> Requirement:
+    return Requirement.parse(key, operator, values)
 
 
-def allowed(one: Requirement) -> list[str | None]:
-    return [value for value in PROBES if one.allows(value)]
+def allowed(subject: Requirement) -> list[str | None]:
+    return [value for value in PROBES if subject.allows(value)]
 
 
 TWELVE = (
-    of("Exists"),
-    of("DoesNotExist"),
-    of("In", "a"),
-    of("In", "b"),
-    of("In", "a", "b"),
-    of("NotIn", "a"),
-    of("NotIn", "b"),
-    of("NotIn", "a", "b"),
-    of("In", "1", "9"),
-    of("NotIn", "1"),
-    of("Gt", "1"),
-    of("Lt", "9"),
+    req("Exists"),
+    req("DoesNotExist"),
+    req("In", "a"),
+    req("In", "b"),
+    req("In", "a", "b"),
+    req("NotIn", "a"),
+    req("NotIn", "b"),
+    req("NotIn", "a", "b"),
+    req("In", "1", "9"),
+    req("NotIn", "1"),
+    req("Gt", "1"),
+    req("Lt", "9"),
 )
 
 
-@pytest.mark.parametrize(("one", "other"), list(itertools.product(TWELVE, TWELVE)), ids=str)
+@pytest.mark.parametrize(("first", "second"), list(itertools.product(TWELVE, TWELVE)), ids=str)
 def test_t382_an_intersection_allows_exactly_what_both_allow(
-    one: Requirement, other: Requirement
+    first: Requirement, second: Requirement
 ) -> None:
-    both = one.intersection(other)
+    both = first.intersection(second)
 
-    assert allowed(both) == [v for v in PROBES if one.allows(v) and other.allows(v)]
-    assert one.has_intersection(other) is bool(allowed(both))
+    assert allowed(both) == [v for v in PROBES if first.allows(v) and second.allows(v)]
+    assert first.has_intersection(second) is bool(allowed(both))
 
 
 @pytest.mark.parametrize(
-    ("one", "expected"),
+    ("subject", "expected"),
     [
-        (of("In", "a"), ["a"]),
-        (of("NotIn", "a"), [v for v in PROBES if v != "a"]),
-        (of("NotIn"), list(PROBES)),
-        (of("Exists"), [v for v in PROBES if v is not None]),
-        (of("DoesNotExist"), [None]),
-        (of("Gt", "10"), ["11", "12"]),
-        (of("Gte", "11"), ["11", "12"]),
-        (of("Lt", "0"), ["-2", "-1"]),
-        (of("Lte", "-1"), ["-2", "-1"]),
-        (of("Gt", "6").intersection(of("Lt", "8")), ["7", "007"]),
-        (of("Gt", "6").intersection(of("Lt", "7")), []),
-        (of("Gt", "9").intersection(of("Lt", "3")), []),
-        (of("Gt", "6").intersection(of("In", "a", "7", "6")), ["7"]),
-        (of("Exists").intersection(of("NotIn", "a")), [v for v in PROBES if v not in {"a", None}]),
-        (of("In", "a").intersection(of("In", "b")), []),
-        (of("In", "a").intersection(of("DoesNotExist")), []),
-        (of("NotIn", "a").intersection(of("DoesNotExist")), [None]),
-        (requirement.anything("key"), list(PROBES)),
+        (req("In", "a"), ["a"]),
+        (req("NotIn", "a"), [v for v in PROBES if v != "a"]),
+        (req("NotIn"), list(PROBES)),
+        (req("Exists"), [v for v in PROBES if v is not None]),
+        (req("DoesNotExist"), [None]),
+        (req("Gt", "10"), ["11", "12"]),
+        (req("Gte", "11"), ["11", "12"]),
+        (req("Lt", "0"), ["-2", "-1"]),
+        (req("Lte", "-1"), ["-2", "-1"]),
+        (req("Gt", "6").intersection(req("Lt", "8")), ["7", "007"]),
+        (req("Gt", "6").intersection(req("Lt", "7")), []),
+        (req("Gt", "9").intersection(req("Lt", "3")), []),
+        (req("Gt", "6").intersection(req("In", "a", "7", "6")), ["7"]),
+        (
+            req("Exists").intersection(req("NotIn", "a")),
+            [v for v in PROBES if v not in {"a", None}],
+        ),
+        (req("In", "a").intersection(req("In", "b")), []),
+        (req("In", "a").intersection(req("DoesNotExist")), []),
+        (req("NotIn", "a").intersection(req("DoesNotExist")), [None]),
+        (requirement.unconstrained("key"), list(PROBES)),
     ],
-    ids=lambda one: str(one) if isinstance(one, Requirement) else "",
+    ids=lambda subject: str(subject) if isinstance(subject, Requirement) else "",
 )
-def test_what_is_allowed(one: Requirement, expected: list[str | None]) -> None:
-    assert allowed(one) == expected
-    assert one.is_nothing is not bool(expected)
+def test_allowed_values(subject: Requirement, expected: list[str | None]) -> None:
+    assert allowed(subject) == expected
+    assert subject.is_unsatisfiable is not bool(expected)
 
 
 @pytest.mark.parametrize(
-    ("operator", "values", "named"),
+    ("operator", "values", "message"),
     [
         ("in", ["a"], "'in' on key is no operator"),
         ("", ["a"], "'' on key is no operator"),
@@ -93,152 +96,150 @@ def test_what_is_allowed(one: Requirement, expected: list[str | None]) -> None:
         ("Gte", ["1.5"], "exactly one integer"),
     ],
 )
-def test_what_means_nothing_is_refused_by_name(
-    operator: str, values: list[str], named: str
-) -> None:
-    with pytest.raises(RequirementError, match=named):
-        Requirement.of("key", operator, values)
+def test_invalid_requirement_is_rejected(operator: str, values: list[str], message: str) -> None:
+    with pytest.raises(RequirementError, match=message):
+        Requirement.parse("key", operator, values)
 
 
 @pytest.mark.parametrize(
-    ("one", "text"),
+    ("subject", "text"),
     [
-        (of("In", "b", "a"), "key In [a, b]"),
-        (of("NotIn", "b", "a"), "key NotIn [a, b]"),
-        (of("Exists"), "key Exists"),
-        (of("DoesNotExist"), "key DoesNotExist"),
-        (of("Gt", "1").intersection(of("Lt", "9")), "key > 1 and < 9"),
-        (of("Gt", "1").intersection(of("NotIn", "5")), "key > 1 and NotIn [5]"),
-        (of("In", "a").intersection(of("In", "b")), "key allows nothing"),
-        (requirement.anything("key"), "key may be anything"),
+        (req("In", "b", "a"), "key In [a, b]"),
+        (req("NotIn", "b", "a"), "key NotIn [a, b]"),
+        (req("Exists"), "key Exists"),
+        (req("DoesNotExist"), "key DoesNotExist"),
+        (req("Gt", "1").intersection(req("Lt", "9")), "key > 1 and < 9"),
+        (req("Gt", "1").intersection(req("NotIn", "5")), "key > 1 and NotIn [5]"),
+        (req("In", "a").intersection(req("In", "b")), "key allows nothing"),
+        (requirement.unconstrained("key"), "key may be anything"),
     ],
 )
-def test_the_text_is_sorted_and_stable(one: Requirement, text: str) -> None:
+def test_the_text_is_sorted_and_stable(subject: Requirement, text: str) -> None:
     """T382: stable string order."""
-    assert str(one) == text
+    assert str(subject) == text
 
 
 label_values = st.sampled_from(["a", "b", "z", "1", "5", "9", "007"])
-single = st.one_of(
+single_requirement = st.one_of(
     st.builds(
-        lambda operator, values: of(operator, *values),
+        lambda operator, values: req(operator, *values),
         st.sampled_from(["In", "NotIn"]),
         st.sets(label_values, min_size=1, max_size=3),
     ),
-    st.sampled_from([of("Exists"), of("DoesNotExist"), of("NotIn"), requirement.anything("key")]),
+    st.sampled_from(
+        [req("Exists"), req("DoesNotExist"), req("NotIn"), requirement.unconstrained("key")]
+    ),
     st.builds(
-        lambda operator, bound: of(operator, str(bound)),
+        lambda operator, bound: req(operator, str(bound)),
         st.sampled_from(["Gt", "Lt", "Gte", "Lte"]),
         st.integers(-1, 11),
     ),
 )
-some = st.lists(single, min_size=1, max_size=4).map(
+requirement_strategy = st.lists(single_requirement, min_size=1, max_size=4).map(
     lambda parts: next(iter(Requirements.all_of(parts)))
 )
 
 
-@given(some, some)
-def test_intersection_commutes(one: Requirement, other: Requirement) -> None:
-    assert one.intersection(other) == other.intersection(one)
+@given(requirement_strategy, requirement_strategy)
+def test_intersection_commutes(first: Requirement, second: Requirement) -> None:
+    assert first.intersection(second) == second.intersection(first)
 
 
-@given(some, some, some)
+@given(requirement_strategy, requirement_strategy, requirement_strategy)
 def test_intersection_is_associative(
-    one: Requirement, two: Requirement, three: Requirement
+    first: Requirement, second: Requirement, third: Requirement
 ) -> None:
-    left = one.intersection(two).intersection(three)
+    left = first.intersection(second).intersection(third)
 
-    assert left == one.intersection(two.intersection(three))
-
-
-@given(some)
-def test_a_requirement_with_itself_or_with_anything_is_itself(one: Requirement) -> None:
-    assert one.intersection(one) == one
-    assert one.intersection(requirement.anything("key")) == one
+    assert left == first.intersection(second.intersection(third))
 
 
-@given(some, some)
-def test_there_is_an_intersection_exactly_when_it_is_not_empty(
-    one: Requirement, other: Requirement
-) -> None:
-    both = one.intersection(other)
+@given(requirement_strategy)
+def test_intersection_is_idempotent_and_has_an_identity(subject: Requirement) -> None:
+    assert subject.intersection(subject) == subject
+    assert subject.intersection(requirement.unconstrained("key")) == subject
 
-    assert one.has_intersection(other) is not both.is_nothing
-    assert allowed(both) == [v for v in PROBES if one.allows(v) and other.allows(v)]
-    if both.is_nothing:
+
+@given(requirement_strategy, requirement_strategy)
+def test_has_intersection_agrees_with_intersection(first: Requirement, second: Requirement) -> None:
+    both = first.intersection(second)
+
+    assert first.has_intersection(second) is not both.is_unsatisfiable
+    assert allowed(both) == [v for v in PROBES if first.allows(v) and second.allows(v)]
+    if both.is_unsatisfiable:
         assert allowed(both) == []
 
 
-@given(some)
-def test_the_api_form_means_the_same(one: Requirement) -> None:
+@given(requirement_strategy)
+def test_api_form_round_trips(subject: Requirement) -> None:
     """T382: conversion round trip."""
-    again = Requirements.from_api(one.to_api()).get("key")
+    again = Requirements.from_api(subject.to_api()).get("key")
 
-    assert again == one
-
-
-@given(some)
-def test_the_only_value_is_the_only_one_allowed(one: Requirement) -> None:
-    if one.only_value is not None:
-        assert allowed(one) == [one.only_value]
+    assert again == subject
 
 
-ZONES = Requirements.all_of([of("In", "a", "b", key=names.ZONE), of("In", "x", key="team")])
+@given(requirement_strategy)
+def test_the_only_value_is_the_only_one_allowed(subject: Requirement) -> None:
+    if subject.only_value is not None:
+        assert allowed(subject) == [subject.only_value]
+
+
+ZONES = Requirements.all_of([req("In", "a", "b", key=names.ZONE), req("In", "x", key="team")])
 
 
 @pytest.mark.parametrize(
-    ("wanted", "lenient", "strict"),
+    ("required", "lenient", "strict"),
     [
         ([], True, True),
-        ([of("In", "a", key=names.ZONE)], True, True),
-        ([of("In", "c", key=names.ZONE)], False, False),
-        ([of("In", "x", key="team")], True, True),
-        ([of("In", "y", key="team")], False, False),
-        ([of("DoesNotExist", key="team")], False, False),
-        ([of("NotIn", "x", key="team")], False, False),
-        ([of("NotIn", "y", key="team")], True, True),
-        ([of("In", "x", key="unknown")], False, False),
-        ([of("Exists", key="unknown")], False, False),
-        ([of("NotIn", "x", key="unknown")], True, True),
-        ([of("DoesNotExist", key="unknown")], True, True),
-        ([of("In", "amd64", key=names.ARCH)], True, False),
-        ([of("Exists", key=names.ARCH)], True, False),
-        ([of("NotIn", "amd64", key=names.ARCH)], True, True),
+        ([req("In", "a", key=names.ZONE)], True, True),
+        ([req("In", "c", key=names.ZONE)], False, False),
+        ([req("In", "x", key="team")], True, True),
+        ([req("In", "y", key="team")], False, False),
+        ([req("DoesNotExist", key="team")], False, False),
+        ([req("NotIn", "x", key="team")], False, False),
+        ([req("NotIn", "y", key="team")], True, True),
+        ([req("In", "x", key="unknown")], False, False),
+        ([req("Exists", key="unknown")], False, False),
+        ([req("NotIn", "x", key="unknown")], True, True),
+        ([req("DoesNotExist", key="unknown")], True, True),
+        ([req("In", "amd64", key=names.ARCH)], True, False),
+        ([req("Exists", key=names.ARCH)], True, False),
+        ([req("NotIn", "amd64", key=names.ARCH)], True, True),
     ],
 )
-def test_t382_compatibility_and_the_rule_for_absence(
-    wanted: list[Requirement], *, lenient: bool, strict: bool
+def test_t382_compatibility_with_undefined_labels(
+    required: list[Requirement], *, lenient: bool, strict: bool
 ) -> None:
-    asked = Requirements.all_of(wanted)
+    requirements = Requirements.all_of(required)
 
-    assert ZONES.compatible(asked, undefined=names.WELL_KNOWN_LABELS) is lenient
-    assert ZONES.compatible(asked) is strict
+    assert ZONES.is_compatible(requirements, undefined=names.WELL_KNOWN_LABELS) is lenient
+    assert ZONES.is_compatible(requirements) is strict
 
 
-def test_a_conflict_says_what_was_wanted_what_there_is_and_what_was_meant() -> None:
-    zone = ZONES.first_incompatibility(Requirements.all_of([of("In", "c", key=names.ZONE)]))
+def test_conflict_message_has_required_offered_and_suggestion() -> None:
+    zone = ZONES.first_incompatibility(Requirements.all_of([req("In", "c", key=names.ZONE)]))
     assert str(zone) == (
         "wanted topology.kubernetes.io/zone In [c], but topology.kubernetes.io/zone In [a, b]"
     )
 
     typo = ZONES.first_incompatibility(
-        Requirements.all_of([of("In", "a", key="topology.kubernetesio/zone")])
+        Requirements.all_of([req("In", "a", key="topology.kubernetesio/zone")])
     )
     assert str(typo) == (
         "wanted topology.kubernetesio/zone In [a], but the label topology.kubernetesio/zone "
         "has no known values (did you mean topology.kubernetes.io/zone?)"
     )
 
-    own = ZONES.first_incompatibility(Requirements.all_of([of("In", "blue", key="crew")]))
+    own = ZONES.first_incompatibility(Requirements.all_of([req("In", "blue", key="crew")]))
     assert str(own) == (
         "wanted crew In [blue], but the label crew has no known values "
         "(a provisioner whose spec.labels or spec.requirements have it would do)"
     )
 
 
-def test_requirements_on_one_label_are_intersected_and_older_names_are_the_same_label() -> None:
+def test_requirements_on_label_aliases_are_intersected() -> None:
     both = Requirements.all_of(
-        [of("In", "a", "b", key="beta.kubernetes.io/arch"), of("NotIn", "a", key=names.ARCH)]
+        [req("In", "a", "b", key="beta.kubernetes.io/arch"), req("NotIn", "a", key=names.ARCH)]
     )
 
     assert str(both) == "kubernetes.io/arch In [b]"
@@ -252,7 +253,7 @@ def test_labels_are_requirements_and_single_values_are_labels() -> None:
     labels = {"zone": "a", "team": "x"}
 
     assert Requirements.from_labels(labels).labels() == labels
-    assert Requirements.all_of([of("In", "a", "b"), of("Exists", key="x")]).labels() == {}
+    assert Requirements.all_of([req("In", "a", "b"), req("Exists", key="x")]).labels() == {}
     assert Requirements.all_of([]).labels() == {}
 
 
@@ -278,15 +279,15 @@ def test_r11_labels_satisfy_requirements(
     operator: str, values: list[str], labels: dict[str, str], *, is_satisfied: bool
 ) -> None:
     """R11: a missing label satisfies only NotIn and DoesNotExist."""
-    one = NodeSelectorRequirement(key="k", operator=operator, values=tuple(values))
-    all_of = Requirements.from_api([one])
+    subject = NodeSelectorRequirement(key="k", operator=operator, values=tuple(values))
+    all_of = Requirements.from_api([subject])
 
     assert all_of.allows(labels) is is_satisfied
     assert (all_of.first_unsatisfied(labels) is None) is is_satisfied
 
 
-def test_whole_sets_of_requirements_intersect_and_are_written_in_the_api_s_terms() -> None:
-    zone = Requirements.all_of([of("NotIn", "b", key=names.ZONE)])
+def test_requirement_sets_intersect_and_convert_to_api_form() -> None:
+    zone = Requirements.all_of([req("NotIn", "b", key=names.ZONE)])
 
     both = ZONES.intersection(zone)
 
@@ -294,14 +295,14 @@ def test_whole_sets_of_requirements_intersect_and_are_written_in_the_api_s_terms
     assert ZONES.has_intersection(zone)
     assert not both.has_intersection(Requirements.from_labels({names.ZONE: "b"}))
     assert Requirements.from_api(both.to_api()) == both
-    assert [str(one) for one in both.to_api()] == [
+    assert [str(subject) for subject in both.to_api()] == [
         "team In [x]",
         "topology.kubernetes.io/zone In [a]",
     ]
 
 
-def test_the_order_of_what_is_given_does_not_matter() -> None:
-    parts = [of("In", "a", "b", key="z"), of("NotIn", "c", key="a"), of("Exists", key="m")]
+def test_input_order_does_not_matter() -> None:
+    parts = [req("In", "a", "b", key="z"), req("NotIn", "c", key="a"), req("Exists", key="m")]
     texts = {str(Requirements.all_of(order)) for order in itertools.permutations(parts)}
 
     assert texts == {"a NotIn [c], m Exists, z In [a, b]"}

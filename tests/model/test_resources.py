@@ -1,11 +1,11 @@
-"""Sums of named amounts: units, room, and numbers that are too large to be true."""
+"""Resource arithmetic: units, fit and overflow."""
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from unmoor.model import quantity, resources
-from unmoor.model.resources import AMOUNT_LIMIT
+from unmoor.model.resources import MAX_AMOUNT
 
 INT64_MAX = 2**63 - 1
 
@@ -39,12 +39,12 @@ def test_a_bad_quantity_names_its_resource() -> None:
         resources.parse_resources({"cpu": "1", "memory": "1GB"})
 
 
-def test_sums_and_differences_keep_what_only_one_side_names() -> None:
-    one, other = {"cpu": 100, "memory": 5}, {"cpu": 200, "pods": 1}
+def test_arithmetic_keeps_resources_of_either_operand() -> None:
+    first, second = {"cpu": 100, "memory": 5}, {"cpu": 200, "pods": 1}
 
-    assert resources.add(one, other) == {"cpu": 300, "memory": 5, "pods": 1}
-    assert resources.subtract(one, other) == {"cpu": -100, "memory": 5, "pods": -1}
-    assert resources.largest(one, other) == {"cpu": 200, "memory": 5, "pods": 1}
+    assert resources.add(first, second) == {"cpu": 300, "memory": 5, "pods": 1}
+    assert resources.subtract(first, second) == {"cpu": -100, "memory": 5, "pods": -1}
+    assert resources.max_resources(first, second) == {"cpu": 200, "memory": 5, "pods": 1}
     assert resources.add() == {}
 
 
@@ -69,28 +69,26 @@ def test_sums_and_differences_keep_what_only_one_side_names() -> None:
         "also for nothing",
     ],
 )
-def test_what_is_lacking(
-    request_: dict[str, int], free: dict[str, int], short: dict[str, int]
-) -> None:
-    assert resources.lacking(request_, free) == short
+def test_shortfall(request_: dict[str, int], free: dict[str, int], short: dict[str, int]) -> None:
+    assert resources.shortfall(request_, free) == short
     assert resources.fits(request_, free) is not bool(short)
 
 
 @pytest.mark.parametrize("cpu", ["4611686018427387904m", "9223372036854775807", "1E", "1e30"])
 def test_n22_a_request_beyond_64_bits_fits_nowhere(cpu: str) -> None:
     """N22: two of them must not wrap around to a negative number, which would fit."""
-    one = resources.parse_resources({"cpu": cpu})
-    both = resources.add(one, one)
+    single = resources.parse_resources({"cpu": cpu})
+    both = resources.add(single, single)
 
-    assert both["cpu"] == AMOUNT_LIMIT
+    assert both["cpu"] == MAX_AMOUNT
     for free in ({"cpu": 4000}, both):
-        assert not resources.fits(one, free)
+        assert not resources.fits(single, free)
         assert not resources.fits(both, free)
 
 
-def test_the_limit_leaves_room_for_one_more_sum_in_64_bits() -> None:
-    assert 2 * AMOUNT_LIMIT <= INT64_MAX
-    assert -2 * AMOUNT_LIMIT >= -INT64_MAX - 1
+def test_max_amount_can_be_doubled_in_64_bits() -> None:
+    assert 2 * MAX_AMOUNT <= INT64_MAX
+    assert -2 * MAX_AMOUNT >= -INT64_MAX - 1
 
 
 def test_limits_may_be_reached_but_not_exceeded() -> None:
@@ -103,7 +101,7 @@ def test_limits_may_be_reached_but_not_exceeded() -> None:
     assert resources.exceeds({"cpu": 1}, {}) == ()
 
 
-def test_amounts_are_printed_as_people_write_them() -> None:
+def test_render_uses_quantity_notation() -> None:
     amounts = {
         "pods": 1000,
         "cpu": 1500,
@@ -123,7 +121,7 @@ def test_amounts_are_printed_as_people_write_them() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "amount", "least", "most"),
+    ("name", "amount", "rounded_down", "rounded_up"),
     [
         ("cpu", 382_970, "382.97", "382.97"),
         ("cpu", 1_500, "1.5", "1.5"),
@@ -141,33 +139,33 @@ def test_amounts_are_printed_as_people_write_them() -> None:
         ("nvidia.com/gpu", 123_456, "123456", "123456"),
     ],
 )
-def test_in_a_sentence_an_amount_has_few_digits_and_never_sounds_as_if_it_fitted(
-    name: str, amount: int, least: str, most: str
+def test_humanize_rounds_to_few_digits(
+    name: str, amount: int, rounded_down: str, rounded_up: str
 ) -> None:
-    assert resources.said(name, amount) == least
-    assert resources.said(name, amount, up=True) == most
+    assert resources.humanize(name, amount) == rounded_down
+    assert resources.humanize(name, amount, up=True) == rounded_up
 
 
-@given(st.integers(0, resources.AMOUNT_LIMIT))
-def test_what_is_said_is_on_the_right_side(amount: int) -> None:
-    least, most = (resources.said("memory", amount, up=up) for up in (False, True))
+@given(st.integers(0, resources.MAX_AMOUNT))
+def test_humanize_rounds_in_the_requested_direction(amount: int) -> None:
+    rounded_down, rounded_up = (resources.humanize("memory", amount, up=up) for up in (False, True))
 
-    assert resources.parse_amount("memory", least) <= amount + 1
-    assert resources.parse_amount("memory", most) >= amount
+    assert resources.parse_amount("memory", rounded_down) <= amount + 1
+    assert resources.parse_amount("memory", rounded_up) >= amount
 
 
 amounts = st.dictionaries(
-    st.sampled_from(["cpu", "memory", "pods", "gpu"]), st.integers(-AMOUNT_LIMIT, AMOUNT_LIMIT)
+    st.sampled_from(["cpu", "memory", "pods", "gpu"]), st.integers(-MAX_AMOUNT, MAX_AMOUNT)
 )
 
 
 @given(amounts)
-def test_what_is_printed_is_read_back_unchanged(some: dict[str, int]) -> None:
-    assert resources.parse_resources(resources.render(some)) == some
+def test_render_and_parse_round_trip(values: dict[str, int]) -> None:
+    assert resources.parse_resources(resources.render(values)) == values
 
 
 @given(amounts, amounts)
-def test_no_sum_leaves_the_limit(one: dict[str, int], other: dict[str, int]) -> None:
-    for result in (resources.add(one, other), resources.subtract(one, other)):
-        assert all(abs(amount) <= AMOUNT_LIMIT for amount in result.values())
-    assert resources.add(one, other) == resources.add(other, one)
+def test_sums_are_clamped(first: dict[str, int], second: dict[str, int]) -> None:
+    for result in (resources.add(first, second), resources.subtract(first, second)):
+        assert all(abs(amount) <= MAX_AMOUNT for amount in result.values())
+    assert resources.add(first, second) == resources.add(second, first)

@@ -1,4 +1,4 @@
-"""Label and field selectors: what they select, how they are written, what is wrong with them."""
+"""Matching, parsing and validation of label and field selectors."""
 
 import msgspec
 import pytest
@@ -12,8 +12,8 @@ LABELS = {"app": "web", "tier": "front", "empty": ""}
 
 
 def expression(key: str, operator: str, *values: str) -> LabelSelector:
-    one = LabelSelectorRequirement(key=key, operator=operator, values=values)
-    return LabelSelector(match_expressions=(one,))
+    subject = LabelSelectorRequirement(key=key, operator=operator, values=values)
+    return LabelSelector(match_expressions=(subject,))
 
 
 def test_no_selector_selects_nothing_and_an_empty_one_everything() -> None:
@@ -24,7 +24,7 @@ def test_no_selector_selects_nothing_and_an_empty_one_everything() -> None:
 
 
 @pytest.mark.parametrize(
-    ("one", "expected"),
+    ("subject", "expected"),
     [
         (LabelSelector(match_labels={"app": "web"}), True),
         (LabelSelector(match_labels={"app": "web", "tier": "back"}), False),
@@ -42,13 +42,13 @@ def test_no_selector_selects_nothing_and_an_empty_one_everything() -> None:
         (expression("gone", "DoesNotExist"), True),
     ],
 )
-def test_what_is_selected(one: LabelSelector, *, expected: bool) -> None:
-    assert selector.matches(one, LABELS) is expected
-    assert selector.problem(one) == ""
+def test_selector_matching(subject: LabelSelector, *, expected: bool) -> None:
+    assert selector.matches(subject, LABELS) is expected
+    assert selector.check_selector(subject) == ""
 
 
 @pytest.mark.parametrize(
-    ("one", "named"),
+    ("subject", "message"),
     [
         (expression("app", "in", "web"), "'in' on 'app' is no operator"),
         (expression("app", "Gt", "1"), "'Gt' on 'app' is no operator"),
@@ -58,15 +58,13 @@ def test_what_is_selected(one: LabelSelector, *, expected: bool) -> None:
         (expression("app", "DoesNotExist", "x"), "operator DoesNotExist on 'app' has values"),
     ],
 )
-def test_a_bad_selector_decodes_and_is_judged_when_it_is_used(
-    one: LabelSelector, named: str
-) -> None:
-    decoded = msgspec.json.decode(msgspec.json.encode(one), type=LabelSelector)
+def test_invalid_selector_decodes_and_raises_on_use(subject: LabelSelector, message: str) -> None:
+    decoded = msgspec.json.decode(msgspec.json.encode(subject), type=LabelSelector)
 
     for labels in (LABELS, {}):
-        with pytest.raises(selector.SelectorError, match=named):
+        with pytest.raises(selector.SelectorError, match=message):
             selector.matches(decoded, labels)
-    assert named in selector.problem(decoded)
+    assert message in selector.check_selector(decoded)
 
 
 def test_labels_that_do_not_match_cannot_hide_a_bad_expression() -> None:
@@ -75,7 +73,7 @@ def test_labels_that_do_not_match_cannot_hide_a_bad_expression() -> None:
 
     with pytest.raises(selector.SelectorError):
         selector.matches(both, LABELS)
-    assert selector.problem(None) == ""
+    assert selector.check_selector(None) == ""
 
 
 @pytest.mark.parametrize(
@@ -102,7 +100,7 @@ def test_labels_that_do_not_match_cannot_hide_a_bad_expression() -> None:
         ("karpenter.sh/provisioner-name=default", {"karpenter.sh/provisioner-name": "default"}, []),
     ],
 )
-def test_text_is_read_as_kubectl_reads_it(
+def test_text_parses_as_in_kubectl(
     text: str, labels: dict[str, str], expressions: list[tuple[str, str, tuple[str, ...]]]
 ) -> None:
     parsed = selector.parse(text)
@@ -129,41 +127,39 @@ def test_text_is_read_as_kubectl_reads_it(
         "a!",
     ],
 )
-def test_text_that_is_no_selector_is_refused_by_name(text: str) -> None:
-    with pytest.raises(selector.SelectorError) as refused:
+def test_invalid_selector_text_is_rejected(text: str) -> None:
+    with pytest.raises(selector.SelectorError) as raised:
         selector.parse(text)
 
-    assert repr(text) in str(refused.value)
+    assert repr(text) in str(raised.value)
 
 
-words = st.sampled_from(["a", "b", "app", "x.y/z", "in", "notin", "1"])
+keys = st.sampled_from(["a", "b", "app", "x.y/z", "in", "notin", "1"])
 values = st.sampled_from(["", "web", "v-1", "in", "1.2"])
 expressions = st.one_of(
     st.builds(
         LabelSelectorRequirement,
-        key=words,
+        key=keys,
         operator=st.sampled_from(["In", "NotIn"]),
         values=st.lists(values, min_size=1, max_size=3, unique=True).map(tuple),
     ),
     st.builds(
-        LabelSelectorRequirement, key=words, operator=st.sampled_from(["Exists", "DoesNotExist"])
+        LabelSelectorRequirement, key=keys, operator=st.sampled_from(["Exists", "DoesNotExist"])
     ),
 )
 selectors = st.builds(
     LabelSelector,
-    match_labels=st.dictionaries(words, values, max_size=2),
+    match_labels=st.dictionaries(keys, values, max_size=2),
     match_expressions=st.lists(expressions, max_size=3).map(tuple),
 )
 
 
-@given(selectors, st.dictionaries(words, values))
-def test_a_selector_means_the_same_after_a_trip_through_text(
-    one: LabelSelector, labels: dict[str, str]
-) -> None:
-    parts = [f"{key}={value}" for key, value in one.match_labels.items()]
-    again = selector.parse(",".join([*parts, *map(str, one.match_expressions)]))
+@given(selectors, st.dictionaries(keys, values))
+def test_selector_round_trips_through_text(subject: LabelSelector, labels: dict[str, str]) -> None:
+    parts = [f"{key}={value}" for key, value in subject.match_labels.items()]
+    again = selector.parse(",".join([*parts, *map(str, subject.match_expressions)]))
 
-    assert selector.matches(again, labels) is selector.matches(one, labels)
+    assert selector.matches(again, labels) is selector.matches(subject, labels)
 
 
 def test_field_selectors() -> None:
@@ -189,6 +185,6 @@ def test_field_values_may_be_empty_or_escaped() -> None:
 
 
 @pytest.mark.parametrize("text", ["a", "=b", "a=b=c", "a>b"])
-def test_what_is_no_field_selector_is_refused_by_name(text: str) -> None:
+def test_invalid_field_selector_is_rejected(text: str) -> None:
     with pytest.raises(selector.SelectorError, match="is no field selector"):
         selector.parse_fields(text)

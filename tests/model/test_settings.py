@@ -1,4 +1,4 @@
-"""Settings: defaults, the rules of spec 1.5, and what a bad value leaves in force (T374, T425)."""
+"""Settings: defaults, validation and fallback to the last valid value (T374, T425)."""
 
 from collections.abc import Mapping
 
@@ -6,14 +6,14 @@ import pytest
 
 from unmoor.model import settings
 from unmoor.model.aws_settings import AWSSettings
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.settings import DEFAULTS, Settings
 
 
 def read(data: Mapping[str, str]) -> Settings:
-    found, errors = settings.read(data)
+    parsed, errors = settings.read(data)
     assert errors == ()
-    return found
+    return parsed
 
 
 def test_t374_an_empty_config_map_means_the_defaults() -> None:
@@ -59,22 +59,22 @@ CUSTOM = {
 
 
 def test_t374_t425_custom_values_are_read() -> None:
-    found = read(CUSTOM)
+    parsed = read(CUSTOM)
 
-    assert found.batch_max_duration_s == 30
-    assert found.drain_deadline_s == 600
-    assert found.load_balancer_wait_s == 15
-    assert (found.returning_pods_rounds, found.kept_disruptions) == (5, 0)
-    assert found.aws.tags == {"team": "shop", "kubernetes.io/clusters": "x"}
-    assert found.aws.reserved_enis == 1
-    assert found.aws.vm_memory_overhead_percent == 0.1
-    assert found.aws.isolated_vpc
-    assert found.cadence.deprovisioning_poll_s == 0.1
-    assert found.cadence.drain_poll_s == 0.05
-    assert found.cadence.machine_gc_s == DEFAULTS.cadence.machine_gc_s
+    assert parsed.batch_max_duration_s == 30
+    assert parsed.drain_deadline_s == 600
+    assert parsed.load_balancer_wait_s == 15
+    assert (parsed.returning_pods_rounds, parsed.kept_disruptions) == (5, 0)
+    assert parsed.aws.tags == {"team": "shop", "kubernetes.io/clusters": "x"}
+    assert parsed.aws.reserved_enis == 1
+    assert parsed.aws.vm_memory_overhead_percent == 0.1
+    assert parsed.aws.isolated_vpc
+    assert parsed.cadence.deprovisioning_poll_s == 0.1
+    assert parsed.cadence.drain_poll_s == 0.05
+    assert parsed.cadence.machine_gc_s == DEFAULTS.cadence.machine_gc_s
     for setting in settings.SETTINGS:
         if setting.key in CUSTOM:
-            assert setting.value(found) != setting.value(DEFAULTS), setting.key
+            assert setting.value(parsed) != setting.value(DEFAULTS), setting.key
 
 
 BAD = [
@@ -122,29 +122,29 @@ BAD = [
 
 # T425
 @pytest.mark.parametrize(("key", "value"), BAD)
-def test_t374_t425_a_bad_value_leaves_the_last_good_one_and_is_reported(
+def test_t374_t425_invalid_value_keeps_the_last_valid_one_and_is_reported(
     key: str, value: str
 ) -> None:
     last_good = read(CUSTOM)
 
-    found, (error,) = settings.read({**CUSTOM, key: value}, last_good)
+    parsed, (error,) = settings.read({**CUSTOM, key: value}, last_good)
 
-    assert found == last_good
+    assert parsed == last_good
     assert error.field == f"data[{key}]"
     assert error.value == value
     assert error.object == "configmap/karpenter-global-settings"
     assert error.remedy
 
 
-def test_all_methods_are_observed_by_one_word() -> None:
+def test_observe_all_selects_every_method() -> None:
     assert read({"unmoor.observe": "all"}).observe == settings.METHODS
 
 
-def test_at_first_the_last_good_value_is_the_default() -> None:
-    found, (error,) = settings.read({"batchMaxDuration": "soon", "aws.clusterName": "prod"})
+def test_invalid_value_falls_back_to_default_at_start() -> None:
+    parsed, (error,) = settings.read({"batchMaxDuration": "soon", "aws.clusterName": "prod"})
 
-    assert found.batch_max_duration_s == DEFAULTS.batch_max_duration_s
-    assert found.aws.cluster_name == "prod"
+    assert parsed.batch_max_duration_s == DEFAULTS.batch_max_duration_s
+    assert parsed.aws.cluster_name == "prod"
     assert str(error) == (
         "configmap/karpenter-global-settings: data[batchMaxDuration] is 'soon': it cannot be used, "
         "so it stays 10s; write a duration, as in 1h30m or 300ms"
@@ -152,12 +152,12 @@ def test_at_first_the_last_good_value_is_the_default() -> None:
 
 
 def test_t375_a_key_that_is_removed_returns_to_its_default() -> None:
-    found, errors = settings.read({}, read(CUSTOM))
+    parsed, errors = settings.read({}, read(CUSTOM))
 
-    assert (found, errors) == (DEFAULTS, ())
+    assert (parsed, errors) == (DEFAULTS, ())
 
 
-def test_t425_unknown_keys_are_ignored_unless_they_were_meant_for_us() -> None:
+def test_t425_unknown_keys_are_reported_only_under_own_prefixes() -> None:
     data = {
         "aws.nodeNameConvention": "ip-name",
         "_example": "x",
@@ -166,9 +166,9 @@ def test_t425_unknown_keys_are_ignored_unless_they_were_meant_for_us() -> None:
         "unmoor.colour": "red",
     }
 
-    found, errors = settings.read(data)
+    parsed, errors = settings.read(data)
 
-    assert found == DEFAULTS
+    assert parsed == DEFAULTS
     assert [(error.field, error.remedy) for error in errors] == [
         ("data[cadence.drainPol]", "did you mean cadence.drainPoll?"),
         ("data[unmoor.colour]", "remove it"),
@@ -176,15 +176,15 @@ def test_t425_unknown_keys_are_ignored_unless_they_were_meant_for_us() -> None:
     ]
 
 
-def test_values_that_contradict_each_other_stay_as_they_were_together() -> None:
+def test_conflicting_values_are_reset_together() -> None:
     last_good = read({"cadence.leaseDuration": "30s"})
 
-    found, (error,) = settings.read(
+    parsed, (error,) = settings.read(
         {"cadence.leaseDuration": "1s", "cadence.leaseRetry": "500ms"}, last_good
     )
 
-    assert found.cadence.lease_duration_s == 30
-    assert found.cadence.lease_retry_s == 2
+    assert parsed.cadence.lease_duration_s == 30
+    assert parsed.cadence.lease_retry_s == 2
     assert "contradict each other" in error.problem
     assert "cadence.leaseRetry <= cadence.leaseRenewLimit <= cadence.leaseDuration" in error.remedy
 
@@ -194,18 +194,18 @@ def test_a_limit_can_be_switched_off_by_name() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "found"),
+    ("data", "expected"),
     [
         ({}, None),
         ({"featureGates.driftEnabled": "true"}, True),
         ({"featureGates.driftEnabled": "false"}, False),
     ],
 )
-def test_r15_not_set_is_neither_on_nor_off(data: dict[str, str], *, found: bool | None) -> None:
-    assert read(data).drift_enabled is found
+def test_r15_drift_enabled_is_tri_state(data: dict[str, str], *, expected: bool | None) -> None:
+    assert read(data).drift_enabled is expected
 
 
-def test_every_setting_has_one_key_a_description_and_a_default_that_can_be_read() -> None:
+def test_every_setting_has_a_unique_key_a_description_and_a_parsable_default() -> None:
     keys = [setting.key for setting in settings.SETTINGS]
     assert len(keys) == len(set(keys))
     for setting in settings.SETTINGS:
@@ -214,11 +214,11 @@ def test_every_setting_has_one_key_a_description_and_a_default_that_can_be_read(
         if setting.key != "featureGates.driftEnabled":  # unset is a state of its own
             assert setting.value(read({setting.key: text})) == setting.value(DEFAULTS)
     fields = {*Settings.__struct_fields__, *AWSSettings.__struct_fields__}
-    known = {setting.attribute for setting in settings.SETTINGS}
-    assert fields | set(Cadence.__struct_fields__) == known | {"aws", "cadence"}
+    attributes = {setting.attribute for setting in settings.SETTINGS}
+    assert fields | set(Timing.__struct_fields__) == attributes | {"aws", "cadence"}
 
 
-SPEC_10_4 = {
+UPSTREAM_TIMINGS = {
     "deprovisioning_poll_s": 10,
     "deprovisioning_again_s": 0.001,
     "unsynced_wait_s": 1,
@@ -259,7 +259,7 @@ SPEC_10_4 = {
     "failed_scheduling_dedupe_s": 300,
     "log_dedupe_s": 86400,
 }
-OURS = {
+UNMOOR_TIMINGS = {
     "scheduled_events_poll_s": 60,
     "drift_poll_s": 120,
     "node_template_refresh_s": 60,
@@ -306,8 +306,8 @@ OURS = {
 }
 
 
-def test_every_cadence_is_as_long_as_it_was_meant_to_be() -> None:
-    cadence = DEFAULTS.cadence
-    found = {name: getattr(cadence, name) for name in Cadence.__struct_fields__}
+def test_timing_defaults() -> None:
+    timing = DEFAULTS.cadence
+    actual = {name: getattr(timing, name) for name in Timing.__struct_fields__}
 
-    assert found == SPEC_10_4 | OURS
+    assert actual == UPSTREAM_TIMINGS | UNMOOR_TIMINGS

@@ -1,4 +1,4 @@
-"""Which settings does the program look at? The page of settings says so; here it is held to it."""
+"""Checks the lists of unused and startup-only settings against the source."""
 
 from __future__ import annotations
 
@@ -9,26 +9,30 @@ from pathlib import Path
 import pytest
 
 import unmoor
-from unmoor.model.settings import AT_START, NOT_YET, SETTINGS
+from unmoor.model.settings import SETTINGS, STARTUP_KEYS, UNUSED_KEYS
 
 SRC = Path(*unmoor.__path__)
 DEFINITIONS = frozenset({SRC / "model/settings.py", SRC / "model/cadence.py"})
-HOLDERS = {"": "settings", "aws": "aws", "cadence": "cadence"}
-"""What values of a group are looked up in: the last word before the field, wherever it is used."""
+GROUP_NAMES = {"": "settings", "aws": "aws", "cadence": "cadence"}
+"""By group: the name that precedes a field wherever the source reads it."""
 
 
-def asked_for(sources: Iterable[str]) -> frozenset[str]:
-    """The keys that these modules look up."""
+def used_keys(sources: Iterable[str]) -> frozenset[str]:
+    """The keys that these modules read."""
     seen = {
-        (_last_word(node.value), node.attr)
+        (_last_name(node.value), node.attr)
         for source in sources
         for node in ast.walk(ast.parse(source))
         if isinstance(node, ast.Attribute)
     }
-    return frozenset(one.key for one in SETTINGS if (HOLDERS[one.group], one.attribute) in seen)
+    return frozenset(
+        setting.key
+        for setting in SETTINGS
+        if (GROUP_NAMES[setting.group], setting.attribute) in seen
+    )
 
 
-def _last_word(holder: ast.expr) -> str:
+def _last_name(holder: ast.expr) -> str:
     return ast.unparse(holder).rpartition(".")[2].removesuffix("()").lstrip("_")
 
 
@@ -36,14 +40,14 @@ MODULES = {path: path.read_text() for path in sorted(SRC.rglob("*.py")) if path 
 START = SRC / "app/process.py"
 
 
-def test_what_nothing_asks_for_is_listed_and_nothing_else() -> None:
-    assert {one.key for one in SETTINGS} - asked_for(MODULES.values()) == NOT_YET
+def test_unused_keys_list_is_exact() -> None:
+    assert {setting.key for setting in SETTINGS} - used_keys(MODULES.values()) == UNUSED_KEYS
 
 
-def test_what_is_said_to_be_looked_at_once_is_looked_at_only_where_a_process_starts() -> None:
-    while_it_runs = asked_for(text for path, text in MODULES.items() if path != START)
+def test_startup_keys_are_read_only_at_process_start() -> None:
+    used_at_runtime = used_keys(text for path, text in MODULES.items() if path != START)
 
-    assert asked_for([MODULES[START]]) - while_it_runs == AT_START
+    assert used_keys([MODULES[START]]) - used_at_runtime == STARTUP_KEYS
 
 
 @pytest.mark.parametrize(
@@ -59,5 +63,5 @@ def test_what_is_said_to_be_looked_at_once_is_looked_at_only_where_a_process_sta
         ("request.tags", set()),
     ],
 )
-def test_how_a_value_is_looked_up(source: str, keys: set[str]) -> None:
-    assert asked_for([source]) == keys
+def test_used_keys_detects_attribute_access(source: str, keys: set[str]) -> None:
+    assert used_keys([source]) == keys

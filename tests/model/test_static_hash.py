@@ -1,4 +1,4 @@
-"""The hash of a provisioner's static part changes with what it means, and with nothing else."""
+"""The Provisioner hash changes exactly when the meaning of a static field changes."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from unmoor.model.provisioner import Provisioner
-from unmoor.model.static_hash import VERSION, hash_of
+from unmoor.model.static_hash import VERSION, provisioner_hash
 
 KUBELET: dict[str, Any] = {
     "clusterDNS": ["10.0.0.10", "10.0.0.11"],
@@ -96,7 +96,7 @@ BEHAVIOUR: dict[str, dict[str, Any]] = {
     "weight": {"weight": None},
     "consolidation": {"consolidation": {"enabled": True}},
 }
-THE_SAME: dict[str, dict[str, Any]] = {
+EQUIVALENT: dict[str, dict[str, Any]] = {
     "annotations in another order": {"annotations": {"two": "2", "one": "1"}},
     "labels in another order": {
         "labels": {"kubernetes.io/arch": "arm64", "tier": "front", "team": "shop"}
@@ -132,32 +132,32 @@ THE_SAME: dict[str, dict[str, Any]] = {
         "kubeletConfiguration": {**KUBELET, "systemReserved": {}, "containerRuntime": ""}
     },
     "when a taint was added": {
-        "taints": [{**one, "timeAdded": "2026-01-01T00:00:00Z"} for one in FULL["taints"]]
+        "taints": [{**taint, "timeAdded": "2026-01-01T00:00:00Z"} for taint in FULL["taints"]]
     },
 }
 
 
 def hashed(name: str = "default", **spec: Any) -> str:
     raw = {"metadata": {"name": name, "generation": len(spec)}, "spec": spec}
-    return hash_of(msgspec.convert(raw, Provisioner))
+    return provisioner_hash(msgspec.convert(raw, Provisioner))
 
 
 @pytest.mark.parametrize("changed", STATIC.values(), ids=STATIC)
-def test_t372_a_static_field_changes_it(changed: dict[str, Any]) -> None:
+def test_t372_static_field_changes_the_hash(changed: dict[str, Any]) -> None:
     assert hashed(**{**FULL, **changed}) != hashed(**FULL)
 
 
-def test_t372_every_static_change_is_another() -> None:
+def test_t372_static_changes_have_distinct_hashes() -> None:
     assert len({hashed(**{**FULL, **changed}) for changed in STATIC.values()}) == len(STATIC)
 
 
 @pytest.mark.parametrize("changed", BEHAVIOUR.values(), ids=BEHAVIOUR)
-def test_t372_behaviour_and_requirements_do_not(changed: dict[str, Any]) -> None:
+def test_t372_behavioural_fields_and_requirements_keep_the_hash(changed: dict[str, Any]) -> None:
     assert hashed(**{**FULL, **changed}) == hashed(**FULL)
 
 
-@pytest.mark.parametrize("changed", THE_SAME.values(), ids=THE_SAME)
-def test_t372_neither_does_what_means_the_same(changed: dict[str, Any]) -> None:
+@pytest.mark.parametrize("changed", EQUIVALENT.values(), ids=EQUIVALENT)
+def test_t372_equivalent_spec_keeps_the_hash(changed: dict[str, Any]) -> None:
     assert hashed(**{**FULL, **changed}) == hashed(**FULL)
 
 
@@ -166,21 +166,21 @@ def test_t372_equal_specifications_have_equal_hashes() -> None:
 
 
 @pytest.mark.parametrize("field", ["annotations", "labels", "taints", "startupTaints"])
-def test_nothing_is_the_same_as_something_empty(field: str) -> None:
+def test_empty_field_hashes_like_unset(field: str) -> None:
     empty: Any = {} if field in {"annotations", "labels"} else []
 
     assert hashed(**{field: empty}) == hashed()
     assert hashed(kubeletConfiguration={}) == hashed()
 
 
-def test_it_says_whose_it_is_and_never_changes_unnoticed() -> None:
-    """Whoever has to change this number counts up the version: else every node would go."""
+def test_hash_is_pinned() -> None:
+    """If this value changes, increment the version, or every node would drift."""
     assert hashed(**FULL) == f"{VERSION}46cc79f35bd9d9a4"
 
 
 @pytest.mark.parametrize("value", ["many", "1e30", "-5", 10**18, "9" * 500])
-def test_whatever_is_reserved_has_a_hash(value: Any) -> None:
-    odd = hashed(kubeletConfiguration={"kubeReserved": {"cpu": value}})
+def test_any_reserved_value_can_be_hashed(value: Any) -> None:
+    actual = hashed(kubeletConfiguration={"kubeReserved": {"cpu": value}})
 
-    assert odd.startswith(VERSION)
-    assert odd != hashed()
+    assert actual.startswith(VERSION)
+    assert actual != hashed()

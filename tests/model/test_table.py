@@ -1,4 +1,4 @@
-"""A past says what its table said when it was made, whatever becomes of the table."""
+"""A snapshot keeps showing the table as it was when the snapshot was taken."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from unmoor.model.table import Past, Table
+from unmoor.model.table import TableSnapshot, VersionedTable
 
 KEYS = st.sampled_from("abcd")
 STEPS = st.lists(
@@ -25,93 +25,97 @@ STEPS = st.lists(
 
 
 @given(STEPS)
-def test_every_past_is_as_a_copy(steps: list[tuple[str, str, int]]) -> None:
-    table: Table[str, int] = Table()
-    pasts: list[tuple[Past[str, int], dict[str, int]]] = []
-    for what, key, value in steps:
-        match what:
+def test_every_snapshot_equals_a_copy(steps: list[tuple[str, str, int]]) -> None:
+    table: VersionedTable[str, int] = VersionedTable()
+    snapshots: list[tuple[TableSnapshot[str, int], dict[str, int]]] = []
+    for operation, key, value in steps:
+        match operation:
             case "put":
                 table.put(key, value)
             case "remove":
                 assert table.get(key) == table.remove(key)
                 assert key not in table
             case _:
-                pasts.append((table.past(), dict(table)))
+                snapshots.append((table.snapshot(), dict(table)))
 
-    for past, then in pasts:
-        assert past == then
-        assert len(past) == len(then)
-        assert sorted(past) == sorted(past.keys()) == sorted(then)
-        assert sorted(past.values()) == sorted(then.values())
-        assert sorted(past.items()) == sorted(then.items())
-        assert [past.get(key, "none") for key in "abcd"] == [then.get(k, "none") for k in "abcd"]
-        assert [key in past for key in "abcd"] == [key in then for key in "abcd"]
+    for snapshot, copy in snapshots:
+        assert snapshot == copy
+        assert len(snapshot) == len(copy)
+        assert sorted(snapshot) == sorted(snapshot.keys()) == sorted(copy)
+        assert sorted(snapshot.values()) == sorted(copy.values())
+        assert sorted(snapshot.items()) == sorted(copy.items())
+        assert [snapshot.get(key, "none") for key in "abcd"] == [
+            copy.get(k, "none") for k in "abcd"
+        ]
+        assert [key in snapshot for key in "abcd"] == [key in copy for key in "abcd"]
 
 
 @given(STEPS)
-def test_a_past_knows_which_keys_may_differ_later(steps: list[tuple[str, str, int]]) -> None:
-    table: Table[str, int] = Table()
-    pasts: list[tuple[Past[str, int], dict[str, int]]] = [(table.past(), {})]
-    for what, key, value in steps:
-        match what:
+def test_changed_keys_covers_all_differences(steps: list[tuple[str, str, int]]) -> None:
+    table: VersionedTable[str, int] = VersionedTable()
+    snapshots: list[tuple[TableSnapshot[str, int], dict[str, int]]] = [(table.snapshot(), {})]
+    for operation, key, value in steps:
+        match operation:
             case "put":
                 table.put(key, value)
             case "remove":
                 table.remove(key)
             case _:
-                pasts.append((table.past(), dict(table)))
-    pasts.append((table.past(), dict(table)))
+                snapshots.append((table.snapshot(), dict(table)))
+    snapshots.append((table.snapshot(), dict(table)))
 
-    for index, (then, old) in enumerate(pasts):
-        for now, new in pasts[index:]:
+    for index, (earlier, old) in enumerate(snapshots):
+        for later, new in snapshots[index:]:
             differ = {key for key in "abcd" if old.get(key) != new.get(key)}
-            assert differ <= set(then.since(now) or ())
-        assert set(then.since(table) or ()) == set(then.since(pasts[-1][0]) or ())
-    assert not pasts[-1][0].since(table)
+            assert differ <= set(earlier.changed_keys(later) or ())
+        assert set(earlier.changed_keys(table) or ()) == set(
+            earlier.changed_keys(snapshots[-1][0]) or ()
+        )
+    assert not snapshots[-1][0].changed_keys(table)
 
 
-def test_of_another_table_nobody_knows() -> None:
-    one: Table[str, int] = Table()
-    other: Table[str, int] = Table()
+def test_changed_keys_is_none_for_another_table() -> None:
+    table: VersionedTable[str, int] = VersionedTable()
+    other: VersionedTable[str, int] = VersionedTable()
 
-    assert one.past().since(other) is None
-    assert one.past().since(other.past()) is None
+    assert table.snapshot().changed_keys(other) is None
+    assert table.snapshot().changed_keys(other.snapshot()) is None
 
 
-def test_what_was_not_there_is_an_error() -> None:
-    table: Table[str, int] = Table()
-    past = table.past()
+def test_key_added_after_snapshot_raises_key_error() -> None:
+    table: VersionedTable[str, int] = VersionedTable()
+    snapshot = table.snapshot()
     table.put("a", 1)
 
     with pytest.raises(KeyError):
-        past["a"]
+        snapshot["a"]
 
 
-def test_a_past_that_nobody_keeps_is_gone() -> None:
-    table: Table[str, int] = Table()
+def test_unreferenced_snapshot_is_freed() -> None:
+    table: VersionedTable[str, int] = VersionedTable()
     table.put("a", 1)
-    known = weakref.ref(table.past())
+    weak = weakref.ref(table.snapshot())
     gc.collect()
     table.put("a", 2)
-    table.past()
+    table.snapshot()
 
-    assert known() is None
-    assert len(table._pasts) == 1
+    assert weak() is None
+    assert len(table._snapshots) == 1
 
 
-def test_it_can_be_read_while_another_thread_changes_the_table() -> None:
-    table: Table[int, int] = Table()
+def test_snapshot_is_readable_during_writes_on_another_thread() -> None:
+    table: VersionedTable[int, int] = VersionedTable()
     for key in range(20):
         table.put(key, 0)
-    current = (table.past(), 0)
+    current = (table.snapshot(), 0)
     wrong: list[object] = []
     has_ended = threading.Event()
 
     def read() -> None:
         while not has_ended.is_set():
-            past, turn = current
-            wrong.extend(value for key in range(20) if (value := past.get(key)) != turn)
-            if set(past.values()) != {turn} or len(past) != 20:
+            snapshot, generation = current
+            wrong.extend(value for key in range(20) if (value := snapshot.get(key)) != generation)
+            if set(snapshot.values()) != {generation} or len(snapshot) != 20:
                 wrong.append("another whole")
 
     before = sys.getswitchinterval()
@@ -119,11 +123,11 @@ def test_it_can_be_read_while_another_thread_changes_the_table() -> None:
     reader = threading.Thread(target=read)
     reader.start()
     try:
-        for turn in range(1, 6_000):
+        for generation in range(1, 6_000):
             for key in range(20):
                 table.remove(key)
-                table.put(key, turn)
-            current = (table.past(), turn)
+                table.put(key, generation)
+            current = (table.snapshot(), generation)
     finally:
         has_ended.set()
         reader.join()

@@ -1,4 +1,4 @@
-"""Taints and tolerations, as the scheduler and the node controller read them."""
+"""Taint identity and toleration matching."""
 
 from datetime import UTC, datetime
 
@@ -16,7 +16,7 @@ def toleration(key: str = "", operator: str = "", value: str = "", effect: str =
 
 
 @pytest.mark.parametrize(
-    ("one", "is_tolerated"),
+    ("subject", "is_tolerated"),
     [
         (toleration("spot", "Equal", "true", "NoSchedule"), True),
         (toleration("spot", "", "true", "NoSchedule"), True),
@@ -33,8 +33,8 @@ def toleration(key: str = "", operator: str = "", value: str = "", effect: str =
         (toleration("spot", "In", "true"), False),
     ],
 )
-def test_what_a_toleration_covers(one: Toleration, *, is_tolerated: bool) -> None:
-    assert taint.tolerates(one, SPOT) is is_tolerated
+def test_toleration_matching(subject: Toleration, *, is_tolerated: bool) -> None:
+    assert taint.tolerates(subject, SPOT) is is_tolerated
 
 
 @pytest.mark.parametrize(
@@ -68,14 +68,14 @@ def test_numbers_compare_the_taint_with_the_toleration(
     assert taint.tolerates(toleration("failing", operator, tolerated), failing) is expected
 
 
-def test_preferences_keep_nobody_out_unless_asked_for() -> None:
+def test_prefer_no_schedule_is_ignored_by_default() -> None:
     hint = Taint(key="busy", effect="PreferNoSchedule")
 
     assert taint.tolerates_all((), (hint,))
     assert not taint.tolerates_all((), (hint,), effects=taint.EFFECTS)
 
 
-def test_the_first_taint_in_the_way_is_the_witness() -> None:
+def test_first_untolerated_returns_the_first_blocking_taint() -> None:
     gpu = Taint(key="gpu", effect="NoExecute")
 
     assert taint.first_untolerated((), (SPOT, gpu)) == SPOT
@@ -93,14 +93,14 @@ def test_a_taint_is_its_key_and_effect() -> None:
     assert not taint.has((other_effect,), SPOT)
 
 
-def test_merging_keeps_what_is_there() -> None:
-    there = Taint(
+def test_merge_keeps_existing_taints() -> None:
+    existing = Taint(
         key="spot", value="old", effect="NoSchedule", time_added=datetime(2026, 1, 1, tzinfo=UTC)
     )
     added = Taint(key="gpu", effect="NoSchedule")
 
-    assert taint.merge((there,), (SPOT, added, added)) == (there, added)
-    assert taint.without((there, added), (SPOT,)) == (added,)
+    assert taint.merge((existing,), (SPOT, added, added)) == (existing, added)
+    assert taint.without((existing, added), (SPOT,)) == (added,)
 
 
 def test_a_taint_is_written_as_kubectl_writes_it() -> None:

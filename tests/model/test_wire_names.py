@@ -1,7 +1,7 @@
-"""Every field of our structs exists in the real API under the name that we decode.
+"""Every struct field exists in the real API under its wire name.
 
-A misspelt wire name (``providerId``) decodes to its default without a word, so each one is compared
-with what a real API server says about itself (``hack/openapi_fields.py`` wrote it down).
+A misspelt name (``providerId``) silently decodes to its default, so each is compared with a real
+API server's OpenAPI schema, as recorded by ``hack/openapi_fields.py``.
 """
 
 import json
@@ -19,12 +19,12 @@ from unmoor.model.kinds import KINDS, Resource
 
 SIMULATED = Path(unmoor.sim.__file__).parent / "data"
 REAL = json.loads((Path(__file__).parent / "data" / "openapi-fields.json").read_text())
-KINDS_THAT_ARE_REAL: dict[str, str] = REAL["kinds"]
+BUILT_IN_KINDS: dict[str, str] = REAL["kinds"]
 SCHEMAS: dict[str, dict[str, str]] = REAL["schemas"]
 
 
-class Place(msgspec.Struct, frozen=True, order=True):
-    """A field of ours somewhere in a kind, and the real fields at that place."""
+class WireField(msgspec.Struct, frozen=True, order=True):
+    """A field path in a kind, and whether the real API has it."""
 
     kind: str
     path: str
@@ -37,8 +37,8 @@ def structs_in(kind: inspect.Type) -> Iterator[inspect.StructType]:
         case inspect.StructType():
             yield kind
         case inspect.UnionType(types=types):
-            for one in types:
-                yield from structs_in(one)
+            for member in types:
+                yield from structs_in(member)
         case inspect.VarTupleType(item_type=item):
             yield from structs_in(item)
         case inspect.DictType(value_type=value):
@@ -47,44 +47,46 @@ def structs_in(kind: inspect.Type) -> Iterator[inspect.StructType]:
             return
 
 
-def places(kind: str, struct: inspect.StructType, schema: str, path: str) -> Iterator[Place]:
+def walk_fields(
+    kind: str, struct: inspect.StructType, schema: str, path: str
+) -> Iterator[WireField]:
     real = SCHEMAS[schema]
     for field in struct.fields:
-        here = f"{path}{field.encode_name}"
-        yield Place(kind, here, field.encode_name in real)
+        field_path = f"{path}{field.encode_name}"
+        yield WireField(kind, field_path, field.encode_name in real)
         for inner in structs_in(field.type):
             if real.get(field.encode_name):
-                yield from places(kind, inner, real[field.encode_name], f"{here}.")
+                yield from walk_fields(kind, inner, real[field.encode_name], f"{field_path}.")
 
 
-def places_of(kind: str) -> list[Place]:
+def wire_fields(kind: str) -> list[WireField]:
     struct = inspect.type_info(KINDS[kind].type)
     assert isinstance(struct, inspect.StructType)
-    return list(places(kind, struct, KINDS_THAT_ARE_REAL[kind], ""))
+    return list(walk_fields(kind, struct, BUILT_IN_KINDS[kind], ""))
 
 
-@pytest.mark.parametrize("kind", KINDS_THAT_ARE_REAL)
-def test_each_field_has_a_name_that_the_api_knows(kind: str) -> None:
-    unknown = {(place.kind, place.path) for place in places_of(kind) if not place.is_real}
+@pytest.mark.parametrize("kind", BUILT_IN_KINDS)
+def test_every_field_name_exists_in_the_api(kind: str) -> None:
+    unknown = {(entry.kind, entry.path) for entry in wire_fields(kind) if not entry.is_real}
 
     assert unknown == set()
 
 
-def test_what_was_read_off_the_real_api_has_every_built_in_kind() -> None:
-    """One list each, made by a script: what fields there are, their schemas, their protobuf."""
-    ours = [one for one in KINDS.values() if one.is_built_in]
+def test_recorded_api_data_covers_every_built_in_kind() -> None:
+    """Scripts generate three files: field names, schemas and protobuf encodings."""
+    built_in = [item for item in KINDS.values() if item.is_built_in]
     schemas = json.loads((SIMULATED / "openapi.json").read_text())["schemas"].values()
-    modelled = [each for one in schemas for each in one.get("x-kubernetes-group-version-kind", ())]
+    modelled = [gvk for item in schemas for gvk in item.get("x-kubernetes-group-version-kind", ())]
     encoded = json.loads((SIMULATED / "wire.json").read_text())["kinds"]
 
-    assert {one.kind for one in ours} == set(KINDS_THAT_ARE_REAL), "run hack.openapi_fields"
-    lacking = [o.kind for o in ours if identity_of(o) not in modelled]
-    assert lacking == [], "run hack.openapi_extract"
-    lacking = [o.kind for o in ours if f"{o.api_version}/{o.kind}" not in encoded]
-    assert lacking == [], "add them to hack/controlplane/wire/main.go, and run hack.wire_extract"
+    assert {item.kind for item in built_in} == set(BUILT_IN_KINDS), "run hack.openapi_fields"
+    missing = [o.kind for o in built_in if group_version_kind(o) not in modelled]
+    assert missing == [], "run hack.openapi_extract"
+    missing = [o.kind for o in built_in if f"{o.api_version}/{o.kind}" not in encoded]
+    assert missing == [], "add them to hack/controlplane/wire/main.go, and run hack.wire_extract"
 
 
-def identity_of(resource: Resource[Any]) -> dict[str, str]:
+def group_version_kind(resource: Resource[Any]) -> dict[str, str]:
     return {"group": resource.group, "kind": resource.kind, "version": resource.version}
 
 
@@ -92,7 +94,7 @@ def identity_of(resource: Resource[Any]) -> dict[str, str]:
     ("group", "expected"),
     [("", True), ("apps", True), ("storage.k8s.io", True), ("karpenter.k8s.aws", False)],
 )
-def test_what_kubernetes_brings_along(group: str, *, expected: bool) -> None:
+def test_is_built_in_depends_on_the_group(group: str, *, expected: bool) -> None:
     assert Resource("Kind", "kinds", group, "v1", False, base.Object).is_built_in is expected
 
 
@@ -105,6 +107,6 @@ def test_a_misspelt_name_is_found() -> None:
 
     struct: Any = inspect.type_info(Node)
 
-    found = places("Node", struct, KINDS_THAT_ARE_REAL["Node"], "")
+    result = walk_fields("Node", struct, BUILT_IN_KINDS["Node"], "")
 
-    assert [place.path for place in found if not place.is_real] == ["spec.providerId"]
+    assert [entry.path for entry in result if not entry.is_real] == ["spec.providerId"]

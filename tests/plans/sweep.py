@@ -8,11 +8,11 @@ from collections import Counter
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.app.small_dumps import surveyed
-from tests.plans.against_run import TOLERANCE, WAIT_S, Trial
-from tests.plans.dumps import generated, random_dump
-from unmoor.lifecycle.planning.sequence import Scope
-from unmoor.sim.clusters.mix import Mix
+from tests.app.small_dumps import load_snapshot
+from tests.plans.against_run import TOLERANCE, WAIT_S, PlanTrial
+from tests.plans.dumps import generate_objects, random_dump
+from unmoor.lifecycle.planning.sequence import PlanScope
+from unmoor.sim.clusters.mix import ClusterProfile
 
 
 def main() -> None:
@@ -25,32 +25,34 @@ def main() -> None:
     parser.add_argument("--cold", action="store_true", help="the controller has not run before")
     parser.add_argument("--wait", type=float, default=WAIT_S, help="as for plan, in seconds")
     parser.add_argument("--luck", type=int, default=1, help="the seed of delays and new names")
-    given, counts = parser.parse_args(), Counter[str]()
-    for seed in range(given.first, given.first + given.seeds):
-        if given.nodes:
-            items = generated(Mix(seed=seed, nodes=given.nodes))
+    args, counts = parser.parse_args(), Counter[str]()
+    for seed in range(args.first, args.first + args.seeds):
+        if args.nodes:
+            items = generate_objects(ClusterProfile(seed=seed, nodes=args.nodes))
         else:
-            items = random_dump(seed, has_pending=given.pending)
+            items = random_dump(seed, has_pending=args.pending)
         with TemporaryDirectory() as directory:
-            survey = surveyed(Path(directory), *items)
-        trial = Trial(survey, is_bound=given.bound, is_warm=not given.cold, luck=given.luck)
+            snapshot = load_snapshot(Path(directory), *items)
+        trial = PlanTrial(
+            snapshot, binds_as_planned=args.bound, is_warm=not args.cold, seed=args.luck
+        )
         try:
-            found = trial.compare(Scope(wait_s=given.wait))
+            comparison = trial.compare(PlanScope(wait_s=args.wait))
         except TimeoutError as error:
             sys.stdout.write(f"seed {seed}: {error}\n")
             continue
-        held = {
-            "first": found.planned[:1] == found.run[:1],
-            "sequence": found.is_equal,
-            "price": abs(found.error) <= TOLERANCE,
+        checks = {
+            "first": comparison.planned[:1] == comparison.run[:1],
+            "sequence": comparison.is_equal,
+            "price": abs(comparison.error) <= TOLERANCE,
         }
-        counts.update(name for name in held if held[name])
-        counts.update(f"begins with {one.method}" for one in found.planned[:1])
-        missed = ", ".join(name for name in held if not held[name]) or "nothing"
-        price = f"ends at {found.run_price:.4f} USD/h ({found.error:+.1%})"
+        counts.update(name for name in checks if checks[name])
+        counts.update(f"begins with {command.method}" for command in comparison.planned[:1])
+        missed = ", ".join(name for name in checks if not checks[name]) or "nothing"
+        price = f"ends at {comparison.run_price:.4f} USD/h ({comparison.error:+.1%})"
         sys.stdout.write(f"seed {seed}: {price}, differs: {missed}\n")
         sys.stdout.flush()
-    sys.stdout.write(f"of {given.seeds}: {dict(counts)}\n")
+    sys.stdout.write(f"of {args.seeds}: {dict(counts)}\n")
 
 
 if __name__ == "__main__":

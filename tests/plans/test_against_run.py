@@ -1,4 +1,4 @@
-"""The controller does what the plan says; tests/e2e/test_plans.py has more seeds."""
+"""Tests that the controller follows the plan. tests/e2e has more seeds."""
 
 from __future__ import annotations
 
@@ -6,50 +6,56 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import surveyed
-from tests.plans.against_run import Trial
+from tests.app.small_dumps import load_snapshot
+from tests.plans.against_run import PlanTrial
 from tests.plans.dumps import random_dump
-from unmoor.lifecycle.planning.sequence import Scope
+from unmoor.lifecycle.planning.sequence import PlanScope
 from unmoor.policy.methods import METHODS
 
 
-def test_the_first_command_is_the_planned_one(tmp_path: Path) -> None:
-    """Report R05: a dry run says what the real run does."""
-    met = set()
+def test_first_command_matches_plan(tmp_path: Path) -> None:
+    """A dry run predicts the real run (report R05)."""
+    methods_seen = set()
     for seed in range(8):
-        trial = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False)
-        found = trial.compare(Scope(steps=1))
-        assert found.run == found.planned, f"seed {seed}"
-        met.add(found.run[0].method)
-    assert met == {row.method for row in METHODS}
+        trial = PlanTrial(load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=False)
+        comparison = trial.compare(PlanScope(steps=1))
+        assert comparison.run == comparison.planned, f"seed {seed}"
+        methods_seen.add(comparison.run[0].method)
+    assert methods_seen == {spec.method for spec in METHODS}
 
 
-def test_a_controller_that_has_just_started_finds_drift_before_it_consolidates(
+def test_new_controller_detects_drift_before_consolidating(
     tmp_path: Path,
 ) -> None:
-    trial = Trial(surveyed(tmp_path, *random_dump(19)), is_bound=False, is_warm=False)
-    found = trial.compare(Scope(steps=1))
-    assert found.run == found.planned
-    assert found.run[0].method == "drift"
+    trial = PlanTrial(
+        load_snapshot(tmp_path, *random_dump(19)), binds_as_planned=False, is_warm=False
+    )
+    comparison = trial.compare(PlanScope(steps=1))
+    assert comparison.run == comparison.planned
+    assert comparison.run[0].method == "drift"
 
 
-def test_the_sequence_does_not_depend_on_the_name_of_a_replacement(tmp_path: Path) -> None:
+def test_command_order_is_independent_of_replacement_names(tmp_path: Path) -> None:
     """The first command's replacement later ties with another candidate."""
-    survey = surveyed(tmp_path, *random_dump(19, has_pending=True))
-    found = Trial(survey, is_bound=True).compare()
-    assert found.run[0].replacements
-    assert found.is_equal
+    snapshot = load_snapshot(tmp_path, *random_dump(19, has_pending=True))
+    comparison = PlanTrial(snapshot, binds_as_planned=True).compare()
+    assert comparison.run[0].replacements
+    assert comparison.is_equal
 
 
-def test_a_ready_node_is_initialized_before_the_first_command(tmp_path: Path) -> None:
-    trial = Trial(surveyed(tmp_path, *random_dump(512)), is_bound=False, is_warm=False)
-    found = trial.compare(Scope(steps=1))
-    assert found.run == found.planned
-    assert found.run[0].nodes == set(trial.arrivals[0].started)
+def test_ready_node_is_initialized_before_first_command(tmp_path: Path) -> None:
+    trial = PlanTrial(
+        load_snapshot(tmp_path, *random_dump(512)), binds_as_planned=False, is_warm=False
+    )
+    comparison = trial.compare(PlanScope(steps=1))
+    assert comparison.run == comparison.planned
+    assert comparison.run[0].nodes == set(trial.arrivals[0].started)
 
 
 @pytest.mark.parametrize("seed", [540, 1244])
-def test_timers_that_end_close_together_are_met_by_the_same_looks(
-    tmp_path: Path, seed: int
-) -> None:
-    assert Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=True).compare().is_equal
+def test_close_timers_expire_in_the_same_passes(tmp_path: Path, seed: int) -> None:
+    assert (
+        PlanTrial(load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=True)
+        .compare()
+        .is_equal
+    )

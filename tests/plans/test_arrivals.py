@@ -1,4 +1,4 @@
-"""Pending pods and starting machines in a plan, on awkward input."""
+"""Tests edge cases of pending pods and in-flight machines in a plan."""
 
 from __future__ import annotations
 
@@ -9,23 +9,40 @@ import msgspec
 import pytest
 
 from tests.app import small_dumps
-from tests.app.small_dumps import written
-from tests.app.survey.dumps import NOW, POOLED, ROOM, claimed, node, obj, pod, pool, surveyed, true
-from tests.plans.against_run import Trial
-from tests.plans.dumps import planned, random_dump
+from tests.app.small_dumps import write_dump
+from tests.app.survey.dumps import (
+    CAPACITY,
+    NOW,
+    POOL_LABELS,
+    load_snapshot,
+    node,
+    node_with_claim,
+    obj,
+    pod,
+    pool,
+    true_conditions,
+)
+from tests.plans.against_run import PlanTrial
+from tests.plans.dumps import random_dump, run_plan
 from unmoor.app.plan_view import sentences
-from unmoor.lifecycle.planning.arrivals import ORDERS_MAX, Arrivals
-from unmoor.lifecycle.planning.caches import Caches
-from unmoor.lifecycle.planning.document import Plan
+from unmoor.lifecycle.planning.arrivals import MAX_LAUNCHES_PER_POD, ScaleUpSimulator
+from unmoor.lifecycle.planning.caches import PlanCaches
+from unmoor.lifecycle.planning.document import PlanDocument
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON
 
 KEYS = (names.INSTANCE_TYPE, names.CAPACITY_TYPE)
-SPEC = {"requirements": [{"key": key, "operator": "In", "values": [POOLED[key]]} for key in KEYS]}
-FULL = (*claimed("a"), pod("p", "a", {"karpenter.sh/do-not-disrupt": "true"}, cpu="7"))
+SPEC = {
+    "requirements": [{"key": key, "operator": "In", "values": [POOL_LABELS[key]]} for key in KEYS]
+}
+FULL = (*node_with_claim("a"), pod("p", "a", {"karpenter.sh/do-not-disrupt": "true"}, cpu="7"))
 POOL = pool(SPEC, consolidateAfter="0s")
-LAUNCHED = {"providerID": "aws:///z/s", "conditions": true("Launched"), "allocatable": ROOM}
+LAUNCHED = {
+    "providerID": "aws:///z/s",
+    "conditions": true_conditions("Launched"),
+    "allocatable": CAPACITY,
+}
 
 
 def pending(name: str = "q", **spec: Any) -> JSON:
@@ -34,85 +51,89 @@ def pending(name: str = "q", **spec: Any) -> JSON:
     return pod(name, "", cpu="6", **spec) | {"status": status}
 
 
-def starting(name: str = "s", **status: Any) -> JSON:
-    meta = {"labels": POOLED, "creationTimestamp": NOW, "uid": name}
+def in_flight_claim(name: str = "s", **status: Any) -> JSON:
+    meta = {"labels": POOL_LABELS, "creationTimestamp": NOW, "uid": name}
     return obj("NodeClaim", name, meta, spec=SPEC, status=status)
 
 
-def homes(directory: Path, *items: JSON, at: str = "") -> list[str]:
-    """Where pending pods are bound, in a plan that has no node to remove."""
-    plan = planned(written(directory, *FULL, *items), "--steps=3", f"--at={at}")
+def bound_nodes(directory: Path, *items: JSON, at: str = "") -> list[str]:
+    """Return the nodes that pending pods are bound to, in a plan without commands."""
+    plan = run_plan(write_dump(directory, *FULL, *items), "--steps=3", f"--at={at}")
     assert plan["commands"] == []
-    return [one["to"] for arrival in plan["arrivals"] for one in arrival["bound"]]
+    return [binding["to"] for arrival in plan["arrivals"] for binding in arrival["bound"]]
 
 
-@pytest.mark.parametrize("machines", [[], [starting("s", **LAUNCHED)]])
+@pytest.mark.parametrize("machines", [[], [in_flight_claim("s", **LAUNCHED)]])
 @pytest.mark.parametrize("key", ["beta.kubernetes.io/arch", "topology.ebs.csi.aws.com/zone"])
-def test_a_new_node_has_the_older_labels_too(
-    tmp_path: Path, key: str, machines: list[JSON]
-) -> None:
-    choosy = pending(nodeSelector={key: POOLED[names.normalised(key)]})
-    assert homes(tmp_path, POOL, choosy, *machines) == ["new-0"]
+def test_new_node_has_deprecated_labels(tmp_path: Path, key: str, machines: list[JSON]) -> None:
+    selective = pending(nodeSelector={key: POOL_LABELS[names.normalize_label(key)]})
+    assert bound_nodes(tmp_path, POOL, selective, *machines) == ["new-0"]
 
 
-def test_a_starting_node_gets_its_devices_and_is_not_removed_as_empty(tmp_path: Path) -> None:
-    gpu, needy = {"nvidia.com/gpu": "1"}, pending()
-    needy["spec"]["containers"][0]["resources"]["requests"] |= gpu
-    claim = starting("s", **LAUNCHED | {"allocatable": ROOM | gpu})
-    assert homes(tmp_path, POOL, needy, claim, node("s", POOLED)) == ["s"]
+def test_starting_node_gets_devices_and_is_not_deleted_as_empty(tmp_path: Path) -> None:
+    gpu, gpu_pod = {"nvidia.com/gpu": "1"}, pending()
+    gpu_pod["spec"]["containers"][0]["resources"]["requests"] |= gpu
+    claim = in_flight_claim("s", **LAUNCHED | {"allocatable": CAPACITY | gpu})
+    assert bound_nodes(tmp_path, POOL, gpu_pod, claim, node("s", POOL_LABELS)) == ["s"]
 
 
-def test_no_second_machine_is_ordered_while_the_csi_driver_starts(tmp_path: Path) -> None:
-    choosy = pending(nodeSelector={"topology.ebs.csi.aws.com/zone": POOLED[names.ZONE]})
-    registered = node("s", POOLED | {names.REGISTERED: names.TRUE})
-    assert homes(tmp_path, POOL, choosy, starting("s", **LAUNCHED), registered) == ["s"]
+def test_no_second_machine_while_csi_driver_starts(tmp_path: Path) -> None:
+    selective = pending(nodeSelector={"topology.ebs.csi.aws.com/zone": POOL_LABELS[names.ZONE]})
+    registered = node("s", POOL_LABELS | {names.REGISTERED: names.TRUE})
+    assert bound_nodes(tmp_path, POOL, selective, in_flight_claim("s", **LAUNCHED), registered) == [
+        "s"
+    ]
 
 
-def test_no_machine_is_ordered_beyond_the_node_limit(tmp_path: Path) -> None:
+def test_no_launch_beyond_node_limit(tmp_path: Path) -> None:
     limited = POOL | {"spec": POOL["spec"] | {"limits": {"nodes": "2"}}}
-    assert homes(tmp_path, limited, *map(pending, "qrs")) == ["new-0"]
+    assert bound_nodes(tmp_path, limited, *map(pending, "qrs")) == ["new-0"]
 
 
-@pytest.mark.parametrize(("least", "expected"), [(1, ["new-0"]), (2, [])])
-def test_no_machine_is_ordered_below_min_values(
-    tmp_path: Path, least: int, expected: list[str]
-) -> None:
+@pytest.mark.parametrize(("min_values", "expected"), [(1, ["new-0"]), (2, [])])
+def test_no_launch_below_min_values(tmp_path: Path, min_values: int, expected: list[str]) -> None:
     types, capacity = SPEC["requirements"]
-    flexible = {**types, "values": [*types["values"], "m5.large"], "minValues": least}
-    assert homes(tmp_path, pool({"requirements": [flexible, capacity]}), pending()) == expected
+    flexible = {**types, "values": [*types["values"], "m5.large"], "minValues": min_values}
+    assert (
+        bound_nodes(tmp_path, pool({"requirements": [flexible, capacity]}), pending()) == expected
+    )
 
 
-def test_a_new_node_takes_no_name_that_is_in_use(tmp_path: Path) -> None:
-    assert homes(tmp_path, POOL, pending(), starting("a"), pod("lost", "new-0")) == ["new-1"]
+def test_new_node_name_avoids_names_in_use(tmp_path: Path) -> None:
+    assert bound_nodes(tmp_path, POOL, pending(), in_flight_claim("a"), pod("lost", "new-0")) == [
+        "new-1"
+    ]
 
 
-def test_a_later_time_does_not_make_a_starting_machine_stuck(tmp_path: Path) -> None:
-    assert homes(tmp_path, POOL, pending(), starting(), at="+2d") == ["new-0"]
+def test_future_plan_time_does_not_make_starting_machine_stuck(tmp_path: Path) -> None:
+    assert bound_nodes(tmp_path, POOL, pending(), in_flight_claim(), at="+2d") == ["new-0"]
 
 
-def test_machines_are_not_ordered_for_one_pod_without_end() -> None:
-    survey = surveyed(POOL, pending())
-    world = Projection(survey.store, survey.moment)
-    arrivals, ordered = Arrivals(world, Caches()), 0
-    for _ in range(ORDERS_MAX + 2):
-        arrivals.admit(0)
-        for machine in world.sorted(kinds.MACHINES):
-            world.drop(machine)
-            ordered += 1
-    assert ordered == ORDERS_MAX
+def test_launches_per_pod_are_capped() -> None:
+    snapshot = load_snapshot(POOL, pending())
+    projection = Projection(snapshot.store, snapshot.moment)
+    scale_up, created = ScaleUpSimulator(projection, PlanCaches()), 0
+    for _ in range(MAX_LAUNCHES_PER_POD + 2):
+        scale_up.sync(0)
+        for machine in projection.sorted(kinds.MACHINES):
+            projection.drop(machine)
+            created += 1
+    assert created == MAX_LAUNCHES_PER_POD
 
 
-def test_without_a_command_the_headline_tells_of_new_nodes(tmp_path: Path) -> None:
-    plan = msgspec.convert(planned(written(tmp_path, POOL, *FULL, pending())), Plan)
-    assert sentences.headline(plan) == (
+def test_headline_mentions_new_nodes_without_commands(tmp_path: Path) -> None:
+    plan = msgspec.convert(run_plan(write_dump(tmp_path, POOL, *FULL, pending())), PlanDocument)
+    assert sentences.format_headline(plan) == (
         "No command: the cluster keeps its 1 node and gets 1 more. "
         "Uses us-east-1 prices, not those of the cluster's region."
     )
 
 
-def test_a_machine_that_has_drifted_before_its_launch_is_rolled(tmp_path: Path) -> None:
-    found = Trial(
-        small_dumps.surveyed(tmp_path, *random_dump(3029)), is_bound=True, is_warm=False
+def test_machine_drifted_before_launch_is_replaced(tmp_path: Path) -> None:
+    comparison = PlanTrial(
+        small_dumps.load_snapshot(tmp_path, *random_dump(3029)),
+        binds_as_planned=True,
+        is_warm=False,
     ).compare()
-    assert [one.method for one in found.planned] == ["drift"]
-    assert found.is_equal
+    assert [command.method for command in comparison.planned] == ["drift"]
+    assert comparison.is_equal

@@ -1,4 +1,4 @@
-"""No method moves a pod whose required peer the scheduler would put out of its reach."""
+"""Tests that no method moves a pod which kube-scheduler would then leave Pending."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import budget, kept, near, node, pod, surveyed
-from tests.plans.against_run import Trial
+from tests.app.small_dumps import load_snapshot, node, pdb, pod, pod_affinity, protected_node
+from tests.plans.against_run import PlanTrial
 from tests.plans.dumps import random_dump
 from unmoor.lifecycle.planning.projection import Projection
-from unmoor.lifecycle.planning.sequence import Scope, Sequence
+from unmoor.lifecycle.planning.sequence import Planner, PlanScope
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.policy import candidates, consolidation, stranding
-from unmoor.policy.binding import NODES_MAX
-from unmoor.policy.look import Look
-from unmoor.policy.removal import Removal, removal_of
+from unmoor.policy.binding import MAX_FULLY_SCORED_NODES
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.removal import Removal, evaluate_removal
 from unmoor.policy.verdict import Method, Reason
-from unmoor.sim.manifests import settings
+from unmoor.sim.manifests import settings_config_map
 
 
 @pytest.mark.parametrize(
-    ("key", "is_for_price", "is_held"),
+    ("key", "is_cost_driven", "is_blocked"),
     [
         (names.HOSTNAME, True, True),
         (names.HOSTNAME, False, True),
@@ -32,38 +32,48 @@ from unmoor.sim.manifests import settings
         (names.OS, True, False),
     ],
 )
-def test_the_peer_goes_to_an_emptier_node_that_is_too_small_for_both(
-    tmp_path: Path, key: str, *, is_for_price: bool, is_held: bool
+def test_affinity_peer_moves_to_node_too_small_for_both(
+    tmp_path: Path, key: str, *, is_cost_driven: bool, is_blocked: bool
 ) -> None:
-    nodes = [node("old", "m5.4xlarge"), node("large", "m5.4xlarge"), kept("small")]
-    for one, zone in zip(nodes, "bab", strict=True):
-        one["metadata"]["labels"] |= {names.ZONE: f"us-east-1{zone}", names.OS: "linux"}
+    nodes = [node("old", "m5.4xlarge"), node("large", "m5.4xlarge"), protected_node("small")]
+    for manifest, zone in zip(nodes, "bab", strict=True):
+        manifest["metadata"]["labels"] |= {names.ZONE: f"us-east-1{zone}", names.OS: "linux"}
     pods = [
         pod("db-0", "old"),
-        pod("web-0", "old", "2", affinity=near("db", key)),
+        pod("web-0", "old", "2", affinity=pod_affinity("db", key)),
         pod("x-0", "large", "13"),
     ]
-    survey = surveyed(tmp_path, *nodes, *pods)
-    look = Look(survey.store, survey.moment)
-    found = candidates.find(look.view, Method.CONSOLIDATION, consolidation.wants, look.moment)
-    removal = removal_of(look, [one for one in found.candidates if one.node.name == "old"])
+    snapshot = load_snapshot(tmp_path, *nodes, *pods)
+    ctx = DisruptionContext(snapshot.store, snapshot.moment)
+    scan = candidates.scan_nodes(
+        ctx.view, Method.CONSOLIDATION, consolidation.should_disrupt, ctx.moment
+    )
+    removal = evaluate_removal(
+        ctx, [candidate for candidate in scan.candidates if candidate.node.name == "old"]
+    )
     assert isinstance(removal, Removal)
     assert set(removal.plan.placements.values()) == {"large"}
-    refused = stranding.about(look, removal, is_for_price=is_for_price)
-    assert (refused is not None) == is_held
-    if refused:
-        assert all(one in refused.message for one in ("web-0", "db-0", "node small"))
+    rejection = stranding.check_reschedulable(ctx, removal, is_cost_driven=is_cost_driven)
+    assert (rejection is not None) == is_blocked
+    if rejection:
+        assert all(fragment in rejection.message for fragment in ("web-0", "db-0", "node small"))
 
 
-def why_old_stays(directory: Path, *objects: JSON) -> str:
-    """What consolidation says of node ``old``; "" when it goes."""
-    survey = surveyed(directory, node("old", "m5.4xlarge"), kept("a", "m5.4xlarge"), *objects)
-    found = consolidation.propose(Look(survey.store, survey.moment))
-    return "".join(o.message for o in found.verdicts if o.subject.name == "old" and o.is_refusal)
+def get_block_message(directory: Path, *objects: JSON) -> str:
+    """Return consolidation's blocking messages for node ``old``, or ""."""
+    snapshot = load_snapshot(
+        directory, node("old", "m5.4xlarge"), protected_node("a", "m5.4xlarge"), *objects
+    )
+    proposal = consolidation.propose(DisruptionContext(snapshot.store, snapshot.moment))
+    return "".join(
+        verdict.message
+        for verdict in proposal.verdicts
+        if verdict.subject.name == "old" and verdict.is_refusal
+    )
 
 
 @pytest.mark.parametrize(
-    ("key", "rehearsal", "is_held"),
+    ("key", "simulate_drain", "is_blocked"),
     [
         (names.HOSTNAME, "false", True),
         (names.HOSTNAME, "true", False),  # It is evicted first.
@@ -71,18 +81,20 @@ def why_old_stays(directory: Path, *objects: JSON) -> str:
         (names.ZONE, "true", False),
     ],
 )
-def test_another_moved_pod_takes_the_room_beside_a_peer_that_stays(
-    tmp_path: Path, key: str, rehearsal: str, *, is_held: bool
+def test_other_moved_pod_takes_capacity_next_to_peer(
+    tmp_path: Path, key: str, simulate_drain: str, *, is_blocked: bool
 ) -> None:
-    moved = (pod("big-0", "old", "8"), pod("web-0", "old", "7", affinity=near("db", key)))
-    staying = (pod("db-0", "b", "2"), kept("b", "m5.4xlarge"), pod("x-0", "a", "7"))
-    chosen = settings(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.rehearsal": rehearsal})[1]
-    why = why_old_stays(tmp_path, *moved, *staying, chosen)
-    assert "web-0 would stay Pending" in why if is_held else not why
+    moved = (pod("big-0", "old", "8"), pod("web-0", "old", "7", affinity=pod_affinity("db", key)))
+    remaining = (pod("db-0", "b", "2"), protected_node("b", "m5.4xlarge"), pod("x-0", "a", "7"))
+    config = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"unmoor.rehearsal": simulate_drain})[
+        1
+    ]
+    message = get_block_message(tmp_path, *moved, *remaining, config)
+    assert "web-0 would stay Pending" in message if is_blocked else not message
 
 
 @pytest.mark.parametrize(
-    ("tolerations", "on_down", "is_held"),
+    ("tolerations", "on_down", "is_blocked"),
     [
         ([{"operator": "Exists"}], "0", True),
         ([{"operator": "Exists"}], "4", True),
@@ -91,85 +103,98 @@ def test_another_moved_pod_takes_the_room_beside_a_peer_that_stays(
     ],
     ids=["tolerates everything", "a tie", "tolerates nothing", "prefers another node"],
 )
-def test_a_pod_would_be_bound_to_a_node_that_is_down(
-    tmp_path: Path, tolerations: list[JSON], on_down: str, *, is_held: bool
+def test_pod_would_bind_to_not_ready_node(
+    tmp_path: Path, tolerations: list[JSON], on_down: str, *, is_blocked: bool
 ) -> None:
-    down = kept("down", "m5.4xlarge")
+    down = protected_node("down", "m5.4xlarge")
     down["spec"]["taints"] = [{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]
     down["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
     others = pod("x-0", "a", "4"), pod("y-0", "down", on_down), pod("z-0", "old", "8", "")
-    why = why_old_stays(tmp_path, down, *others, pod("web-0", "old", tolerations=tolerations))
-    assert "web-0 would not start again" in why and "node down" in why if is_held else not why
+    message = get_block_message(
+        tmp_path, down, *others, pod("web-0", "old", tolerations=tolerations)
+    )
+    assert (
+        "web-0 would not start again" in message and "node down" in message
+        if is_blocked
+        else not message
+    )
 
 
-def test_a_returning_pod_would_have_its_new_volume_made_for_the_node_that_goes(
+def test_returning_pod_would_provision_volume_on_drained_node(
     tmp_path: Path,
 ) -> None:
-    survey = surveyed(tmp_path, *random_dump(527))
-    found = consolidation.propose(Look(survey.store, survey.moment))
-    assert found.command is None
-    assert any("new ephemeral volume" in one.message for one in found.verdicts)
+    snapshot = load_snapshot(tmp_path, *random_dump(527))
+    proposal = consolidation.propose(DisruptionContext(snapshot.store, snapshot.moment))
+    assert proposal.command is None
+    assert any("new ephemeral volume" in verdict.message for verdict in proposal.verdicts)
 
 
 @pytest.mark.parametrize(
-    ("key", "allowed", "is_held"),
+    ("key", "allowed", "is_blocked"),
     [(names.HOSTNAME, 1, True), (names.HOSTNAME, 2, False), (names.ZONE, 1, False)],
 )
-def test_a_budget_keeps_the_peer_on_the_cordoned_node(
-    tmp_path: Path, key: str, allowed: int, *, is_held: bool
+def test_pdb_keeps_affinity_peer_on_cordoned_node(
+    tmp_path: Path, key: str, allowed: int, *, is_blocked: bool
 ) -> None:
-    pods = (pod(f"web-{number}", "old", affinity=near("web", key)) for number in range(2))
-    why = why_old_stays(tmp_path, *pods, budget("web", allowed))
-    assert "PodDisruptionBudget default/web" in why if is_held else not why
+    pods = (pod(f"web-{number}", "old", affinity=pod_affinity("web", key)) for number in range(2))
+    message = get_block_message(tmp_path, *pods, pdb("web", allowed))
+    assert "PodDisruptionBudget default/web" in message if is_blocked else not message
 
 
-def test_a_budget_that_keeps_the_peer_is_seen_in_a_large_cluster(tmp_path: Path) -> None:
+def test_affinity_pdb_deadlock_is_detected_in_large_cluster(tmp_path: Path) -> None:
     pods = (
-        pod(f"web-{number}", "old", affinity=near("web", names.HOSTNAME)) for number in range(2)
+        pod(f"web-{number}", "old", affinity=pod_affinity("web", names.HOSTNAME))
+        for number in range(2)
     )
-    others = (kept(f"n-{number}") for number in range(NODES_MAX))
-    assert "PodDisruptionBudget" in why_old_stays(tmp_path, *pods, *others, budget("web", 1))
+    others = (protected_node(f"n-{number}") for number in range(MAX_FULLY_SCORED_NODES))
+    assert "PodDisruptionBudget" in get_block_message(tmp_path, *pods, *others, pdb("web", 1))
 
 
-def test_pods_that_keep_to_one_zone_under_a_budget_are_not_sent_to_another(tmp_path: Path) -> None:
-    """Only a new machine would take the first of them in their zone, and nobody orders one."""
-    trial = Trial(surveyed(tmp_path, *random_dump(48, has_pending=True)), is_bound=True)
+def test_zonal_affinity_pods_under_pdb_stay_in_their_zone(tmp_path: Path) -> None:
+    """The first pod fits in the zone only on a new machine, which nothing launches."""
+    trial = PlanTrial(
+        load_snapshot(tmp_path, *random_dump(48, has_pending=True)), binds_as_planned=True
+    )
     assert trial.compare().is_equal
 
 
-@pytest.mark.parametrize(("waiting", "is_held"), [("api-0", True), ("db-1", False)])
-def test_a_pending_pod_of_another_workload_would_take_the_zone(
-    tmp_path: Path, waiting: str, *, is_held: bool
+@pytest.mark.parametrize(("waiting", "is_blocked"), [("api-0", True), ("db-1", False)])
+def test_pending_pod_of_other_workload_would_take_the_zone(
+    tmp_path: Path, waiting: str, *, is_blocked: bool
 ) -> None:
-    apart = {"podAntiAffinity": near("db", names.ZONE)["podAffinity"]}
+    anti_affinity = {"podAntiAffinity": pod_affinity("db", names.ZONE)["podAffinity"]}
     zone = {names.ZONE: "us-east-1a"}
-    rival = pod(waiting, "", affinity=apart, nodeSelector=zone)
-    refused = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
-    rival["status"] = {"phase": "Pending", "conditions": [refused]}
-    why = why_old_stays(tmp_path, pod("db-0", "old", nodeSelector=zone), rival)
-    assert "db-0 would stay Pending: pod default/api-0" in why if is_held else not why
+    competitor = pod(waiting, "", affinity=anti_affinity, nodeSelector=zone)
+    unschedulable = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+    competitor["status"] = {"phase": "Pending", "conditions": [unschedulable]}
+    message = get_block_message(tmp_path, pod("db-0", "old", nodeSelector=zone), competitor)
+    assert "db-0 would stay Pending: pod default/api-0" in message if is_blocked else not message
 
 
-def test_no_replacement_is_launched_that_the_cordon_would_give_to_a_pending_sibling(
+def test_no_replacement_when_pending_sibling_would_take_it(
     tmp_path: Path,
 ) -> None:
-    trial = Trial(surveyed(tmp_path, *random_dump(3, has_pending=True)), is_bound=True)
+    trial = PlanTrial(
+        load_snapshot(tmp_path, *random_dump(3, has_pending=True)), binds_as_planned=True
+    )
     assert trial.compare().is_equal
-    assert {one.phase for one in trial.commands.values()} == {"Succeeded"}
+    assert {command.phase for command in trial.commands.values()} == {"Succeeded"}
 
 
-def test_a_drifted_node_that_is_held_says_why(tmp_path: Path) -> None:
-    survey = surveyed(tmp_path, *random_dump(195))
-    scope = Scope(methods=frozenset({Method.DRIFT}))
-    sequence = Sequence(Projection(survey.store, survey.moment), scope)
-    assert not list(sequence)
-    (told,) = (one for one in sequence.verdicts if "would stay Pending" in one.message)
-    assert (told.reason, told.event) == (Reason.NO_PLACE, "DeprovisioningBlocked")
+def test_blocked_drifted_node_reports_reason(tmp_path: Path) -> None:
+    snapshot = load_snapshot(tmp_path, *random_dump(195))
+    scope = PlanScope(methods=frozenset({Method.DRIFT}))
+    planner = Planner(Projection(snapshot.store, snapshot.moment), scope)
+    assert not list(planner)
+    (blocked,) = (
+        verdict for verdict in planner.verdicts if "would stay Pending" in verdict.message
+    )
+    assert (blocked.reason, blocked.event) == (Reason.PODS_UNSCHEDULABLE, "DeprovisioningBlocked")
 
 
 @pytest.mark.parametrize("seed", [135, 195], ids=["consolidation", "drift"])
-def test_every_moved_pod_runs_again(tmp_path: Path, seed: int) -> None:
-    trial = Trial(surveyed(tmp_path, *random_dump(seed)), is_bound=False)
+def test_every_moved_pod_is_rescheduled(tmp_path: Path, seed: int) -> None:
+    trial = PlanTrial(load_snapshot(tmp_path, *random_dump(seed)), binds_as_planned=False)
     assert trial.compare().is_equal
-    assert {one.status.message for one in trial.commands.values()} == {""}
-    assert not list(trial.world.stage.store.pods_without_node())
+    assert {command.status.message for command in trial.commands.values()} == {""}
+    assert not list(trial.env.stage.store.pods_without_node())

@@ -1,4 +1,4 @@
-"""How many nodes of a provisioner go, with those that are going already (spec 4.3)."""
+"""Tests how budgets and concurrency limits count nodes that are already disrupted."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ import pytest
 from tests import builders
 from tests.builders import at
 from tests.engine.scenes import instance_type
-from tests.lifecycle.pending import waiting
-from tests.policy.underused import LARGE, SMALL, TYPES, consolidated, look, node, pod
+from tests.lifecycle.pending import pending_pod
+from tests.policy.underused import LARGE, SMALL, TYPES, consolidating_pool, make_context, node, pod
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.settings import Settings
@@ -20,94 +20,117 @@ from unmoor.policy.command import Proposal
 from unmoor.policy.verdict import Reason
 
 
-def limited(*written: dict[str, Any], name: str = "default") -> Object:
-    made = consolidated(name)
-    made.metadata.annotations[names.BUDGETS] = msgspec.json.encode(written).decode()
-    return made
+def budgeted_pool(*entries: dict[str, Any], name: str = "default") -> Object:
+    pool = consolidating_pool(name)
+    pool.metadata.annotations[names.BUDGETS] = msgspec.json.encode(entries).decode()
+    return pool
 
 
-def proposed(*objects: Any, **given: Any) -> Proposal:
-    return consolidation.propose(look(*objects, **given))
+def consolidate(*objects: Any, **overrides: Any) -> Proposal:
+    return consolidation.propose(make_context(*objects, **overrides))
 
 
-def going(proposal: Proposal) -> list[str]:
-    return [] if proposal.command is None else [one.name for one in proposal.command.nodes]
+def disrupted_nodes(proposal: Proposal) -> list[str]:
+    return [] if proposal.command is None else [ref.name for ref in proposal.command.nodes]
 
 
-def empties(count: int, **given: Any) -> list[Any]:
-    return [node(f"n{number}", SMALL, **given) for number in range(count)]
+def empty_nodes(count: int, **overrides: Any) -> list[Any]:
+    return [node(f"n{number}", SMALL, **overrides) for number in range(count)]
 
 
-@pytest.mark.parametrize(("nodes", "most"), [("0", 0), ("2", 2), ("40%", 2), ("9", 5)])
-def test_so_many_empty_nodes_go_at_once(nodes: str, most: int) -> None:
-    proposal = proposed(limited({"nodes": nodes}), *empties(5))
+@pytest.mark.parametrize(("nodes", "allowed"), [("0", 0), ("2", 2), ("40%", 2), ("9", 5)])
+def test_budget_limits_empty_nodes_per_command(nodes: str, allowed: int) -> None:
+    proposal = consolidate(budgeted_pool({"nodes": nodes}), *empty_nodes(5))
 
-    assert going(proposal) == [f"n{number}" for number in range(most)]
-    held = [one for one in proposal.verdicts if one.reason is Reason.BUDGET_SPENT]
-    assert len(held) == 5 - most
-    if held:
-        assert f"a budget allows {nodes} of 5 nodes to be going" in held[0].message
+    assert disrupted_nodes(proposal) == [f"n{number}" for number in range(allowed)]
+    blocked = [
+        verdict for verdict in proposal.verdicts if verdict.reason is Reason.BUDGET_EXHAUSTED
+    ]
+    assert len(blocked) == 5 - allowed
+    if blocked:
+        assert f"a budget allows {nodes} of 5 nodes to be going" in blocked[0].message
 
 
 @pytest.mark.parametrize(
-    "gone",
+    "state",
     [{"deleted_at": at(0)}, {"disruption": "drift-1"}, {"is_ready": False}],
 )
-def test_what_goes_already_uses_it_up(gone: dict[str, Any]) -> None:
-    busy = node("z", SMALL, **gone)
+def test_disrupted_or_unready_node_consumes_budget(state: dict[str, Any]) -> None:
+    busy = node("z", SMALL, **state)
 
-    assert going(proposed(limited({"nodes": "2"}), *empties(3), busy)) == ["n0"]
-
-
-def test_w08_nodes_that_are_not_up_yet_do_not_enlarge_a_share() -> None:
-    young = [node(f"y{i}", SMALL, labels={names.INITIALIZED: ""}) for i in range(10)]
-
-    assert len(going(proposed(limited({"nodes": "10%"}), *empties(10), *young))) == 1
+    assert disrupted_nodes(consolidate(budgeted_pool({"nodes": "2"}), *empty_nodes(3), busy)) == [
+        "n0"
+    ]
 
 
-def test_w10_what_goes_already_is_not_counted_twice() -> None:
+def test_w08_uninitialized_nodes_do_not_increase_percentage_budget() -> None:
+    uninitialized = [node(f"y{i}", SMALL, labels={names.INITIALIZED: ""}) for i in range(10)]
+
+    assert (
+        len(
+            disrupted_nodes(
+                consolidate(budgeted_pool({"nodes": "10%"}), *empty_nodes(10), *uninitialized)
+            )
+        )
+        == 1
+    )
+
+
+def test_w10_deleted_machine_is_counted_once() -> None:
     busy = node("z", SMALL)
-    ends = builders.changed(busy[1], metadata__deletion_timestamp=at(0))
+    deleted = builders.replace_fields(busy[1], metadata__deletion_timestamp=at(0))
 
-    assert len(going(proposed(limited({"nodes": "100%"}), *empties(9), (busy[0], ends)))) == 9
+    assert (
+        len(
+            disrupted_nodes(
+                consolidate(budgeted_pool({"nodes": "100%"}), *empty_nodes(9), (busy[0], deleted))
+            )
+        )
+        == 9
+    )
 
 
-def test_each_reason_has_its_own() -> None:
+def test_budgets_apply_per_reason() -> None:
     full = [pod("web-1", "n0", "100m"), pod("api-1", "n1", "100m")]
-    for_empty = limited({"nodes": "0", "reasons": ["Empty"]})
-    for_filled = limited({"nodes": "0", "reasons": ["Underutilized"]})
+    for_empty = budgeted_pool({"nodes": "0", "reasons": ["Empty"]})
+    for_filled = budgeted_pool({"nodes": "0", "reasons": ["Underutilized"]})
 
-    assert going(proposed(for_empty, *empties(2), *full)) == ["n0"]
-    assert going(proposed(for_filled, *empties(2), *full)) == []
-    assert going(proposed(for_filled, *empties(3), *full)) == ["n2"]
+    assert disrupted_nodes(consolidate(for_empty, *empty_nodes(2), *full)) == ["n0"]
+    assert disrupted_nodes(consolidate(for_filled, *empty_nodes(2), *full)) == []
+    assert disrupted_nodes(consolidate(for_filled, *empty_nodes(3), *full)) == ["n2"]
 
 
-def test_one_that_cannot_be_read_holds_its_own_provisioner_alone() -> None:
-    """W01: other provisioners go on."""
-    broken, other = limited({"nodes": "many"}), consolidated("other")
+def test_invalid_budget_blocks_only_its_provisioner() -> None:
+    """W01."""
+    broken, other = budgeted_pool({"nodes": "many"}), consolidating_pool("other")
     nodes = [node("a", SMALL), node("b", SMALL, provisioner="other")]
 
-    proposal = proposed(broken, other, *nodes)
+    proposal = consolidate(broken, other, *nodes)
 
-    assert going(proposal) == ["b"]
-    [held] = [one for one in proposal.verdicts if one.subject.name == "a"]
-    assert "[0].nodes" in held.message
+    assert disrupted_nodes(proposal) == ["b"]
+    [blocked] = [verdict for verdict in proposal.verdicts if verdict.subject.name == "a"]
+    assert "[0].nodes" in blocked.message
 
 
-@pytest.mark.parametrize(("nodes", "most"), [("1", 1), ("2", 2)])
-def test_who_is_empty_and_who_is_not_use_up_the_same(nodes: str, most: int) -> None:
-    """The empty one is needed for a pod that waits, so only both together could be replaced."""
+@pytest.mark.parametrize(("nodes", "allowed"), [("1", 1), ("2", 2)])
+def test_empty_and_underutilized_nodes_share_a_budget(nodes: str, allowed: int) -> None:
+    """A pending pod needs the empty node, so the two can only be replaced together."""
     between = instance_type("between", cpu=64, memory_gib=128, pods=100, price=2.0)
-    full = (node("e", LARGE), node("f", LARGE), pod("web-1", "f", "31"), waiting("new", cpu="20"))
+    full = (
+        node("e", LARGE),
+        node("f", LARGE),
+        pod("web-1", "f", "31"),
+        pending_pod("new", cpu="20"),
+    )
 
-    proposal = proposed(limited({"nodes": nodes}), *full, types=(*TYPES, between))
+    proposal = consolidate(budgeted_pool({"nodes": nodes}), *full, types=(*TYPES, between))
 
-    assert len(going(proposal)) <= most
-    assert (len(going(proposal)) == 2) is (most == 2)
+    assert len(disrupted_nodes(proposal)) <= allowed
+    assert (len(disrupted_nodes(proposal)) == 2) is (allowed == 2)
 
 
 @pytest.mark.parametrize(
-    ("limits", "busy", "count", "words"),
+    ("limits", "busy", "count", "message"),
     [
         ({}, 0, 6, ""),
         ({"nodes_going_most": 2}, 0, 2, "unmoor.nodesGoingMost lets 2 nodes go at once"),
@@ -119,33 +142,41 @@ def test_who_is_empty_and_who_is_not_use_up_the_same(nodes: str, most: int) -> N
         ({"nodes_going_most_of_one": 2, "nodes_going_most": 3}, 0, 3, "unmoor.nodesGoingMost "),
     ],
 )
-def test_so_many_nodes_are_going_at_once_at_most(
-    limits: dict[str, Any], busy: int, count: int, words: str
+def test_settings_limit_concurrent_disruptions(
+    limits: dict[str, Any], busy: int, count: int, message: str
 ) -> None:
-    """Those of the command and those that are deleted, or in a command, already."""
-    leaving = [node(f"z{number}", SMALL, disruption="drift-1") for number in range(busy)]
+    """The limit covers the command's nodes and those already deleted or in a command."""
+    disrupting = [node(f"z{number}", SMALL, disruption="drift-1") for number in range(busy)]
     others = [node(f"m{number}", SMALL, provisioner="other") for number in range(3)]
-    both = (consolidated(), consolidated("other"))
+    both = (consolidating_pool(), consolidating_pool("other"))
 
-    proposal = proposed(*both, *empties(3), *others, *leaving, settings=Settings(**limits))
+    proposal = consolidate(
+        *both, *empty_nodes(3), *others, *disrupting, settings=Settings(**limits)
+    )
 
-    assert len(going(proposal)) == count
-    held = [one for one in proposal.verdicts if one.reason is Reason.AT_LIMIT]
-    assert len(held) == 6 - count
-    assert words in " | ".join(one.message for one in held)
+    assert len(disrupted_nodes(proposal)) == count
+    blocked = [verdict for verdict in proposal.verdicts if verdict.reason is Reason.AT_LIMIT]
+    assert len(blocked) == 6 - count
+    assert message in " | ".join(verdict.message for verdict in blocked)
 
 
-def test_a_node_that_is_not_ready_uses_up_budgets_and_no_limit() -> None:
+def test_not_ready_node_does_not_count_against_concurrency_limit() -> None:
     broken = node("z", SMALL, is_ready=False)
 
-    assert len(going(proposed(*empties(3), broken, settings=Settings(nodes_going_most=2)))) == 2
+    assert (
+        len(
+            disrupted_nodes(
+                consolidate(*empty_nodes(3), broken, settings=Settings(nodes_going_most=2))
+            )
+        )
+        == 2
+    )
 
 
 @pytest.mark.parametrize("limits", [{"nodes_going_most": 1}, {"nodes_going_most_of_one": 1}])
-def test_the_first_that_cannot_go_does_not_stand_in_the_way_of_the_next(
+def test_unremovable_first_candidate_does_not_block_next(
     limits: dict[str, Any],
 ) -> None:
-    """Where one may go, each is looked at: not only the first of the order."""
     own = {"nodeSelector": {"example.com/foo": "1"}}
     first = node("a", SMALL, labels={"example.com/foo": "1"})
     pods = [pod("web-1", "a", "100m", spec=own), pod("api-1", "b", "100m"), pod("api-2", "b", "1m")]
@@ -158,13 +189,15 @@ def test_the_first_that_cannot_go_does_not_stand_in_the_way_of_the_next(
     ]
     nodes.append(pod("db-3", "c", "1m"))
 
-    assert going(proposed(*nodes, *pods, settings=Settings(**limits))) == ["b"]
-    assert going(proposed(limited({"nodes": "1"}), *nodes, *pods)) == ["b"]
+    assert disrupted_nodes(consolidate(*nodes, *pods, settings=Settings(**limits))) == ["b"]
+    assert disrupted_nodes(consolidate(budgeted_pool({"nodes": "1"}), *nodes, *pods)) == ["b"]
 
 
-def test_several_go_together_within_the_limit() -> None:
+def test_multi_node_command_respects_concurrency_limit() -> None:
     nodes = [node(name, SMALL) for name in "abcd"]
     pods = [pod(f"{name}-1", name, "100m") for name in "abcd"]
 
-    assert len(going(proposed(*nodes, *pods))) == 3
-    assert len(going(proposed(*nodes, *pods, settings=Settings(nodes_going_most=2)))) == 2
+    assert len(disrupted_nodes(consolidate(*nodes, *pods))) == 3
+    assert (
+        len(disrupted_nodes(consolidate(*nodes, *pods, settings=Settings(nodes_going_most=2)))) == 2
+    )

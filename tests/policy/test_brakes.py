@@ -1,4 +1,4 @@
-"""When no method acts, whatever it would find."""
+"""Tests the circuit breakers that stop all disruption methods."""
 
 from __future__ import annotations
 
@@ -8,74 +8,82 @@ import pytest
 
 from tests import builders
 from tests.builders import IDENTITY, at, condition, moment, node, pod
-from unmoor.model.disruption import DisruptionPhase, LeftOut, LeftOutReason, MovedOwner
+from unmoor.model.disruption import DisruptionPhase, ExclusionReason, MovedOwner, NodeExclusion
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.policy import brakes
 
-HOMELESS = (builders.changed(condition("PodScheduled", "False"), reason="Unschedulable"),)
+UNSCHEDULABLE = (
+    builders.replace_fields(condition("PodScheduled", "False"), reason="Unschedulable"),
+)
 
 
-def why(*objects: Any, since: float = 0.0, settings: Settings = Settings()) -> tuple[str, ...]:
-    view = View.of(*objects, settings=settings, identity=IDENTITY)
-    return brakes.why(view, since, moment())
+def open_breakers(
+    *objects: Any, since: float = 0.0, settings: Settings = Settings()
+) -> tuple[str, ...]:
+    view = View.from_objects(*objects, settings=settings, identity=IDENTITY)
+    return brakes.list_open_breakers(view, since, moment())
 
 
-def fleet(ready: int, silent: int, **given: Any) -> list[Any]:
+def make_nodes(ready: int, not_ready: int, **overrides: Any) -> list[Any]:
     up = [node(f"up-{number}") for number in range(ready)]
-    return up + [node(f"silent-{n}", is_ready=False, **given) for n in range(silent)]
+    return up + [node(f"silent-{n}", is_ready=False, **overrides) for n in range(not_ready)]
 
 
 @pytest.mark.parametrize(
-    ("ready", "silent", "share", "is_braked"),
+    ("ready", "not_ready", "max_ratio", "is_open"),
     [
-        (0, 3, 0.45, False),  # so few are nothing
+        (0, 3, 0.45, False),  # below the absolute minimum
         (0, 4, 0.45, True),
-        (11, 9, 0.45, False),  # just so many
+        (11, 9, 0.45, False),  # exactly at the limit
         (10, 9, 0.45, True),
         (100, 4, 0.0, True),
         (0, 9, 1.0, False),
     ],
 )
-def test_many_silent_nodes(ready: int, silent: int, share: float, *, is_braked: bool) -> None:
-    found = why(*fleet(ready, silent), settings=Settings(not_ready_share_most=share))
+def test_breaker_opens_when_many_nodes_are_not_ready(
+    ready: int, not_ready: int, max_ratio: float, *, is_open: bool
+) -> None:
+    messages = open_breakers(
+        *make_nodes(ready, not_ready), settings=Settings(not_ready_share_most=max_ratio)
+    )
 
-    assert bool(found) is is_braked
-    if found:
-        assert f"{silent} of {ready + silent} nodes are not ready (silent-0" in found[0]
+    assert bool(messages) is is_open
+    if messages:
+        assert f"{not_ready} of {ready + not_ready} nodes are not ready (silent-0" in messages[0]
 
 
-@pytest.mark.parametrize("given", [{"deleted_at": at(0)}, {"is_joined": False}])
-def test_nodes_that_come_and_go_are_no_trouble(given: dict[str, Any]) -> None:
-    assert why(*fleet(1, 9, **given)) == ()
+@pytest.mark.parametrize("overrides", [{"deleted_at": at(0)}, {"is_joined": False}])
+def test_deleted_and_uninitialized_nodes_are_ignored(overrides: dict[str, Any]) -> None:
+    assert open_breakers(*make_nodes(1, 9, **overrides)) == ()
 
 
-@pytest.mark.parametrize(("after_s", "is_braked"), [(0, True), (59, True), (60, False)])
-def test_it_looks_on_for_a_while(after_s: float, *, is_braked: bool) -> None:
+@pytest.mark.parametrize(("after_s", "is_open"), [(0, True), (59, True), (60, False)])
+def test_breaker_is_open_during_startup_delay(after_s: float, *, is_open: bool) -> None:
     since = moment().mono - after_s
 
-    words = ("unmoor has just started, and looks on for 1m first (unmoor.quietAfterStart)",)
-    found = why(since=since, settings=Settings(quiet_after_start_s=60))
-    assert found == (words if is_braked else ())
+    expected = ("unmoor has just started, and looks on for 1m first (unmoor.quietAfterStart)",)
+    messages = open_breakers(since=since, settings=Settings(quiet_after_start_s=60))
+    assert messages == (expected if is_open else ())
 
 
-def over(number: int, *, failed: bool) -> Any:
-    made = builders.disruption(
+def finished_command(number: int, *, failed: bool) -> Any:
+    command = builders.disruption(
         f"consolidation-{number}",
         phase=DisruptionPhase.CANCELLED if failed else DisruptionPhase.SUCCEEDED,
         finished_at=at(number),
     )
-    why_not = LeftOut(reason=LeftOutReason.REPLACEMENT_FAILED, message="no capacity")
-    return builders.changed(
-        made,
-        status=builders.changed(
-            made.status, message="no capacity", left_out={"a": why_not} if failed else {}
+    exclusion = NodeExclusion(reason=ExclusionReason.REPLACEMENT_FAILED, message="no capacity")
+    return builders.replace_fields(
+        command,
+        status=builders.replace_fields(
+            command.status, message="no capacity", excluded={"a": exclusion} if failed else {}
         ),
     )
 
 
 @pytest.mark.parametrize(
-    ("failed", "most", "is_braked"),
+    ("failed", "max_failures", "is_open"),
     [
         ("fffff", 5, True),
         ("sfffff", 5, True),
@@ -86,72 +94,93 @@ def over(number: int, *, failed: bool) -> Any:
         ("", 1, False),
     ],
 )
-def test_one_command_after_the_other_fails(failed: str, most: int, *, is_braked: bool) -> None:
-    commands = [over(number, failed=one == "f") for number, one in enumerate(failed)]
+def test_breaker_opens_after_consecutive_failures(
+    failed: str, max_failures: int, *, is_open: bool
+) -> None:
+    commands = [
+        finished_command(number, failed=letter == "f") for number, letter in enumerate(failed)
+    ]
 
-    found = why(*reversed(commands), settings=Settings(failed_commands_most=most))
+    messages = open_breakers(
+        *reversed(commands), settings=Settings(failed_commands_most=max_failures)
+    )
 
-    assert bool(found) is is_braked
-    if found:
+    assert bool(messages) is is_open
+    if messages:
         last = f"consolidation-{len(failed) - 1}"
-        assert f"at last {last}: no capacity; once that is mended, kubectl delete" in found[0]
+        assert f"at last {last}: no capacity; once that is mended, kubectl delete" in messages[0]
 
 
-@pytest.mark.parametrize(("most", "is_braked"), [(2, True), (3, False)])
-def test_a_limit_neither_counts_nor_ends_a_series(most: int, *, is_braked: bool) -> None:
-    first, second, third = (over(number, failed=True) for number in range(3))
-    second = builders.changed(second, status__left_out={"a": LeftOut(LeftOutReason.LIMIT_EXCEEDED)})
+@pytest.mark.parametrize(("max_failures", "is_open"), [(2, True), (3, False)])
+def test_limit_cancellation_neither_counts_nor_resets_failures(
+    max_failures: int, *, is_open: bool
+) -> None:
+    first, second, third = (finished_command(number, failed=True) for number in range(3))
+    second = builders.replace_fields(
+        second, status__left_out={"a": NodeExclusion(ExclusionReason.LIMIT_EXCEEDED)}
+    )
 
     assert (
-        bool(why(first, second, third, settings=Settings(failed_commands_most=most))) is is_braked
+        bool(
+            open_breakers(
+                first, second, third, settings=Settings(failed_commands_most=max_failures)
+            )
+        )
+        is is_open
     )
 
 
-def test_the_last_command_is_the_one_that_was_made_last() -> None:
-    """The clock was wrong when the others ended."""
-    failed = [over(9_999 + number, failed=True) for number in range(5)]
-    well = builders.changed(over(0, failed=False), metadata__creation_timestamp=at(1))
+def test_commands_are_ordered_by_creation_not_finish_time() -> None:
+    """The clock was skewed when the failed commands finished."""
+    failed = [finished_command(9_999 + number, failed=True) for number in range(5)]
+    succeeded = builders.replace_fields(
+        finished_command(0, failed=False), metadata__creation_timestamp=at(1)
+    )
 
-    assert not why(*failed, well, settings=Settings(failed_commands_most=5))
-
-
-def test_what_was_only_observed_neither_fails_nor_succeeds() -> None:
-    failed = [over(number, failed=True) for number in range(5)]
-    seen = over(9, failed=False)
-    seen = builders.changed(seen, spec=builders.changed(seen.spec, is_observed=True))
-
-    assert why(*failed, seen, settings=Settings(failed_commands_most=5))
+    assert not open_breakers(*failed, succeeded, settings=Settings(failed_commands_most=5))
 
 
-def moved(ended_s: float) -> Any:
+def test_observed_commands_do_not_affect_failure_count() -> None:
+    failed = [finished_command(number, failed=True) for number in range(5)]
+    observed = finished_command(9, failed=False)
+    observed = builders.replace_fields(
+        observed, spec=builders.replace_fields(observed.spec, is_observed=True)
+    )
+
+    assert open_breakers(*failed, observed, settings=Settings(failed_commands_most=5))
+
+
+def command_with_moved_pods(ended_s: float) -> Any:
     owner = MovedOwner(kind="Rollout", namespace="shop", name="web", uid="uid-Rollout-web", ready=1)
-    over = builders.disruption(
+    command = builders.disruption(
         "consolidation-1", phase=DisruptionPhase.SUCCEEDED, finished_at=at(ended_s)
     )
-    return builders.changed(over, spec=builders.changed(over.spec, moved=(owner,)))
+    return builders.replace_fields(
+        command, spec=builders.replace_fields(command.spec, moved=(owner,))
+    )
 
 
 @pytest.mark.parametrize(
-    ("ended_s", "conditions", "is_braked"),
+    ("ended_s", "conditions", "is_open"),
     [
-        (0, HOMELESS, True),
-        (-599, HOMELESS, True),
-        (-600, HOMELESS, False),
-        (599, HOMELESS, True),  # our clock was wrong
-        (600, HOMELESS, False),
+        (0, UNSCHEDULABLE, True),
+        (-599, UNSCHEDULABLE, True),
+        (-600, UNSCHEDULABLE, False),
+        (599, UNSCHEDULABLE, True),  # clock skew
+        (600, UNSCHEDULABLE, False),
         (0, (), False),
     ],
 )
-def test_moved_pods_without_a_place(
-    ended_s: float, conditions: tuple[Any, ...], *, is_braked: bool
+def test_breaker_opens_while_moved_pod_is_unschedulable(
+    ended_s: float, conditions: tuple[Any, ...], *, is_open: bool
 ) -> None:
     owners = (builders.owner("Rollout", "web"),)
-    homeless = pod(
+    unschedulable = pod(
         on="", phase="Pending", conditions=conditions, owners=owners, created_at=builders.at(0)
     )
 
-    found = why(moved(ended_s), homeless)
+    messages = open_breakers(command_with_moved_pods(ended_s), unschedulable)
 
-    assert bool(found) is is_braked
-    if found:
-        assert found[0].startswith("pod shop/web-1, moved by consolidation-1, has no place")
+    assert bool(messages) is is_open
+    if messages:
+        assert messages[0].startswith("pod shop/web-1, moved by consolidation-1, has no place")

@@ -1,4 +1,4 @@
-"""How many nodes a budget lets go, when, and what is wrong with one (V405, V407)."""
+"""Tests parsing and evaluation of disruption budgets (V405, V407)."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ from unmoor.policy.budgets import DRIFTED, EMPTY, UNDERUTILIZED
 MONDAY = datetime(2026, 11, 30, 12, 0, tzinfo=UTC)
 
 
-def allowed(*written: dict[str, Any], reason: str = EMPTY, nodes: int = 100) -> int | None:
-    text = msgspec.json.encode(written).decode()
-    made = provisioner(annotations={names.BUDGETS: text})
-    return budgets.allowed(made, reason, nodes, MONDAY).most
+def allowed_nodes(*entries: dict[str, Any], reason: str = EMPTY, nodes: int = 100) -> int | None:
+    text = msgspec.json.encode(entries).decode()
+    pool = provisioner(annotations={names.BUDGETS: text})
+    return budgets.get_allowed(pool, reason, nodes, MONDAY).max_nodes
 
 
 def window(schedule: str, duration: str, nodes: str = "5") -> dict[str, Any]:
     return {"nodes": nodes, "schedule": schedule, "duration": duration}
 
 
-def test_without_a_budget_as_many_as_like() -> None:
-    assert budgets.allowed(provisioner(), EMPTY, 100, MONDAY).most is None
+def test_no_budget_is_unlimited() -> None:
+    assert budgets.get_allowed(provisioner(), EMPTY, 100, MONDAY).max_nodes is None
 
 
 @pytest.mark.parametrize(
-    ("written", "reason", "most"),
+    ("entries", "reason", "expected"),
     [
         ([{"nodes": "0"}], EMPTY, 0),
         ([{"nodes": 7}], EMPTY, 7),
@@ -47,15 +47,15 @@ def test_without_a_budget_as_many_as_like() -> None:
         ([], EMPTY, None),
     ],
 )
-def test_v405_the_smallest_that_applies(
-    written: list[dict[str, Any]], reason: str, most: int | None
+def test_v405_most_restrictive_applicable_budget_wins(
+    entries: list[dict[str, Any]], reason: str, expected: int | None
 ) -> None:
-    assert allowed(*written, reason=reason) == most
+    assert allowed_nodes(*entries, reason=reason) == expected
 
 
-@pytest.mark.parametrize(("nodes", "most"), [(0, 0), (1, 1), (9, 1), (10, 1), (11, 2)])
-def test_v405_a_share_is_rounded_up(nodes: int, most: int) -> None:
-    assert allowed({"nodes": "10%"}, nodes=nodes) == most
+@pytest.mark.parametrize(("nodes", "expected"), [(0, 0), (1, 1), (9, 1), (10, 1), (11, 2)])
+def test_v405_percentage_is_rounded_up(nodes: int, expected: int) -> None:
+    assert allowed_nodes({"nodes": "10%"}, nodes=nodes) == expected
 
 
 @pytest.mark.parametrize(
@@ -75,12 +75,12 @@ def test_v405_a_share_is_rounded_up(nodes: int, most: int) -> None:
         ("@daily", "2500000h", True),  # 285 years
     ],
 )
-def test_v405_a_window(schedule: str, duration: str, *, is_open: bool) -> None:
-    assert allowed(window(schedule, duration)) == (5 if is_open else None)
+def test_v405_scheduled_window(schedule: str, duration: str, *, is_open: bool) -> None:
+    assert allowed_nodes(window(schedule, duration)) == (5 if is_open else None)
 
 
-def test_w03_a_window_is_in_utc() -> None:
-    """W03: whatever zone the clock of whoever asks is set to."""
+def test_w03_window_is_in_utc() -> None:
+    """The caller's time zone is irrelevant (W03)."""
     elsewhere = MONDAY.astimezone(timezone(timedelta(hours=5)))
     budget = budgets.Budget(nodes="5", schedule="0 12 * * *", duration="1m")
 
@@ -109,39 +109,41 @@ def test_w03_a_window_is_in_utc() -> None:
         ({"nodes": "1", "reasons": ["Ugly"]}, "reasons"),
     ],
 )
-def test_v407_what_is_not_valid_lets_nothing_go(broken: dict[str, Any], field: str) -> None:
+def test_v407_invalid_budget_allows_zero_disruptions(broken: dict[str, Any], field: str) -> None:
     text = msgspec.json.encode([{"nodes": "50%"}, broken]).decode()
-    made = provisioner(annotations={names.BUDGETS: text})
+    pool = provisioner(annotations={names.BUDGETS: text})
 
-    found = budgets.allowed(made, EMPTY, 100, MONDAY)
-    _, [error] = budgets.budgets_of(made)
+    allowed = budgets.get_allowed(pool, EMPTY, 100, MONDAY)
+    _, [error] = budgets.parse_budgets(pool)
 
-    assert found.most == 0
-    assert f"[1].{field}" in found.why
+    assert allowed.max_nodes == 0
+    assert f"[1].{field}" in allowed.message
     assert error.remedy
 
 
 @pytest.mark.parametrize(
     "text", ["", "10%", "{}", '[{"node": 1}]', '[{"nodes": 1.5}]', "[1]", '[{"nodes": null}]']
 )
-def test_what_cannot_be_read_lets_nothing_go(text: str) -> None:
-    found = budgets.allowed(provisioner(annotations={names.BUDGETS: text}), EMPTY, 100, MONDAY)
+def test_malformed_budget_annotation_allows_zero_disruptions(text: str) -> None:
+    allowed = budgets.get_allowed(
+        provisioner(annotations={names.BUDGETS: text}), EMPTY, 100, MONDAY
+    )
 
-    assert found.most == 0
-    assert "unmoor.dev/budgets" in found.why
+    assert allowed.max_nodes == 0
+    assert "unmoor.dev/budgets" in allowed.message
 
 
-def test_there_is_a_limit_to_them() -> None:
-    assert allowed(*({"nodes": "1"} for _ in range(50))) == 1
-    assert allowed(*({"nodes": "1"} for _ in range(51))) == 0
+def test_more_than_50_budgets_block_all_disruption() -> None:
+    assert allowed_nodes(*({"nodes": "1"} for _ in range(50))) == 1
+    assert allowed_nodes(*({"nodes": "1"} for _ in range(51))) == 0
 
 
 @pytest.mark.parametrize("duration", ["1h", "90m", "1h30m", "1h30m0s"])
-def test_v407_hours_and_minutes_are_durations(duration: str) -> None:
-    assert allowed(window("0 12 * * *", duration)) == 5
+def test_v407_duration_accepts_hours_and_minutes(duration: str) -> None:
+    assert allowed_nodes(window("0 12 * * *", duration)) == 5
 
 
-def test_a_window_may_have_opened_before_there_were_years() -> None:
+def test_window_start_before_year_one_does_not_overflow() -> None:
     budget = budgets.Budget(nodes="5", schedule="0 12 * * *", duration="2500000h")
 
     assert budgets.is_active(budget, datetime(2, 1, 1, tzinfo=UTC))
@@ -159,26 +161,24 @@ def test_a_window_may_have_opened_before_there_were_years() -> None:
         ("0 0 * * 8", "1h", "five fields"),
     ],
 )
-def test_w01_an_impossible_schedule_is_told_with_its_fix(
-    schedule: str, length: str, fix: str
-) -> None:
-    """W01: and lets nothing go, for this provisioner alone (test_allowance)."""
+def test_w01_invalid_schedule_is_reported_with_remedy(schedule: str, length: str, fix: str) -> None:
+    """It also blocks all disruption, for this provisioner only (W01)."""
     text = msgspec.json.encode([{"nodes": "10%"}, window(schedule, length)]).decode()
-    made = provisioner(annotations={names.BUDGETS: text})
+    pool = provisioner(annotations={names.BUDGETS: text})
 
-    _, [error] = budgets.budgets_of(made)
+    _, [error] = budgets.parse_budgets(pool)
 
     assert (error.field, error.value) == (
         f"metadata.annotations[{names.BUDGETS}][1].schedule",
         schedule,
     )
     assert fix in error.remedy
-    assert budgets.allowed(made, EMPTY, 100, MONDAY).most == 0
+    assert budgets.get_allowed(pool, EMPTY, 100, MONDAY).max_nodes == 0
 
 
-def test_w01_sunday_may_be_written_as_seven() -> None:
-    assert allowed(window("30 10 * * 1-7", "22h")) == 5
-    assert allowed(window("0 12 * * 1-7", "1m")) == 5
+def test_w01_sunday_can_be_written_as_seven() -> None:
+    assert allowed_nodes(window("30 10 * * 1-7", "22h")) == 5
+    assert allowed_nodes(window("0 12 * * 1-7", "1m")) == 5
 
 
 @pytest.mark.parametrize(
@@ -191,7 +191,7 @@ def test_w01_sunday_may_be_written_as_seven() -> None:
         ("fri", "96h", "mon"),
     ],
 )
-def test_w05_a_window_goes_on_past_the_end_of_the_week(days: str, length: str, opens: str) -> None:
+def test_w05_window_extends_past_end_of_week(days: str, length: str, opens: str) -> None:
     week = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
     noon = MONDAY + timedelta(days=week.index(opens))
     budget = budgets.Budget(nodes="5", schedule=f"0 6 * * {days}", duration=length)
@@ -202,22 +202,22 @@ def test_w05_a_window_goes_on_past_the_end_of_the_week(days: str, length: str, o
 
 
 @pytest.mark.parametrize("length", ["0s", "0m", "0h", "0h0m", "0h0m0s"])
-def test_w06_a_window_that_is_never_open_is_refused(length: str) -> None:
+def test_w06_zero_duration_window_is_rejected(length: str) -> None:
     text = msgspec.json.encode([window("0 3 * * sat,sun", length)]).decode()
-    made = provisioner(annotations={names.BUDGETS: text})
+    pool = provisioner(annotations={names.BUDGETS: text})
 
-    _, [error] = budgets.budgets_of(made)
+    _, [error] = budgets.parse_budgets(pool)
 
     assert error.field.endswith("[0].duration")
     assert "never open" in str(error)
     assert "24h" in error.remedy
-    assert budgets.allowed(made, EMPTY, 100, MONDAY).most == 0
+    assert budgets.get_allowed(pool, EMPTY, 100, MONDAY).max_nodes == 0
 
 
 @pytest.mark.parametrize("length", ["30s", "1h30m5s", "1hr", "-1s", "Never", "FooNever", ""])
-def test_w12_a_window_is_open_for_hours_and_minutes(length: str) -> None:
+def test_w12_duration_must_be_whole_hours_and_minutes(length: str) -> None:
     text = msgspec.json.encode([window("0 3 * * *", length)]).decode()
 
-    _, [error] = budgets.budgets_of(provisioner(annotations={names.BUDGETS: text}))
+    _, [error] = budgets.parse_budgets(provisioner(annotations={names.BUDGETS: text}))
 
     assert error.field.endswith("[0].duration")

@@ -1,4 +1,4 @@
-"""Which nodes may go if a method wants them to, and why not."""
+"""Tests which nodes are disruption candidates, and the verdicts for the others."""
 
 from __future__ import annotations
 
@@ -10,66 +10,71 @@ from tests import builders
 from tests.builders import (
     IDENTITY,
     at,
-    budget,
     daemon_pod,
     disruption,
     machine,
     moment,
     node,
+    pdb,
     pod,
     provisioner,
 )
 from unmoor.lifecycle.shutdown import marks
 from unmoor.model import names
 from unmoor.model.base import Condition, Object
-from unmoor.model.disruption import Disruption, DisruptionPhase, LeftOut, LeftOutReason
+from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason, NodeExclusion
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 from unmoor.policy import candidates
-from unmoor.policy.command import Candidate, Judged, proposal, refused, wanted
+from unmoor.policy.command import (
+    Candidate,
+    CandidateResult,
+    accept_candidate,
+    build_proposal,
+    reject_candidate,
+)
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.DRIFT
 BLOCKED = "DeprovisioningBlocked"
 DO_NOT_EVICT = {names.DO_NOT_EVICT: "true"}
-STATIC_KEPT = builders.mirror_pod().metadata.annotations | DO_NOT_EVICT
+STATIC_DO_NOT_EVICT = builders.mirror_pod().metadata.annotations | DO_NOT_EVICT
 
 
-def wants(candidate: Candidate, _moment: Moment) -> Verdict:
-    """A method that wants every node."""
-    return wanted(candidate, METHOD, Reason.EMPTY_FOR_TTL, "it is wanted")
+def accept_all(candidate: Candidate, _moment: Moment) -> Verdict:
+    return accept_candidate(candidate, METHOD, Reason.EMPTY_FOR_TTL, "it is wanted")
 
 
-def wants_none(candidate: Candidate, _moment: Moment) -> Verdict:
-    return refused(candidate, METHOD, Reason.NOT_CONFIGURED, "it is not wanted")
+def reject_all(candidate: Candidate, _moment: Moment) -> Verdict:
+    return reject_candidate(candidate, METHOD, Reason.NOT_CONFIGURED, "it is not wanted")
 
 
-def judged(*objects: Object, after_s: float = 0.0, **given: Any) -> Judged:
-    view = View.of(provisioner(**given), *objects, identity=IDENTITY)
-    (found,) = [one for one in objects if isinstance(one, type(node()))]
-    return candidates.judge(view, found, METHOD, wants, moment(after_s))
+def evaluate(*objects: Object, after_s: float = 0.0, **overrides: Any) -> CandidateResult:
+    view = View.from_objects(provisioner(**overrides), *objects, identity=IDENTITY)
+    (target,) = [obj for obj in objects if isinstance(obj, type(node()))]
+    return candidates.evaluate_node(view, target, METHOD, accept_all, moment(after_s))
 
 
-def why_not(*objects: Object, after_s: float = 0.0, **given: Any) -> Verdict:
-    found = judged(*objects, after_s=after_s, **given)
-    assert found.candidate is None
-    assert found.verdict.is_refusal
-    return found.verdict
+def blocking_verdict(*objects: Object, after_s: float = 0.0, **overrides: Any) -> Verdict:
+    result = evaluate(*objects, after_s=after_s, **overrides)
+    assert result.candidate is None
+    assert result.verdict.is_refusal
+    return result.verdict
 
 
-def test_a_candidate_has_its_pods() -> None:
-    found = judged(node(), machine(), pod(), daemon_pod())
+def test_candidate_includes_counted_pods() -> None:
+    result = evaluate(node(), machine(), pod(), daemon_pod())
 
-    assert found.candidate is not None
-    assert [one.name for one in found.candidate.pods] == ["web-1"]
-    assert found.candidate.identity.machine == "m-a"
-    assert found.verdict.message == "it is wanted"
+    assert result.candidate is not None
+    assert [member.name for member in result.candidate.pods] == ["web-1"]
+    assert result.candidate.identity.machine == "m-a"
+    assert result.verdict.message == "it is wanted"
 
 
 @pytest.mark.parametrize(
     ("objects", "reason", "event"),
     [
-        ([node(is_ours=False), machine(is_ours=False)], Reason.NOT_OURS, ""),
+        ([node(is_ours=False), machine(is_ours=False)], Reason.NOT_MANAGED, ""),
         ([node()], Reason.NO_MACHINE, ""),
         ([node(deleted_at=at(0)), machine()], Reason.BEING_DELETED, ""),
         ([node(), machine(deleted_at=at(0))], Reason.BEING_DELETED, ""),
@@ -91,19 +96,19 @@ def test_a_candidate_has_its_pods() -> None:
             Reason.NOMINATED,
             BLOCKED,
         ),
-        ([node(), machine(), pod(), budget()], Reason.BUDGET, BLOCKED),
+        ([node(), machine(), pod(), pdb()], Reason.PDB_BLOCKED, BLOCKED),
         ([node(), machine(), pod(annotations=DO_NOT_EVICT)], Reason.DO_NOT_EVICT, BLOCKED),
     ],
 )
-def test_why_not(objects: list[Object], reason: Reason, event: str) -> None:
-    found = why_not(*objects)
+def test_blocking_reason_and_event(objects: list[Object], reason: Reason, event: str) -> None:
+    verdict = blocking_verdict(*objects)
 
-    assert (found.reason, found.event, found.method) == (reason, event, METHOD)
-    assert found.subject.name == "a"
+    assert (verdict.reason, verdict.event, verdict.method) == (reason, event, METHOD)
+    assert verdict.subject.name == "a"
 
 
 @pytest.mark.parametrize(
-    ("by", "ready", "after_s", "words"),
+    ("by", "ready", "after_s", "expected"),
     [
         ("kubelet", "False", 3600, "it is shutting down"),
         ("agent", "True", 3600, "it is shutting down"),
@@ -112,228 +117,255 @@ def test_why_not(objects: list[Object], reason: Reason, event: str) -> None:
         ("nobody", "Unknown", 1, "it is wanted"),
     ],
 )
-def test_a_shutdown_holds_a_node(by: str, ready: str, after_s: float, words: str) -> None:
+def test_shutting_down_node_is_blocked(by: str, ready: str, after_s: float, expected: str) -> None:
     message = "node is shutting down" if by == "kubelet" else ""
-    said = Condition(type="Ready", status=ready, message=message, last_transition_time=at(0))
-    marked = node(taints=(marks.TAINT,) if by == "agent" else ())
-    found = judged(builders.changed(marked, status__conditions=(said,)), machine(), after_s=after_s)
+    ready_condition = Condition(
+        type="Ready", status=ready, message=message, last_transition_time=at(0)
+    )
+    tainted = node(taints=(marks.TAINT,) if by == "agent" else ())
+    result = evaluate(
+        builders.replace_fields(tainted, status__conditions=(ready_condition,)),
+        machine(),
+        after_s=after_s,
+    )
 
-    assert words in found.verdict.message
-    assert (found.candidate is None) == (found.verdict.reason is Reason.SHUTTING_DOWN)
+    assert expected in result.verdict.message
+    assert (result.candidate is None) == (result.verdict.reason is Reason.SHUTTING_DOWN)
 
 
 @pytest.mark.parametrize("label", [names.CAPACITY_TYPE, names.ZONE])
-def test_a_required_label_is_absent(label: str) -> None:
+def test_missing_required_label_blocks_node(label: str) -> None:
     full = node()
     labels = {key: value for key, value in full.metadata.labels.items() if key != label}
-    found = why_not(builders.changed(full, metadata__labels=labels), machine())
+    verdict = blocking_verdict(builders.replace_fields(full, metadata__labels=labels), machine())
 
-    assert found.reason is Reason.LABEL_MISSING
-    assert f'"{label}"' in found.message
-    assert [ref.kind for ref in (found.subject, *found.also_on)] == ["Node", "Machine"]
+    assert verdict.reason is Reason.LABEL_MISSING
+    assert f'"{label}"' in verdict.message
+    assert [ref.kind for ref in (verdict.subject, *verdict.also_on)] == ["Node", "Machine"]
 
 
-def test_what_blocks_is_told_only_where_the_method_wants_the_node() -> None:
+def test_blockers_are_reported_only_if_method_would_disrupt() -> None:
     protected = node(annotations={names.DO_NOT_DISRUPT: "true"})
-    view = View.of(provisioner(), protected, machine(), identity=IDENTITY)
+    view = View.from_objects(provisioner(), protected, machine(), identity=IDENTITY)
 
-    found = candidates.judge(view, protected, METHOD, wants_none, moment())
+    result = candidates.evaluate_node(view, protected, METHOD, reject_all, moment())
 
-    assert found.verdict.reason is Reason.NOT_CONFIGURED
+    assert result.verdict.reason is Reason.NOT_CONFIGURED
 
 
-def test_an_invalid_provisioner_stops_only_itself() -> None:
+def test_invalid_provisioner_blocks_only_its_nodes() -> None:
     bad = provisioner("bad", weight=1000)
-    mine = node("b", labels={names.PROVISIONER_NAME: "bad"})
+    bad_node = node("b", labels={names.PROVISIONER_NAME: "bad"})
     other = machine("m-b", node_name="b", provisioner="bad")
-    view = View.of(provisioner(), node(), machine(), bad, mine, other, identity=IDENTITY)
+    view = View.from_objects(
+        provisioner(), node(), machine(), bad, bad_node, other, identity=IDENTITY
+    )
 
-    found = candidates.find(view, METHOD, wants, moment())
+    scan = candidates.scan_nodes(view, METHOD, accept_all, moment())
 
-    assert [one.node.name for one in found.candidates] == ["a"]
-    assert found.judged[1].verdict.reason is Reason.PROVISIONER_INVALID
-    assert "spec.weight is '1000'" in found.judged[1].verdict.message
-
-
-def test_t07_nobody_picks_victims_of_a_provisioner_that_goes() -> None:
-    assert why_not(node(), machine(), deleted_at=at(0)).reason is Reason.BEING_DELETED
+    assert [candidate.node.name for candidate in scan.candidates] == ["a"]
+    assert scan.results[1].verdict.reason is Reason.PROVISIONER_INVALID
+    assert "spec.weight is '1000'" in scan.results[1].verdict.message
 
 
-# ------------------------------------------------------------------------- what protects pods (2.3)
+def test_t07_nodes_of_deleted_provisioner_are_not_candidates() -> None:
+    assert blocking_verdict(node(), machine(), deleted_at=at(0)).reason is Reason.BEING_DELETED
+
+
+# pod protections
 
 
 @pytest.mark.parametrize(
     "objects",
     [
-        [pod(), budget(allowed=1)],
-        [pod(), budget(selector={"app": "other"})],
-        [pod(is_ready=False), budget(policy="AlwaysAllow")],
+        [pod(), pdb(allowed=1)],
+        [pod(), pdb(selector={"app": "other"})],
+        [pod(is_ready=False), pdb(policy="AlwaysAllow")],
         [pod(annotations={names.DO_NOT_EVICT: "yes"})],
-        [pod(phase="Succeeded", annotations=DO_NOT_EVICT), budget()],
-        [pod(gone_by=at(20), annotations=DO_NOT_EVICT), budget()],
-        [pod(owners=(builders.DAEMON_SET,), annotations=DO_NOT_EVICT), budget()],
-        [builders.changed(builders.mirror_pod(), metadata__annotations=STATIC_KEPT), budget()],
+        [pod(phase="Succeeded", annotations=DO_NOT_EVICT), pdb()],
+        [pod(gone_by=at(20), annotations=DO_NOT_EVICT), pdb()],
+        [pod(owners=(builders.DAEMON_SET,), annotations=DO_NOT_EVICT), pdb()],
+        [
+            builders.replace_fields(
+                builders.mirror_pod(), metadata__annotations=STATIC_DO_NOT_EVICT
+            ),
+            pdb(),
+        ],
     ],
     ids=[
         *("allowed", "other pods", "unhealthy", "not true"),
         *("finished", "terminating", "daemon", "static"),
     ],
 )
-def test_pods_that_block_nothing(objects: list[Object]) -> None:
+def test_pods_that_do_not_block(objects: list[Object]) -> None:
     """E05."""
-    assert judged(node(), machine(), *objects).candidate is not None
+    assert evaluate(node(), machine(), *objects).candidate is not None
 
 
 @pytest.mark.parametrize(
-    ("budgets", "is_ready", "reason"),
+    ("pdbs", "is_ready", "reason"),
     [
         ([], True, None),
-        ([budget(selector={"app": "other"})], True, None),
-        ([budget(allowed=1)], True, None),
-        ([budget()], True, Reason.BUDGET),
-        ([budget()], False, Reason.BUDGET),
-        ([budget(policy="AlwaysAllow")], True, Reason.BUDGET),
-        ([budget(policy="AlwaysAllow")], False, None),
-        ([budget(allowed=9), budget("too", allowed=9)], True, Reason.TWO_BUDGETS),
+        ([pdb(selector={"app": "other"})], True, None),
+        ([pdb(allowed=1)], True, None),
+        ([pdb()], True, Reason.PDB_BLOCKED),
+        ([pdb()], False, Reason.PDB_BLOCKED),
+        ([pdb(policy="AlwaysAllow")], True, Reason.PDB_BLOCKED),
+        ([pdb(policy="AlwaysAllow")], False, None),
+        ([pdb(allowed=9), pdb("too", allowed=9)], True, Reason.MULTIPLE_PDBS),
     ],
     ids=[
         *("none", "others", "allowed", "spent", "spent and unready"),
         *("unready may go", "unready goes", "two"),
     ],
 )
-def test_v412_which_budgets_hold_a_node(
-    budgets: list[Object], reason: Reason | None, *, is_ready: bool
+def test_v412_pdbs_that_block_node(
+    pdbs: list[Object], reason: Reason | None, *, is_ready: bool
 ) -> None:
-    found = judged(node(), machine(), pod(is_ready=is_ready), *budgets)
+    result = evaluate(node(), machine(), pod(is_ready=is_ready), *pdbs)
 
-    assert (found.candidate is None) == (reason is not None)
-    assert reason is None or found.verdict.reason is reason
-
-
-def test_two_budgets_block_whatever_they_allow() -> None:
-    found = why_not(node(), machine(), pod(), budget(allowed=9), budget("too", allowed=9))
-
-    assert found.reason is Reason.TWO_BUDGETS
-    assert "shop/too, shop/web" in found.message
+    assert (result.candidate is None) == (reason is not None)
+    assert reason is None or result.verdict.reason is reason
 
 
-def test_a_budget_is_told_before_an_annotation() -> None:
+def test_multiple_pdbs_always_block() -> None:
+    result = blocking_verdict(node(), machine(), pod(), pdb(allowed=9), pdb("too", allowed=9))
+
+    assert result.reason is Reason.MULTIPLE_PDBS
+    assert "shop/too, shop/web" in result.message
+
+
+def test_pdb_is_reported_before_annotation() -> None:
     first = pod("a-1", labels={}, annotations=DO_NOT_EVICT)
 
-    assert why_not(node(), machine(), first, pod(), budget()).reason is Reason.BUDGET
+    assert blocking_verdict(node(), machine(), first, pod(), pdb()).reason is Reason.PDB_BLOCKED
 
 
-def test_no_reason_hides_another() -> None:
-    """What is lifted first may not be all that keeps it."""
+def test_all_blockers_are_reported() -> None:
     objects = [
         node(annotations={names.DO_NOT_DISRUPT: "true", names.PAUSED: "by me, as I say"}),
         machine(),
         pod("coming", on="", nominated_to="a", phase="Pending"),
         pod("web-1"),
         pod("web-2"),
-        budget(),
+        pdb(),
         pod("db-1", labels={}, annotations=DO_NOT_EVICT),
     ]
-    found = judged(*objects, weight=1000)
+    result = evaluate(*objects, weight=1000)
 
-    assert found.candidate is None
-    assert [one.reason for one in found.verdicts] == [
+    assert result.candidate is None
+    assert [verdict.reason for verdict in result.verdicts] == [
         Reason.DO_NOT_DISRUPT,
         Reason.PAUSED,
         Reason.PROVISIONER_INVALID,
         Reason.NOMINATED,
-        Reason.BUDGET,
+        Reason.PDB_BLOCKED,
         Reason.DO_NOT_EVICT,
     ]
-    assert {one.event for one in found.verdicts} == {BLOCKED}
-    assert {ref.kind for one in found.verdicts for ref in one.also_on} == {"Machine"}
+    assert {verdict.event for verdict in result.verdicts} == {BLOCKED}
+    assert {ref.kind for verdict in result.verdicts for ref in verdict.also_on} == {"Machine"}
 
 
-def test_each_budget_is_told_once_and_of_many_pods_a_few() -> None:
-    of_web = [pod(f"web-{number}", annotations=DO_NOT_EVICT) for number in range(9)]
+def test_each_pdb_is_reported_once_and_pod_verdicts_are_capped() -> None:
+    web_pods = [pod(f"web-{number}", annotations=DO_NOT_EVICT) for number in range(9)]
     other = pod("db-1", labels={"app": "db"})
-    found = judged(
-        node(), machine(), *of_web, other, budget(), budget("db", selector={"app": "db"})
-    )
+    result = evaluate(node(), machine(), *web_pods, other, pdb(), pdb("db", selector={"app": "db"}))
 
-    told = [one.evidence.get("budget", one.reason) for one in found.verdicts]
-    assert told == ["shop/db", "shop/web", *3 * [Reason.DO_NOT_EVICT]]
+    reported = [verdict.evidence.get("budget", verdict.reason) for verdict in result.verdicts]
+    assert reported == ["shop/db", "shop/web", *3 * [Reason.DO_NOT_EVICT]]
 
 
-def test_what_the_method_minds_itself_hides_nothing_either() -> None:
-    def minds(candidate: Candidate, at: Moment) -> Verdict:
-        return builders.changed(wants_none(candidate, at), event="Unconsolidatable")
+def test_method_rejection_does_not_hide_other_blockers() -> None:
+    def reject_with_event(candidate: Candidate, at: Moment) -> Verdict:
+        return builders.replace_fields(reject_all(candidate, at), event="Unconsolidatable")
 
-    kept = node(annotations={names.DO_NOT_DISRUPT: "true"})
-    view = View.of(provisioner(), kept, machine(), identity=IDENTITY)
-    found = candidates.judge(view, kept, METHOD, minds, moment())
+    protected = node(annotations={names.DO_NOT_DISRUPT: "true"})
+    view = View.from_objects(provisioner(), protected, machine(), identity=IDENTITY)
+    result = candidates.evaluate_node(view, protected, METHOD, reject_with_event, moment())
 
-    reasons = [one.reason for one in found.verdicts]
+    reasons = [verdict.reason for verdict in result.verdicts]
     assert reasons == [Reason.NOT_CONFIGURED, Reason.DO_NOT_DISRUPT]
 
 
-# ------------------------------------------------------------------------- a person took it back
+# manual uncordon
 
 
-def taken(name: str = "emptiness-1", uid: str = "uid-node-a", since_s: float = 0.0) -> Disruption:
-    made = disruption(
+def uncordoned_command(
+    name: str = "emptiness-1", uid: str = "uid-node-a", since_s: float = 0.0
+) -> Disruption:
+    command = disruption(
         name,
         phase=DisruptionPhase.CANCELLED,
         finished_at=at(since_s),
-        left_out={"a": LeftOut(reason=LeftOutReason.UNCORDONED)},
+        excluded={"a": NodeExclusion(reason=ExclusionReason.UNCORDONED)},
     )
-    (identity,) = made.spec.nodes
-    return builders.changed(made, spec__nodes=(builders.changed(identity, uid=uid),))
+    (identity,) = command.spec.nodes
+    return builders.replace_fields(
+        command, spec__nodes=(builders.replace_fields(identity, uid=uid),)
+    )
 
 
-def test_a_node_that_a_person_took_back_is_left_alone_for_a_while() -> None:
-    found = why_not(node(), machine(), taken(), after_s=899)
+def test_manually_uncordoned_node_has_cooldown() -> None:
+    result = blocking_verdict(node(), machine(), uncordoned_command(), after_s=899)
 
-    assert (found.reason, found.event) == (Reason.TAKEN_BACK, BLOCKED)
-    assert "emptiness-1" in found.message
-    assert "2024-05-01T12:15:00Z" in found.message
-    assert judged(node(), machine(), taken(), after_s=900).candidate is not None
-
-
-def test_the_latest_of_several_counts() -> None:
-    older = taken("emptiness-0", since_s=-3600)
-
-    assert why_not(node(), machine(), older, taken()).reason is Reason.TAKEN_BACK
+    assert (result.reason, result.event) == (Reason.MANUALLY_UNCORDONED, BLOCKED)
+    assert "emptiness-1" in result.message
+    assert "2024-05-01T12:15:00Z" in result.message
+    assert evaluate(node(), machine(), uncordoned_command(), after_s=900).candidate is not None
 
 
-def test_what_counts_is_who_took_it_and_which_node_it_was() -> None:
-    unfit = LeftOut(reason=LeftOutReason.UNFIT, message="node a runs 1 pod: shop/web-1")
-    left_out = builders.changed(taken(), status__left_out={"a": unfit})
+def test_latest_uncordon_sets_cooldown() -> None:
+    older = uncordoned_command("emptiness-0", since_s=-3600)
 
-    assert judged(node(), machine(), left_out).candidate is not None
-    assert judged(node(), machine(), taken(uid="uid-of-another")).candidate is not None
-    unfinished = builders.changed(taken(), status__finished_at=None)
-    assert judged(node(), machine(), unfinished).candidate is not None
+    assert (
+        blocking_verdict(node(), machine(), older, uncordoned_command()).reason
+        is Reason.MANUALLY_UNCORDONED
+    )
+
+
+def test_cooldown_requires_uncordon_of_same_node() -> None:
+    unfit = NodeExclusion(
+        reason=ExclusionReason.INELIGIBLE, message="node a runs 1 pod: shop/web-1"
+    )
+    excluded = builders.replace_fields(uncordoned_command(), status__left_out={"a": unfit})
+
+    assert evaluate(node(), machine(), excluded).candidate is not None
+    assert (
+        evaluate(node(), machine(), uncordoned_command(uid="uid-of-another")).candidate is not None
+    )
+    unfinished = builders.replace_fields(uncordoned_command(), status__finished_at=None)
+    assert evaluate(node(), machine(), unfinished).candidate is not None
 
 
 # --------------------------------------------------------------------------------- one command
 
 
-def test_who_is_not_in_the_command_waits_for_the_next() -> None:
-    there = [(node(name), machine(f"m-{name}", node_name=name)) for name in "abcd"]
-    view = View.of(provisioner(), *(o for pair in there for o in pair), identity=IDENTITY)
-    found = candidates.find(view, METHOD, wants, moment())
+def test_other_candidates_wait_for_next_command() -> None:
+    pairs = [(node(name), machine(f"m-{name}", node_name=name)) for name in "abcd"]
+    view = View.from_objects(
+        provisioner(), *(obj for pair in pairs for obj in pair), identity=IDENTITY
+    )
+    scan = candidates.scan_nodes(view, METHOD, accept_all, moment())
 
-    made = proposal(found, found.candidates[:3], "old")
+    proposed = build_proposal(scan, scan.candidates[:3], "old")
 
-    assert made.command is not None
-    assert [one.name for one in made.command.nodes] == ["a", "b", "c"]
-    assert made.eligible == {METHOD: 4}
-    assert [one.reason for one in made.verdicts[:3]] == [Reason.EMPTY_FOR_TTL] * 3
-    waits = made.verdicts[3]
-    assert (waits.reason, waits.is_refusal, waits.subject.name) == (Reason.NEXT_COMMAND, True, "d")
-    assert "a, b and 1 more" in waits.message
+    assert proposed.command is not None
+    assert [ref.name for ref in proposed.command.nodes] == ["a", "b", "c"]
+    assert proposed.eligible == {METHOD: 4}
+    assert [verdict.reason for verdict in proposed.verdicts[:3]] == [Reason.EMPTY_FOR_TTL] * 3
+    waiting = proposed.verdicts[3]
+    assert (waiting.reason, waiting.is_refusal, waiting.subject.name) == (
+        Reason.NEXT_COMMAND,
+        True,
+        "d",
+    )
+    assert "a, b and 1 more" in waiting.message
 
 
-def test_no_candidates_no_command() -> None:
-    view = View.of(provisioner(), node(), identity=IDENTITY)
-    made = proposal(candidates.find(view, METHOD, wants, moment()), (), "old")
+def test_no_command_without_candidates() -> None:
+    view = View.from_objects(provisioner(), node(), identity=IDENTITY)
+    proposed = build_proposal(candidates.scan_nodes(view, METHOD, accept_all, moment()), (), "old")
 
-    assert made.command is None
-    assert made.eligible == {METHOD: 0}
-    assert [one.reason for one in made.verdicts] == [Reason.NO_MACHINE]
+    assert proposed.command is None
+    assert proposed.eligible == {METHOD: 0}
+    assert [verdict.reason for verdict in proposed.verdicts] == [Reason.NO_MACHINE]

@@ -1,4 +1,4 @@
-"""What a person should know before a pod is evicted."""
+"""Tests the warnings about pods that a manual drain evicts."""
 
 from __future__ import annotations
 
@@ -9,31 +9,31 @@ from unmoor.model import names
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import EmptyDirSource, Volume
 from unmoor.policy import caveats
-from unmoor.policy.caveats import Caveat
-from unmoor.policy.pods import Patience
+from unmoor.policy.caveats import DrainWarning
+from unmoor.policy.pods import StuckPodTimeouts
 
 SCRATCH = Volume(empty_dir=EmptyDirSource())
-KEEPS = {names.DO_NOT_EVICT: "true"}
-PATIENCE = Patience(60.0)
+DO_NOT_EVICT = {names.DO_NOT_EVICT: "true"}
+TIMEOUTS = StuckPodTimeouts(60.0)
 
 
 @pytest.mark.parametrize(
-    ("one", "known"),
+    ("subject", "expected"),
     [
         (pod(volumes=(Volume(),)), ()),
-        (pod(owners=()), (Caveat.BARE,)),
-        (pod(volumes=(Volume(), SCRATCH)), (Caveat.EMPTY_DIR,)),
-        (pod(annotations=KEEPS), (Caveat.DO_NOT_EVICT,)),
-        (pod(owners=(), volumes=(SCRATCH,), annotations=KEEPS), tuple(Caveat)),
+        (pod(owners=()), (DrainWarning.BARE,)),
+        (pod(volumes=(Volume(), SCRATCH)), (DrainWarning.EMPTY_DIR,)),
+        (pod(annotations=DO_NOT_EVICT), (DrainWarning.DO_NOT_EVICT,)),
+        (pod(owners=(), volumes=(SCRATCH,), annotations=DO_NOT_EVICT), tuple(DrainWarning)),
     ],
     ids=["ordinary", "bare", "emptyDir", "do-not-evict", "all"],
 )
-def test_what_is_known_of_a_pod(one: Pod, known: tuple[Caveat, ...]) -> None:
-    assert caveats.caveats_of(one) == known
+def test_warnings_for_pod(subject: Pod, expected: tuple[DrainWarning, ...]) -> None:
+    assert caveats.get_warnings(subject) == expected
 
 
-def test_only_pods_that_are_evicted_are_told_and_the_first_are_named() -> None:
-    on_node = [
+def test_summary_covers_evicted_pods_and_names_first_few() -> None:
+    node_pods = [
         *(pod(f"bare-{number}", owners=()) for number in range(5)),
         pod("scratch", volumes=(SCRATCH,)),
         pod("done", owners=(), phase="Succeeded"),
@@ -41,21 +41,21 @@ def test_only_pods_that_are_evicted_are_told_and_the_first_are_named() -> None:
         mirror_pod(),
     ]
 
-    found = caveats.by_caveat(on_node, moment(), PATIENCE)
+    groups = caveats.group_by_warning(node_pods, moment(), TIMEOUTS)
 
-    assert [(caveat, len(those)) for caveat, those in found.items()] == [
-        (Caveat.BARE, 5),
-        (Caveat.EMPTY_DIR, 1),
+    assert [(warning, len(pod_names)) for warning, pod_names in groups.items()] == [
+        (DrainWarning.BARE, 5),
+        (DrainWarning.EMPTY_DIR, 1),
     ]
-    assert caveats.about(found) == (
+    assert caveats.describe_warnings(groups) == (
         "evicted all the same: 5 that nobody makes again "
         "(shop/bare-0, shop/bare-1, shop/bare-2 and 2 more); "
         "1 whose emptyDir data are lost (shop/scratch)"
     )
 
 
-def test_of_ordinary_pods_nothing_is_said() -> None:
-    found = caveats.by_caveat([pod()], moment(), PATIENCE)
+def test_ordinary_pods_have_no_warnings() -> None:
+    groups = caveats.group_by_warning([pod()], moment(), TIMEOUTS)
 
-    assert found == {}
-    assert caveats.about(found) == ""
+    assert groups == {}
+    assert caveats.describe_warnings(groups) == ""

@@ -1,4 +1,4 @@
-"""What the eviction of a pod counts, and which node goes first (11.1, spec 3.6, R8)."""
+"""Tests eviction cost and candidate ordering (R8)."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.builders import at, changed, moment
-from tests.policy.underused import consolidated, look, node, pod
+from tests.builders import at, moment, replace_fields
+from tests.policy.underused import consolidating_pool, make_context, node, pod
 from unmoor.model import names
 from unmoor.model.pod import Pod
 from unmoor.model.settings import FEWEST_PODS, LEAST_COST
@@ -16,22 +16,22 @@ from unmoor.policy.command import Candidate
 from unmoor.policy.verdict import Method
 
 
-def costing(deletion_cost: str | None = None, priority: int | None = None) -> float:
+def pod_cost(deletion_cost: str | None = None, priority: int | None = None) -> float:
     annotations = {} if deletion_cost is None else {names.POD_DELETION_COST: deletion_cost}
-    return disruption_cost.eviction_cost(_pod(priority, annotations=annotations))
+    return disruption_cost.get_eviction_cost(_pod(priority, annotations=annotations))
 
 
-def _pod(priority: int | None = None, on: str = "a", **given: Any) -> Pod:
-    made = pod("web-1", on, **given)
-    return changed(made, spec=changed(made.spec, priority=priority))
+def _pod(priority: int | None = None, on: str = "a", **overrides: Any) -> Pod:
+    base = pod("web-1", on, **overrides)
+    return replace_fields(base, spec=replace_fields(base.spec, priority=priority))
 
 
-def test_t001_an_ordinary_pod_counts_one() -> None:
-    assert costing() == 1.0
+def test_t001_ordinary_pod_costs_one() -> None:
+    assert pod_cost() == 1.0
 
 
 @pytest.mark.parametrize(
-    ("given", "is_more"),
+    ("inputs", "is_more"),
     [
         (("100", None), True),  # T002
         (("-100", None), False),  # T003
@@ -39,19 +39,21 @@ def test_t001_an_ordinary_pod_counts_one() -> None:
         ((None, -1), False),  # T006
     ],
 )
-def test_what_counts_more_and_less(given: tuple[str | None, int | None], *, is_more: bool) -> None:
-    assert (costing(*given) > 1.0) is is_more
-    assert costing(*given) != 1.0
+def test_deletion_cost_and_priority_shift_cost(
+    inputs: tuple[str | None, int | None], *, is_more: bool
+) -> None:
+    assert (pod_cost(*inputs) > 1.0) is is_more
+    assert pod_cost(*inputs) != 1.0
 
 
-def test_t004_a_higher_deletion_cost_counts_more() -> None:
-    costs = [costing(given) for given in ("101", "100", "99")]
+def test_t004_higher_deletion_cost_costs_more() -> None:
+    costs = [pod_cost(value) for value in ("101", "100", "99")]
 
     assert costs == sorted(set(costs), reverse=True)
 
 
 @pytest.mark.parametrize(
-    ("given", "cost"),
+    ("inputs", "cost"),
     [
         (("2147483647", 2_000_001_000), 10.0),
         (("-2147483647", -2_000_000_000), -10.0),
@@ -61,59 +63,62 @@ def test_t004_a_higher_deletion_cost_counts_more() -> None:
         (("", None), 1.0),
     ],
 )
-def test_it_has_bounds_whatever_is_written(
-    given: tuple[str | None, int | None], cost: float
+def test_cost_is_clamped_and_ignores_invalid_values(
+    inputs: tuple[str | None, int | None], cost: float
 ) -> None:
-    assert costing(*given) == cost
+    assert pod_cost(*inputs) == cost
 
 
-def candidates_of(*objects: Any) -> list[Candidate]:
-    seen = look(*objects)
-    found = candidates.find(seen.view, Method.CONSOLIDATION, consolidation.wants, seen.moment)
-    return list(found.candidates)
+def get_candidates(*objects: Any) -> list[Candidate]:
+    ctx = make_context(*objects)
+    scan = candidates.scan_nodes(
+        ctx.view, Method.CONSOLIDATION, consolidation.should_disrupt, ctx.moment
+    )
+    return list(scan.candidates)
 
 
 @pytest.mark.parametrize(
     ("age_s", "ttl_s", "left"),
     [(0, 100, 1.0), (25, 100, 0.75), (200, 100, 0.0), (5, None, 1.0), (-420, 100, 1.0)],
 )
-def test_how_much_of_its_life_is_left(age_s: float, ttl_s: int | None, left: float) -> None:
-    """T09: a clock that is ahead of ours makes no node younger than none."""
-    [one] = candidates_of(
-        consolidated(ttlSecondsUntilExpired=ttl_s), node("a", created_at=at(-age_s))
+def test_lifetime_remaining(age_s: float, ttl_s: int | None, left: float) -> None:
+    """A creation time in the future is clamped (T09)."""
+    [candidate] = get_candidates(
+        consolidating_pool(ttlSecondsUntilExpired=ttl_s), node("a", created_at=at(-age_s))
     )
 
-    assert disruption_cost.lifetime_left(one, moment()) == left
+    assert disruption_cost.get_lifetime_remaining(candidate, moment()) == left
 
 
-def names_in(order: str, *objects: Any) -> list[str]:
-    found = disruption_cost.ordered(candidates_of(*objects), order, moment())
-    return [one.node.name for one in found]
+def sorted_names(order: str, *objects: Any) -> list[str]:
+    result = disruption_cost.sort_candidates(get_candidates(*objects), order, moment())
+    return [candidate.node.name for candidate in result]
 
 
-def test_the_pages_order() -> None:
-    """Fewer pods; then who expires soon; then lower priority; then by name (001:90-94)."""
+def test_default_candidate_order() -> None:
+    """Fewest pods, then soonest expiry, then lowest priority, then name."""
     nodes = [node(name, created_at=at(-50 if name == "d" else 0)) for name in "edcba"]
     pods = [_pod(5, on="a"), *(_pod(on=name) for name in "bcd")]
-    crowd = [pod(f"web-{i}", "e") for i in range(2)]
+    two_pods = [pod(f"web-{i}", "e") for i in range(2)]
 
-    expiring = consolidated(ttlSecondsUntilExpired=100)
-    shown = names_in(FEWEST_PODS, expiring, *nodes, *_apart(pods), *crowd)
+    expiring = consolidating_pool(ttlSecondsUntilExpired=100)
+    order = sorted_names(FEWEST_PODS, expiring, *nodes, *_with_unique_names(pods), *two_pods)
 
-    assert shown == ["d", "b", "c", "a", "e"]
+    assert order == ["d", "b", "c", "a", "e"]
 
 
-def _apart(pods: list[Pod]) -> list[Pod]:
-    """The same, under names of their own."""
+def _with_unique_names(pods: list[Pod]) -> list[Pod]:
     return [
-        changed(one, metadata=changed(one.metadata, name=f"one-{i}", uid=f"uid-{i}"))
-        for i, one in enumerate(pods)
+        replace_fields(
+            member, metadata=replace_fields(member.metadata, name=f"one-{i}", uid=f"uid-{i}")
+        )
+        for i, member in enumerate(pods)
     ]
 
 
-def test_by_the_formula_pods_of_little_worth_go_first() -> None:
+def test_least_cost_order_prefers_cheap_pods() -> None:
     cheap = {names.POD_DELETION_COST: "-2000000000"}
     pods = [pod("web-1", "b"), *(pod(f"api-{i}", "a", annotations=cheap) for i in range(2))]
 
-    assert names_in(LEAST_COST, node("a"), node("b"), *pods) == ["a", "b"]
-    assert names_in(FEWEST_PODS, node("a"), node("b"), *pods) == ["b", "a"]
+    assert sorted_names(LEAST_COST, node("a"), node("b"), *pods) == ["a", "b"]
+    assert sorted_names(FEWEST_PODS, node("a"), node("b"), *pods) == ["b", "a"]

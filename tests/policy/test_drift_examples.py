@@ -1,4 +1,4 @@
-"""What docs/reference/drift.md shows: examples for each field, played (002:26-47)."""
+"""Runs the per-field examples of docs/reference/drift.md."""
 
 from __future__ import annotations
 
@@ -12,49 +12,49 @@ import yaml
 from hack.drift_examples import ACCOUNT, EXAMPLES, LABELS, SPECS, Example
 from tests import builders
 from tests.builders import IDENTITY, condition, instance, moment
-from unmoor.cloud.simulated_account import selected
+from unmoor.cloud.simulated_account import discover_resources
 from unmoor.model import names
 from unmoor.model.base import ObjectMeta
-from unmoor.model.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, Way
+from unmoor.model.drift_fields import FIELDS, NODE_TEMPLATE, PROVISIONER, DriftClass
 from unmoor.model.instance import CloudInstance
 from unmoor.model.machine import MACHINE_LAUNCHED, Machine
 from unmoor.model.node_template import AWSNodeTemplate, validate
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.provisioner import validate as validate_provisioner
-from unmoor.model.selection import Selection, wish_of
+from unmoor.model.selection import Selection, template_selectors
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.policy import drifted, made_from
-from unmoor.policy.drifted import Finding
+from unmoor.policy.drifted import DriftResult
 
-Written: TypeAlias = Mapping[tuple[str, str], str]
-"""Kind and field: its value as YAML, "" where it is not set."""
+FieldValues: TypeAlias = Mapping[tuple[str, str], str]
+"""The YAML value by kind and field, or "" if it is unset."""
 ZONES = ("z1", "z2")
 CASES = [
-    pytest.param(kind, field, one, id=f"{kind} {field} {number}")
-    for (kind, field), some in EXAMPLES.items()
-    for number, one in enumerate(some)
+    pytest.param(kind, field, example, id=f"{kind} {field} {number}")
+    for (kind, field), examples in EXAMPLES.items()
+    for number, example in enumerate(examples)
 ]
 LAUNCH_TEMPLATE = {"subnetSelector": {"team": "shop"}}
-"""One that names a launch template says little else."""
+"""A template that names a launch template sets few other fields."""
 
 
-class Pair(msgspec.Struct, frozen=True):
-    """The two objects at one time."""
+class PoolObjects(msgspec.Struct, frozen=True):
+    """A provisioner and its node templates at one point in time."""
 
     provisioner: Provisioner
     templates: tuple[AWSNodeTemplate, ...]
 
 
-def pair(written: Written) -> Pair:
-    """The two objects with these fields as they are written."""
+def build_objects(values: FieldValues) -> PoolObjects:
+    """Return the provisioner and node templates with these field values."""
     specs = {kind: dict(spec) for kind, spec in SPECS.items()}
-    if (NODE_TEMPLATE, "launchTemplate") in written:
+    if (NODE_TEMPLATE, "launchTemplate") in values:
         specs[NODE_TEMPLATE] = dict(LAUNCH_TEMPLATE)
-    if (PROVISIONER, "provider") in written:
-        specs[PROVISIONER] = {}  # one or the other
-    for (kind, field), value in written.items():
+    if (PROVISIONER, "provider") in values:
+        specs[PROVISIONER] = {}  # mutually exclusive
+    for (kind, field), value in values.items():
         if value:
             specs[kind][field] = yaml.safe_load(value)
     templates = tuple(
@@ -66,62 +66,66 @@ def pair(written: Written) -> Pair:
     )
     body = {"metadata": {"name": "default", "uid": "p"}, "spec": specs[PROVISIONER]}
     bare = msgspec.convert(body, Provisioner)
-    meta = ObjectMeta(name="default", uid="p", annotations={names.PROVISIONER_HASH: hash_of(bare)})
-    one = msgspec.structs.replace(bare, metadata=meta)
-    assert validate_provisioner(one) == ()
-    assert validate(templates[0]) == ()
-    return Pair(one, templates)
-
-
-def found_by(template: AWSNodeTemplate, image: str = "") -> Selection:
-    account = ACCOUNT | {"images": f"{ACCOUNT['images']}\n{image}"}
-    return selected(account, wish_of(template), ZONES)
-
-
-def made(of: Pair) -> tuple[Machine, CloudInstance]:
-    """A machine that is made while the objects are so, and its instance."""
-    stamps = made_from.stamps(View.of(of.provisioner, *of.templates), of.provisioner)
-    one = builders.machine(
-        annotations=stamps, labels=dict(LABELS), conditions=(condition(MACHINE_LAUNCHED),)
+    meta = ObjectMeta(
+        name="default", uid="p", annotations={names.PROVISIONER_HASH: provisioner_hash(bare)}
     )
-    found = found_by(of.templates[0])
+    hashed = msgspec.structs.replace(bare, metadata=meta)
+    assert validate_provisioner(hashed) == ()
+    assert validate(templates[0]) == ()
+    return PoolObjects(hashed, templates)
+
+
+def resolve_selectors(template: AWSNodeTemplate, image: str = "") -> Selection:
+    account = ACCOUNT | {"images": f"{ACCOUNT['images']}\n{image}"}
+    return discover_resources(account, template_selectors(template), ZONES)
+
+
+def launch_machine(objects: PoolObjects) -> tuple[Machine, CloudInstance]:
+    """Return a machine launched from these objects, and its instance."""
+    annotations = made_from.build_hash_annotations(
+        View.from_objects(objects.provisioner, *objects.templates), objects.provisioner
+    )
+    machine = builders.machine(
+        annotations=annotations, labels=dict(LABELS), conditions=(condition(MACHINE_LAUNCHED),)
+    )
+    selection = resolve_selectors(objects.templates[0])
     as_launched = msgspec.structs.replace(
         instance(),
-        image=found.images[0].id if found.images else "",
-        subnet=found.subnets[0].id,
-        security_groups=tuple(group.id for group in found.security_groups),
+        image=selection.images[0].id if selection.images else "",
+        subnet=selection.subnets[0].id,
+        security_groups=tuple(group.id for group in selection.security_groups),
     )
-    return one, as_launched
+    return machine, as_launched
 
 
-def finding(
-    before: Written, now: Written, image: str = "", on_node: Mapping[str, str] = {}
-) -> Finding:
-    """What is said of a machine made before, and its node, now; ``image``: one that is new."""
-    machine, as_launched = made(pair(before))
-    there = pair(now)
-    answers: dict[tuple[Asked, str], Answer[Any]] = {
-        (Asked.INSTANCE, machine.provider_id): Answer(moment(), as_launched)
+def detect(
+    before: FieldValues, now: FieldValues, image: str = "", on_node: Mapping[str, str] = {}
+) -> DriftResult:
+    """Detect drift between two versions of the fields. ``image`` is a newly published one."""
+    machine, as_launched = launch_machine(build_objects(before))
+    current = build_objects(now)
+    observations: dict[tuple[QueryKind, str], Observation[Any]] = {
+        (QueryKind.INSTANCE, machine.provider_id): Observation(moment(), as_launched)
     }
-    for template in there.templates:
-        found = Answer(moment(), found_by(template, image))
-        answers[Asked.SELECTION, wish_of(template).subject] = found
-    up = builders.node(labels={**LABELS, **on_node})
-    objects = (there.provisioner, *there.templates, machine, up)
-    view = View.of(*objects, identity=IDENTITY, answers=answers)
-    return drifted.find(view, machine, there.provisioner)
+    for template in current.templates:
+        observation = Observation(moment(), resolve_selectors(template, image))
+        observations[QueryKind.SELECTION, template_selectors(template).subject] = observation
+    node = builders.node(labels={**LABELS, **on_node})
+    objects = (current.provisioner, *current.templates, machine, node)
+    view = View.from_objects(*objects, identity=IDENTITY, observations=observations)
+    return drifted.detect_drift(view, machine, current.provisioner)
 
 
-@pytest.mark.parametrize(("kind", "field", "one"), CASES)
-def test_each_example_comes_out_as_it_is_shown(kind: str, field: str, one: Example) -> None:
-    said = finding({(kind, field): one.before}, {(kind, field): one.now}, one.image)
+@pytest.mark.parametrize(("kind", "field", "example"), CASES)
+def test_documented_example_has_documented_result(kind: str, field: str, example: Example) -> None:
+    result = detect({(kind, field): example.before}, {(kind, field): example.now}, example.image)
 
-    assert bool(said.differences) is one.is_drift
-    assert said.unknown == {}
+    assert bool(result.differences) is example.is_drift
+    assert result.unknown == {}
 
 
-def test_every_field_has_one_and_those_that_may_drift_one_that_does() -> None:
-    assert set(EXAMPLES) == {(one.kind, one.name) for one in FIELDS}
-    for one in FIELDS:
-        does = any(each.is_drift for each in EXAMPLES[one.kind, one.name])
-        assert does is (one.way is not Way.BEHAVIOURAL), one.name
+def test_every_field_has_examples_including_drift_where_possible() -> None:
+    assert set(EXAMPLES) == {(field.kind, field.name) for field in FIELDS}
+    for field in FIELDS:
+        has_drift = any(example.is_drift for example in EXAMPLES[field.kind, field.name])
+        assert has_drift is (field.drift_class is not DriftClass.BEHAVIOURAL), field.name

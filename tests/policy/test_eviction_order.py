@@ -1,4 +1,4 @@
-"""Small pods wait until the larger ones of their command have a node, and not for ever."""
+"""Tests that small pods wait, up to a timeout, until larger ones are rescheduled."""
 
 from __future__ import annotations
 
@@ -12,125 +12,134 @@ from tests.policy.underused import LARGE, node, pod
 from unmoor.lifecycle import conditions, drain_report
 from unmoor.lifecycle.explaining import eviction
 from unmoor.model.base import Object, ObjectMeta
-from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
+from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority, MovedOwner
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.node import Node
-from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
+from unmoor.model.observation import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.selector import LabelSelector
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.model.workload import ReplicaSet, StatefulSet
 from unmoor.policy import eviction_order
-from unmoor.policy.binding import NODES_IN_ORDER_MAX, size_of
-from unmoor.policy.drain import Plan
-from unmoor.policy.look import Look
+from unmoor.policy.binding import MAX_SEQUENTIAL_NODES, get_pod_size
+from unmoor.policy.drain import DrainPlan
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method
-from unmoor.runtime.reconcilers import later_nodes_of_command
+from unmoor.runtime.reconcilers import map_pod_to_later_nodes
 
 BIG = pod("big-1", "a", cpu="4")
 SMALL = pod("small-1", "b", cpu="100m")
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 
 def command(method: str = "consolidation", **status: Any) -> Disruption:
-    """It deletes both nodes, and moves two owners."""
-    given: dict[str, Any] = {"phase": DisruptionPhase.DELETING, "phase_since": at(0)} | status
-    made = builders.disruption(name="one", nodes=("a", "b"), method=method, **given)
+    """Return a command that deletes both nodes and moves two owners."""
+    overrides: dict[str, Any] = {"phase": DisruptionPhase.DELETING, "phase_since": at(0)} | status
+    base = builders.disruption(name="one", nodes=("a", "b"), method=method, **overrides)
     moved = tuple(
         MovedOwner(
             kind="ReplicaSet", namespace="shop", name=name, uid=f"uid-ReplicaSet-{name}", ready=1
         )
         for name in ("big", "small")
     )
-    return builders.changed(made, spec__moved=moved)
+    return builders.replace_fields(base, spec__moved=moved)
 
 
-def going() -> list[Object]:
+def deleted_nodes() -> list[Object]:
     return [
-        one
+        obj
         for name in "ab"
-        for one in node(name, LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
+        for obj in node(name, LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
     ]
 
 
-def whose_turn(
+def evicted_now(
     *objects: Object,
-    of: Disruption | None = None,
-    refused: str = "",
+    disruption: Disruption | None = None,
+    rejected: str = "",
     after_s: float = 1.0,
     **settings: Any,
 ) -> list[str]:
-    """Of the pods of node ``b``; ``refused``: the uid of a pod that a budget holds."""
+    """Return the pods to evict now from node ``b``. ``rejected`` is a pod blocked by a PDB."""
     problem = Problem(ProblemKind.TOO_MANY_REQUESTS, "held")
-    answers: dict[tuple[Asked, str], Answer[Any]] = {}
-    if refused:
-        answers[Asked.EVICTION, refused] = Answer(moment(), problem=problem)
-    view = View.of(
-        *going(), *objects, of or command(), settings=Settings(**settings), answers=answers
+    observations: dict[tuple[QueryKind, str], Observation[Any]] = {}
+    if rejected:
+        observations[QueryKind.EVICTION, rejected] = Observation(moment(), problem=problem)
+    view = View.from_objects(
+        *deleted_nodes(),
+        *objects,
+        disruption or command(),
+        settings=Settings(**settings),
+        observations=observations,
     )
-    there = view.node("b")
-    assert there is not None
-    turn = view.pods_on("b")
-    plan = Plan(waiting=turn, turn=turn)
+    node_b = view.node("b")
+    assert node_b is not None
+    node_pods = view.pods_on("b")
+    plan = DrainPlan(waiting=node_pods, to_evict=node_pods)
     return [
-        one.name for one in eviction_order.in_turn(view, there, plan, moment(after_s), None).turn
+        member.name
+        for member in eviction_order.apply_eviction_order(
+            view, node_b, plan, moment(after_s), None
+        ).to_evict
     ]
 
 
-def born(of: Pod, at_s: float = 0.0) -> Pod:
-    return builders.changed(of, metadata__creation_timestamp=at(at_s))
+def created_at(base: Pod, at_s: float = 0.0) -> Pod:
+    return builders.replace_fields(base, metadata__creation_timestamp=at(at_s))
 
 
-def ready(of: Pod) -> Pod:
-    return builders.changed(of, status__conditions=(conditions.true("Ready"),))
+def ready(base: Pod) -> Pod:
+    return builders.replace_fields(base, status__conditions=(conditions.true("Ready"),))
 
 
-def budget(allowed: int) -> PodDisruptionBudget:
-    made = PodDisruptionBudget(metadata=ObjectMeta(name="all", namespace="shop"))
-    return builders.changed(
-        made, spec__selector=LabelSelector(), status__disruptions_allowed=allowed
+def pdb(allowed: int) -> PodDisruptionBudget:
+    base = PodDisruptionBudget(metadata=ObjectMeta(name="all", namespace="shop"))
+    return builders.replace_fields(
+        base, spec__selector=LabelSelector(), status__disruptions_allowed=allowed
     )
 
 
-def leaving(of: Pod) -> Pod:
-    return builders.changed(of, metadata__deletion_timestamp=at(30))
+def terminating(base: Pod) -> Pod:
+    return builders.replace_fields(base, metadata__deletion_timestamp=at(30))
 
 
-def coming(of: Pod, name: str, on: str = "", **said: Any) -> Pod:
-    found = pod(name, on, cpu=str(of.spec.containers[0].resources.requests["cpu"]), **said)
-    return found if said or on else builders.changed(found, status__conditions=())
+def replacement_pod(base: Pod, name: str, on: str = "", **overrides: Any) -> Pod:
+    created = pod(name, on, cpu=str(base.spec.containers[0].resources.requests["cpu"]), **overrides)
+    return created if overrides or on else builders.replace_fields(created, status__conditions=())
 
 
-def test_a_small_pod_waits_until_the_large_one_of_another_node_is_asked() -> None:
-    assert whose_turn(BIG, SMALL) == []
-    assert whose_turn(SMALL) == ["small-1"]
+def test_small_pod_waits_for_large_pod_on_other_node() -> None:
+    assert evicted_now(BIG, SMALL) == []
+    assert evicted_now(SMALL) == ["small-1"]
 
 
-def test_it_waits_until_the_large_one_has_a_node_again() -> None:
-    assert whose_turn(leaving(BIG), SMALL) == []
-    assert whose_turn(leaving(BIG), coming(BIG, "big-2"), SMALL) == []
-    assert whose_turn(coming(BIG, "big-2"), SMALL) == []
-    assert whose_turn(leaving(BIG), coming(BIG, "big-2", on="c"), SMALL) == ["small-1"]
+def test_small_pod_waits_until_large_pod_is_rescheduled() -> None:
+    assert evicted_now(terminating(BIG), SMALL) == []
+    assert evicted_now(terminating(BIG), replacement_pod(BIG, "big-2"), SMALL) == []
+    assert evicted_now(replacement_pod(BIG, "big-2"), SMALL) == []
+    assert evicted_now(terminating(BIG), replacement_pod(BIG, "big-2", on="c"), SMALL) == [
+        "small-1"
+    ]
 
 
-def test_the_largest_are_asked_together_and_so_are_the_small_ones_of_a_node() -> None:
-    assert whose_turn(BIG, pod("other-1", "b", cpu="5"), SMALL) == ["other-1"]
-    assert whose_turn(pod("tiny-1", "b", cpu="400m"), SMALL) == ["small-1", "tiny-1"]
+def test_pods_in_same_size_bucket_are_evicted_together() -> None:
+    assert evicted_now(BIG, pod("other-1", "b", cpu="5"), SMALL) == ["other-1"]
+    assert evicted_now(pod("tiny-1", "b", cpu="400m"), SMALL) == ["small-1", "tiny-1"]
 
 
 EQUAL = pod("big-1", "a", cpu="400m")
 
 
 @pytest.mark.parametrize(
-    ("earlier", "given", "is_held"),
+    ("earlier", "overrides", "is_blocked"),
     [
         pytest.param([EQUAL], {}, True, id="not asked yet"),
-        pytest.param([leaving(EQUAL)], {}, False, id="terminating"),
-        pytest.param([EQUAL], {"refused": EQUAL.uid}, False, id="refused by no budget"),
-        pytest.param([EQUAL, budget(0)], {"refused": EQUAL.uid}, False, id="held by a budget"),
-        pytest.param([EQUAL, budget(1)], {"refused": EQUAL.uid}, True, id="its budget recovered"),
-        pytest.param([EQUAL], {"after_s": PATIENCE_S}, False, id="for too long"),
+        pytest.param([terminating(EQUAL)], {}, False, id="terminating"),
+        pytest.param([EQUAL], {"rejected": EQUAL.uid}, False, id="rejected by no budget"),
+        pytest.param([EQUAL, pdb(0)], {"rejected": EQUAL.uid}, False, id="held by a budget"),
+        pytest.param([EQUAL, pdb(1)], {"rejected": EQUAL.uid}, True, id="its budget recovered"),
+        pytest.param([EQUAL], {"after_s": TIMEOUT_S}, False, id="for too long"),
         pytest.param([pod("big-1", "a", cpu="400m", owners=[])], {}, False, id="naked"),
         pytest.param(
             [pod("big-1", "a", cpu="400m", spec={"tolerations": [{"operator": "Exists"}]})],
@@ -140,202 +149,229 @@ EQUAL = pod("big-1", "a", cpu="400m")
         ),
     ],
 )
-def test_equal_pods_are_asked_node_by_node(
-    earlier: list[Object], given: dict[str, Any], *, is_held: bool
+def test_equal_pods_are_evicted_node_by_node(
+    earlier: list[Object], overrides: dict[str, Any], *, is_blocked: bool
 ) -> None:
-    assert whose_turn(*earlier, SMALL, **given) == ([] if is_held else ["small-1"])
+    assert evicted_now(*earlier, SMALL, **overrides) == ([] if is_blocked else ["small-1"])
 
 
-@pytest.mark.parametrize(("more", "turn"), [(-2, []), (-1, ["small-1"])])
-def test_in_a_large_command_equal_pods_are_asked_at_once(more: int, turn: list[str]) -> None:
-    names = ("a", "b", *map(str, range(NODES_IN_ORDER_MAX + more)))
-    of = builders.changed(command(), spec__nodes=builders.disruption(nodes=names).spec.nodes)
-    assert whose_turn(EQUAL, SMALL, of=of) == turn
+@pytest.mark.parametrize(("offset", "expected"), [(-2, []), (-1, ["small-1"])])
+def test_large_command_evicts_equal_pods_at_once(offset: int, expected: list[str]) -> None:
+    names = ("a", "b", *map(str, range(MAX_SEQUENTIAL_NODES + offset)))
+    disruption = builders.replace_fields(
+        command(), spec__nodes=builders.disruption(nodes=names).spec.nodes
+    )
+    assert evicted_now(EQUAL, SMALL, disruption=disruption) == expected
 
 
-def test_a_later_node_is_looked_at_when_an_earlier_one_has_asked() -> None:
-    view = View.of(*going(), EQUAL, SMALL, command())
-    assert list(later_nodes_of_command(view, EQUAL, leaving(EQUAL))) == ["b"]
-    assert list(later_nodes_of_command(view, SMALL, leaving(SMALL))) == []
-    assert list(later_nodes_of_command(view, leaving(EQUAL), leaving(EQUAL))) == []
+def test_eviction_on_earlier_node_enqueues_later_nodes() -> None:
+    view = View.from_objects(*deleted_nodes(), EQUAL, SMALL, command())
+    assert list(map_pod_to_later_nodes(view, EQUAL, terminating(EQUAL))) == ["b"]
+    assert list(map_pod_to_later_nodes(view, SMALL, terminating(SMALL))) == []
+    assert list(map_pod_to_later_nodes(view, terminating(EQUAL), terminating(EQUAL))) == []
 
 
-def test_a_pod_that_has_come_back_is_not_waited_for() -> None:
+def test_returned_pod_is_not_waited_for() -> None:
     tolerant = pod("big-1", "a", cpu="4", spec={"tolerations": [{"operator": "Exists"}]})
-    assert whose_turn(tolerant, SMALL) == []
-    assert whose_turn(born(tolerant), SMALL) == ["small-1"]
+    assert evicted_now(tolerant, SMALL) == []
+    assert evicted_now(created_at(tolerant), SMALL) == ["small-1"]
 
 
-def test_a_naked_pod_is_not_waited_for() -> None:
-    assert whose_turn(pod("big-1", "a", cpu="4", owners=[]), SMALL) == ["small-1"]
+def test_bare_pod_is_not_waited_for() -> None:
+    assert evicted_now(pod("big-1", "a", cpu="4", owners=[]), SMALL) == ["small-1"]
 
 
-@pytest.mark.parametrize(("after_s", "turn"), [(1, []), (20, ["small-1"])])
-def test_a_pod_that_waits_for_its_new_claim_keeps_its_turn(after_s: float, turn: list[str]) -> None:
+@pytest.mark.parametrize(("after_s", "expected"), [(1, []), (20, ["small-1"])])
+def test_pod_waiting_for_new_pvc_is_waited_for(after_s: float, expected: list[str]) -> None:
     volumes = [{"name": "data", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}}]
-    waiting = born(pod("big-2", "", cpu="4", spec={"volumes": volumes}))
-    assert whose_turn(leaving(BIG), waiting, SMALL, after_s=after_s) == turn
+    waiting = created_at(pod("big-2", "", cpu="4", spec={"volumes": volumes}))
+    assert evicted_now(terminating(BIG), waiting, SMALL, after_s=after_s) == expected
 
 
 @pytest.mark.parametrize("kind", ["ReplicaSet", "StatefulSet"])
-def test_a_sibling_that_was_pending_before_is_not_taken_for_the_successor(kind: str) -> None:
-    owner, of = as_stateful(1, ready=1) if kind == "StatefulSet" else (OWNER, command())
-    assert whose_turn(owner, leaving(BIG), pod("big-2", "", cpu="4"), SMALL, of=of) == []
+def test_previously_pending_sibling_is_not_the_replacement(kind: str) -> None:
+    owner, disruption = as_stateful(1, ready=1) if kind == "StatefulSet" else (OWNER, command())
+    assert (
+        evicted_now(
+            owner, terminating(BIG), pod("big-2", "", cpu="4"), SMALL, disruption=disruption
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize(
-    ("replicas", "others", "turn"),
+    ("replicas", "others", "expected"),
     [
         pytest.param(1, [], [], id="about to be made"),
         pytest.param(0, [], ["small-1"], id="scaled down"),
         pytest.param(2, [pod("big-0", "c")], ["small-1"], id="waits for a sibling to be ready"),
         pytest.param(2, [ready(pod("big-0", "c"))], [], id="has a larger sibling"),
         pytest.param(2, [ready(pod("big-0", "c", "100m"))], ["small-1"], id="is no larger"),
-        pytest.param(2, [ready(leaving(pod("big-0", "c")))], ["small-1"], id="one terminates"),
+        pytest.param(2, [ready(terminating(pod("big-0", "c")))], ["small-1"], id="one terminates"),
     ],
 )
-def test_the_moment_between_two_pods_of_a_stateful_set(
-    replicas: int, others: list[Pod], turn: list[str]
+def test_stateful_set_pod_about_to_be_recreated(
+    replicas: int, others: list[Pod], expected: list[str]
 ) -> None:
-    owner, of = as_stateful(replicas)
-    assert whose_turn(owner, *others, SMALL, of=of) == turn
+    owner, disruption = as_stateful(replicas)
+    assert evicted_now(owner, *others, SMALL, disruption=disruption) == expected
 
 
-def test_a_stateful_pod_that_is_never_made_holds_nobody_for_long() -> None:
-    owner, of = as_stateful(1)
-    done = Precedence(kind="ReplicaSet", namespace="shop", name="done", uid="done")
-    of = builders.changed(of, status__evict_first=(done,))
-    assert whose_turn(owner, SMALL, of=of) == []
-    assert whose_turn(owner, SMALL, of=of, after_s=PATIENCE_S) == ["small-1"]
+def test_missing_stateful_set_pod_blocks_only_until_timeout() -> None:
+    owner, disruption = as_stateful(1)
+    done = EvictionPriority(kind="ReplicaSet", namespace="shop", name="done", uid="done")
+    disruption = builders.replace_fields(disruption, status__evict_first=(done,))
+    assert evicted_now(owner, SMALL, disruption=disruption) == []
+    assert evicted_now(owner, SMALL, disruption=disruption, after_s=TIMEOUT_S) == ["small-1"]
 
 
 def as_stateful(replicas: int, ready: int = 2) -> tuple[Object, Disruption]:
-    """``big`` as a StatefulSet that had so many ready pods, and the command."""
+    """Return ``big`` as a StatefulSet with this many ready pods, and the command."""
     meta = ObjectMeta(name="big", namespace="shop", uid="uid-ReplicaSet-big")
     big, small = command().spec.moved
-    moved = (builders.changed(big, kind="StatefulSet", ready=ready), small)
-    owner = builders.changed(StatefulSet(metadata=meta), spec__replicas=replicas)
-    return owner, builders.changed(command(), spec__moved=moved)
+    moved = (builders.replace_fields(big, kind="StatefulSet", ready=ready), small)
+    owner = builders.replace_fields(StatefulSet(metadata=meta), spec__replicas=replicas)
+    return owner, builders.replace_fields(command(), spec__moved=moved)
 
 
-def test_who_may_go_to_some_nodes_only_comes_before_an_equal() -> None:
-    choosy = pod("choosy-1", "a", cpu="4", spec={"nodeSelector": {"disk": "fast"}})
-    assert whose_turn(choosy, pod("other-1", "b", cpu="4")) == []
+def test_constrained_pod_is_evicted_before_equal_pod() -> None:
+    constrained = pod("choosy-1", "a", cpu="4", spec={"nodeSelector": {"disk": "fast"}})
+    assert evicted_now(constrained, pod("other-1", "b", cpu="4")) == []
 
 
 @pytest.mark.parametrize(
-    "given",
+    "overrides",
     [
-        {"refused": BIG.uid},
-        {"after_s": PATIENCE_S},
-        {"of": command(phase=DisruptionPhase.PENDING)},
-        {"of": command(method="drift")},
-        {"of": command(phase_since=at(3600))},
-        {"of": command(phase_since=None)},
+        {"rejected": BIG.uid},
+        {"after_s": TIMEOUT_S},
+        {"disruption": command(phase=DisruptionPhase.PENDING)},
+        {"disruption": command(method="drift")},
+        {"disruption": command(phase_since=at(3600))},
+        {"disruption": command(phase_since=None)},
     ],
 )
-def test_nobody_waits(given: dict[str, Any]) -> None:
-    """For who is held by a budget, after a while, or where it is not consolidation that deletes."""
-    assert whose_turn(BIG, SMALL, **given) == ["small-1"]
+def test_cases_without_waiting(overrides: dict[str, Any]) -> None:
+    """The large pod is blocked by a PDB, the timeout passed, or ordering does not apply."""
+    assert evicted_now(BIG, SMALL, **overrides) == ["small-1"]
 
 
-def test_who_fits_nowhere_is_not_waited_for() -> None:
-    homeless = born(pod("big-2", "", cpu="4"))
-    assert homeless.is_unschedulable
-    assert whose_turn(leaving(BIG), homeless, SMALL) == ["small-1"]
+def test_unschedulable_pod_is_not_waited_for() -> None:
+    unschedulable = created_at(pod("big-2", "", cpu="4"))
+    assert unschedulable.is_unschedulable
+    assert evicted_now(terminating(BIG), unschedulable, SMALL) == ["small-1"]
 
 
-def test_the_time_for_load_balancers_is_not_counted() -> None:
-    assert whose_turn(BIG, SMALL, after_s=PATIENCE_S + 5, load_balancer_wait_s=10.0) == []
+def test_load_balancer_wait_does_not_count_towards_timeout() -> None:
+    assert evicted_now(BIG, SMALL, after_s=TIMEOUT_S + 5, load_balancer_wait_s=10.0) == []
 
 
-def test_who_cannot_be_read_is_taken_for_small() -> None:
-    assert size_of(pod("odd-1", "a", cpu="many")) == 0
+def test_pod_with_invalid_requests_has_size_zero() -> None:
+    assert get_pod_size(pod("odd-1", "a", cpu="many")) == 0
 
 
-def test_pods_of_one_name_have_each_their_own_size() -> None:
+def test_pod_size_is_not_cached_by_name() -> None:
     pods = [pod("web-1", "a", cpu=str(cores)) for cores in (1, 2, 4, 1)]
-    assert [size_of(one) for one in pods] == [20, 22, 24, 20]
+    assert [get_pod_size(member) for member in pods] == [20, 22, 24, 20]
 
 
-def small_first(method: str = "drift") -> Disruption:
-    first = Precedence(
+def small_first_command(method: str = "drift") -> Disruption:
+    first = EvictionPriority(
         kind="ReplicaSet", namespace="shop", name="small", uid="uid-ReplicaSet-small"
     )
     return command(method, evict_first=(first,))
 
 
-CHOOSY = pod("small-1", "a", cpu="100m")
+PRIORITY_POD = pod("small-1", "a", cpu="100m")
 OTHER = pod("big-1", "b", cpu="4")
 OWNER = ReplicaSet(metadata=ObjectMeta(name="small", namespace="shop", uid="uid-ReplicaSet-small"))
-NEVER_S = Settings().cadence.moved_pods_limit_s
+RECOVERY_TIMEOUT_S = Settings().cadence.moved_pods_limit_s
 
 
-def refused_at(born_s: float) -> Pod:
-    return born(pod("small-2", ""), born_s)
+def unschedulable_since(created_s: float) -> Pod:
+    return created_at(pod("small-2", ""), created_s)
 
 
 @pytest.mark.parametrize("method", ["drift", "consolidation"])
 @pytest.mark.parametrize(
-    ("theirs", "given", "is_held"),
+    ("owner_pods", "overrides", "is_blocked"),
     [
-        pytest.param([CHOOSY], {}, True, id="not asked yet"),
-        pytest.param([CHOOSY], {"refused": CHOOSY.uid}, True, id="held by a budget"),
-        pytest.param([CHOOSY], {"after_s": NEVER_S - 1}, True, id="for long"),
-        pytest.param([CHOOSY], {"after_s": NEVER_S}, False, id="for too long"),
-        pytest.param([leaving(CHOOSY)], {}, True, id="terminating"),
+        pytest.param([PRIORITY_POD], {}, True, id="not asked yet"),
+        pytest.param([PRIORITY_POD], {"rejected": PRIORITY_POD.uid}, True, id="held by a budget"),
+        pytest.param([PRIORITY_POD], {"after_s": RECOVERY_TIMEOUT_S - 1}, True, id="for long"),
+        pytest.param([PRIORITY_POD], {"after_s": RECOVERY_TIMEOUT_S}, False, id="for too long"),
+        pytest.param([terminating(PRIORITY_POD)], {}, True, id="terminating"),
         pytest.param([], {}, False, id="gone without a successor, as a Job's that completed"),
-        pytest.param([refused_at(0)], {}, True, id="successor refused for a moment"),
-        pytest.param([refused_at(0)], {"after_s": 20}, False, id="successor fits nowhere"),
-        pytest.param([CHOOSY, refused_at(0)], {"after_s": 20}, False, id="and uses the budget up"),
-        pytest.param([CHOOSY, refused_at(-9e5)], {}, True, id="an older sibling fits nowhere"),
+        pytest.param([unschedulable_since(0)], {}, True, id="successor refused for a moment"),
+        pytest.param([unschedulable_since(0)], {"after_s": 20}, False, id="successor fits nowhere"),
+        pytest.param(
+            [PRIORITY_POD, unschedulable_since(0)],
+            {"after_s": 20},
+            False,
+            id="and uses the budget up",
+        ),
+        pytest.param(
+            [PRIORITY_POD, unschedulable_since(-9e5)], {}, True, id="an older sibling fits nowhere"
+        ),
         pytest.param([pod("small-2", "c")], {}, False, id="successor has a node"),
     ],
 )
-def test_others_wait_for_an_owner_with_precedence(
-    method: str, theirs: list[Pod], given: dict[str, Any], *, is_held: bool
+def test_other_pods_wait_for_priority_owner(
+    method: str, owner_pods: list[Pod], overrides: dict[str, Any], *, is_blocked: bool
 ) -> None:
-    turn = whose_turn(OWNER, *theirs, OTHER, of=small_first(method), **given)
-    assert turn == ([] if is_held else ["big-1"])
+    evicted = evicted_now(
+        OWNER, *owner_pods, OTHER, disruption=small_first_command(method), **overrides
+    )
+    assert evicted == ([] if is_blocked else ["big-1"])
 
 
-def test_precedence_comes_before_size() -> None:
-    assert whose_turn(OWNER, BIG, SMALL, of=small_first("consolidation")) == ["small-1"]
+def test_eviction_priority_overrides_size() -> None:
+    assert evicted_now(OWNER, BIG, SMALL, disruption=small_first_command("consolidation")) == [
+        "small-1"
+    ]
 
 
-@pytest.mark.parametrize(("replicas", "turn"), [(1, []), (0, ["big-1"])])
-def test_the_successor_of_a_stateful_pod_is_awaited_if_it_is_wanted(
-    replicas: int, turn: list[str]
+@pytest.mark.parametrize(("replicas", "expected"), [(1, []), (0, ["big-1"])])
+def test_stateful_set_replacement_is_awaited_only_if_desired(
+    replicas: int, expected: list[str]
 ) -> None:
-    of = small_first()
+    disruption = small_first_command()
     first, moved = (
-        tuple(builders.changed(one, kind="StatefulSet") for one in some)
-        for some in (of.status.evict_first, of.spec.moved)
+        tuple(builders.replace_fields(ref, kind="StatefulSet") for ref in refs)
+        for refs in (disruption.status.evict_first, disruption.spec.moved)
     )
-    of = builders.changed(of, status__evict_first=first, spec__moved=moved)
-    owner = builders.changed(StatefulSet(metadata=OWNER.metadata), spec__replicas=replicas)
-    assert whose_turn(owner, OTHER, of=of) == turn
+    disruption = builders.replace_fields(disruption, status__evict_first=first, spec__moved=moved)
+    owner = builders.replace_fields(StatefulSet(metadata=OWNER.metadata), spec__replicas=replicas)
+    assert evicted_now(owner, OTHER, disruption=disruption) == expected
 
 
-@pytest.mark.parametrize("of", [small_first(), command()], ids=["precedence", "size"])
-def test_r19_a_critical_pod_waits_for_the_workloads_of_other_nodes(of: Disruption) -> None:
+@pytest.mark.parametrize(
+    "disruption", [small_first_command(), command()], ids=["precedence", "size"]
+)
+def test_r19_critical_pod_waits_for_workloads_on_other_nodes(disruption: Disruption) -> None:
     critical = pod("big-1", "b", cpu="4", spec={"priorityClassName": "system-cluster-critical"})
-    assert whose_turn(OWNER, CHOOSY, critical, of=of) == []
-    assert whose_turn(OWNER, pod("small-2", "c"), critical, of=of) == ["big-1"]
+    assert evicted_now(OWNER, PRIORITY_POD, critical, disruption=disruption) == []
+    assert evicted_now(OWNER, pod("small-2", "c"), critical, disruption=disruption) == ["big-1"]
 
 
-def test_a_critical_pod_that_returns_does_not_take_the_workloads_along() -> None:
+def test_returning_critical_pod_does_not_release_workloads() -> None:
     critical = pod("dns-1", "b", spec={"priorityClassName": "system-cluster-critical"})
-    assert whose_turn(OWNER, CHOOSY, OTHER, critical, of=small_first()) == []
-    assert whose_turn(BIG, SMALL, critical) == []
+    assert evicted_now(OWNER, PRIORITY_POD, OTHER, critical, disruption=small_first_command()) == []
+    assert evicted_now(BIG, SMALL, critical) == []
 
 
-def test_a_drain_and_explain_say_who_is_waited_for() -> None:
-    [there, *rest] = node("b", LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
-    assert isinstance(there, Node)
-    view, words = View.of(there, *rest, OWNER, CHOOSY, OTHER, small_first()), "shop/small go first"
-    plan = eviction_order.in_turn(
-        view, there, Plan(waiting=(OTHER,), turn=(OTHER,)), moment(1), None
+def test_drain_and_explain_name_the_priority_owner() -> None:
+    [node_b, *others] = node("b", LARGE, is_cordoned=True, disruption="one", deleted_at=at(0))
+    assert isinstance(node_b, Node)
+    view, expected = (
+        View.from_objects(node_b, *others, OWNER, PRIORITY_POD, OTHER, small_first_command()),
+        "shop/small go first",
     )
-    assert words in drain_report.left(there, Method.TERMINATION, plan)[0].message
-    assert words in str(eviction.of_drain(Look(view, moment(1)), there).refusals)
+    plan = eviction_order.apply_eviction_order(
+        view, node_b, DrainPlan(waiting=(OTHER,), to_evict=(OTHER,)), moment(1), None
+    )
+    assert (
+        expected in drain_report.remaining_pod_verdicts(node_b, Method.TERMINATION, plan)[0].message
+    )
+    assert expected in str(
+        eviction.build_drain_section(DisruptionContext(view, moment(1)), node_b).failures
+    )

@@ -1,4 +1,4 @@
-"""Which expired and drifted nodes go, in which order, with what, and why not (11.9, 11.11)."""
+"""Tests the order, replacements and verdicts of expiration and drift."""
 
 from __future__ import annotations
 
@@ -7,267 +7,297 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.builders import at, budget, changed, condition
+from tests.builders import at, condition, pdb, replace_fields
 from tests.engine.scenes import instance_type
-from tests.policy.test_second_thoughts import withdrawn
-from tests.policy.underused import bought, consolidated, going, look, node, pod, verdict_on
+from tests.policy.test_second_thoughts import cancelled_command
+from tests.policy.underused import (
+    consolidating_pool,
+    disrupted_nodes,
+    get_verdict,
+    make_context,
+    node,
+    pod,
+    replacement_types,
+)
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.machine import MACHINE_DRIFTED, MACHINE_EXPIRED
 from unmoor.model.settings import Settings
 from unmoor.policy import drift, expiration, methods
-from unmoor.policy.command import NODES_MAX, Proposal
+from unmoor.policy.command import MAX_COMMAND_NODES, Proposal
 from unmoor.policy.verdict import Method, Reason
 
-BOTH = pytest.mark.parametrize("of", [Method.EXPIRATION, Method.DRIFT])
-KINDS = {Method.EXPIRATION: MACHINE_EXPIRED, Method.DRIFT: MACHINE_DRIFTED}
+EACH_METHOD = pytest.mark.parametrize("method", [Method.EXPIRATION, Method.DRIFT])
+CONDITION_TYPES = {Method.EXPIRATION: MACHINE_EXPIRED, Method.DRIFT: MACHINE_DRIFTED}
 PROPOSE = {Method.EXPIRATION: expiration.propose, Method.DRIFT: drift.propose}
-OWNER = consolidated(consolidation=None, ttlSecondsUntilExpired=30)
+EXPIRING_POOL = consolidating_pool(consolidation=None, ttlSecondsUntilExpired=30)
 THREE_CPU = instance_type("three", cpu=3, memory_gib=8, pods=100, price=0.1)
 
 
-def due(
-    name: str, by: Method, since_s: float = -60.0, status: str = "True", **given: Any
+def due_node(
+    name: str, method: Method, since_s: float = -60.0, status: str = "True", **overrides: Any
 ) -> tuple[Object, Object]:
-    """A node that is due by a method, and its machine."""
-    made: tuple[Any, Any] = node(name, **given)
-    one = condition(KINDS[by], status, since=at(since_s))
-    if by is Method.DRIFT:
-        one = msgspec.structs.replace(one, reason="AMIDrift", message="image ami-1 -> ami-2")
-    conditions = (*made[1].status.conditions, one)
-    return made[0], changed(made[1], status__conditions=conditions)
+    """Return a node and machine that the given method should disrupt."""
+    pair: tuple[Any, Any] = node(name, **overrides)
+    trigger = condition(CONDITION_TYPES[method], status, since=at(since_s))
+    if method is Method.DRIFT:
+        trigger = msgspec.structs.replace(
+            trigger, reason="AMIDrift", message="image ami-1 -> ami-2"
+        )
+    conditions = (*pair[1].status.conditions, trigger)
+    return pair[0], replace_fields(pair[1], status__conditions=conditions)
 
 
-def proposed(of: Method, *objects: Any, **given: Any) -> Proposal:
-    return PROPOSE[of](look(OWNER, *objects, **given))
+def propose(method: Method, *objects: Any, **overrides: Any) -> Proposal:
+    return PROPOSE[method](make_context(EXPIRING_POOL, *objects, **overrides))
 
 
 # T060
-@BOTH
-def test_t046_t060_an_empty_one_is_deleted(of: Method) -> None:
-    proposal = proposed(of, due("a", of))
+@EACH_METHOD
+def test_t046_t060_empty_node_is_deleted(method: Method) -> None:
+    proposal = propose(method, due_node("a", method))
 
-    assert going(proposal) == ["a"]
+    assert disrupted_nodes(proposal) == ["a"]
     assert proposal.command is not None
-    assert proposal.command.action == f"{of}/delete"
-    assert proposal.eligible == {of: 1}
+    assert proposal.command.action == f"{method}/delete"
+    assert proposal.eligible == {method: 1}
 
 
 # T061
-@BOTH
-def test_t047_t061_a_hundred_empty_ones_go_together(of: Method) -> None:
-    proposal = proposed(of, *(due(f"n{i:03}", of) for i in range(100)))
+@EACH_METHOD
+def test_t047_t061_hundred_empty_nodes_are_deleted_together(method: Method) -> None:
+    proposal = propose(method, *(due_node(f"n{i:03}", method) for i in range(100)))
 
-    assert len(going(proposal)) == 100 <= NODES_MAX
+    assert len(disrupted_nodes(proposal)) == 100 <= MAX_COMMAND_NODES
 
 
-@BOTH
-def test_empty_ones_go_before_one_with_pods_that_waits_longer(of: Method) -> None:
-    proposal = proposed(of, due("a", of, -3600), pod("web-1", "a"), due("b", of))
+@EACH_METHOD
+def test_empty_nodes_go_before_older_non_empty_node(method: Method) -> None:
+    proposal = propose(
+        method, due_node("a", method, -3600), pod("web-1", "a"), due_node("b", method)
+    )
 
-    assert going(proposal) == ["b"]
-    assert verdict_on(proposal, "a").reason is Reason.NEXT_COMMAND
+    assert disrupted_nodes(proposal) == ["b"]
+    assert get_verdict(proposal, "a").reason is Reason.NEXT_COMMAND
 
 
 # T045
 # T057
 # T059
-@BOTH
-def test_t044_t045_t057_t059_without_the_condition_a_node_stays(of: Method) -> None:
-    for objects in (node("a"), due("a", of, status="False")):
-        proposal = proposed(of, objects)
+@EACH_METHOD
+def test_t044_t045_t057_t059_node_without_condition_is_not_disrupted(method: Method) -> None:
+    for objects in (node("a"), due_node("a", method, status="False")):
+        proposal = propose(method, objects)
         assert proposal.command is None
-        assert verdict_on(proposal, "a").reason in {Reason.NOT_DRIFTED, Reason.NOT_EXPIRED}
+        assert get_verdict(proposal, "a").reason in {Reason.NOT_DRIFTED, Reason.NOT_EXPIRED}
 
 
 # T063
-@BOTH
-def test_t048_t063_one_with_a_pod_is_replaced(of: Method) -> None:
-    proposal = proposed(of, due("a", of), pod("web-1", "a"))
+@EACH_METHOD
+def test_t048_t063_node_with_pod_is_replaced(method: Method) -> None:
+    proposal = propose(method, due_node("a", method), pod("web-1", "a"))
 
-    assert going(proposal) == ["a"]
-    assert len(bought(proposal)) == 1
+    assert disrupted_nodes(proposal) == ["a"]
+    assert len(replacement_types(proposal)) == 1
     assert proposal.command is not None
-    assert proposal.command.action == f"{of}/replace"
+    assert proposal.command.action == f"{method}/replace"
     assert proposal.command.reason.endswith("1 pod to move, 1 machine first")
-    assert verdict_on(proposal, "a").is_refusal is False
+    assert get_verdict(proposal, "a").is_refusal is False
 
 
 # T065
-@BOTH
-def test_t049_t065_as_many_machines_as_it_takes(of: Method) -> None:
+@EACH_METHOD
+def test_t049_t065_multiple_replacements_are_launched_if_needed(method: Method) -> None:
     pods = [pod(f"web-{i}", "a", cpu="2") for i in range(3)]
-    proposal = proposed(of, due("a", of), *pods, types=(THREE_CPU,))
+    proposal = propose(method, due_node("a", method), *pods, types=(THREE_CPU,))
 
-    assert bought(proposal) == [("three",)] * 3
+    assert replacement_types(proposal) == [("three",)] * 3
 
 
-@BOTH
-def test_pods_that_fit_elsewhere_need_no_machine(of: Method) -> None:
-    proposal = proposed(of, due("a", of), pod("web-1", "a"), node("b"))
+@EACH_METHOD
+def test_no_replacement_if_pods_fit_elsewhere(method: Method) -> None:
+    proposal = propose(method, due_node("a", method), pod("web-1", "a"), node("b"))
 
     assert proposal.command is not None
-    assert proposal.command.action == f"{of}/delete"
+    assert proposal.command.action == f"{method}/delete"
     assert proposal.command.reason.endswith("1 pod to move, onto other nodes")
 
 
 # T058
-@BOTH
-def test_t043_t058_one_whose_pods_have_no_place_stays_and_the_next_goes(of: Method) -> None:
-    objects = (due("a", of, -120), pod("web-1", "a", cpu="150"), due("b", of), pod("web-2", "b"))
-    proposal = proposed(of, *objects)
+@EACH_METHOD
+def test_t043_t058_node_with_unschedulable_pod_is_skipped(method: Method) -> None:
+    objects = (
+        due_node("a", method, -120),
+        pod("web-1", "a", cpu="150"),
+        due_node("b", method),
+        pod("web-2", "b"),
+    )
+    proposal = propose(method, *objects)
 
-    assert going(proposal) == ["b"]
-    told = verdict_on(proposal, "a")
-    assert (told.reason, told.event) == (Reason.NO_PLACE, "DeprovisioningBlocked")
-    assert "pod shop/web-1" in told.message
-    assert [one.kind for one in told.also_on] == ["Machine"]
+    assert disrupted_nodes(proposal) == ["b"]
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.PODS_UNSCHEDULABLE, "DeprovisioningBlocked")
+    assert "pod shop/web-1" in verdict.message
+    assert [ref.kind for ref in verdict.also_on] == ["Machine"]
 
 
 # T062
-@BOTH
-def test_t050_t062_the_one_that_has_waited_longest_goes_first(of: Method) -> None:
-    objects = (due("a", of), pod("web-1", "a", cpu="30"), due("b", of, -3660))
-    proposal = proposed(of, *objects, pod("web-2", "b", cpu="30"))
+@EACH_METHOD
+def test_t050_t062_oldest_condition_goes_first(method: Method) -> None:
+    objects = (due_node("a", method), pod("web-1", "a", cpu="30"), due_node("b", method, -3660))
+    proposal = propose(method, *objects, pod("web-2", "b", cpu="30"))
 
-    assert going(proposal) == ["b"]
-    assert verdict_on(proposal, "a").reason is Reason.NEXT_COMMAND
-
-
-@BOTH
-def test_they_cost_what_they_cost(of: Method) -> None:
-    dear = instance_type("dear", cpu=32, memory_gib=128, pods=100, price=99.0)
-
-    assert bought(proposed(of, due("a", of), pod("web-1", "a"), types=(dear,))) == [("dear",)]
+    assert disrupted_nodes(proposal) == ["b"]
+    assert get_verdict(proposal, "a").reason is Reason.NEXT_COMMAND
 
 
-@BOTH
-def test_a_spot_node_is_replaced_as_well(of: Method) -> None:
-    assert going(proposed(of, due("a", of, kind=names.SPOT), pod("web-1", "a"))) == ["a"]
+@EACH_METHOD
+def test_replacement_price_is_ignored(method: Method) -> None:
+    expensive = instance_type("dear", cpu=32, memory_gib=128, pods=100, price=99.0)
+
+    assert replacement_types(
+        propose(method, due_node("a", method), pod("web-1", "a"), types=(expensive,))
+    ) == [("dear",)]
 
 
-@BOTH
-def test_a_budget_and_do_not_evict_hold_a_node(of: Method) -> None:
-    held = budget("held", namespace="shop", allowed=0, selector={"app": "web"})
+@EACH_METHOD
+def test_spot_node_is_replaced(method: Method) -> None:
+    assert disrupted_nodes(
+        propose(method, due_node("a", method, kind=names.SPOT), pod("web-1", "a"))
+    ) == ["a"]
+
+
+@EACH_METHOD
+def test_pdb_and_do_not_evict_block_node(method: Method) -> None:
+    held = pdb("held", namespace="shop", allowed=0, selector={"app": "web"})
     protected = pod("web-1", "a", annotations={names.DO_NOT_EVICT: "true"})
     for objects, reason in (
-        ((pod("web-1", "a"), held), Reason.BUDGET),
+        ((pod("web-1", "a"), held), Reason.PDB_BLOCKED),
         ((protected,), Reason.DO_NOT_EVICT),
     ):
-        proposal = proposed(of, due("a", of), *objects)
+        proposal = propose(method, due_node("a", method), *objects)
         assert proposal.command is None
-        told = verdict_on(proposal, "a")
-        assert (told.reason, told.event) == (reason, "DeprovisioningBlocked")  # R10
+        verdict = get_verdict(proposal, "a")
+        assert (verdict.reason, verdict.event) == (reason, "DeprovisioningBlocked")  # R10
 
 
-@BOTH
-def test_r16_do_not_consolidate_is_not_about_them(of: Method) -> None:
-    kept = due("a", of, annotations={names.DO_NOT_CONSOLIDATE: "true"})
+@EACH_METHOD
+def test_r16_do_not_consolidate_is_ignored(method: Method) -> None:
+    annotated = due_node("a", method, annotations={names.DO_NOT_CONSOLIDATE: "true"})
 
-    assert going(proposed(of, kept)) == ["a"]
-
-
-@BOTH
-def test_r14_a_node_that_another_controller_marks_is_left_to_it(of: Method) -> None:
-    theirs = due("a", of, annotations={names.VOLUNTARY_DISRUPTION: "rebooting"})
-    proposal = proposed(of, theirs)
-
-    assert proposal.command is None
-    told = verdict_on(proposal, "a")
-    assert (told.reason, told.event) == (Reason.MARKED_BY_OTHERS, "DeprovisioningBlocked")
-    assert '"rebooting"' in told.message
-    for ours in ("expired", "drifted"):
-        marked = due("a", of, annotations={names.VOLUNTARY_DISRUPTION: ours})
-        assert going(proposed(of, marked)) == ["a"]
+    assert disrupted_nodes(propose(method, annotated)) == ["a"]
 
 
-@BOTH
-def test_a_provisioners_budget_for_it_counts(of: Method) -> None:
-    reason = {Method.EXPIRATION: "Expired", Method.DRIFT: "Drifted"}[of]
-    for named, count in ((reason, 1), ("Empty", 3)):
-        written = f'[{{"nodes": "1", "reasons": ["{named}"]}}]'
-        owner = changed(OWNER, metadata__annotations={names.BUDGETS: written})
-        objects = [due(name, of) for name in "abc"]
-        assert len(going(PROPOSE[of](look(owner, *objects)))) == count
-
-
-@BOTH
-def test_one_that_cannot_go_uses_up_no_budget(of: Method) -> None:
-    """Else a fleet would stop at the first node whose pods have no place."""
-    owner = changed(OWNER, metadata__annotations={names.BUDGETS: '[{"nodes": "1"}]'})
-    stuck = (due("a", of, -120), pod("web-1", "a", cpu="150"))
-    objects = (*stuck, due("b", of), pod("web-2", "b"))
-
-    assert going(PROPOSE[of](look(owner, *objects))) == ["b"]
-
-
-@BOTH
-def test_without_knowing_what_is_sold_only_empty_ones_go(of: Method) -> None:
-    view = look(OWNER, due("a", of), pod("web-1", "a"))
-    view.view._answers.clear()
-    proposal = PROPOSE[of](view)
+@EACH_METHOD
+def test_r14_node_annotated_by_other_controller_is_skipped(method: Method) -> None:
+    foreign = due_node("a", method, annotations={names.VOLUNTARY_DISRUPTION: "rebooting"})
+    proposal = propose(method, foreign)
 
     assert proposal.command is None
-    assert verdict_on(proposal, "a").reason is Reason.TYPES_UNKNOWN
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.MARKED_BY_OTHERS, "DeprovisioningBlocked")
+    assert '"rebooting"' in verdict.message
+    for value in ("expired", "drifted"):
+        annotated = due_node("a", method, annotations={names.VOLUNTARY_DISRUPTION: value})
+        assert disrupted_nodes(propose(method, annotated)) == ["a"]
 
 
-def test_expiration_that_is_not_configured_never_acts() -> None:
-    proposal = expiration.propose(look(consolidated(), due("a", Method.EXPIRATION)))
+@EACH_METHOD
+def test_budget_applies_by_reason(method: Method) -> None:
+    reason = {Method.EXPIRATION: "Expired", Method.DRIFT: "Drifted"}[method]
+    for budget_reason, count in ((reason, 1), ("Empty", 3)):
+        annotation = f'[{{"nodes": "1", "reasons": ["{budget_reason}"]}}]'
+        pool = replace_fields(EXPIRING_POOL, metadata__annotations={names.BUDGETS: annotation})
+        objects = [due_node(name, method) for name in "abc"]
+        assert len(disrupted_nodes(PROPOSE[method](make_context(pool, *objects)))) == count
+
+
+@EACH_METHOD
+def test_unremovable_node_consumes_no_budget(method: Method) -> None:
+    """Otherwise a rollout would stop at the first node with unschedulable pods."""
+    pool = replace_fields(EXPIRING_POOL, metadata__annotations={names.BUDGETS: '[{"nodes": "1"}]'})
+    stuck = (due_node("a", method, -120), pod("web-1", "a", cpu="150"))
+    objects = (*stuck, due_node("b", method), pod("web-2", "b"))
+
+    assert disrupted_nodes(PROPOSE[method](make_context(pool, *objects))) == ["b"]
+
+
+@EACH_METHOD
+def test_non_empty_node_is_blocked_while_instance_types_are_unknown(method: Method) -> None:
+    ctx = make_context(EXPIRING_POOL, due_node("a", method), pod("web-1", "a"))
+    ctx.view._observations.clear()
+    proposal = PROPOSE[method](ctx)
 
     assert proposal.command is None
-    assert verdict_on(proposal, "a").reason is Reason.NOT_CONFIGURED  # R6
+    assert get_verdict(proposal, "a").reason is Reason.TYPES_UNKNOWN
 
 
-def test_t042_with_the_gate_shut_nothing_drifts() -> None:
-    shut = Settings(drift_enabled=False)
-    proposal = proposed(Method.DRIFT, due("a", Method.DRIFT), settings=shut)
+def test_unconfigured_expiration_does_nothing() -> None:
+    proposal = expiration.propose(
+        make_context(consolidating_pool(), due_node("a", Method.EXPIRATION))
+    )
 
     assert proposal.command is None
-    assert verdict_on(proposal, "a").reason is Reason.NOT_CONFIGURED
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CONFIGURED  # R6
 
 
-def test_a_command_says_from_what_to_what() -> None:
-    proposal = proposed(Method.DRIFT, due("a", Method.DRIFT), pod("web-1", "a"))
+def test_t042_disabled_feature_gate_stops_drift() -> None:
+    disabled = Settings(drift_enabled=False)
+    proposal = propose(Method.DRIFT, due_node("a", Method.DRIFT), settings=disabled)
+
+    assert proposal.command is None
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CONFIGURED
+
+
+def test_drift_reason_shows_old_and_new_value() -> None:
+    proposal = propose(Method.DRIFT, due_node("a", Method.DRIFT), pod("web-1", "a"))
 
     assert proposal.command is not None
     assert proposal.command.reason.startswith("AMIDrift: image ami-1 -> ami-2; ")
-    told = verdict_on(proposal, "a").message
-    assert told == "node a has drifted, AMIDrift: image ami-1 -> ami-2"
+    message = get_verdict(proposal, "a").message
+    assert message == "node a has drifted, AMIDrift: image ami-1 -> ami-2"
 
 
-@pytest.mark.parametrize(("share", "count"), [(1.0, 2), (0.5, 2), (0.49, 0)])
-def test_a_limit_on_the_share_that_drifts_at_once(share: float, count: int) -> None:
-    few = Settings(drift_share_most=share)
-    objects = [due(name, Method.DRIFT) for name in "ab"] + [node(name) for name in "cd"]
-    proposal = proposed(Method.DRIFT, *objects, settings=few)
+@pytest.mark.parametrize(("max_ratio", "count"), [(1.0, 2), (0.5, 2), (0.49, 0)])
+def test_drift_ratio_limit(max_ratio: float, count: int) -> None:
+    settings = Settings(drift_share_most=max_ratio)
+    objects = [due_node(name, Method.DRIFT) for name in "ab"] + [node(name) for name in "cd"]
+    proposal = propose(Method.DRIFT, *objects, settings=settings)
 
-    assert len(going(proposal)) == count
+    assert len(disrupted_nodes(proposal)) == count
     if not count:
-        told = verdict_on(proposal, "a")
-        assert told.reason is Reason.TOO_MANY_DRIFTED
-        assert "2 of the 4 machines of provisioner default have drifted" in told.message
+        verdict = get_verdict(proposal, "a")
+        assert verdict.reason is Reason.TOO_MANY_DRIFTED
+        assert "2 of the 4 machines of provisioner default have drifted" in verdict.message
 
 
-def test_expiration_comes_first_then_drift_then_the_others() -> None:
-    order = [row.method for row in methods.METHODS]
+def test_method_order_is_expiration_drift_emptiness() -> None:
+    order = [spec.method for spec in methods.METHODS]
 
     assert order[:3] == [Method.EXPIRATION, Method.DRIFT, Method.EMPTINESS]
-    both = look(OWNER, due("a", Method.DRIFT), due("b", Method.EXPIRATION))
+    both = make_context(
+        EXPIRING_POOL, due_node("a", Method.DRIFT), due_node("b", Method.EXPIRATION)
+    )
     command = methods.propose(both).command
     assert command is not None
     assert command.method is Method.EXPIRATION
 
 
-@BOTH
-def test_one_that_was_withdrawn_lately_stands_in_no_others_way(of: Method) -> None:
-    """It would be found first at each look, and withdrawn each time."""
-    both = [due("a", of, -3600), pod("web-1", "a"), due("b", of), pod("api-1", "b")]
-    assert going(proposed(of, *both)) == ["a"]
+@EACH_METHOD
+def test_node_in_validation_backoff_does_not_block_others(method: Method) -> None:
+    """Otherwise every pass would select it first and then cancel it."""
+    both = [
+        due_node("a", method, -3600),
+        pod("web-1", "a"),
+        due_node("b", method),
+        pod("api-1", "b"),
+    ]
+    assert disrupted_nodes(propose(method, *both)) == ["a"]
 
-    before = withdrawn("a", method=str(of))
-    proposal = proposed(of, *both, before, after_s=1)
+    before = cancelled_command("a", method=str(method))
+    proposal = propose(method, *both, before, after_s=1)
 
-    assert going(proposal) == ["b"]
-    told = verdict_on(proposal, "a")
-    assert (told.reason, told.event) == (Reason.WITHDRAWN, "DeprovisioningBlocked")
-    assert going(proposed(of, *both, before, after_s=60)) == ["a"]
+    assert disrupted_nodes(proposal) == ["b"]
+    verdict = get_verdict(proposal, "a")
+    assert (verdict.reason, verdict.event) == (Reason.VALIDATION_BACKOFF, "DeprovisioningBlocked")
+    assert disrupted_nodes(propose(method, *both, before, after_s=60)) == ["a"]

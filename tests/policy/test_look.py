@@ -1,29 +1,29 @@
-"""What a look says of those whose pods have no place, and for how many of them it finds out why."""
+"""Tests the per-pass cap on diagnosing unschedulable pods."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
 from tests.builders import node
-from tests.policy.underused import look
-from unmoor.engine.plan import Plan
-from unmoor.engine.refusal import Constraint, Refusal
+from tests.policy.underused import make_context
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.refusal import Constraint, FilterFailure
 from unmoor.model.base import Key
-from unmoor.policy.look import EXPLAINED_PLACES_MAX
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.look import MAX_DIAGNOSED_NODES_PER_PASS
+from unmoor.policy.simulation import SchedulingOutcome
 
-REFUSAL = Refusal(Constraint.RESOURCES, "", "no room")
+FAILURE = FilterFailure(Constraint.RESOURCES, "", "no room")
 
 
-class Asked(Mapping[Key, tuple[Refusal, ...]]):
-    """Pods that have no place, and how often somebody asked why."""
+class CountingFailures(Mapping[Key, tuple[FilterFailure, ...]]):
+    """Unschedulable pods, counting how often their failures are read."""
 
     def __init__(self) -> None:
-        self.times = 0
+        self.lookups = 0
 
-    def __getitem__(self, key: Key) -> tuple[Refusal, ...]:
-        self.times += 1
-        return (REFUSAL,)
+    def __getitem__(self, key: Key) -> tuple[FilterFailure, ...]:
+        self.lookups += 1
+        return (FAILURE,)
 
     def __iter__(self) -> Iterator[Key]:
         return iter([("shop", "web-1"), ("shop", "web-2")])
@@ -32,32 +32,35 @@ class Asked(Mapping[Key, tuple[Refusal, ...]]):
         return 2
 
 
-def said(nodes: int, questions: int) -> tuple[list[str], int]:
-    """What is said when so many are asked about in a cluster of so many nodes."""
-    asked, one_look = Asked(), look(*(node(f"n{at}") for at in range(nodes)))
-    words = [one_look.why_not(Outcome(Plan(refused=asked))) for _ in range(questions)]
-    return words, asked.times
+def diagnose(nodes: int, queries: int) -> tuple[list[str], int]:
+    """Return the messages and the lookup count for repeated diagnoses in one pass."""
+    failures, ctx = CountingFailures(), make_context(*(node(f"n{index}") for index in range(nodes)))
+    messages = [
+        ctx.explain_unschedulable(SchedulingOutcome(SchedulingResult(unschedulable=failures)))
+        for _ in range(queries)
+    ]
+    return messages, failures.lookups
 
 
-def test_in_a_small_cluster_every_reason_is_said() -> None:
-    words, times = said(nodes=3, questions=40)
+def test_small_cluster_diagnoses_every_outcome() -> None:
+    messages, lookups = diagnose(nodes=3, queries=40)
 
-    assert set(words) == {f"pod shop/web-1: {REFUSAL}; pod shop/web-2: {REFUSAL}"}
-    assert times == 80
+    assert set(messages) == {f"pod shop/web-1: {FAILURE}; pod shop/web-2: {FAILURE}"}
+    assert lookups == 80
 
 
-def test_in_a_large_one_the_first_few_are_and_of_the_others_who_they_are() -> None:
-    """Reasons for 400 nodes that could not go took 90 seconds in each look."""
-    words, times = said(nodes=EXPLAINED_PLACES_MAX // 2, questions=4)
+def test_large_cluster_diagnoses_only_first_outcomes() -> None:
+    """Diagnosing 400 unremovable nodes once took 90 seconds per pass."""
+    messages, lookups = diagnose(nodes=MAX_DIAGNOSED_NODES_PER_PASS // 2, queries=4)
 
-    assert words[:2] == [f"pod shop/web-1: {REFUSAL}; pod shop/web-2: {REFUSAL}"] * 2
-    assert set(words[2:]) == {
+    assert messages[:2] == [f"pod shop/web-1: {FAILURE}; pod shop/web-2: {FAILURE}"] * 2
+    assert set(messages[2:]) == {
         "pod shop/web-1 and 1 other; why is said on the nodes that are looked at first"
     }
-    assert times == 4
+    assert lookups == 4
 
 
-def test_one_is_explained_in_any_cluster() -> None:
-    words, times = said(nodes=EXPLAINED_PLACES_MAX + 1, questions=2)
+def test_first_outcome_is_always_diagnosed() -> None:
+    messages, lookups = diagnose(nodes=MAX_DIAGNOSED_NODES_PER_PASS + 1, queries=2)
 
-    assert (times, len(set(words))) == (2, 2)
+    assert (lookups, len(set(messages))) == (2, 2)

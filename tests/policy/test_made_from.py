@@ -1,4 +1,4 @@
-"""What a machine was made from is written on it, and told field by field when it changes."""
+"""Tests the drift hash annotations and the per-field differences."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.builders import IDENTITY, changed, condition, machine
+from tests.builders import IDENTITY, condition, machine, replace_fields
 from tests.lifecycle.pending import provisioner
 from tests.model.test_drift_fields import template
 from unmoor.model import names
@@ -15,120 +15,129 @@ from unmoor.model.machine import MACHINE_DRIFTED, Machine
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import VERSION, hash_of, template_hash_of
+from unmoor.model.static_hash import VERSION, provisioner_hash, template_hash
 from unmoor.policy import made_from
 
 TEMPLATE = template()
 REF = {"providerRef": {"name": "default"}}
 
 
-def hashed(**spec: Any) -> Provisioner:
-    """A provisioner of which we have written the hash."""
-    one = provisioner("default", **REF | spec)
-    meta = msgspec.structs.replace(one.metadata, annotations={names.PROVISIONER_HASH: hash_of(one)})
-    return changed(one, metadata=meta)
+def hashed_provisioner(**spec: Any) -> Provisioner:
+    pool = provisioner("default", **REF | spec)
+    meta = msgspec.structs.replace(
+        pool.metadata, annotations={names.PROVISIONER_HASH: provisioner_hash(pool)}
+    )
+    return replace_fields(pool, metadata=meta)
 
 
-def view_of(*objects: Any) -> View:
-    return View.of(*objects, identity=IDENTITY)
+def make_view(*objects: Any) -> View:
+    return View.from_objects(*objects, identity=IDENTITY)
 
 
-def made(of: Provisioner, **annotations: str) -> Machine:
-    stamps = made_from.stamps(view_of(of, TEMPLATE), of)
-    return machine(annotations=stamps | annotations)
+def annotated_machine(pool: Provisioner, **annotations: str) -> Machine:
+    hashes = made_from.build_hash_annotations(make_view(pool, TEMPLATE), pool)
+    return machine(annotations=hashes | annotations)
 
 
-def test_a_machine_bears_both_hashes_and_a_record() -> None:
-    given = made(hashed()).metadata.annotations
+def test_machine_has_both_hashes_and_field_record() -> None:
+    annotations = annotated_machine(hashed_provisioner()).metadata.annotations
 
-    assert given[names.PROVISIONER_HASH] == hash_of(hashed())
-    assert given[names.NODE_TEMPLATE_HASH] == template_hash_of(TEMPLATE)
-    assert "echo secret" not in given[names.MADE_FROM]
-
-
-def test_without_a_template_there_is_one_hash() -> None:
-    found = made_from.stamps(view_of(hashed()), hashed())
-
-    assert names.NODE_TEMPLATE_HASH not in found
+    assert annotations[names.PROVISIONER_HASH] == provisioner_hash(hashed_provisioner())
+    assert annotations[names.NODE_TEMPLATE_HASH] == template_hash(TEMPLATE)
+    assert "echo secret" not in annotations[names.STATIC_FIELDS]
 
 
-def test_what_has_changed_is_told_field_by_field() -> None:
-    one = made(hashed(labels={"team": "shop"}))
-    after = hashed(labels={"team": "web"}, taints=[{"key": "a", "effect": "NoSchedule"}])
+def test_no_template_hash_without_template() -> None:
+    annotations = made_from.build_hash_annotations(
+        make_view(hashed_provisioner()), hashed_provisioner()
+    )
 
-    assert made_from.changed_fields(one, after) == (
+    assert names.NODE_TEMPLATE_HASH not in annotations
+
+
+def test_provisioner_changes_are_reported_per_field() -> None:
+    subject = annotated_machine(hashed_provisioner(labels={"team": "shop"}))
+    after = hashed_provisioner(
+        labels={"team": "web"}, taints=[{"key": "a", "effect": "NoSchedule"}]
+    )
+
+    assert made_from.diff_provisioner(subject, after) == (
         'labels: {"team":"shop"} -> {"team":"web"}',
         'taints: nothing -> [["a","NoSchedule",""]]',
     )
 
 
-def test_the_same_of_a_template() -> None:
-    one = made(hashed())
+def test_template_changes_are_reported_per_field() -> None:
+    subject = annotated_machine(hashed_provisioner())
 
-    assert made_from.changed_template_fields(one, TEMPLATE) == ()
-    assert made_from.changed_template_fields(one, template(context="d")) == ('context: "c" -> "d"',)
+    assert made_from.diff_template(subject, TEMPLATE) == ()
+    assert made_from.diff_template(subject, template(context="d")) == ('context: "c" -> "d"',)
 
 
 DEEP = f'{{"more": {"[" * 100_000}'
 
 
-@pytest.mark.parametrize("written", ["no JSON", "[]", '{"provisioner": 1}', DEEP])
-def test_without_a_record_that_can_be_read_the_hashes_are_told(written: str) -> None:
-    one = made(hashed(labels={"a": "b"}), **{names.MADE_FROM: written})
+@pytest.mark.parametrize("record", ["no JSON", "[]", '{"provisioner": 1}', DEEP])
+def test_unreadable_record_falls_back_to_hashes(record: str) -> None:
+    subject = annotated_machine(
+        hashed_provisioner(labels={"a": "b"}), **{names.STATIC_FIELDS: record}
+    )
 
-    (told,) = made_from.changed_fields(one, hashed())
-    assert told.startswith(f"karpenter.sh/provisioner-hash: {VERSION}")
+    (change,) = made_from.diff_provisioner(subject, hashed_provisioner())
+    assert change.startswith(f"karpenter.sh/provisioner-hash: {VERSION}")
 
 
-def test_t106_t107_without_a_hash_on_either_side_nothing_has_changed() -> None:
-    one = made(hashed(labels={"a": "b"}))
+def test_t106_t107_missing_hash_on_either_side_is_not_drift() -> None:
+    subject = annotated_machine(hashed_provisioner(labels={"a": "b"}))
     bare = provisioner("default", **REF)
 
-    assert made_from.changed_fields(one, bare) == ()
-    assert made_from.changed_fields(machine(), hashed()) == ()
+    assert made_from.diff_provisioner(subject, bare) == ()
+    assert made_from.diff_provisioner(machine(), hashed_provisioner()) == ()
 
 
-@pytest.mark.parametrize("held", [None, "11223344", "unmoor-0-1122"])
-def test_r15_a_machine_without_our_hash_is_stamped(held: str | None) -> None:
-    annotations = {} if held is None else {names.PROVISIONER_HASH: held}
-    bare, of = machine(annotations=annotations), hashed()
-    found = made_from.missing_stamps(view_of(of, TEMPLATE), bare, of)
+@pytest.mark.parametrize("recorded", [None, "11223344", "unmoor-0-1122"])
+def test_r15_missing_hash_is_backfilled(recorded: str | None) -> None:
+    annotations = {} if recorded is None else {names.PROVISIONER_HASH: recorded}
+    bare, pool = machine(annotations=annotations), hashed_provisioner()
+    missing = made_from.get_missing_annotations(make_view(pool, TEMPLATE), bare, pool)
 
-    assert found == made_from.stamps(view_of(of, TEMPLATE), of)
-    stamped = machine(annotations=found)
-    assert made_from.missing_stamps(view_of(of, TEMPLATE), stamped, of) == {}
-    assert made_from.changed_fields(stamped, of) == ()
+    assert missing == made_from.build_hash_annotations(make_view(pool, TEMPLATE), pool)
+    backfilled = machine(annotations=missing)
+    assert made_from.get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
+    assert made_from.diff_provisioner(backfilled, pool) == ()
 
 
 OLD = "unmoor-0-1122"
 
 
 @pytest.mark.parametrize(
-    ("reason", "held", "is_changed", "is_template_changed"),
+    ("reason", "recorded", "is_changed", "is_template_changed"),
     [
         ("ProvisionerDrifted", OLD, True, False),
         ("ProvisionerDrifted", "11223344", True, False),  # by another program
-        ("ProvisionerDrifted", "", False, False),  # R45: no hash has not drifted by one
+        ("ProvisionerDrifted", "", False, False),  # a missing hash is not drift (R45)
         ("NodeTemplateDrift", OLD, False, True),
-        ("AMIDrift", OLD, False, False),  # an image can be looked at again
+        ("AMIDrift", OLD, False, False),  # the image can be rechecked
     ],
 )
-def test_r45_one_that_had_drifted_by_an_older_hash_has_drifted_still(
-    reason: str, held: str, *, is_changed: bool, is_template_changed: bool
+def test_r45_drift_by_older_hash_version_is_preserved(
+    reason: str, recorded: str, *, is_changed: bool, is_template_changed: bool
 ) -> None:
-    of = hashed()
-    hashes = dict.fromkeys((names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH), held)
+    pool = hashed_provisioner()
+    hashes = dict.fromkeys((names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH), recorded)
     drifted = condition(MACHINE_DRIFTED, reason=reason)
-    old = machine(annotations=hashes if held else {}, conditions=(drifted,))
-    stamped = machine(annotations=made_from.missing_stamps(view_of(of, TEMPLATE), old, of))
+    old = machine(annotations=hashes if recorded else {}, conditions=(drifted,))
+    backfilled = machine(
+        annotations=made_from.get_missing_annotations(make_view(pool, TEMPLATE), old, pool)
+    )
 
-    assert bool(made_from.changed_fields(stamped, of)) is is_changed
-    assert bool(made_from.changed_template_fields(stamped, TEMPLATE)) is is_template_changed
-    assert made_from.missing_stamps(view_of(of, TEMPLATE), stamped, of) == {}
+    assert bool(made_from.diff_provisioner(backfilled, pool)) is is_changed
+    assert bool(made_from.diff_template(backfilled, TEMPLATE)) is is_template_changed
+    assert made_from.get_missing_annotations(make_view(pool, TEMPLATE), backfilled, pool) == {}
 
 
 @pytest.mark.parametrize(
-    ("gate", "annotations", "is_on"),
+    ("gate", "annotations", "is_enabled"),
     [
         (None, {names.LAUNCH_ATTEMPT: "1"}, True),
         (None, {}, False),  # adopted
@@ -137,7 +146,9 @@ def test_r45_one_that_had_drifted_by_an_older_hash_has_drifted_still(
         (False, {names.LAUNCH_ATTEMPT: "1"}, False),
     ],
 )
-def test_r15_the_gate(*, gate: bool | None, annotations: dict[str, str], is_on: bool) -> None:
+def test_r15_drift_feature_gate(
+    *, gate: bool | None, annotations: dict[str, str], is_enabled: bool
+) -> None:
     settings = Settings(drift_enabled=gate)
 
-    assert made_from.is_on(settings, machine(annotations=annotations)) is is_on
+    assert made_from.is_drift_enabled(settings, machine(annotations=annotations)) is is_enabled

@@ -1,56 +1,58 @@
-"""In which order methods are asked, and the second look at the nodes of a running command."""
+"""Tests the method order and the revalidation of a running command's nodes."""
 
 from __future__ import annotations
 
 import re
 
 from tests.builders import IDENTITY, condition, disruption, machine, moment, node, provisioner
-from unmoor.model.machine import LIVING_CONDITIONS, MACHINE_EMPTY
+from unmoor.model.machine import LIFECYCLE_CONDITIONS, MACHINE_EMPTY
 from unmoor.model.snapshot import View
 from unmoor.policy import methods
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.methods import METHODS
 from unmoor.policy.verdict import Method
 
-EMPTY = machine(conditions=tuple(condition(kind) for kind in (*LIVING_CONDITIONS, MACHINE_EMPTY)))
+EMPTY = machine(
+    conditions=tuple(condition(kind) for kind in (*LIFECYCLE_CONDITIONS, MACHINE_EMPTY))
+)
 
 
-def test_each_method_has_one_row_in_the_order_of_their_names() -> None:
-    rows = [row.method for row in METHODS]
+def test_methods_are_registered_once_in_enum_order() -> None:
+    registered = [spec.method for spec in METHODS]
 
-    assert rows == [method for method in Method if method in rows]
-
-
-def test_a_command_can_be_called_after_each_method() -> None:
-    assert [one for one in Method if not re.fullmatch("[a-z][a-z-]*[a-z]", one)] == []
+    assert registered == [method for method in Method if method in registered]
 
 
-def test_the_first_that_has_a_command_wins() -> None:
-    view = View.of(node(), EMPTY, provisioner(ttl_after_empty_s=30), identity=IDENTITY)
+def test_method_names_are_valid_object_name_prefixes() -> None:
+    assert [method for method in Method if not re.fullmatch("[a-z][a-z-]*[a-z]", method)] == []
 
-    proposal = methods.propose(Look(view, moment()))
+
+def test_first_method_with_command_wins() -> None:
+    view = View.from_objects(node(), EMPTY, provisioner(ttl_after_empty_s=30), identity=IDENTITY)
+
+    proposal = methods.propose(DisruptionContext(view, moment()))
 
     assert proposal.command is not None
     assert proposal.command.method is Method.EMPTINESS
     assert proposal.eligible[Method.EMPTINESS] == 1
 
 
-def test_without_a_command_every_method_has_said_what_it_found() -> None:
-    view = View.of(node(), EMPTY, provisioner(), identity=IDENTITY)
+def test_every_method_reports_when_there_is_no_command() -> None:
+    view = View.from_objects(node(), EMPTY, provisioner(), identity=IDENTITY)
 
-    proposal = methods.propose(Look(view, moment()))
+    proposal = methods.propose(DisruptionContext(view, moment()))
 
     assert proposal.command is None
-    assert proposal.eligible == {row.method: 0 for row in METHODS}
+    assert proposal.eligible == {spec.method: 0 for spec in METHODS}
     assert {verdict.method for verdict in proposal.verdicts} == set(proposal.eligible)
 
 
-def test_the_running_command_does_not_stand_in_its_own_way() -> None:
-    marked = node(disruption="emptiness-1")
-    view = View.of(marked, EMPTY, provisioner(ttl_after_empty_s=30), identity=IDENTITY)
+def test_running_command_does_not_block_its_own_nodes() -> None:
+    annotated = node(disruption="emptiness-1")
+    view = View.from_objects(annotated, EMPTY, provisioner(ttl_after_empty_s=30), identity=IDENTITY)
 
-    assert methods.judged_again(view, disruption(), marked, moment()).candidate is not None
-    assert methods.judged_again(view, disruption("other"), marked, moment()).candidate is None
-    unknown = methods.judged_again(view, disruption(method="magic"), marked, moment())
+    assert methods.revalidate_node(view, disruption(), annotated, moment()).candidate is not None
+    assert methods.revalidate_node(view, disruption("other"), annotated, moment()).candidate is None
+    unknown = methods.revalidate_node(view, disruption(method="magic"), annotated, moment())
     assert unknown.candidate is None
     assert "magic" in unknown.verdict.message

@@ -1,4 +1,4 @@
-"""Which offerings are left alone because a machine there has not come up, and for how long?"""
+"""Tests the backoff for offerings whose machines never registered."""
 
 from __future__ import annotations
 
@@ -8,35 +8,39 @@ import msgspec
 import pytest
 
 from tests import builders
-from tests.builders import changed, machine, moment, owner
+from tests.builders import machine, moment, owner, replace_fields
 from unmoor.model import names
 from unmoor.model.base import ObjectMeta
 from unmoor.model.instance import OfferingName
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.machine import TemplateRef
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.policy import no_shows
 
-WHAT = {names.INSTANCE_TYPE: "m5.large", names.ZONE: "z1", names.CAPACITY_TYPE: "spot"}
-MAKER = builders.provisioner()
-SUBJECT = f"uid-provisioner-default/{hash_of(MAKER)}//default m5.large z1 spot"
-OTHER = msgspec.structs.replace(MAKER, metadata=ObjectMeta(name="default", uid="another"))
+OFFERING_LABELS = {names.INSTANCE_TYPE: "m5.large", names.ZONE: "z1", names.CAPACITY_TYPE: "spot"}
+POOL = builders.provisioner()
+SUBJECT = f"uid-provisioner-default/{provisioner_hash(POOL)}//default m5.large z1 spot"
+RECREATED_POOL = msgspec.structs.replace(POOL, metadata=ObjectMeta(name="default", uid="another"))
 TUNED = KubeletConfiguration(max_pods=9)
-MENDED = changed(MAKER, spec__kubelet_configuration=TUNED)
-MOVED = changed(MAKER, spec__provider_ref=TemplateRef(name="mended"))
+EDITED_POOL = replace_fields(POOL, spec__kubelet_configuration=TUNED)
+RETEMPLATED_POOL = replace_fields(POOL, spec__provider_ref=TemplateRef(name="mended"))
 
 
-def known(times: int, maker: Provisioner = MAKER) -> View:
-    """The ``times``-th in a row was given up now."""
-    answers: Any = {(Asked.NO_SHOW, SUBJECT): Answer(moment(), times)} if times else {}
-    return View.of(maker, answers=answers, identity=builders.IDENTITY)
+def view_with_failures(attempts: int, pool: Provisioner = POOL) -> View:
+    """Return a view in which the last of ``attempts`` consecutive failures just happened."""
+    observations: Any = (
+        {(QueryKind.REGISTRATION_FAILURES, SUBJECT): Observation(moment(), attempts)}
+        if attempts
+        else {}
+    )
+    return View.from_objects(pool, observations=observations, identity=builders.IDENTITY)
 
 
 @pytest.mark.parametrize(
-    ("before", "after_s", "times", "avoided_min"),
+    ("before", "after_s", "attempts", "avoided_min"),
     [
         pytest.param(0, 0, 1, 15, id="the first"),
         pytest.param(1, 1_800, 2, 30, id="again, as soon as it was tried again"),
@@ -46,65 +50,84 @@ def known(times: int, maker: Provisioner = MAKER) -> View:
         pytest.param(99, 15_000, 100, 240, id="very often"),
     ],
 )
-def test_in_a_row(before: int, after_s: float, times: int, avoided_min: float) -> None:
-    found = no_shows.no_show_of(known(before), machine("m-a", labels=WHAT), moment(after_s))
+def test_consecutive_failures_double_backoff(
+    before: int, after_s: float, attempts: int, avoided_min: float
+) -> None:
+    failure = no_shows.build_registration_failure(
+        view_with_failures(before), machine("m-a", labels=OFFERING_LABELS), moment(after_s)
+    )
 
-    assert found == no_shows.NoShow(
-        OfferingName("m5.large", "z1", "spot"), SUBJECT, times, avoided_min * 60
+    assert failure == no_shows.RegistrationFailure(
+        OfferingName("m5.large", "z1", "spot"), SUBJECT, attempts, avoided_min * 60
     )
 
 
 @pytest.mark.parametrize(
-    "given",
+    "subject",
     [
-        pytest.param(machine("m-a", is_new=True, labels=WHAT), id="never launched"),
+        pytest.param(machine("m-a", is_new=True, labels=OFFERING_LABELS), id="never launched"),
         pytest.param(machine("m-a", labels={names.ZONE: ""}), id="nobody knows as what"),
-        pytest.param(machine("m-a", labels=WHAT, provisioner=""), id="of no provisioner"),
-        pytest.param(machine("m-a", labels=WHAT, provisioner="gone"), id="its provisioner is gone"),
         pytest.param(
-            machine("m-a", labels=WHAT, owners=(owner("Provisioner", "default", "earlier"),)),
+            machine("m-a", labels=OFFERING_LABELS, provisioner=""), id="of no provisioner"
+        ),
+        pytest.param(
+            machine("m-a", labels=OFFERING_LABELS, provisioner="gone"), id="its provisioner is gone"
+        ),
+        pytest.param(
+            machine(
+                "m-a", labels=OFFERING_LABELS, owners=(owner("Provisioner", "default", "earlier"),)
+            ),
             id="another has its provisioner's name",
         ),
         pytest.param(
-            machine("m-a", labels=WHAT, annotations={names.PROVISIONER_HASH: "unmoor-1-earlier"}),
+            machine(
+                "m-a",
+                labels=OFFERING_LABELS,
+                annotations={names.PROVISIONER_HASH: "unmoor-1-earlier"},
+            ),
             id="its provisioner has changed",
         ),
         pytest.param(
-            changed(machine("m-a", labels=WHAT), spec__machine_template_ref=TemplateRef(name="b")),
+            replace_fields(
+                machine("m-a", labels=OFFERING_LABELS),
+                spec__machine_template_ref=TemplateRef(name="b"),
+            ),
             id="its template is another one now",
         ),
     ],
 )
-def test_what_is_no_reason_to_leave_an_offering_alone(given: Any) -> None:
-    assert no_shows.no_show_of(known(0), given, moment()) is None
+def test_failures_that_cause_no_backoff(subject: Any) -> None:
+    assert no_shows.build_registration_failure(view_with_failures(0), subject, moment()) is None
 
 
 @pytest.mark.parametrize(
-    ("maker", "times"),
+    ("pool", "attempts"),
     [
-        pytest.param(MAKER, 2, id="as it was"),
-        pytest.param(OTHER, 1, id="another of its name"),
-        pytest.param(MENDED, 1, id="its static part has changed"),
-        pytest.param(MOVED, 1, id="its template is another one"),
+        pytest.param(POOL, 2, id="as it was"),
+        pytest.param(RECREATED_POOL, 1, id="another of its name"),
+        pytest.param(EDITED_POOL, 1, id="its static part has changed"),
+        pytest.param(RETEMPLATED_POOL, 1, id="its template is another one"),
     ],
 )
-def test_a_provisioner_that_is_another_one_starts_afresh(maker: Provisioner, times: int) -> None:
-    view = known(1, maker)
-    found = no_shows.no_show_of(view, machine("m-a", labels=WHAT), moment(1_800))
+def test_changed_provisioner_resets_backoff(pool: Provisioner, attempts: int) -> None:
+    view = view_with_failures(1, pool)
+    failure = no_shows.build_registration_failure(
+        view, machine("m-a", labels=OFFERING_LABELS), moment(1_800)
+    )
 
-    assert found is not None
-    assert found.times == times
-    assert bool(no_shows.avoided(view, moment())) == (maker is MAKER)
+    assert failure is not None
+    assert failure.attempts == attempts
+    assert bool(no_shows.get_avoided_offerings(view, moment())) == (pool is POOL)
 
 
 @pytest.mark.parametrize(("after_s", "is_avoided"), [(0, True), (899, True), (900, False)])
-def test_for_how_long(after_s: float, *, is_avoided: bool) -> None:
-    view, later = known(1), moment(after_s)
+def test_backoff_duration(after_s: float, *, is_avoided: bool) -> None:
+    view, later = view_with_failures(1), moment(after_s)
 
-    assert no_shows.avoided(view, later) == (
+    assert no_shows.get_avoided_offerings(view, later) == (
         {"default": {"m5.large z1 spot": "2024-05-01T12:15:00Z"}} if is_avoided else {}
     )
-    assert no_shows.avoided_by(view, "default", later) == (
+    assert no_shows.list_avoided_by(view, "default", later) == (
         (OfferingName("m5.large", "z1", "spot"),) if is_avoided else ()
     )
-    assert no_shows.avoided_by(view, "other", later) == ()
+    assert no_shows.list_avoided_by(view, "other", later) == ()

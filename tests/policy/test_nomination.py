@@ -1,4 +1,4 @@
-"""Is a pod on its way to a node? (T114, T174, T188)"""
+"""Tests which pods are nominated to a node (T114, T174, T188)."""
 
 from __future__ import annotations
 
@@ -8,17 +8,17 @@ import pytest
 
 from tests import builders
 from tests.builders import at, machine, moment, node, pod, provisioner
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.policy import emptiness, nomination
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Reason
 
 
 @pytest.mark.parametrize(
-    ("one", "is_coming"),
+    ("subject", "is_nominated"),
     [
         (pod(on="", nominated_to="a", phase="Pending"), True),
         (pod(on="", nominated_to="b", phase="Pending"), False),
@@ -29,25 +29,27 @@ from unmoor.policy.verdict import Reason
     ],
     ids=["nominated", "to another", "to none", "placed elsewhere", "deleted", "finished"],
 )
-def test_who_is_coming(one: Pod, *, is_coming: bool) -> None:
-    found = nomination.nominated_for(View.of(node(), one), node(), moment())
+def test_scheduler_nomination(subject: Pod, *, is_nominated: bool) -> None:
+    nominee = nomination.find_nominated_pod(View.from_objects(node(), subject), node(), moment())
 
-    assert found == (one if is_coming else None)
-
-
-LEAVING = node("b", deleted_at=builders.NOW)
+    assert nominee == (subject if is_nominated else None)
 
 
-def planned(one: Pod, *others: Any, onto: str = "node/a", after_s: float = 0.0) -> Pod | None:
-    """Whom node a is kept for, ``after_s`` seconds after it was planned for ``one``."""
-    plan = {(Asked.NOMINATION, onto): Answer(moment(), (one.key,))}
-    return nomination.nominated_for(
-        View.of(node(), one, *others, answers=plan), node(), moment(after_s)
+DELETED_NODE = node("b", deleted_at=builders.NOW)
+
+
+def nominee_after(
+    subject: Pod, *others: Any, onto: str = "node/a", after_s: float = 0.0
+) -> Pod | None:
+    """Return the pod nominated to node a, ``after_s`` seconds after planning ``subject``."""
+    plan = {(QueryKind.NOMINATION, onto): Observation(moment(), (subject.key,))}
+    return nomination.find_nominated_pod(
+        View.from_objects(node(), subject, *others, observations=plan), node(), moment(after_s)
     )
 
 
 @pytest.mark.parametrize(
-    ("one", "is_coming"),
+    ("subject", "is_nominated"),
     [
         (pod(on="", phase="Pending"), True),
         (pod(on="a"), False),
@@ -58,42 +60,44 @@ def planned(one: Pod, *others: Any, onto: str = "node/a", after_s: float = 0.0) 
     ],
     ids=["it waits", "it is there", "elsewhere", "its node goes", "finished", "deleted"],
 )
-def test_how_long_a_plan_keeps_a_node(one: Pod, *, is_coming: bool) -> None:
-    found = planned(one, LEAVING, node("c"))
+def test_provisioning_nomination_lasts_while_pod_needs_node(
+    subject: Pod, *, is_nominated: bool
+) -> None:
+    nominee = nominee_after(subject, DELETED_NODE, node("c"))
 
-    assert found == (one if is_coming else None)
+    assert nominee == (subject if is_nominated else None)
 
 
-def test_t174_what_was_planned_onto_a_machine_holds_for_its_node() -> None:
+def test_t174_machine_nomination_carries_over_to_node() -> None:
     waiting = pod(on="", phase="Pending")
 
-    assert planned(waiting, machine(), onto="machine/m-a") == waiting
-    assert planned(waiting, machine(), onto="machine/m-b") is None
+    assert nominee_after(waiting, machine(), onto="machine/m-a") == waiting
+    assert nominee_after(waiting, machine(), onto="machine/m-b") is None
 
 
-def test_t188_a_plan_that_is_not_renewed_expires() -> None:
+def test_t188_nomination_expires_without_renewal() -> None:
     waiting = pod(on="", phase="Pending")
 
-    assert planned(waiting, after_s=19.9) == waiting
-    assert planned(waiting, after_s=20) is None
+    assert nominee_after(waiting, after_s=19.9) == waiting
+    assert nominee_after(waiting, after_s=20) is None
 
 
 @pytest.mark.parametrize(("batch_s", "window_s"), [(1, 10), (5, 10), (10, 20), (60, 120)])
-def test_the_window_is_twice_the_longest_batch(batch_s: float, window_s: float) -> None:
+def test_window_is_twice_max_batch_duration(batch_s: float, window_s: float) -> None:
     view = View(Settings(batch_max_duration_s=batch_s))
 
-    assert nomination.window_s(view) == window_s
+    assert nomination.get_window_s(view) == window_s
 
 
-def test_a_planned_node_is_not_taken_away() -> None:
+def test_nominated_node_is_not_deleted() -> None:
     waiting = pod(on="", phase="Pending")
     empty = machine(conditions=(*machine().status.conditions, builders.condition("MachineEmpty")))
-    plan = {(Asked.NOMINATION, "machine/m-a"): Answer(moment(), (waiting.key,))}
-    there = (node(), empty, provisioner(ttl_after_empty_s=30), waiting)
-    kept = View.of(*there, answers=plan, identity=builders.IDENTITY)
-    free = View.of(*there, identity=builders.IDENTITY)
+    plan = {(QueryKind.NOMINATION, "machine/m-a"): Observation(moment(), (waiting.key,))}
+    objects = (node(), empty, provisioner(ttl_after_empty_s=30), waiting)
+    nominated = View.from_objects(*objects, observations=plan, identity=builders.IDENTITY)
+    free = View.from_objects(*objects, identity=builders.IDENTITY)
 
-    assert emptiness.propose(Look(free, moment())).command is not None
-    proposal = emptiness.propose(Look(kept, moment()))
+    assert emptiness.propose(DisruptionContext(free, moment())).command is not None
+    proposal = emptiness.propose(DisruptionContext(nominated, moment()))
     assert proposal.command is None
-    assert [one.reason for one in proposal.verdicts] == [Reason.NOMINATED]
+    assert [verdict.reason for verdict in proposal.verdicts] == [Reason.NOMINATED]

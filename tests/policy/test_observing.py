@@ -1,4 +1,4 @@
-"""What is only observed, by whose word, and what a simulation beside it counts on."""
+"""Tests observe mode and simulations that assume observed commands have run."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import pytest
 
 from tests import builders
 from tests.builders import IDENTITY, condition, machine, moment
-from tests.policy.underused import SMALL, consolidated, look, node, pod
+from tests.policy.underused import SMALL, consolidating_pool, make_context, node, pod
 from unmoor.model import settings
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import MACHINE_EMPTY, MACHINE_LAUNCHED
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.policy import consolidation, methods, observing
@@ -21,89 +21,96 @@ from unmoor.policy.verdict import Method, Reason
 OBSERVER = msgspec.structs.replace(IDENTITY, is_observing=True)
 
 
-def standing(
+def observed_command(
     name: str, *nodes: str, phase: DisruptionPhase = DisruptionPhase.OBSERVED
 ) -> Disruption:
-    found = builders.disruption(name, nodes=nodes, phase=phase)
-    spec = msgspec.structs.replace(found.spec, is_observed=True)
-    return msgspec.structs.replace(found, spec=spec)
+    command = builders.disruption(name, nodes=nodes, phase=phase)
+    spec = msgspec.structs.replace(command.spec, is_observed=True)
+    return msgspec.structs.replace(command, spec=spec)
 
 
-def test_every_method_may_be_named() -> None:
-    assert {str(row.method) for row in methods.METHODS} <= set(settings.METHODS)
-    assert set(settings.METHODS) <= {str(one) for one in Method}
+def test_setting_accepts_every_method() -> None:
+    assert {str(spec.method) for spec in methods.METHODS} <= set(settings.METHODS)
+    assert set(settings.METHODS) <= {str(method) for method in Method}
 
 
-def test_each_way_says_by_whose_word() -> None:
-    plain, marked = builders.provisioner(), builders.provisioner("shop")
-    marked.metadata.annotations["unmoor.dev/observe"] = "true"
-    named = View(Settings(observe=("drift",)))
+def test_observe_reason_names_its_source() -> None:
+    plain, annotated = builders.provisioner(), builders.provisioner("shop")
+    annotated.metadata.annotations["unmoor.dev/observe"] = "true"
+    configured = View(Settings(observe=("drift",)))
 
-    assert observing.why(View(), Method.DRIFT, plain) == ""
-    assert "--observe" in observing.why(View(identity=OBSERVER), Method.DRIFT, plain)
-    assert "unmoor.observe names drift" in observing.why(named, Method.DRIFT, plain)
-    assert observing.why(named, Method.EMPTINESS, plain) == ""
-    assert "provisioner shop" in observing.why(View(), Method.EMPTINESS, marked)
+    assert observing.get_observe_reason(View(), Method.DRIFT, plain) == ""
+    assert "--observe" in observing.get_observe_reason(View(identity=OBSERVER), Method.DRIFT, plain)
+    assert "unmoor.observe names drift" in observing.get_observe_reason(
+        configured, Method.DRIFT, plain
+    )
+    assert observing.get_observe_reason(configured, Method.EMPTINESS, plain) == ""
+    assert "provisioner shop" in observing.get_observe_reason(View(), Method.EMPTINESS, annotated)
 
 
-def test_only_what_is_not_over_stands() -> None:
-    view = View.of(
-        standing("one", "a"),
-        standing("two", "b", phase=DisruptionPhase.PENDING),
-        standing("three", "c", phase=DisruptionPhase.CANCELLED),
+def test_only_unfinished_observed_commands_are_active() -> None:
+    view = View.from_objects(
+        observed_command("one", "a"),
+        observed_command("two", "b", phase=DisruptionPhase.PENDING),
+        observed_command("three", "c", phase=DisruptionPhase.CANCELLED),
         builders.disruption("four", nodes=("d",)),
     )
 
-    assert [one.name for one in observing.standing(view)] == ["one", "two"]
-    assert observing.gone(view) == {"a", "b"}
-    assert not any(one.is_running for one in observing.standing(view))
+    assert [command.name for command in observing.list_active_observed(view)] == ["one", "two"]
+    assert observing.get_assumed_removed(view) == {"a", "b"}
+    assert not any(command.is_running for command in observing.list_active_observed(view))
 
 
-def test_a_machine_is_supposed_to_have_the_conditions_of_methods_alone() -> None:
+def test_only_method_conditions_are_overlaid() -> None:
     real = machine("m-a", conditions=(condition(MACHINE_LAUNCHED),))
-    supposed = (condition(MACHINE_EMPTY), condition(MACHINE_LAUNCHED, status="False"))
-    answers = {(Asked.SUPPOSED, real.uid): Answer(moment(), supposed)}
-    observer = View.of(real, identity=OBSERVER, answers=answers)
-    acting = View.of(real, identity=IDENTITY, answers=answers)
+    computed = (condition(MACHINE_EMPTY), condition(MACHINE_LAUNCHED, status="False"))
+    observations = {(QueryKind.ASSUMED_CONDITIONS, real.uid): Observation(moment(), computed)}
+    observer = View.from_objects(real, identity=OBSERVER, observations=observations)
+    acting = View.from_objects(real, identity=IDENTITY, observations=observations)
 
-    seen = observing.as_supposed(observer, real)
-    assert seen.has(MACHINE_EMPTY)
-    assert seen.has(MACHINE_LAUNCHED)
-    assert observing.as_supposed(acting, real) is real
+    overlaid = observing.with_observed_conditions(observer, real)
+    assert overlaid.has(MACHINE_EMPTY)
+    assert overlaid.has(MACHINE_LAUNCHED)
+    assert observing.with_observed_conditions(acting, real) is real
     assert observer.all(MACHINES)["", "m-a"] is real
 
 
-def test_beside_nodes_that_are_gone_their_pods_take_room() -> None:
+def test_pods_of_assumed_removed_nodes_consume_capacity() -> None:
     nodes = [node(name, SMALL) for name in "abc"]
     pods = [pod("web-1", "a", "1100m"), pod("api-1", "b", "900m"), pod("log-1", "c", "100m")]
-    simulation = look(*nodes, *pods).simulation
+    simulation = make_context(*nodes, *pods).simulation
     assert simulation is not None
-    alone, after = simulation.without(["a"]), simulation.beside(["b"]).without(["a"])
+    alone, after = (
+        simulation.simulate_removal(["a"]),
+        simulation.with_removed(["b"]).simulate_removal(["a"]),
+    )
 
-    assert (alone.is_possible, alone.machines) == (True, ())
-    assert [one.pods for one in after.machines] != []
+    assert (alone.is_feasible, alone.machines) == (True, ())
+    assert [replacement.pods for replacement in after.machines] != []
     assert set(after.plan.placements) == {("shop", "web-1")}
 
 
-def test_a_look_is_about_one_kind_of_nodes_alone() -> None:
-    marked = consolidated("watched")
-    marked.metadata.annotations["unmoor.dev/observe"] = "true"
-    acting = look(marked, consolidated(), node("a", SMALL), node("b", SMALL, provisioner="watched"))
-    watching = look(
-        marked, consolidated(), node("a", SMALL), node("b", SMALL, provisioner="watched")
+def test_pass_covers_either_observed_or_acted_on_nodes() -> None:
+    annotated = consolidating_pool("watched")
+    annotated.metadata.annotations["unmoor.dev/observe"] = "true"
+    acting = make_context(
+        annotated, consolidating_pool(), node("a", SMALL), node("b", SMALL, provisioner="watched")
+    )
+    watching = make_context(
+        annotated, consolidating_pool(), node("a", SMALL), node("b", SMALL, provisioner="watched")
     )
     watching.is_observing = True
 
-    for one, goes, stays in ((acting, "a", "b"), (watching, "b", "a")):
-        proposal = consolidation.propose(one)
+    for ctx, disrupted, skipped in ((acting, "a", "b"), (watching, "b", "a")):
+        proposal = consolidation.propose(ctx)
         assert proposal.command is not None
-        assert [each.name for each in proposal.command.nodes] == [goes]
-        [said] = [each for each in proposal.verdicts if each.subject.name == stays]
-        assert said.reason is Reason.OBSERVED
+        assert [item.name for item in proposal.command.nodes] == [disrupted]
+        [verdict] = [item for item in proposal.verdicts if item.subject.name == skipped]
+        assert verdict.reason is Reason.OBSERVED
 
 
 @pytest.mark.parametrize(
-    ("given", "read"),
+    ("value", "expected"),
     [
         ("", ()),
         ("drift", ("drift",)),
@@ -113,10 +120,10 @@ def test_a_look_is_about_one_kind_of_nodes_alone() -> None:
         ("every", None),
     ],
 )
-def test_the_setting_names_methods(given: str, read: tuple[str, ...] | None) -> None:
-    found, errors = settings.read({"unmoor.observe": given})
+def test_observe_setting_is_parsed(value: str, expected: tuple[str, ...] | None) -> None:
+    parsed, errors = settings.read({"unmoor.observe": value})
 
-    assert found.observe == (read or ())
+    assert parsed.observe == (expected or ())
     assert [error.field for error in errors] == (
-        [] if read is not None else ["data[unmoor.observe]"]
+        [] if expected is not None else ["data[unmoor.observe]"]
     )

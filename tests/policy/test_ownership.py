@@ -1,4 +1,4 @@
-"""Ours, somebody else's, and unknown."""
+"""Tests which nodes and machines are managed."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from tests.builders import IDENTITY, machine, node
 from unmoor.model import names
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.machine import Machine
-from unmoor.model.snapshot import Identity, View
+from unmoor.model.snapshot import OperatorIdentity, View
 from unmoor.policy import ownership
 
 
 @pytest.mark.parametrize(
-    ("objects", "is_ours"),
+    ("objects", "is_managed"),
     [
         ([node(), machine()], True),
         ([node(is_ours=False), machine()], True),
@@ -37,17 +37,17 @@ from unmoor.policy import ownership
         "another cluster's name",
     ],
 )
-def test_whose_is_it(objects: list[Object], *, is_ours: bool) -> None:
+def test_node_ownership(objects: list[Object], *, is_managed: bool) -> None:
     first = objects[0]
-    view = View.of(*objects, identity=IDENTITY)
-    found = view.node(first.name)
+    view = View.from_objects(*objects, identity=IDENTITY)
+    stored = view.node(first.name)
 
-    assert found is not None
-    assert ownership.is_ours(view, found) == is_ours
+    assert stored is not None
+    assert ownership.is_managed_node(view, stored) == is_managed
 
 
 @pytest.mark.parametrize(
-    ("objects", "told"),
+    ("objects", "expected"),
     [
         ([node(), machine(is_ours=False)], "machine m-a is not annotated unmoor.dev/managed-by="),
         (
@@ -59,19 +59,19 @@ def test_whose_is_it(objects: list[Object], *, is_ours: bool) -> None:
     ],
     ids=["machine", "one of two machines", "node", "cloud"],
 )
-def test_why_it_is_not_ours(objects: list[Object], told: str) -> None:
-    view = View.of(*objects, identity=IDENTITY)
-    found = view.node("a")
+def test_unmanaged_node_message(objects: list[Object], expected: str) -> None:
+    view = View.from_objects(*objects, identity=IDENTITY)
+    stored = view.node("a")
 
-    assert found is not None
-    assert told in ownership.why_not_ours(view, found)
+    assert stored is not None
+    assert expected in ownership.explain_unmanaged_node(view, stored)
 
 
-NO_CLOUD = Identity(cluster=IDENTITY.cluster)
+NO_CLOUD = OperatorIdentity(cluster=IDENTITY.cluster)
 
 
 @pytest.mark.parametrize(
-    ("theirs", "identity", "told"),
+    ("subject", "identity", "expected"),
     [
         (machine(is_new=True), NO_CLOUD, "no cloud is configured"),
         (machine(), NO_CLOUD, "no cloud is configured"),
@@ -80,72 +80,84 @@ NO_CLOUD = Identity(cluster=IDENTITY.cluster)
         (machine(is_new=True, is_ours=False), IDENTITY, "is not annotated"),
         (machine(provider_id="aws:///z/i-1"), IDENTITY, 'the configured cloud is "sim"'),
         (machine(provider_id="i-1"), IDENTITY, "has providerID i-1"),
-        (machine(), Identity(scheme=IDENTITY.scheme), "start with --cluster-name"),
+        (machine(), OperatorIdentity(scheme=IDENTITY.scheme), "start with --cluster-name"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-def test_whose_is_a_machine(theirs: Machine, identity: Identity, told: str) -> None:
-    assert not ownership.is_our_machine(theirs, identity)
-    assert told in ownership.why_not_our_machine(theirs, identity)
+def test_unmanaged_machine_message(
+    subject: Machine, identity: OperatorIdentity, expected: str
+) -> None:
+    assert not ownership.is_managed_machine(subject, identity)
+    assert expected in ownership.explain_unmanaged_machine(subject, identity)
 
 
 @pytest.mark.parametrize("provider_id", ["", "sim:///a"])
-def test_ours_bears_our_name_and_is_of_our_cloud(provider_id: str) -> None:
-    assert ownership.is_our_machine(machine(provider_id=provider_id), IDENTITY)
+def test_annotated_machine_in_configured_cloud_is_managed(provider_id: str) -> None:
+    assert ownership.is_managed_machine(machine(provider_id=provider_id), IDENTITY)
 
 
 @pytest.mark.parametrize("provider_id", ["sim:///a", "i-1"])
-def test_without_a_cloud_nothing_is_known_of_a_node_that_has_a_machine(provider_id: str) -> None:
-    view = View.of(node(provider_id=provider_id), identity=NO_CLOUD)
-    found = view.node("a")
+def test_node_with_provider_id_is_unmanaged_without_cloud(provider_id: str) -> None:
+    view = View.from_objects(node(provider_id=provider_id), identity=NO_CLOUD)
+    stored = view.node("a")
 
-    assert found is not None
-    assert not ownership.is_ours(view, found)
-    assert "the configured cloud is none" in ownership.why_not_ours(view, found)
-
-
-def test_without_a_name_nothing_is_ours() -> None:
-    view = View.of(node(provider_id=""), identity=Identity())
-    found = view.node("a")
-
-    assert found is not None
-    assert not ownership.is_ours(view, found)
+    assert stored is not None
+    assert not ownership.is_managed_node(view, stored)
+    assert "the configured cloud is none" in ownership.explain_unmanaged_node(view, stored)
 
 
-def test_a_foreign_machine_says_so() -> None:
-    view = View.of(node(provider_id="aws:///z/i-1"), identity=IDENTITY)
-    found = view.node("a")
+def test_nothing_is_managed_without_cluster_name() -> None:
+    view = View.from_objects(node(provider_id=""), identity=OperatorIdentity())
+    stored = view.node("a")
 
-    assert found is not None
-    assert "nothing is known about its machine" in ownership.why_not_ours(view, found)
+    assert stored is not None
+    assert not ownership.is_managed_node(view, stored)
 
 
-def _of(cluster: str, *names_of: str) -> list[Machine]:
+def test_foreign_cloud_is_reported() -> None:
+    view = View.from_objects(node(provider_id="aws:///z/i-1"), identity=IDENTITY)
+    stored = view.node("a")
+
+    assert stored is not None
+    assert "nothing is known about its machine" in ownership.explain_unmanaged_node(view, stored)
+
+
+def _machines_managed_by(cluster: str, *machine_names: str) -> list[Machine]:
     return [
         Machine(metadata=ObjectMeta(name=name, annotations={names.MANAGED_BY: cluster}))
-        for name in names_of
+        for name in machine_names
     ]
 
 
 @pytest.mark.parametrize(
-    ("machines", "told"),
+    ("machines", "expected"),
     [
         ([], ""),
         ([machine("m-a", is_ours=False)], ""),
-        ([machine("m-a"), *_of("shop", "b")], ""),
+        ([machine("m-a"), *_machines_managed_by("shop", "b")], ""),
         (
-            [*_of("shop", "b", "c"), machine("m-a", is_ours=False)],
+            [*_machines_managed_by("shop", "b", "c"), machine("m-a", is_ours=False)],
             "2 of shop",
         ),
         (
-            [*_of("d", "d"), *_of("c", "c"), *_of("b", "b"), *_of("shop", "x", "y")],
+            [
+                *_machines_managed_by("d", "d"),
+                *_machines_managed_by("c", "c"),
+                *_machines_managed_by("b", "b"),
+                *_machines_managed_by("shop", "x", "y"),
+            ],
             "2 of shop, 1 of b, 1 of c and 1 more name",
         ),
     ],
 )
-def test_a_name_that_only_others_do_not_bear_is_doubted(machines: list[Machine], told: str) -> None:
-    said = ownership.about_our_name(View.of(*machines, identity=IDENTITY))
+def test_warns_when_machines_name_only_other_clusters(
+    machines: list[Machine], expected: str
+) -> None:
+    message = ownership.check_cluster_name(View.from_objects(*machines, identity=IDENTITY))
 
-    begun = "no Machine is annotated unmoor.dev/managed-by: harbour; annotated for others: "
-    assert said == (f"{begun}{told}" if told else "")
-    assert ownership.about_our_name(View.of(*machines, identity=Identity())) == ""
+    prefix = "no Machine is annotated unmoor.dev/managed-by: harbour; annotated for others: "
+    assert message == (f"{prefix}{expected}" if expected else "")
+    assert (
+        ownership.check_cluster_name(View.from_objects(*machines, identity=OperatorIdentity()))
+        == ""
+    )

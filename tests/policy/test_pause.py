@@ -1,22 +1,22 @@
-"""What a person has paused, who said so, and until when."""
+"""Tests parsing and expiry of pauses."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.builders import at, moment
-from tests.policy.underused import consolidated, look, node, pod
+from tests.policy.underused import consolidating_pool, make_context, node, pod
 from unmoor.model import names
 from unmoor.model.settings import Settings
 from unmoor.policy import consolidation, pause
 from unmoor.policy.verdict import Reason
 
 SOON = "2024-05-01T12:01:00Z"
-DOUBT = "until=tomorrow is no time, so it has no end; write 2026-12-01T18:00:00Z"
+INVALID_TIME = "until=tomorrow is no time, so it has no end; write 2026-12-01T18:00:00Z"
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected"),
     [
         ("true", "paused"),
         ("by=anna", "paused by anna"),
@@ -31,45 +31,47 @@ DOUBT = "until=tomorrow is no time, so it has no end; write 2026-12-01T18:00:00Z
         ),
     ],
 )
-def test_what_is_written(text: str, said: str) -> None:
-    assert str(pause.read(text)) == said
+def test_pause_is_parsed_and_formatted(text: str, expected: str) -> None:
+    assert str(pause.parse_pause(text)) == expected
 
 
 @pytest.mark.parametrize("text", ["", "false", "False", " "])
-def test_what_is_no_pause(text: str) -> None:
-    assert pause.read(text) is None
+def test_values_that_set_no_pause(text: str) -> None:
+    assert pause.parse_pause(text) is None
 
 
 @pytest.mark.parametrize(
-    "where",
+    "scope",
     ["node", "provisioner", "cluster"],
 )
-@pytest.mark.parametrize(("after_s", "goes"), [(59.0, False), (60.0, True)])
-def test_nothing_goes_until_it_is_over(where: str, after_s: float, *, goes: bool) -> None:
+@pytest.mark.parametrize(("after_s", "is_disrupted"), [(59.0, False), (60.0, True)])
+def test_pause_blocks_disruption_until_it_expires(
+    scope: str, after_s: float, *, is_disrupted: bool
+) -> None:
     text = f"by=anna, until={SOON}, reason=we look at it"
-    marked = {names.PAUSED: text}
-    of_node = node("a", annotations=marked if where == "node" else {})
-    settings = Settings(paused=text if where == "cluster" else "")
-    maker = consolidated(annotations={})
-    if where == "provisioner":
-        maker.metadata.annotations.update(marked)
+    annotations = {names.PAUSED: text}
+    pair = node("a", annotations=annotations if scope == "node" else {})
+    settings = Settings(paused=text if scope == "cluster" else "")
+    pool = consolidating_pool(annotations={})
+    if scope == "provisioner":
+        pool.metadata.annotations.update(annotations)
 
     proposal = consolidation.propose(
-        look(maker, of_node, pod("web-1", "a"), settings=settings, after_s=after_s)
+        make_context(pool, pair, pod("web-1", "a"), settings=settings, after_s=after_s)
     )
 
-    assert (proposal.command is not None) is goes
-    if not goes:
+    assert (proposal.command is not None) is is_disrupted
+    if not is_disrupted:
         [verdict] = proposal.verdicts
         assert verdict.reason is Reason.PAUSED
         assert "paused by anna until" in verdict.message
         assert "remove" in verdict.message
 
 
-def test_a_time_without_a_zone_is_utc() -> None:
-    found = pause.read("until=2024-05-01T12:00:30")
+def test_time_without_zone_is_utc() -> None:
+    parsed = pause.parse_pause("until=2024-05-01T12:00:30")
 
-    assert found is not None
-    assert found.until == at(30)
-    assert found.is_over(moment(30))
-    assert not found.is_over(moment(29))
+    assert parsed is not None
+    assert parsed.until == at(30)
+    assert parsed.is_expired(moment(30))
+    assert not parsed.is_expired(moment(29))

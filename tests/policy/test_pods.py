@@ -1,18 +1,18 @@
-"""The one table of pods, row by row."""
+"""Tests the pod drain classes."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.builders import TOLERATES_CORDON, at, changed, daemon_pod, mirror_pod, moment, pod
+from tests.builders import TOLERATES_CORDON, at, daemon_pod, mirror_pod, moment, pod, replace_fields
 from unmoor.model import names
 from unmoor.model.pod import Pod
 from unmoor.policy import pods
-from unmoor.policy.pods import Standing
+from unmoor.policy.pods import PodDrainClass
 
 
 @pytest.mark.parametrize(
-    ("one", "row"),
+    ("subject", "drain_class"),
     [
         (pod(), pods.ORDINARY),
         (pod(owners=()), pods.ORDINARY),  # R7
@@ -42,12 +42,12 @@ from unmoor.policy.pods import Standing
         "stuck",
     ],
 )
-def test_each_pod_has_its_row(one: Pod, row: Standing) -> None:
-    assert pods.standing_of(one, moment(), pods.Patience(60.0)) is row
+def test_pod_classification(subject: Pod, drain_class: PodDrainClass) -> None:
+    assert pods.classify_pod(subject, moment(), pods.StuckPodTimeouts(60.0)) is drain_class
 
 
 @pytest.mark.parametrize(
-    ("one", "seen_at", "row"),
+    ("subject", "seen_at", "drain_class"),
     [
         (pod(gone_by=at(-600)), None, pods.TERMINATING),
         (pod(gone_by=at(-600)), -90, pods.TERMINATING),
@@ -58,25 +58,25 @@ def test_each_pod_has_its_row(one: Pod, row: Standing) -> None:
     ],
     ids=["new", "at the limit", "stuck", "by the stamp it is not", "long grace", "and beyond it"],
 )
-def test_a_pod_is_stuck_when_both_clocks_say_so(
-    one: Pod, seen_at: float | None, row: Standing
+def test_pod_is_stuck_only_on_both_clocks(
+    subject: Pod, seen_at: float | None, drain_class: PodDrainClass
 ) -> None:
     now = moment()
-    seen = {} if seen_at is None else {one.uid: now.mono + seen_at}
+    first_seen = {} if seen_at is None else {subject.uid: now.mono + seen_at}
 
-    assert pods.standing_of(one, now, pods.Patience(60.0, seen)) is row
+    assert pods.classify_pod(subject, now, pods.StuckPodTimeouts(60.0, first_seen)) is drain_class
 
 
-def test_a_grace_that_the_deletion_has_made_longer_counts() -> None:
-    longer = changed(pod(gone_by=at(-600)), metadata__deletion_grace_period_seconds=3600)
+def test_longer_deletion_grace_period_delays_stuck() -> None:
+    longer = replace_fields(pod(gone_by=at(-600)), metadata__deletion_grace_period_seconds=3600)
     now = moment()
 
-    assert not pods.Patience(60.0, {longer.uid: now.mono - 3000}).is_over(longer, now)
-    assert pods.Patience(60.0, {longer.uid: now.mono - 3661}).is_over(longer, now)
+    assert not pods.StuckPodTimeouts(60.0, {longer.uid: now.mono - 3000}).is_stuck(longer, now)
+    assert pods.StuckPodTimeouts(60.0, {longer.uid: now.mono - 3661}).is_stuck(longer, now)
 
 
 @pytest.mark.parametrize(
-    ("row", "expected"),
+    ("drain_class", "expected"),
     [
         (pods.ORDINARY, "counts may_block is_evicted is_waited_for"),
         (pods.TERMINATING, "counts is_waited_for"),
@@ -87,7 +87,7 @@ def test_a_grace_that_the_deletion_has_made_longer_counts() -> None:
     ],
     ids=["ordinary", "terminating", "stuck", "terminal", "daemon", "static"],
 )
-def test_the_table(row: Standing, expected: str) -> None:
+def test_drain_class_flags(drain_class: PodDrainClass, expected: str) -> None:
     columns = ("counts", "may_block", "is_evicted", "is_waited_for")
 
-    assert " ".join(column for column in columns if getattr(row, column)) == expected
+    assert " ".join(column for column in columns if getattr(drain_class, column)) == expected

@@ -1,4 +1,4 @@
-"""Which pods need a place? One row each (spec 9.1, 9.2)."""
+"""Tests which pods need new capacity."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ import pytest
 
 from tests import builders
 from tests.builders import machine, moment, node
-from tests.lifecycle.pending import waiting
+from tests.lifecycle.pending import pending_pod
 from unmoor.model import names
 from unmoor.model.snapshot import View
 from unmoor.policy import provisionable
 from unmoor.policy.verdict import Reason
 
-GOING = node(deleted_at=builders.NOW)
+DELETED_NODE = node(deleted_at=builders.NOW)
 OPTS_OUT = {"key": names.PROVISIONER_NAME, "operator": "DoesNotExist"}
 ELSEWHERE = {"key": "team", "operator": "In", "values": ["shop"]}
 
@@ -29,12 +29,12 @@ def owned_by(kind: str) -> dict[str, Any]:
 
 def required(*terms: tuple[dict[str, Any], ...]) -> dict[str, Any]:
     listed = [{"matchExpressions": list(term)} for term in terms]
-    wanted = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": listed}}
-    return {"spec": {"affinity": {"nodeAffinity": wanted}}}
+    affinity = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": listed}}
+    return {"spec": {"affinity": {"nodeAffinity": affinity}}}
 
 
 @pytest.mark.parametrize(
-    ("given", "why"),
+    ("overrides", "expected"),
     [
         ({}, ""),
         ({"status": {"conditions": []}}, "has not said"),
@@ -55,29 +55,29 @@ def required(*terms: tuple[dict[str, Any], ...]) -> dict[str, Any]:
         (required((ELSEWHERE, OPTS_OUT), (OPTS_OUT,)), "without the label"),
     ],
 )
-def test_who_counts_without_a_node(given: dict[str, Any], why: str) -> None:
-    pod = waiting(**given)
-    view = View.of(pod, node("stays"), node("goes", deleted_at=builders.NOW))
-    found = provisionable.why_not(view, pod)
+def test_provisionable_unbound_pods(overrides: dict[str, Any], expected: str) -> None:
+    pod = pending_pod(**overrides)
+    view = View.from_objects(pod, node("stays"), node("goes", deleted_at=builders.NOW))
+    reason = provisionable.check_provisionable(view, pod)
 
-    assert why in found
-    assert bool(why) == bool(found)
-    pending = provisionable.find(view, moment()).pending
-    assert pending == (() if why else (pod,))
+    assert expected in reason
+    assert bool(expected) == bool(reason)
+    pending = provisionable.get_pending_pods(view, moment()).unschedulable
+    assert pending == (() if expected else (pod,))
 
 
-def test_why_a_pod_is_left_out_is_said() -> None:
-    pod = waiting(**required((OPTS_OUT,)))
-    found = provisionable.find(View.of(pod), moment())
+def test_skipped_pod_gets_verdict() -> None:
+    pod = pending_pod(**required((OPTS_OUT,)))
+    result = provisionable.get_pending_pods(View.from_objects(pod), moment())
 
-    assert [one.reason for one in found.verdicts] == [Reason.NOT_PROVISIONABLE]
-    assert "pod shop/web-1" in found.verdicts[0].message
+    assert [verdict.reason for verdict in result.verdicts] == [Reason.NOT_PROVISIONABLE]
+    assert "pod shop/web-1" in result.verdicts[0].message
 
 
 @pytest.mark.parametrize(
-    ("there", "given", "counts"),
+    ("objects", "overrides", "counts"),
     [
-        pytest.param([GOING, machine()], {}, True, id="its node goes"),
+        pytest.param([DELETED_NODE, machine()], {}, True, id="its node goes"),
         pytest.param(
             [node(), machine(deleted_at=builders.NOW)], {}, True, id="its machine is deleted"
         ),
@@ -85,44 +85,50 @@ def test_why_a_pod_is_left_out_is_said() -> None:
         pytest.param(
             [node(deleted_at=builders.NOW, is_ours=False)], {}, False, id="the node is not ours"
         ),
-        pytest.param([GOING, machine()], {"owners": []}, False, id="nobody makes another"),
-        pytest.param([GOING, machine()], owned_by("DaemonSet"), False, id="of a DaemonSet"),
-        pytest.param([GOING, machine()], owned_by("Node"), False, id="static"),
-        pytest.param([GOING, machine()], {"status": {"phase": "Succeeded"}}, False, id="finished"),
+        pytest.param([DELETED_NODE, machine()], {"owners": []}, False, id="nobody makes another"),
+        pytest.param([DELETED_NODE, machine()], owned_by("DaemonSet"), False, id="of a DaemonSet"),
+        pytest.param([DELETED_NODE, machine()], owned_by("Node"), False, id="static"),
+        pytest.param(
+            [DELETED_NODE, machine()], {"status": {"phase": "Succeeded"}}, False, id="finished"
+        ),
     ],
 )
-def test_who_counts_on_a_node(there: list[Any], given: dict[str, Any], *, counts: bool) -> None:
-    pod = waiting(on="a", **given)
-    found = provisionable.find(View.of(*there, pod, identity=builders.IDENTITY), moment())
+def test_displaced_pods(objects: list[Any], overrides: dict[str, Any], *, counts: bool) -> None:
+    pod = pending_pod(on="a", **overrides)
+    result = provisionable.get_pending_pods(
+        View.from_objects(*objects, pod, identity=builders.IDENTITY), moment()
+    )
 
-    assert found.leaving == ((pod,) if counts else ())
-    assert found.pods == found.leaving
+    assert result.displaced == ((pod,) if counts else ())
+    assert result.pods == result.displaced
 
 
 @pytest.mark.parametrize(
-    ("there", "lingers"),
+    ("objects", "expected"),
     [
-        pytest.param([GOING, machine()], False, id="ours"),
+        pytest.param([DELETED_NODE, machine()], False, id="ours"),
         pytest.param([node(deleted_at=builders.NOW, is_ours=False)], True, id="not ours"),
         pytest.param([node(), machine(is_ours=False, deleted_at=builders.NOW)], True, id="machine"),
         pytest.param([node(is_ours=False)], False, id="it stays"),
     ],
 )
-def test_who_lingers_is_for_others_to_drain(there: list[Any], *, lingers: bool) -> None:
-    view = View.of(*there, identity=builders.IDENTITY)
+def test_unmanaged_deleted_nodes(objects: list[Any], *, expected: bool) -> None:
+    view = View.from_objects(*objects, identity=builders.IDENTITY)
 
-    assert provisionable.lingering(view) == frozenset(("a",) if lingers else ())
+    assert provisionable.get_unmanaged_deleted_nodes(view) == frozenset(("a",) if expected else ())
 
 
-def test_a_pod_that_terminates_is_followed_by_one_that_waits_itself() -> None:
+def test_terminating_pod_is_not_displaced() -> None:
     pod = builders.pod(gone_by=builders.at(20))
-    found = provisionable.find(View.of(GOING, machine(), pod, identity=builders.IDENTITY), moment())
+    result = provisionable.get_pending_pods(
+        View.from_objects(DELETED_NODE, machine(), pod, identity=builders.IDENTITY), moment()
+    )
 
-    assert found.pods == ()
+    assert result.pods == ()
 
 
 @pytest.mark.parametrize(
-    ("spec", "words"),
+    ("spec", "expected"),
     [
         ({}, ""),
         (
@@ -153,8 +159,8 @@ def test_a_pod_that_terminates_is_followed_by_one_that_waits_itself() -> None:
         ),
     ],
 )
-def test_what_may_hinder_consolidation(spec: dict[str, Any], words: str) -> None:
-    found = provisionable.hindrance(waiting(spec=spec))
+def test_preferences_that_hinder_consolidation(spec: dict[str, Any], expected: str) -> None:
+    message = provisionable.describe_consolidation_hindrance(pending_pod(spec=spec))
 
-    assert words in found
-    assert bool(words) == bool(found)
+    assert expected in message
+    assert bool(expected) == bool(message)

@@ -1,4 +1,4 @@
-"""For how long is a node that is not ready expected to become so? (T313)"""
+"""Tests how long a NotReady node counts as capacity (T313)."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import at, changed, condition, moment, node
+from tests.builders import at, condition, moment, node, replace_fields
 from unmoor.model import names
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.model.taint import Taint
-from unmoor.policy.readiness import late_nodes, pauses
+from unmoor.policy.readiness import find_overdue_nodes, get_provisioner_backoffs
 
 NOT_READY = Taint(key=names.NOT_READY, effect="NoSchedule")
 UNREACHABLE = Taint(key=names.UNREACHABLE, effect="NoSchedule")
@@ -20,69 +20,77 @@ UNCLAIMED = Taint(key=names.UNINITIALIZED, value="true", effect="NoSchedule")
 OTHER = Taint(key="example.org/mine", effect="NoSchedule")
 
 
-def silent(since_s: float, taint: Taint = NOT_READY, status: str = "Unknown") -> Any:
-    """A node that was up until ``since_s`` before now."""
+def unready_node(since_s: float, taint: Taint = NOT_READY, status: str = "Unknown") -> Any:
+    """Return a node that was ready until ``since_s`` ago."""
     ready = condition("Ready", status, since=at(-since_s))
-    return changed(node("a", taints=(taint,)), status__conditions=(ready,))
+    return replace_fields(node("a", taints=(taint,)), status__conditions=(ready,))
 
 
-def coming(made_s: float, **more: Any) -> Any:
-    """One that was made so long ago, and never was up."""
-    made = node("a", taints=(NOT_READY,), created_at=at(-made_s), **more)
-    labels = {k: v for k, v in made.metadata.labels.items() if k != names.INITIALIZED}
-    return changed(made, metadata__labels=labels, status__conditions=())
+def never_ready_node(age_s: float, **overrides: Any) -> Any:
+    """Return a node of this age that was never ready."""
+    base = node("a", taints=(NOT_READY,), created_at=at(-age_s), **overrides)
+    labels = {k: v for k, v in base.metadata.labels.items() if k != names.INITIALIZED}
+    return replace_fields(base, metadata__labels=labels, status__conditions=())
 
 
-def stray(made_s: float) -> Any:
-    """One that nobody has launched for us."""
-    one = coming(made_s)
-    labels = {k: v for k, v in one.metadata.labels.items() if k != names.PROVISIONER_NAME}
-    return changed(one, metadata__labels=labels)
+def unmanaged_node(age_s: float) -> Any:
+    """Return a never-ready node without a provisioner."""
+    base = never_ready_node(age_s)
+    labels = {k: v for k, v in base.metadata.labels.items() if k != names.PROVISIONER_NAME}
+    return replace_fields(base, metadata__labels=labels)
 
 
 @pytest.mark.parametrize(
-    ("given", "is_late"),
+    ("subject", "is_overdue"),
     [
-        pytest.param(silent(299), False, id="silent for a while"),
-        pytest.param(silent(300), True, id="silent for long"),
-        pytest.param(silent(300, status="False"), True, id="its kubelet says no"),
-        pytest.param(silent(300, UNREACHABLE), True, id="unreachable"),
-        pytest.param(silent(300, UNCLAIMED, "True"), True, id="ready and never claimed"),
-        pytest.param(silent(299, status="True"), False, id="just ready again, its taint still on"),
-        pytest.param(silent(9_999, OTHER, "False"), False, id="without such a taint"),
-        pytest.param(coming(899), False, id="on its way up"),
-        pytest.param(coming(900), True, id="never up"),
-        pytest.param(stray(300), True, id="not ours to wait for"),
-        pytest.param(silent(-60), False, id="a stamp of the future"),
+        pytest.param(unready_node(299), False, id="silent for a while"),
+        pytest.param(unready_node(300), True, id="silent for long"),
+        pytest.param(unready_node(300, status="False"), True, id="its kubelet says no"),
+        pytest.param(unready_node(300, UNREACHABLE), True, id="unreachable"),
+        pytest.param(unready_node(300, UNCLAIMED, "True"), True, id="ready and never claimed"),
         pytest.param(
-            changed(silent(0), status__conditions=(), metadata__creation_timestamp=None),
+            unready_node(299, status="True"), False, id="just ready again, its taint still on"
+        ),
+        pytest.param(unready_node(9_999, OTHER, "False"), False, id="without such a taint"),
+        pytest.param(never_ready_node(899), False, id="on its way up"),
+        pytest.param(never_ready_node(900), True, id="never up"),
+        pytest.param(unmanaged_node(300), True, id="not ours to wait for"),
+        pytest.param(unready_node(-60), False, id="a stamp of the future"),
+        pytest.param(
+            replace_fields(
+                unready_node(0), status__conditions=(), metadata__creation_timestamp=None
+            ),
             False,
             id="nobody says since when",
         ),
     ],
 )
-def test_how_long_a_node_is_waited_for(given: Any, *, is_late: bool) -> None:
-    view = View.of(given, identity=builders.IDENTITY)
+def test_overdue_node_detection(subject: Any, *, is_overdue: bool) -> None:
+    view = View.from_objects(subject, identity=builders.IDENTITY)
 
-    assert late_nodes(view, moment()) == (frozenset({"a"}) if is_late else frozenset())
+    assert find_overdue_nodes(view, moment()) == (frozenset({"a"}) if is_overdue else frozenset())
 
 
-def test_the_time_is_a_setting() -> None:
+def test_timeout_is_configurable() -> None:
     short = Settings().cadence.__class__(unready_node_limit_s=10)
-    view = View.of(silent(11), identity=builders.IDENTITY, settings=Settings(cadence=short))
+    view = View.from_objects(
+        unready_node(11), identity=builders.IDENTITY, settings=Settings(cadence=short)
+    )
 
-    assert late_nodes(view, moment()) == {"a"}
+    assert find_overdue_nodes(view, moment()) == {"a"}
 
 
-def nodes_of(*ages: tuple[float, bool]) -> list[Any]:
-    """Nodes of one provisioner: made so long ago, and whether they were ever up."""
-    found = []
-    for number, (made_s, was_up) in enumerate(ages):
-        one = coming(made_s)
-        labels = {**one.metadata.labels, **({names.INITIALIZED: "true"} if was_up else {})}
+def pool_nodes(*ages: tuple[float, bool]) -> list[Any]:
+    """Return one provisioner's nodes, given each one's age and whether it was ever ready."""
+    nodes = []
+    for number, (age_s, was_ready) in enumerate(ages):
+        base = never_ready_node(age_s)
+        labels = {**base.metadata.labels, **({names.INITIALIZED: "true"} if was_ready else {})}
         changes = {"metadata__name": f"n{number}", "metadata__labels": labels}
-        found.append(changed(one, **changes, spec__taints=() if was_up else (NOT_READY,)))
-    return found
+        nodes.append(
+            replace_fields(base, **changes, spec__taints=() if was_ready else (NOT_READY,))
+        )
+    return nodes
 
 
 MIN = 60.0
@@ -110,26 +118,31 @@ FAILED, UP = False, True
         ),
     ],
 )
-def test_a_provisioner_whose_nodes_never_become_ready_pauses(
+def test_provisioner_backs_off_when_nodes_never_become_ready(
     ages: list[tuple[float, bool]], left_min: float | None
 ) -> None:
-    view = View.of(*nodes_of(*ages), identity=builders.IDENTITY)
-    found = pauses(view, late_nodes(view, moment()), moment())
+    view = View.from_objects(*pool_nodes(*ages), identity=builders.IDENTITY)
+    backoffs = get_provisioner_backoffs(view, find_overdue_nodes(view, moment()), moment())
 
-    assert {name: one.for_s / 60 for name, one in found.items()} == (
+    assert {name: backoff.remaining_s / 60 for name, backoff in backoffs.items()} == (
         {} if left_min is None else {"default": left_min}
     )
 
 
-def test_a_pause_names_the_nodes() -> None:
-    view = View.of(*nodes_of(*[(20 * MIN, FAILED)] * 5), identity=builders.IDENTITY)
-    [pause] = pauses(view, late_nodes(view, moment()), moment()).values()
+def test_backoff_message_names_nodes() -> None:
+    view = View.from_objects(*pool_nodes(*[(20 * MIN, FAILED)] * 5), identity=builders.IDENTITY)
+    [backoff] = get_provisioner_backoffs(
+        view, find_overdue_nodes(view, moment()), moment()
+    ).values()
 
-    assert str(pause).startswith("its last 5 nodes have not become ready (n0, n1, n2 and 2 more)")
+    assert str(backoff).startswith("its last 5 nodes have not become ready (n0, n1, n2 and 2 more)")
 
 
-def test_nodes_of_others_do_not_count() -> None:
-    theirs = [changed(one, metadata__annotations={}) for one in nodes_of(*[(16 * MIN, FAILED)] * 3)]
-    view = View.of(*theirs, identity=builders.IDENTITY)
+def test_unmanaged_nodes_cause_no_backoff() -> None:
+    unmanaged = [
+        replace_fields(base, metadata__annotations={})
+        for base in pool_nodes(*[(16 * MIN, FAILED)] * 3)
+    ]
+    view = View.from_objects(*unmanaged, identity=builders.IDENTITY)
 
-    assert pauses(view, late_nodes(view, moment()), moment()) == {}
+    assert get_provisioner_backoffs(view, find_overdue_nodes(view, moment()), moment()) == {}

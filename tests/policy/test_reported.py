@@ -1,4 +1,4 @@
-"""Clusters of public bug reports, and what consolidation makes of them (`tests/reports.toml`)."""
+"""Tests consolidation on clusters from public bug reports (`tests/reports.toml`)."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ import pytest
 
 from tests import builders
 from tests.engine.scenes import instance_type
-from tests.lifecycle.pending import APART
+from tests.lifecycle.pending import ANTI_AFFINITY
 from tests.policy.underused import (
     LARGE,
     SMALL,
-    bought,
-    going,
-    look,
+    consolidate,
+    disrupted_nodes,
+    get_verdict,
+    make_context,
     node,
     pod,
-    proposed,
-    verdict_on,
+    replacement_types,
 )
 from unmoor.model import names
 from unmoor.model.settings import FEWEST_PODS
@@ -27,7 +27,7 @@ from unmoor.policy import candidates, consolidation, disruption_cost, drain
 from unmoor.policy.command import Candidate
 from unmoor.policy.verdict import Method, Reason
 
-RATHER_APART = {
+PREFERRED_ANTI_AFFINITY = {
     "podAntiAffinity": {
         "preferredDuringSchedulingIgnoredDuringExecution": [
             {
@@ -46,63 +46,68 @@ RATHER_APART = {
     "price",
     [0.6984, 0.6984 + 1e-13, 0.6984 - 1e-13, 0.7],
 )
-def test_c03_two_nodes_do_not_become_one_of_the_same_price(price: float) -> None:
+def test_c03_two_nodes_are_not_replaced_at_equal_price(price: float) -> None:
     half = instance_type("c6a.2xlarge", cpu=8, memory_gib=16, pods=58, price=0.3492)
     whole = instance_type("c6a.4xlarge", cpu=16, memory_gib=32, pods=234, price=price)
     pods = [pod(f"{app}{on}-1", on, "3500m") for on in "ab" for app in ("web", "api")]
 
-    proposal = proposed(node("a", half), node("b", half), *pods, types=(half, whole))
+    proposal = consolidate(node("a", half), node("b", half), *pods, types=(half, whole))
 
-    assert going(proposal) == []
+    assert disrupted_nodes(proposal) == []
 
 
-def test_c08_a_node_is_not_replaced_by_one_of_its_own_type() -> None:
+def test_c08_node_is_not_replaced_by_same_type() -> None:
     pods = [pod(f"web{number}-1", "a", "7") for number in range(4)]
 
-    proposal = proposed(node("a", LARGE), *pods)
+    proposal = consolidate(node("a", LARGE), *pods)
 
-    assert going(proposal) == []
-    assert verdict_on(proposal, "a").reason is Reason.NOT_CHEAPER
+    assert disrupted_nodes(proposal) == []
+    assert get_verdict(proposal, "a").reason is Reason.NOT_CHEAPER
 
 
-def test_c08_of_two_of_a_type_one_goes_and_none_is_bought() -> None:
+def test_c08_one_of_two_equal_nodes_is_deleted_without_replacement() -> None:
     pods = [pod("web-1", "a", "100m"), pod("web-2", "a", "100m"), pod("api-1", "b", "100m")]
 
-    proposal = proposed(node("a", SMALL), node("b", SMALL), *pods)
+    proposal = consolidate(node("a", SMALL), node("b", SMALL), *pods)
 
-    assert (going(proposal), bought(proposal)) == (["b"], [])
+    assert (disrupted_nodes(proposal), replacement_types(proposal)) == (["b"], [])
 
 
-@pytest.mark.parametrize(("of", "goes"), [(SMALL, False), (LARGE, True)])
-def test_c09_pods_that_must_keep_apart_are_moved_to_a_cheaper_machine_at_most(
-    of: Any, *, goes: bool
+@pytest.mark.parametrize(("node_type", "is_disrupted"), [(SMALL, False), (LARGE, True)])
+def test_c09_anti_affine_pods_only_move_to_cheaper_machine(
+    node_type: Any, *, is_disrupted: bool
 ) -> None:
-    nodes = [node(name, of) for name in "abc"]
-    pods = [pod(f"web-{name}", name, "100m", spec={"affinity": APART}) for name in "abc"]
+    nodes = [node(name, node_type) for name in "abc"]
+    pods = [pod(f"web-{name}", name, "100m", spec={"affinity": ANTI_AFFINITY}) for name in "abc"]
 
-    proposal = proposed(*nodes, *pods)
+    proposal = consolidate(*nodes, *pods)
 
-    assert len(going(proposal)) == goes
-    if goes:
-        assert bought(proposal) == [("small", "medium")]
+    assert len(disrupted_nodes(proposal)) == is_disrupted
+    if is_disrupted:
+        assert replacement_types(proposal) == [("small", "medium")]
 
 
-def test_c10_what_pods_would_rather_have_is_respected_and_said() -> None:
-    """Nine pods that would rather be apart share a node; two others have room for all of them."""
-    stays: dict[str, Any] = {"annotations": {names.DO_NOT_CONSOLIDATE: "true"}}
-    nodes = [node("a"), node("b", **stays), node("c", **stays)]
-    apart: dict[str, Any] = {"labels": {"app": "dns"}, "spec": {"affinity": RATHER_APART}}
-    pods = [pod(f"dns-{i}", "a", "100m", **apart) for i in range(9)]
+def test_c10_preferences_are_respected_and_reported() -> None:
+    """Nine pods with preferred anti-affinity share a node; two other nodes could hold them."""
+    protected: dict[str, Any] = {"annotations": {names.DO_NOT_CONSOLIDATE: "true"}}
+    nodes = [node("a"), node("b", **protected), node("c", **protected)]
+    anti_affine: dict[str, Any] = {
+        "labels": {"app": "dns"},
+        "spec": {"affinity": PREFERRED_ANTI_AFFINITY},
+    }
+    pods = [pod(f"dns-{i}", "a", "100m", **anti_affine) for i in range(9)]
 
-    told = verdict_on(proposed(*nodes, *pods), "a")
+    verdict = get_verdict(consolidate(*nodes, *pods), "a")
 
-    assert told.reason is Reason.NEEDS_MACHINES
-    assert told.message == "can't remove without creating 7 nodes"
-    assert going(proposed(*nodes, *(pod(f"web{i}-1", "a", "100m") for i in range(9)))) == ["a"]
+    assert verdict.reason is Reason.NEEDS_MACHINES
+    assert verdict.message == "can't remove without creating 7 nodes"
+    assert disrupted_nodes(
+        consolidate(*nodes, *(pod(f"web{i}-1", "a", "100m") for i in range(9)))
+    ) == ["a"]
 
 
 @pytest.mark.parametrize(
-    ("more", "goes"),
+    ("overrides", "is_disrupted"),
     [
         ({}, False),
         ({"nodeTaintsPolicy": "Honor"}, False),
@@ -111,7 +116,9 @@ def test_c10_what_pods_would_rather_have_is_respected_and_said() -> None:
         ({"whenUnsatisfiable": "ScheduleAnyway"}, False),
     ],
 )
-def test_c13_pods_spread_over_hosts_keep_their_nodes(more: dict[str, Any], *, goes: bool) -> None:
+def test_c13_hostname_spread_blocks_consolidation(
+    overrides: dict[str, Any], *, is_disrupted: bool
+) -> None:
     """R50."""
     over_hosts = {
         "topologyKey": names.HOSTNAME,
@@ -119,19 +126,22 @@ def test_c13_pods_spread_over_hosts_keep_their_nodes(more: dict[str, Any], *, go
         "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {"matchLabels": {"app": "web"}},
     }
-    spec = {"topologySpreadConstraints": [over_hosts | more]}
+    spec = {"topologySpreadConstraints": [over_hosts | overrides]}
     pods = [pod(f"web-{name}", name, "100m", spec=spec) for name in "abcde"]
 
-    assert bool(going(proposed(*(node(name, SMALL) for name in "abcde"), *pods))) is goes
+    assert (
+        bool(disrupted_nodes(consolidate(*(node(name, SMALL) for name in "abcde"), *pods)))
+        is is_disrupted
+    )
 
 
-def test_c27_what_every_node_runs_does_not_make_one_full() -> None:
-    """Of seven eighths of a node that agents take nothing moves; the rest fits elsewhere."""
+def test_c27_daemon_set_and_static_pods_do_not_count_as_load() -> None:
+    """Node agents use seven eighths of the node and do not move; the rest fits elsewhere."""
     agent = [msgspec.to_builtins(builders.DAEMON_SET)]
     agents = [pod(f"agent-{on}", on, "1500m", owners=agent) for on in "ab"]
     mirror = [msgspec.to_builtins(builders.owner("Node", "a"))]
 
-    proposal = proposed(
+    proposal = consolidate(
         node("a", SMALL),
         node("b", SMALL),
         *agents,
@@ -140,34 +150,45 @@ def test_c27_what_every_node_runs_does_not_make_one_full() -> None:
         *(pod(f"api-{i}", "b", "50m") for i in range(2)),
     )
 
-    assert (going(proposal), bought(proposal)) == (["a"], [])
+    assert (disrupted_nodes(proposal), replacement_types(proposal)) == (["a"], [])
 
 
-def test_c23_of_two_that_may_go_the_one_with_fewer_pods_does() -> None:
-    """R8: as the page has it, however full it is; by the formula pods are weighed."""
+def test_c23_node_with_fewer_pods_is_ordered_first() -> None:
+    """The default order ignores how full a node is (R8)."""
     full = pod("big-1", "x", "1700m")
-    crowd = [pod(f"web{i}-1", "y", "10m") for i in range(10)]
-    room = node("z", LARGE, annotations={names.DO_NOT_CONSOLIDATE: "true"})
+    small_pods = [pod(f"web{i}-1", "y", "10m") for i in range(10)]
+    spare = node("z", LARGE, annotations={names.DO_NOT_CONSOLIDATE: "true"})
 
-    ordered = [one.node.name for one in _ordered(node("x", SMALL), node("y", SMALL), full, *crowd)]
-    held = proposed(node("x", SMALL), node("y", SMALL), room, full, *crowd)
+    ordered = [
+        candidate.node.name
+        for candidate in _sorted_candidates(node("x", SMALL), node("y", SMALL), full, *small_pods)
+    ]
+    proposal = consolidate(node("x", SMALL), node("y", SMALL), spare, full, *small_pods)
 
     assert ordered == ["x", "y"]
-    assert sorted(going(held)) == ["x", "y"]  # with room for both, both do
+    assert sorted(disrupted_nodes(proposal)) == [
+        "x",
+        "y",
+    ]  # with capacity for both, both are removed
 
 
-def _ordered(*objects: Any) -> list[Candidate]:
-    seen = look(*objects)
-    found = candidates.find(seen.view, Method.CONSOLIDATION, consolidation.wants, seen.moment)
-    return disruption_cost.ordered(found.candidates, FEWEST_PODS, seen.moment)
+def _sorted_candidates(*objects: Any) -> list[Candidate]:
+    ctx = make_context(*objects)
+    scan = candidates.scan_nodes(
+        ctx.view, Method.CONSOLIDATION, consolidation.should_disrupt, ctx.moment
+    )
+    return disruption_cost.sort_candidates(scan.candidates, FEWEST_PODS, ctx.moment)
 
 
-def test_e23_a_single_replica_that_must_be_available_keeps_its_node() -> None:
-    only = builders.budget("web", selector={"app": "web"}, healthy=1, needed=1)
+def test_e23_single_replica_with_min_available_blocks_node() -> None:
+    only = builders.pdb("web", selector={"app": "web"}, healthy=1, needed=1)
 
-    told = verdict_on(proposed(node("a"), node("b"), pod("web-1", "a"), only), "a")
+    verdict = get_verdict(consolidate(node("a"), node("b"), pod("web-1", "a"), only), "a")
 
-    assert (told.reason, told.message) == (Reason.BUDGET, "pdb shop/web prevents pod evictions")
-    words = drain.about_budgets(pod("web-1", "a"), (only,))
-    assert "0 disruptions allowed (1 of 1 pods healthy, 1 needed)" in words
-    assert "more ready pods or a wider budget would let it go" in words
+    assert (verdict.reason, verdict.message) == (
+        Reason.PDB_BLOCKED,
+        "pdb shop/web prevents pod evictions",
+    )
+    message = drain.describe_pdb_block(pod("web-1", "a"), (only,))
+    assert "0 disruptions allowed (1 of 1 pods healthy, 1 needed)" in message
+    assert "more ready pods or a wider budget would let it go" in message

@@ -1,42 +1,49 @@
-"""A roll plans no pod onto a node that is due as well, as long as there is another way."""
+"""Tests that a rolling replacement avoids moving pods onto other due nodes."""
 
 from typing import Any
 
-from tests.policy.test_graceful import BOTH, due, proposed
-from tests.policy.underused import bought, going, node, pod
+from tests.policy.test_graceful import EACH_METHOD, due_node, propose
+from tests.policy.underused import disrupted_nodes, node, pod, replacement_types
 from unmoor.model import names
 from unmoor.model.settings import Settings
 from unmoor.policy.command import Proposal
 from unmoor.policy.verdict import Method
 
 
-def fleet(of: Method, **of_b: Any) -> tuple[Any, ...]:
-    return (due("a", of, -120), pod("web-1", "a"), due("b", of, **of_b), pod("web-2", "b"))
+def two_due_nodes(method: Method, **b_overrides: Any) -> tuple[Any, ...]:
+    return (
+        due_node("a", method, -120),
+        pod("web-1", "a"),
+        due_node("b", method, **b_overrides),
+        pod("web-2", "b"),
+    )
 
 
 def destinations(proposal: Proposal) -> list[str]:
     assert proposal.command is not None
-    assert going(proposal) == ["a"]
+    assert disrupted_nodes(proposal) == ["a"]
     return list(proposal.command.plan.placements.values())
 
 
-@BOTH
-def test_a_machine_comes_where_only_due_nodes_have_room(of: Method) -> None:
-    assert len(bought(proposed(of, *fleet(of)))) == 1
+@EACH_METHOD
+def test_replacement_is_launched_if_only_due_nodes_have_capacity(method: Method) -> None:
+    assert len(replacement_types(propose(method, *two_due_nodes(method)))) == 1
 
 
-@BOTH
-def test_room_on_a_node_that_stays_is_used(of: Method) -> None:
-    assert destinations(proposed(of, *fleet(of), node("c"))) == ["c"]
-    kept = fleet(of, annotations={names.DO_NOT_DISRUPT: "true"})
-    assert destinations(proposed(of, *kept)) == ["b"]
+@EACH_METHOD
+def test_capacity_on_remaining_node_is_used(method: Method) -> None:
+    assert destinations(propose(method, *two_due_nodes(method), node("c"))) == ["c"]
+    protected = two_due_nodes(method, annotations={names.DO_NOT_DISRUPT: "true"})
+    assert destinations(propose(method, *protected)) == ["b"]
 
 
-@BOTH
-def test_where_nothing_can_be_bought_the_roll_goes_on(of: Method) -> None:
-    assert destinations(proposed(of, *fleet(of), types=())) == ["b"]
+@EACH_METHOD
+def test_due_node_is_used_if_nothing_can_be_launched(method: Method) -> None:
+    assert destinations(propose(method, *two_due_nodes(method), types=())) == ["b"]
 
 
-@BOTH
-def test_without_steering_any_room_is_used(of: Method) -> None:
-    assert destinations(proposed(of, *fleet(of), settings=Settings(steering=False))) == ["b"]
+@EACH_METHOD
+def test_due_node_is_used_if_soft_taint_is_disabled(method: Method) -> None:
+    assert destinations(
+        propose(method, *two_due_nodes(method), settings=Settings(steering=False))
+    ) == ["b"]

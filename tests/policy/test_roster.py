@@ -1,4 +1,4 @@
-"""What is found out once is what would be found anew, however the cluster has changed."""
+"""Tests that cached candidate data equals freshly computed data after any change."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import IDENTITY, budget, changed, moment
+from tests.builders import IDENTITY, moment, pdb, replace_fields
 from tests.policy import underused
-from tests.policy.underused import consolidated
+from tests.policy.underused import consolidating_pool
 from unmoor.model import kinds, names
 from unmoor.model.pod import Pod
 from unmoor.policy import candidates, consolidation, pods
 from unmoor.policy.methods import METHODS
-from unmoor.policy.roster import Roster
+from unmoor.policy.roster import CandidateCache
 from unmoor.policy.verdict import Method
 from unmoor.runtime.store import Store
 
@@ -23,113 +23,126 @@ NODES = "abcdef"
 NAMESPACES = ("red", "blue")
 
 
-class Changing:
-    """A cluster in which something happens again and again."""
+class MutatingCluster:
+    """A cluster that applies random mutations."""
 
     def __init__(self, seed: int) -> None:
-        self.dice = Random(seed)
+        self.rng = Random(seed)
         self.store = Store(identity=IDENTITY)
         self.version = 0
-        self.put(consolidated(), budget("web", namespace="red", allowed=1))
+        self.put(consolidating_pool(), pdb("web", namespace="red", allowed=1))
         for name in NODES:
             self.put(*underused.node(name))
-            self.come(name)
-            self.come(name)
+            self.add_pod(name)
+            self.add_pod(name)
 
     def put(self, *objects: Any) -> None:
         for obj in objects:
             self.version += 1
-            newer = changed(obj, metadata__resource_version=str(self.version))
-            self.store.put(kinds.KINDS[kinds.KIND_OF[type(obj)]], newer)
+            newer = replace_fields(obj, metadata__resource_version=str(self.version))
+            self.store.put(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]], newer)
 
-    def come(self, on: str) -> None:
-        namespace, annotations = self.dice.choice(NAMESPACES), {}
-        if self.dice.random() < 0.2:
+    def add_pod(self, on: str) -> None:
+        namespace, annotations = self.rng.choice(NAMESPACES), {}
+        if self.rng.random() < 0.2:
             annotations = {names.DO_NOT_EVICT: "true"}
         name = f"web-{self.version}"
-        one = underused.pod(name, on, annotations=annotations)
-        self.put(changed(one, metadata__namespace=namespace))
+        created = underused.pod(name, on, annotations=annotations)
+        self.put(replace_fields(created, metadata__namespace=namespace))
 
-    def happen(self) -> None:
-        dice = self.dice
-        node = self.store.node(dice.choice(NODES))
-        there: list[Pod] = self.store.sorted(kinds.PODS)
-        one = dice.choice(there)
-        match dice.randrange(8):
+    def mutate(self) -> None:
+        rng = self.rng
+        node = self.store.node(rng.choice(NODES))
+        all_pods: list[Pod] = self.store.sorted(kinds.PODS)
+        target = rng.choice(all_pods)
+        match rng.randrange(8):
             case 0:
-                self.come(dice.choice(NODES))
-            case 1 if len(there) > len(NODES):
-                self.store.drop(kinds.PODS, one)
+                self.add_pod(rng.choice(NODES))
+            case 1 if len(all_pods) > len(NODES):
+                self.store.drop(kinds.PODS, target)
             case 2:
                 self.put(
-                    changed(one, metadata__deletion_timestamp=builders.at(dice.choice((0, 600))))
+                    replace_fields(
+                        target, metadata__deletion_timestamp=builders.at(rng.choice((0, 600)))
+                    )
                 )
             case 3:
-                name, where = dice.choice(("web", "all")), dice.choice(NAMESPACES)
-                self.put(budget(name, namespace=where, allowed=dice.randrange(2)))
+                name, namespace = rng.choice(("web", "all")), rng.choice(NAMESPACES)
+                self.put(pdb(name, namespace=namespace, allowed=rng.randrange(2)))
             case 4:
-                self.put(changed(one, metadata__labels={"app": dice.choice(("web", "db"))}))
+                self.put(
+                    replace_fields(target, metadata__labels={"app": rng.choice(("web", "db"))})
+                )
             case 5 if node is not None:
-                marked = {names.DO_NOT_DISRUPT: "true"} if dice.random() < 0.5 else {}
-                self.put(changed(node, metadata__annotations=marked))
+                annotations = {names.DO_NOT_DISRUPT: "true"} if rng.random() < 0.5 else {}
+                self.put(replace_fields(node, metadata__annotations=annotations))
             case 6 if node is not None:
-                uid = f"{node.uid}-{self.version}"  # another one of the same name
-                self.put(changed(node, metadata__uid=uid))
+                uid = f"{node.uid}-{self.version}"  # recreated under the same name
+                self.put(replace_fields(node, metadata__uid=uid))
             case _:
-                self.put(consolidated(weight=dice.choice((1, 1000))))
+                self.put(consolidating_pool(weight=rng.choice((1, 1000))))
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_from_look_to_look_the_same_is_found_as_by_one_who_knows_nothing(seed: int) -> None:
-    cluster, last = Changing(seed), None
+def test_cached_scan_equals_uncached_scan(seed: int) -> None:
+    cluster, last = MutatingCluster(seed), None
     for after_s in range(0, 1500, 100):
         view, now = cluster.store.freeze(), moment(after_s)
-        last = Roster(view, now, last, is_of_all=True)
+        last = CandidateCache(view, now, last, index_pods=True)
 
-        for row in METHODS:
-            found = candidates.find(view, row.method, row.wants, now, last)
-            assert found == candidates.find(view, row.method, row.wants, now)
-        for _ in range(cluster.dice.randrange(3)):
-            cluster.happen()
+        for spec in METHODS:
+            scan = candidates.scan_nodes(view, spec.method, spec.should_disrupt, now, last)
+            assert scan == candidates.scan_nodes(view, spec.method, spec.should_disrupt, now)
+        for _ in range(cluster.rng.randrange(3)):
+            cluster.mutate()
 
 
-def test_what_is_known_of_a_node_whose_pods_stay_is_not_found_out_again() -> None:
-    cluster = Changing(0)
+def test_entries_of_unchanged_nodes_are_reused() -> None:
+    cluster = MutatingCluster(0)
     view = cluster.store.freeze()
-    first = Roster(view, moment(), is_of_all=True)
-    candidates.find(view, Method.CONSOLIDATION, consolidation.wants, moment(), first)
-    cluster.come("a")
-    later = Roster(cluster.store.freeze(), moment(60), first, is_of_all=True)
+    first = CandidateCache(view, moment(), index_pods=True)
+    candidates.scan_nodes(view, Method.CONSOLIDATION, consolidation.should_disrupt, moment(), first)
+    cluster.add_pod("a")
+    later = CandidateCache(cluster.store.freeze(), moment(60), first, index_pods=True)
 
-    kept = [name for name in NODES if later.counted(name) is first.counted(name)]
-    assert kept == list(NODES[1:])
+    reused = [
+        name for name in NODES if later.get_counted_pods(name) is first.get_counted_pods(name)
+    ]
+    assert reused == list(NODES[1:])
 
 
-def test_a_pod_on_its_way_out_is_looked_at_again_as_time_goes_by() -> None:
-    cluster = Changing(0)
+def test_terminating_pod_is_reevaluated_over_time() -> None:
+    cluster = MutatingCluster(0)
     for pod in cluster.store.pods_on("a"):
-        cluster.put(changed(pod, metadata__deletion_timestamp=builders.at(30)))
+        cluster.put(replace_fields(pod, metadata__deletion_timestamp=builders.at(30)))
     view = cluster.store.freeze()
-    patience_s = view.settings.cadence.stuck_terminating_s
-    first = Roster(view, moment(), is_of_all=True)
-    late = moment(60 + patience_s)
+    timeout_s = view.settings.cadence.stuck_terminating_s
+    first = CandidateCache(view, moment(), index_pods=True)
+    late = moment(60 + timeout_s)
 
-    assert first.counted("a") == view.pods_on("a")
-    assert Roster(view, late, first).counted("a") == ()
-    assert pods.counted(view.pods_on("a"), late, pods.Patience(patience_s)) == ()
+    assert first.get_counted_pods("a") == view.pods_on("a")
+    assert CandidateCache(view, late, first).get_counted_pods("a") == ()
+    assert pods.filter_counted(view.pods_on("a"), late, pods.StuckPodTimeouts(timeout_s)) == ()
 
 
-def test_who_looks_later_changes_nothing_of_what_was_found_before() -> None:
-    cluster = Changing(1)
+def test_later_cache_does_not_modify_earlier_one() -> None:
+    cluster = MutatingCluster(1)
     view = cluster.store.freeze()
-    first = Roster(view, moment(), is_of_all=True)
-    before = candidates.find(view, Method.CONSOLIDATION, consolidation.wants, moment(), first)
-    cluster.put(*(budget("web", namespace=one, allowed=0) for one in NAMESPACES))
+    first = CandidateCache(view, moment(), index_pods=True)
+    before = candidates.scan_nodes(
+        view, Method.CONSOLIDATION, consolidation.should_disrupt, moment(), first
+    )
+    cluster.put(*(pdb("web", namespace=namespace, allowed=0) for namespace in NAMESPACES))
     now = cluster.store.freeze()
-    later = Roster(now, moment(), first, is_of_all=True)
-    after = candidates.find(now, Method.CONSOLIDATION, consolidation.wants, moment(), later)
+    later = CandidateCache(now, moment(), first, index_pods=True)
+    after = candidates.scan_nodes(
+        now, Method.CONSOLIDATION, consolidation.should_disrupt, moment(), later
+    )
 
     assert after != before
     assert (
-        candidates.find(view, Method.CONSOLIDATION, consolidation.wants, moment(), first) == before
+        candidates.scan_nodes(
+            view, Method.CONSOLIDATION, consolidation.should_disrupt, moment(), first
+        )
+        == before
     )

@@ -1,4 +1,4 @@
-"""The same choice is not made again at once after it was withdrawn; another one is."""
+"""Tests backoff after failed validation and after failed replacements."""
 
 from __future__ import annotations
 
@@ -11,21 +11,21 @@ from tests.builders import at
 from tests.policy.underused import (
     LARGE,
     SMALL,
-    bought,
-    consolidated,
-    going,
+    consolidate,
+    consolidating_pool,
+    disrupted_nodes,
+    get_verdict,
     node,
     pod,
-    proposed,
-    verdict_on,
+    replacement_types,
 )
 from unmoor.model.disruption import (
     DisruptedNode,
     Disruption,
     DisruptionPhase,
-    LeftOut,
-    LeftOutReason,
-    Replacement,
+    ExclusionReason,
+    NodeExclusion,
+    ReplacementSpec,
 )
 from unmoor.policy.command import Proposal
 from unmoor.policy.verdict import Reason
@@ -33,32 +33,32 @@ from unmoor.policy.verdict import Reason
 MINUTE = 60.0
 
 
-def withdrawn(
-    nodes: str, name: str = "consolidation-1", ended_s: float = 0.0, **given: Any
+def cancelled_command(
+    nodes: str, name: str = "consolidation-1", ended_s: float = 0.0, **overrides: Any
 ) -> Disruption:
-    """A command for these nodes, a letter each, that was given up while Pending."""
-    made = builders.disruption(
+    """Return a command for these one-letter nodes that was cancelled while Pending."""
+    base = builders.disruption(
         name,
-        phase=given.pop("phase", DisruptionPhase.CANCELLED),
+        phase=overrides.pop("phase", DisruptionPhase.CANCELLED),
         finished_at=at(ended_s),
-        left_out=given.pop("left_out", {}),
-        method=given.pop("method", "consolidation"),
+        excluded=overrides.pop("left_out", {}),
+        method=overrides.pop("method", "consolidation"),
     )
-    named = tuple(DisruptedNode(name=one, uid=f"uid-node-{one}") for one in nodes)
-    spec = builders.changed(made.spec, nodes=named, **given)
-    status = builders.changed(made.status, message="its pods would need 1 new machine")
-    return builders.changed(made, spec=spec, status=status)
+    refs = tuple(DisruptedNode(name=letter, uid=f"uid-node-{letter}") for letter in nodes)
+    spec = builders.replace_fields(base.spec, nodes=refs, **overrides)
+    status = builders.replace_fields(base.status, message="its pods would need 1 new machine")
+    return builders.replace_fields(base, spec=spec, status=status)
 
 
-def alone(*before: Disruption, after_s: float) -> Proposal:
-    """Node ``a`` could go alone, with its one pod onto ``b``, which stays."""
+def propose_deletion(*history: Disruption, after_s: float) -> Proposal:
+    """Node ``a`` is removable alone, since its pod fits on the protected node ``b``."""
     pods = [pod("web-1", "a", "100m"), *(pod(f"api-{number}", "b", "1m") for number in range(3))]
     pinned = pod("db-1", "b", "1m", annotations={"karpenter.sh/do-not-evict": "true"})
-    return proposed(node("a", SMALL), node("b", SMALL), *pods, pinned, *before, after_s=after_s)
+    return consolidate(node("a", SMALL), node("b", SMALL), *pods, pinned, *history, after_s=after_s)
 
 
 @pytest.mark.parametrize(
-    ("times", "after_s", "goes"),
+    ("times", "after_s", "is_disrupted"),
     [
         ([0], MINUTE - 1, False),
         ([0], MINUTE, True),
@@ -68,123 +68,160 @@ def alone(*before: Disruption, after_s: float) -> Proposal:
         ([0, 60, 180], 180 + 4 * MINUTE, True),
         ([60 * number for number in range(20)], 19 * 60 + 30 * MINUTE - 1, False),
         ([60 * number for number in range(20)], 19 * 60 + 30 * MINUTE, True),
-        ([0, 2 * 60 * 60], 2 * 60 * 60 + MINUTE, True),  # the first is long over
-        ([1_000_000], 0, True),  # a clock was wrong
+        ([0, 2 * 60 * 60], 2 * 60 * 60 + MINUTE, True),  # the first has expired
+        ([1_000_000], 0, True),  # clock skew
     ],
 )
-def test_it_is_tried_again_later_and_later(times: list[int], after_s: float, *, goes: bool) -> None:
-    before = [withdrawn("a", f"consolidation-{n}", ended) for n, ended in enumerate(times)]
+def test_validation_backoff_doubles(
+    times: list[int], after_s: float, *, is_disrupted: bool
+) -> None:
+    history = [cancelled_command("a", f"consolidation-{n}", ended) for n, ended in enumerate(times)]
 
-    proposal = alone(*before, after_s=after_s)
+    proposal = propose_deletion(*history, after_s=after_s)
 
-    assert going(proposal) == (["a"] if goes else [])
-    if not goes:
-        told = verdict_on(proposal, "a")
-        assert (told.reason, told.event) == (Reason.WITHDRAWN, "Unconsolidatable")
-        assert "its pods would need 1 new machine; it is tried again at" in told.message
+    assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
+    if not is_disrupted:
+        verdict = get_verdict(proposal, "a")
+        assert (verdict.reason, verdict.event) == (Reason.VALIDATION_BACKOFF, "Unconsolidatable")
+        assert "its pods would need 1 new machine; it is tried again at" in verdict.message
 
 
 @pytest.mark.parametrize(
     "other",
     [
-        withdrawn("ab"),
-        withdrawn("b"),
-        withdrawn("a", method="drift"),
-        withdrawn("a", replacements=(Replacement(name="m"),)),
-        withdrawn("a", is_observed=True),
-        withdrawn("a", phase=DisruptionPhase.SUCCEEDED),
-        withdrawn("ab", left_out={"a": LeftOut(LeftOutReason.UNFIT)}),
-        withdrawn("a", left_out={"a": LeftOut(LeftOutReason.UNFIT)}),
+        cancelled_command("ab"),
+        cancelled_command("b"),
+        cancelled_command("a", method="drift"),
+        cancelled_command("a", replacements=(ReplacementSpec(name="m"),)),
+        cancelled_command("a", is_observed=True),
+        cancelled_command("a", phase=DisruptionPhase.SUCCEEDED),
+        cancelled_command("ab", left_out={"a": NodeExclusion(ExclusionReason.INELIGIBLE)}),
+        cancelled_command("a", left_out={"a": NodeExclusion(ExclusionReason.INELIGIBLE)}),
     ],
 )
-def test_another_choice_is_made_at_once(other: Disruption) -> None:
-    assert going(alone(other, after_s=1)) == ["a"]
+def test_different_command_is_not_delayed(other: Disruption) -> None:
+    assert disrupted_nodes(propose_deletion(other, after_s=1)) == ["a"]
 
 
-def test_what_was_left_when_it_was_withdrawn_is_the_choice() -> None:
+def test_backoff_key_ignores_excluded_nodes() -> None:
     assert (
-        going(alone(withdrawn("ac", left_out={"c": LeftOut(LeftOutReason.UNFIT)}), after_s=1)) == []
+        disrupted_nodes(
+            propose_deletion(
+                cancelled_command("ac", left_out={"c": NodeExclusion(ExclusionReason.INELIGIBLE)}),
+                after_s=1,
+            )
+        )
+        == []
     )
 
 
-def test_several_that_were_withdrawn_go_one_by_one() -> None:
+def test_cancelled_multi_node_command_falls_back_to_single_node() -> None:
     nodes = [node(name, SMALL) for name in "abc"]
     pods = [pod(f"{name}-1", name, "100m") for name in "abc"]
-    assert going(proposed(*nodes, *pods)) == ["a", "b"]
+    assert disrupted_nodes(consolidate(*nodes, *pods)) == ["a", "b"]
 
-    assert going(proposed(*nodes, *pods, withdrawn("ab"), after_s=1)) == ["a"]
-
-
-def test_a_replacement_that_was_withdrawn_is_none_again_soon() -> None:
-    before = withdrawn("a", replacements=(Replacement(name="m"),))
-
-    assert bought(proposed(node("a", LARGE), pod("web-1", "a"))) == [("small", "medium")]
-    assert going(proposed(node("a", LARGE), pod("web-1", "a"), before, after_s=1)) == []
+    assert disrupted_nodes(consolidate(*nodes, *pods, cancelled_command("ab"), after_s=1)) == ["a"]
 
 
-def test_empty_nodes_that_were_withdrawn_together_go_alone() -> None:
+def test_cancelled_replacement_is_delayed() -> None:
+    cancelled = cancelled_command("a", replacements=(ReplacementSpec(name="m"),))
+
+    assert replacement_types(consolidate(node("a", LARGE), pod("web-1", "a"))) == [
+        ("small", "medium")
+    ]
+    assert (
+        disrupted_nodes(consolidate(node("a", LARGE), pod("web-1", "a"), cancelled, after_s=1))
+        == []
+    )
+
+
+def test_empty_nodes_cancelled_together_are_deleted_singly() -> None:
     nodes = [node("a", SMALL), node("b", SMALL)]
 
-    assert going(proposed(*nodes, withdrawn("ab"), after_s=1)) == ["a"]
+    assert disrupted_nodes(consolidate(*nodes, cancelled_command("ab"), after_s=1)) == ["a"]
 
 
-# Machines of a provisioner do not come up (R59).
+# A provisioner's replacements fail (R59).
 
 
-def failed(name: str, ended_s: float, by: str = "default", **given: Any) -> Disruption:
-    """A command for another node, for which a machine of a provisioner did not come up."""
-    out = {"z": LeftOut(LeftOutReason.REPLACEMENT_FAILED)}
-    machine = Replacement(name=f"m-{name}", provisioner=by)
-    return withdrawn("z", name, ended_s, left_out=out, replacements=(machine,), **given)
+def failed_command(name: str, ended_s: float, by: str = "default", **overrides: Any) -> Disruption:
+    """Return a command for another node whose replacement failed."""
+    excluded = {"z": NodeExclusion(ExclusionReason.REPLACEMENT_FAILED)}
+    machine = ReplacementSpec(name=f"m-{name}", provisioner=by)
+    return cancelled_command(
+        "z", name, ended_s, left_out=excluded, replacements=(machine,), **overrides
+    )
 
 
-def succeeded(name: str, ended_s: float, by: str = "default") -> Disruption:
-    machine = Replacement(name=f"m-{name}", provisioner=by)
+def succeeded_command(name: str, ended_s: float, by: str = "default") -> Disruption:
+    machine = ReplacementSpec(name=f"m-{name}", provisioner=by)
     done = DisruptionPhase.SUCCEEDED
-    return withdrawn("z", name, ended_s, phase=done, replacements=(machine,))
+    return cancelled_command("z", name, ended_s, phase=done, replacements=(machine,))
 
 
-def replaced(*before: Disruption, after_s: float) -> Proposal:
-    """Node ``a`` would be replaced by a cheaper machine of its provisioner."""
-    return proposed(node("a", LARGE), pod("web-1", "a"), *before, after_s=after_s)
+def propose_replacement(*history: Disruption, after_s: float) -> Proposal:
+    """Node ``a`` can be replaced by a cheaper machine of its provisioner."""
+    return consolidate(node("a", LARGE), pod("web-1", "a"), *history, after_s=after_s)
 
 
 @pytest.mark.parametrize(
-    ("before", "after_s", "goes"),
+    ("history", "after_s", "is_disrupted"),
     [
-        ([failed("1", 0)], 1, True),  # one may have had a reason of its own
-        ([failed("1", 0), failed("2", 600)], 600 + MINUTE - 1, False),
-        ([failed("1", 0), failed("2", 600)], 600 + MINUTE, True),
-        ([failed("1", 0), failed("2", 600), failed("3", 700)], 700 + 2 * MINUTE - 1, False),
-        ([failed("1", 0), failed("2", 600), failed("3", 700)], 700 + 2 * MINUTE, True),
-        ([failed(str(at), at) for at in range(20)], 19 + 30 * MINUTE - 1, False),
-        ([failed(str(at), at) for at in range(20)], 19 + 30 * MINUTE, True),
-        ([failed("1", 0), failed("2", 1, method="drift")], 2, False),  # by whatever method
-        ([failed("1", 0), succeeded("2", 1), failed("3", 2)], 3, True),
-        ([failed("1", 0), succeeded("2", 1, by="other"), failed("3", 2)], 3, False),
-        ([failed("1", 0, by="other"), failed("2", 1)], 2, True),
-        ([failed("1", 0), failed("2", 2 * 60 * MINUTE)], 2 * 60 * MINUTE, True),  # long over
+        ([failed_command("1", 0)], 1, True),  # one failure may be specific to its node
+        ([failed_command("1", 0), failed_command("2", 600)], 600 + MINUTE - 1, False),
+        ([failed_command("1", 0), failed_command("2", 600)], 600 + MINUTE, True),
+        (
+            [failed_command("1", 0), failed_command("2", 600), failed_command("3", 700)],
+            700 + 2 * MINUTE - 1,
+            False,
+        ),
+        (
+            [failed_command("1", 0), failed_command("2", 600), failed_command("3", 700)],
+            700 + 2 * MINUTE,
+            True,
+        ),
+        ([failed_command(str(at), at) for at in range(20)], 19 + 30 * MINUTE - 1, False),
+        ([failed_command(str(at), at) for at in range(20)], 19 + 30 * MINUTE, True),
+        (
+            [failed_command("1", 0), failed_command("2", 1, method="drift")],
+            2,
+            False,
+        ),  # any method counts
+        ([failed_command("1", 0), succeeded_command("2", 1), failed_command("3", 2)], 3, True),
+        (
+            [failed_command("1", 0), succeeded_command("2", 1, by="other"), failed_command("3", 2)],
+            3,
+            False,
+        ),
+        ([failed_command("1", 0, by="other"), failed_command("2", 1)], 2, True),
+        (
+            [failed_command("1", 0), failed_command("2", 2 * 60 * MINUTE)],
+            2 * 60 * MINUTE,
+            True,
+        ),  # expired
     ],
 )
-def test_r59_whose_machines_do_not_come_up_is_asked_for_none_for_a_while(
-    before: list[Disruption], after_s: float, *, goes: bool
+def test_r59_provisioner_backs_off_after_failed_replacements(
+    history: list[Disruption], after_s: float, *, is_disrupted: bool
 ) -> None:
-    proposal = replaced(*before, after_s=after_s)
+    proposal = propose_replacement(*history, after_s=after_s)
 
-    assert going(proposal) == (["a"] if goes else [])
-    if not goes:
-        told = verdict_on(proposal, "a")
-        assert (told.reason, told.event) == (Reason.REPLACEMENT_FAILED, "Unconsolidatable")
-        assert told.message.startswith("machines of provisioner default did not come up for ")
-
-
-def test_r59_what_needs_no_machine_goes_all_the_same() -> None:
-    assert going(alone(failed("1", 0), failed("2", 1), after_s=2)) == ["a"]
+    assert disrupted_nodes(proposal) == (["a"] if is_disrupted else [])
+    if not is_disrupted:
+        verdict = get_verdict(proposal, "a")
+        assert (verdict.reason, verdict.event) == (Reason.REPLACEMENT_FAILED, "Unconsolidatable")
+        assert verdict.message.startswith("machines of provisioner default did not come up for ")
 
 
-def test_r59_another_provisioner_is_asked() -> None:
-    other = consolidated("other")
-    before = (failed("1", 0, by="other"), failed("2", 1, by="other"))
-    objects = (consolidated(), other, node("a", LARGE), pod("web-1", "a"))
+def test_r59_launch_backoff_does_not_block_deletion() -> None:
+    assert disrupted_nodes(
+        propose_deletion(failed_command("1", 0), failed_command("2", 1), after_s=2)
+    ) == ["a"]
 
-    assert going(proposed(*objects, *before, after_s=2)) == ["a"]
+
+def test_r59_launch_backoff_is_per_provisioner() -> None:
+    other = consolidating_pool("other")
+    history = (failed_command("1", 0, by="other"), failed_command("2", 1, by="other"))
+    objects = (consolidating_pool(), other, node("a", LARGE), pod("web-1", "a"))
+
+    assert disrupted_nodes(consolidate(*objects, *history, after_s=2)) == ["a"]

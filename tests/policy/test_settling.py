@@ -1,4 +1,4 @@
-"""Whose pods are waited for after a command, and for how many of them (R3)."""
+"""Tests which workloads are waited for after a command, and for how many pods (R3)."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ NOW = builders.moment()
 OTHERS = builders.owner("StatefulSet", "db")
 
 
-def test_r3_what_is_noted_before_a_command() -> None:
-    view = View.of(
+def test_r3_baseline_records_ready_pods_of_moved_owners() -> None:
+    view = View.from_objects(
         pod("web-1"),
         pod("web-2", on="b"),
         pod("web-3", is_ready=False),
@@ -27,23 +27,23 @@ def test_r3_what_is_noted_before_a_command() -> None:
         pod("web-4", gone_by=at(20)),
         pod("agent", owners=(builders.DAEMON_SET,)),
     )
-    moved = settling.baseline(view, ON_A, NOW)
+    moved = settling.record_baseline(view, ON_A, NOW)
 
-    assert [(one.kind, one.name, one.ready) for one in moved] == [("ReplicaSet", "web", 2)]
+    assert [(entry.kind, entry.name, entry.ready) for entry in moved] == [("ReplicaSet", "web", 2)]
 
 
 @pytest.mark.parametrize("is_ready", [True, False])
-def test_unready_pods_of_a_lost_node_are_noted_but_not_waited_for(*, is_ready: bool) -> None:
-    view = View.of(builders.node(is_ready=is_ready), pod("web-1", is_ready=False))
-    moved = settling.baseline(view, ON_A, NOW)
+def test_unready_pods_on_lost_node_are_recorded_but_not_awaited(*, is_ready: bool) -> None:
+    view = View.from_objects(builders.node(is_ready=is_ready), pod("web-1", is_ready=False))
+    moved = settling.record_baseline(view, ON_A, NOW)
 
-    assert [(one.name, one.ready) for one in moved] == ([] if is_ready else [("web", 0)])
-    assert settling.unsettled(view, moved) == ()
+    assert [(entry.name, entry.ready) for entry in moved] == ([] if is_ready else [("web", 0)])
+    assert settling.find_unrecovered(view, moved) == ()
 
 
-def test_r3_whose_pods_stay_or_are_going_already_is_not_noted() -> None:
+def test_r3_owners_without_evicted_pods_are_not_recorded() -> None:
     cache = builders.owner("ReplicaSet", "cache")
-    view = View.of(
+    view = View.from_objects(
         pod("agent", owners=(builders.DAEMON_SET,)),
         pod("done", owners=(OTHERS,), phase="Succeeded"),
         pod("cache-1", owners=(cache,), gone_by=at(20)),
@@ -51,27 +51,27 @@ def test_r3_whose_pods_stay_or_are_going_already_is_not_noted() -> None:
         pod("web-1", on="b"),
     )
 
-    assert settling.baseline(view, ON_A, NOW) == ()
+    assert settling.record_baseline(view, ON_A, NOW) == ()
 
 
-def test_r3_an_owner_that_is_gone_wants_nothing() -> None:
-    view = View.of(pod())
-    moved = settling.baseline(view, ON_A, NOW)
+def test_r3_deleted_owner_is_not_awaited() -> None:
+    view = View.from_objects(pod())
+    moved = settling.record_baseline(view, ON_A, NOW)
 
-    assert settling.unsettled(View.of(), moved) == ()
+    assert settling.find_unrecovered(View.from_objects(), moved) == ()
 
 
 @pytest.mark.parametrize("kind", ["Job", "Rollout"])
-def test_r3_finished_jobs_and_owners_of_unknown_kinds(kind: str) -> None:
-    """A finished Job wants nothing; of a kind that we cannot read, what is there counts."""
+def test_r3_finished_job_and_unknown_owner_kind_are_not_awaited(kind: str) -> None:
+    """A finished Job needs no pods. For an unknown kind, the existing pods count."""
     owner = builders.owner(kind, "one")
     done = Job(
         metadata=ObjectMeta(name="one", namespace="shop", uid=owner.uid),
         status=JobStatus(conditions=(condition("Complete"),)),
     )
-    running = builders.changed(done, status=JobStatus())
-    moved = settling.baseline(View.of(pod(owners=(owner,)), running), ON_A, NOW)
+    running = builders.replace_fields(done, status=JobStatus())
+    moved = settling.record_baseline(View.from_objects(pod(owners=(owner,)), running), ON_A, NOW)
     assert len(moved) == 1
 
-    after = View.of(done) if kind == "Job" else View.of()
-    assert settling.unsettled(after, moved) == ()
+    after = View.from_objects(done) if kind == "Job" else View.from_objects()
+    assert settling.find_unrecovered(after, moved) == ()

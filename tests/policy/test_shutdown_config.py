@@ -1,4 +1,4 @@
-"""The configuration of a graceful shutdown: validation and the effective table."""
+"""Tests validation of the graceful shutdown configuration, and its effective buckets."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ NEEDS_PRIORITY_GATE = f"Specifying {LIST} requires feature gate {PRIORITY_GATE}"
 NOT_BOTH = f"Cannot specify both {LIST} and {T} at the same time"
 
 
-def listed(*rows: tuple[object, object]) -> dict[str, object]:
+def priority_table(*rows: tuple[object, object]) -> dict[str, object]:
     return {LIST: [{"priority": priority, SECONDS: seconds} for priority, seconds in rows]}
 
 
@@ -34,18 +34,21 @@ def listed(*rows: tuple[object, object]) -> dict[str, object]:
         ({T: "30s", C: "1ms"}, [f"{C} {{1ms}} {SHORT}"]),  # CFG-3
         ({T: "1s", **OFF}, [NEEDS_GATE]),  # CFG-4
         ({C: "1s", **OFF}, [NEEDS_GATE]),  # CFG-5
-        ({T: "30s", **listed((0, 0))}, [NOT_BOTH]),  # CFG-6
-        (listed((0, 0)) | PRIORITY_OFF, [NEEDS_PRIORITY_GATE]),  # CFG-7
+        ({T: "30s", **priority_table((0, 0))}, [NOT_BOTH]),  # CFG-6
+        (priority_table((0, 0)) | PRIORITY_OFF, [NEEDS_PRIORITY_GATE]),  # CFG-7
         ({T: "0s", C: "0s"}, []),  # CFG-8
         ({T: "10s", C: "10s"}, []),  # CFG-8
         ({C: "5s"}, [f"{C} {{5s}} must be <= {T} {{0s}}"]),  # CFG-8
         ({T: "-1s"}, [f"{C} {{0s}} must be <= {T} {{-1s}}", f"{T} {{-1s}} {SHORT}"]),  # CFG-9
-        (listed((100, 5), (10, 7)), []),  # CFG-9
-        (listed((0, 2**33), (1, 2**33)), [f"the sum of {SECONDS}, {2**34}, must be <= 9223372036"]),
+        (priority_table((100, 5), (10, 7)), []),  # CFG-9
+        (
+            priority_table((0, 2**33), (1, 2**33)),
+            [f"the sum of {SECONDS}, {2**34}, must be <= 9223372036"],
+        ),
         ([1], ["KubeletConfiguration [1] must be a mapping"]),
         ({T: 30, C: "10s"}, [f"{T} 30 must be a duration with a unit, as in 30s"]),
         (
-            {"featureGates": {GATE: "no"}, **listed((2**31, True))},
+            {"featureGates": {GATE: "no"}, **priority_table((2**31, True))},
             [
                 f"{LIST}[0].priority 2147483648 must be a 32-bit integer",
                 f"{LIST}[0].{SECONDS} True must be a 64-bit integer",
@@ -55,7 +58,7 @@ def listed(*rows: tuple[object, object]) -> dict[str, object]:
     ],
 )
 def test_every_error_is_reported(document: object, errors: list[str]) -> None:
-    assert list(parse(document).errors) == [f"invalid configuration: {one}" for one in errors]
+    assert list(parse(document).errors) == [f"invalid configuration: {error}" for error in errors]
 
 
 @pytest.mark.parametrize(
@@ -65,21 +68,21 @@ def test_every_error_is_reported(document: object, errors: list[str]) -> None:
         ({T: "100s", **OFF}, False),  # EN-2
         ({T: "100s"}, True),  # EN-3
         ({T: "100s", **PRIORITY_OFF}, True),
-        (listed((0, 60)), True),
-        (listed((0, 60)) | PRIORITY_OFF, False),
+        (priority_table((0, 60)), True),
+        (priority_table((0, 60)) | PRIORITY_OFF, False),
     ],
 )
-def test_it_takes_a_gate_and_a_period(document: object, *, is_active: bool) -> None:
+def test_feature_needs_gate_and_period(document: object, *, is_active: bool) -> None:
     assert parse(document).config.is_active is is_active
 
 
-def test_cfg_10_a_list_without_the_main_gate_is_valid_and_does_nothing() -> None:
-    parsed = parse(listed((0, 60)) | OFF)
+def test_cfg_10_priority_table_without_main_gate_is_valid_but_inactive() -> None:
+    parsed = parse(priority_table((0, 60)) | OFF)
 
     assert (parsed.errors, parsed.config.is_active) == ((), False)
 
 
-def test_by_default_both_gates_are_on_and_nothing_is_active() -> None:
+def test_default_has_both_gates_on_and_is_inactive() -> None:
     default = Config(period_s=0, critical_period_s=0, gate=True, priority_gate=True)
 
     assert parse({"kind": "KubeletConfiguration"}) == parse(None) == Parsed(default)
@@ -91,19 +94,19 @@ def test_by_default_both_gates_are_on_and_nothing_is_active() -> None:
     [
         ({T: "10s", C: "10s"}, "regular pods get 0 s"),  # R23
         ({T: "10s"}, "critical pods get 0 s"),
-        (listed((0, 60)) | OFF, "has no effect"),
-        (listed((7, -3)), "is -3: pods of priority 7 get 0 s"),
-        (listed((7, 1), (7, 2)), "has priority 7 2 times"),
+        (priority_table((0, 60)) | OFF, "has no effect"),
+        (priority_table((7, -3)), "is -3: pods of priority 7 get 0 s"),
+        (priority_table((7, 1), (7, 2)), "has priority 7 2 times"),
         ({"ShutdownGrace": "9s"}, f"'ShutdownGrace' is ignored; did you mean {T}?"),
         ({"shutdwonGracePeriod": "9s", "evictionSoftGracePeriod": {}}, f"did you mean {T}?"),
         ({"featureGates": {GATE.lower(): False, f"Windows{GATE}": True}}, f"mean {GATE}?"),
         ({LIST: [{"prio": 5, SECONDS: 1}]}, "[0]: unknown key 'prio' is ignored"),
     ],
 )
-def test_what_is_valid_but_unlikely_is_a_warning(document: object, warning: str) -> None:
-    (found,) = parse(document).warnings
+def test_valid_but_suspicious_values_warn(document: object, warning: str) -> None:
+    (message,) = parse(document).warnings
 
-    assert warning in found
+    assert warning in message
 
 
 IGNORED_LIST = replace(periods(30, 10), by_priority=(Bucket(5, 5),), priority_gate=False)
@@ -128,7 +131,7 @@ def test_two_periods_become_two_buckets(config: Config, seconds: list[int]) -> N
 
 
 @pytest.mark.parametrize("text", ["0s", "1ns", "1.5\u00b5s", "-1ms", "30.9s", "1m0s", "1h0m0s"])
-def test_durations_are_printed_as_in_go(text: str) -> None:
+def test_durations_are_formatted_like_go(text: str) -> None:
     assert duration.format_go(duration.parse(text)) == text
 
 
@@ -147,17 +150,17 @@ def documents(other: st.SearchStrategy[object]) -> st.SearchStrategy[object]:
 
 @settings(max_examples=max(200, settings().max_examples))
 @given(documents(st.nothing()) | documents(JUNK))
-def test_any_document_gives_a_usable_table_or_the_feature_is_off(document: object) -> None:
+def test_any_document_yields_valid_buckets_or_disables_feature(document: object) -> None:
     parsed = parse(document)
     buckets = parsed.config.buckets
 
     assert not (parsed.errors and buckets)
-    assert all(one.period_s >= 0 for one in buckets)
-    assert list(buckets) == sorted(buckets, key=lambda one: one.priority)
+    assert all(bucket.period_s >= 0 for bucket in buckets)
+    assert list(buckets) == sorted(buckets, key=lambda bucket: bucket.priority)
 
 
-def test_a_number_too_large_to_print_is_an_error_like_any_other() -> None:
+def test_unprintable_integer_is_reported_as_error() -> None:
     huge = 16**5000
-    parsed = parse({T: huge, "featureGates": [huge], **listed((huge, 1))})
+    parsed = parse({T: huge, "featureGates": [huge], **priority_table((huge, 1))})
     assert len(parsed.errors) == 3
     assert not parsed.config.is_active

@@ -1,4 +1,4 @@
-"""What is on sale, and what was sold out a moment ago? (spec 8.3)"""
+"""Tests instance type refresh and the backoff after insufficient capacity errors."""
 
 from __future__ import annotations
 
@@ -9,42 +9,53 @@ import pytest
 from tests import builders
 from tests.builders import moment
 from unmoor.model.instance import InstanceType, Offering, OfferingName
-from unmoor.model.observation import Answer, Asked, Problem, ProblemKind
+from unmoor.model.observation import Observation, Problem, ProblemKind, QueryKind
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 
-Answers = dict[tuple[Asked, str], Answer[Any]]
-Types = Answer[tuple[InstanceType, ...]]
+Observations = dict[tuple[QueryKind, str], Observation[Any]]
+Types = Observation[tuple[InstanceType, ...]]
 SPOT = Offering(zone="z1", capacity_type="spot", price_usd_per_h=0.1)
 ON_DEMAND = Offering(zone="z1", capacity_type="on-demand", price_usd_per_h=0.3)
 SMALL = InstanceType(
     name="small", arch="amd64", capacity={}, allocatable={}, offerings=(SPOT, ON_DEMAND)
 )
 LARGE = InstanceType(name="large", arch="amd64", capacity={}, allocatable={}, offerings=(SPOT,))
-NONE_LEFT = Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none left")
+CAPACITY_ERROR = Problem(ProblemKind.INSUFFICIENT_CAPACITY, "none left")
 
 
-def sold_out(*names: OfferingName, times: int = 1) -> View:
-    answers: Answers = {(Asked.STOCK_OUT, str(one)): Answer(moment(), times) for one in names}
-    return View.of(answers=answers)
+def view_with_errors(*names: OfferingName, attempts: int = 1) -> View:
+    observations: Observations = {
+        (QueryKind.UNAVAILABLE_OFFERING, str(offering)): Observation(moment(), attempts)
+        for offering in names
+    }
+    return View.from_objects(observations=observations)
 
 
-def to_be_had(view: View, after_s: float) -> dict[str, list[str]]:
-    found = stock.in_stock((SMALL, LARGE), stock.sold_out(view, moment(after_s)))
-    return {one.name: [o.capacity_type for o in one.offerings if o.is_available] for one in found}
+def available_capacity_types(view: View, after_s: float) -> dict[str, list[str]]:
+    types = stock.mark_unavailable(
+        (SMALL, LARGE), stock.get_unavailable_offerings(view, moment(after_s))
+    )
+    return {
+        instance_type.name: [
+            offering.capacity_type for offering in instance_type.offerings if offering.is_available
+        ]
+        for instance_type in types
+    }
 
 
 @pytest.mark.parametrize(
-    ("after_s", "left"), [(0, ["on-demand"]), (179.9, ["on-demand"]), (180, ["spot", "on-demand"])]
+    ("after_s", "expected"),
+    [(0, ["on-demand"]), (179.9, ["on-demand"]), (180, ["spot", "on-demand"])],
 )
-def test_what_was_sold_out_is_not_tried_for_three_minutes(after_s: float, left: list[str]) -> None:
-    view = sold_out(OfferingName("small", "z1", "spot"))
+def test_offering_is_skipped_for_three_minutes(after_s: float, expected: list[str]) -> None:
+    view = view_with_errors(OfferingName("small", "z1", "spot"))
 
-    assert to_be_had(view, after_s) == {"small": left, "large": ["spot"]}
+    assert available_capacity_types(view, after_s) == {"small": expected, "large": ["spot"]}
 
 
 @pytest.mark.parametrize(
-    ("times", "memory_s"),
+    ("attempts", "backoff_s"),
     [
         pytest.param(1, 180, id="the first"),
         pytest.param(2, 360, id="the second"),
@@ -53,15 +64,15 @@ def test_what_was_sold_out_is_not_tried_for_three_minutes(after_s: float, left: 
         pytest.param(99, 900, id="very often"),
     ],
 )
-def test_what_is_sold_out_again_and_again_is_tried_less_often(times: int, memory_s: float) -> None:
-    view = sold_out(OfferingName("small", "z1", "spot"), times=times)
+def test_repeated_capacity_errors_double_backoff(attempts: int, backoff_s: float) -> None:
+    view = view_with_errors(OfferingName("small", "z1", "spot"), attempts=attempts)
 
-    assert to_be_had(view, memory_s - 0.1)["small"] == ["on-demand"]
-    assert to_be_had(view, memory_s)["small"] == ["spot", "on-demand"]
+    assert available_capacity_types(view, backoff_s - 0.1)["small"] == ["on-demand"]
+    assert available_capacity_types(view, backoff_s)["small"] == ["spot", "on-demand"]
 
 
 @pytest.mark.parametrize(
-    ("before", "after_s", "times"),
+    ("before", "after_s", "attempts"),
     [
         pytest.param(0, 0, 1, id="the first"),
         pytest.param(1, 179, 1, id="of a machine that was on its way"),
@@ -73,64 +84,73 @@ def test_what_is_sold_out_again_and_again_is_tried_less_often(times: int, memory
         pytest.param(9, 900, 10, id="the tenth"),
     ],
 )
-def test_in_a_row(before: int, after_s: float, times: int) -> None:
+def test_consecutive_error_count(before: int, after_s: float, attempts: int) -> None:
     spot = OfferingName("small", "z1", "spot")
-    view = sold_out(spot, times=before) if before else sold_out()
+    view = view_with_errors(spot, attempts=before) if before else view_with_errors()
 
-    assert stock.times_refused(view, str(spot), moment(after_s)) == times
+    assert stock.count_capacity_errors(view, str(spot), moment(after_s)) == attempts
 
 
 @pytest.mark.parametrize(
-    ("answer", "after_s", "is_short"),
+    ("observation", "after_s", "is_short"),
     [
-        pytest.param(Answer(moment(), None, NONE_LEFT), 0, True, id="just now"),
-        pytest.param(Answer(moment(), None, NONE_LEFT), 1_079, True, id="a while ago"),
-        pytest.param(Answer(moment(), None, NONE_LEFT), 1_080, False, id="long ago"),
-        pytest.param(Answer(moment(), True), 0, False, id="there was some"),
+        pytest.param(Observation(moment(), None, CAPACITY_ERROR), 0, True, id="just now"),
+        pytest.param(Observation(moment(), None, CAPACITY_ERROR), 1_079, True, id="a while ago"),
+        pytest.param(Observation(moment(), None, CAPACITY_ERROR), 1_080, False, id="long ago"),
+        pytest.param(Observation(moment(), True), 0, False, id="there was some"),
         pytest.param(None, 0, False, id="nobody has asked"),
     ],
 )
-def test_whether_the_last_machine_found_no_capacity(
-    answer: Answer[bool] | None, after_s: float, *, is_short: bool
+def test_recent_capacity_error_of_provisioner(
+    observation: Observation[bool] | None, after_s: float, *, is_short: bool
 ) -> None:
-    one = builders.provisioner()
-    answers: Answers = {(Asked.CAPACITY, one.uid): answer} if answer is not None else {}
-    found = stock.shortage_of(View.of(one, answers=answers), one, moment(after_s))
+    pool = builders.provisioner()
+    observations: Observations = (
+        {(QueryKind.CAPACITY, pool.uid): observation} if observation is not None else {}
+    )
+    result = stock.get_recent_capacity_error(
+        View.from_objects(pool, observations=observations), pool, moment(after_s)
+    )
 
-    assert found == (NONE_LEFT if is_short else None)
+    assert result == (CAPACITY_ERROR if is_short else None)
 
 
-def test_its_price_stays_known() -> None:
-    view = sold_out(OfferingName("small", "z1", "spot"))
-    small, large = stock.in_stock((SMALL, LARGE), stock.sold_out(view, moment()))
+def test_unavailable_offering_keeps_its_price() -> None:
+    view = view_with_errors(OfferingName("small", "z1", "spot"))
+    small, large = stock.mark_unavailable(
+        (SMALL, LARGE), stock.get_unavailable_offerings(view, moment())
+    )
 
-    assert [one.price_usd_per_h for one in small.offerings] == [0.1, 0.3]
+    assert [offering.price_usd_per_h for offering in small.offerings] == [0.1, 0.3]
     assert large is LARGE
 
 
-def test_a_type_whose_name_begins_another_one_is_not_taken_for_it() -> None:
-    view = sold_out(OfferingName("smaller", "z1", "spot"))
+def test_type_name_prefix_does_not_match() -> None:
+    view = view_with_errors(OfferingName("smaller", "z1", "spot"))
 
-    assert to_be_had(view, 0) == {"small": ["spot", "on-demand"], "large": ["spot"]}
+    assert available_capacity_types(view, 0) == {"small": ["spot", "on-demand"], "large": ["spot"]}
 
 
-def test_when_nothing_is_sold_out_the_list_is_the_clouds() -> None:
+def test_type_list_is_unchanged_without_errors() -> None:
     types = (SMALL, LARGE)
 
-    assert stock.in_stock(types, stock.sold_out(sold_out(), moment())) is types
+    assert (
+        stock.mark_unavailable(types, stock.get_unavailable_offerings(view_with_errors(), moment()))
+        is types
+    )
 
 
 @pytest.mark.parametrize(
     ("problem", "pause_s"), [(None, 300), (Problem(ProblemKind.UNKNOWN, "timeout"), 10)]
 )
-def test_when_the_cloud_is_asked_again(problem: Problem | None, pause_s: float) -> None:
-    answer: Types = Answer(moment(), None if problem else (SMALL,), problem)
-    asked: Answers = {(Asked.INSTANCE_TYPES, builders.SCHEME): answer}
-    view = View.of(answers=asked, identity=builders.IDENTITY)
+def test_instance_type_refresh_time(problem: Problem | None, pause_s: float) -> None:
+    observation: Types = Observation(moment(), None if problem else (SMALL,), problem)
+    observations: Observations = {(QueryKind.INSTANCE_TYPES, builders.SCHEME): observation}
+    view = View.from_objects(observations=observations, identity=builders.IDENTITY)
 
-    assert stock.types_of(view) == answer
-    assert stock.ask_again_at(view, answer) == moment().after(pause_s)
+    assert stock.get_observed_types(view) == observation
+    assert stock.get_refresh_time(view, observation) == moment().after(pause_s)
 
 
-def test_a_cloud_that_was_not_asked_has_said_nothing() -> None:
-    assert stock.types_of(View.of(identity=builders.IDENTITY)) is None
+def test_no_instance_types_before_first_request() -> None:
+    assert stock.get_observed_types(View.from_objects(identity=builders.IDENTITY)) is None

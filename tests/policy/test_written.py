@@ -1,17 +1,17 @@
-"""What of the annotations on a Provisioner means nothing, and what is said of it."""
+"""Tests the errors reported for invalid Provisioner annotations."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.lifecycle.pending import provisioner as made
-from unmoor.policy.written import mistakes
+from unmoor.policy.written import validate_annotations
 
-WHERE = "provisioner/default: metadata.annotations"
+PREFIX = "provisioner/default: metadata.annotations"
 
 
 @pytest.mark.parametrize(
-    ("key", "value", "said"),
+    ("key", "value", "expected"),
     [
         (
             "unmoor.dev/observe",
@@ -47,11 +47,11 @@ WHERE = "provisioner/default: metadata.annotations"
         ),
     ],
 )
-def test_what_is_said(key: str, value: str, said: str) -> None:
+def test_invalid_annotation_message(key: str, value: str, expected: str) -> None:
     provisioner = made()
     provisioner.metadata.annotations[key] = value
 
-    assert [str(one) for one in mistakes(provisioner)] == [WHERE + said]
+    assert [str(error) for error in validate_annotations(provisioner)] == [PREFIX + expected]
 
 
 @pytest.mark.parametrize(
@@ -65,8 +65,8 @@ def test_what_is_said(key: str, value: str, said: str) -> None:
         ("example.com/observe", "yes"),
     ],
 )
-def test_what_is_nobodys_mistake(key: str, value: str) -> None:
+def test_valid_and_unrelated_annotations_are_accepted(key: str, value: str) -> None:
     provisioner = made()
     provisioner.metadata.annotations[key] = value
 
-    assert mistakes(provisioner) == ()
+    assert validate_annotations(provisioner) == ()

@@ -20,8 +20,8 @@ from unmoor.model.base import JSON
 
 HERE = Path(__file__).parent
 BUILD = Path("build/quiz")
-NOT_CONCERNED = {"not-configured", "not-expired", "not-drifted", "not-empty"}
-"""A method that gives one of these reasons does not want the node in the first place."""
+NOT_APPLICABLE = {"not-configured", "not-expired", "not-drifted", "not-empty"}
+"""These reasons mean that the method does not apply to the node."""
 
 
 def unmoor(dump: Path, *arguments: str) -> str:
@@ -31,12 +31,14 @@ def unmoor(dump: Path, *arguments: str) -> str:
     return result.stdout
 
 
-def listed(names: list[str]) -> str:
+def join_names(names: list[str]) -> str:
     return ", ".join(sorted(set(names))) or "nothing"
 
 
-def reasons(refusals: list[JSON]) -> str:
-    return listed([one["reason"] for one in refusals if one["reason"] not in NOT_CONCERNED])
+def join_reasons(verdicts: list[JSON]) -> str:
+    return join_names(
+        [verdict["reason"] for verdict in verdicts if verdict["reason"] not in NOT_APPLICABLE]
+    )
 
 
 def answers(dump: Path, node: str, image: str) -> dict[str, str]:
@@ -44,13 +46,22 @@ def answers(dump: Path, node: str, image: str) -> dict[str, str]:
         json.loads(unmoor(dump, *arguments, "-o", "json"))
         for arguments in (["plan"], ["plan", "--image", image], ["explain", f"node/{node}"])
     )
-    first = [f"{listed(one['nodes'])} by {one['method']}" for one in plan["commands"][:1]]
-    (stays,) = (reasons(one["stays"]) for one in plan["nodes"] if one["name"] == node)
-    if (explained := reasons(explanation["because"])) != stays:
+    first = [f"{join_names(entry['nodes'])} by {entry['method']}" for entry in plan["commands"][:1]]
+    (stays,) = (join_reasons(entry["stays"]) for entry in plan["nodes"] if entry["name"] == node)
+    if (explained := join_reasons(explanation["because"])) != stays:
         stays += f", but explain says {explained}"
-    saves = [f"{one['name']}: {one['savingPerMonth'] or 0:.0f}" for one in plan["blockers"][:1]]
-    rolls = [name for one in roll["commands"] if one["method"] == "drift" for name in one["nodes"]]
-    return {"first": listed(first), "stays": stays, "saves": listed(saves), "rolls": listed(rolls)}
+    saves = [
+        f"{entry['name']}: {entry['savingPerMonth'] or 0:.0f}" for entry in plan["blockers"][:1]
+    ]
+    rolls = [
+        name for entry in roll["commands"] if entry["method"] == "drift" for name in entry["nodes"]
+    ]
+    return {
+        "first": join_names(first),
+        "stays": stays,
+        "saves": join_names(saves),
+        "rolls": join_names(rolls),
+    }
 
 
 def write_sheet(dump: Path, questions: dict[str, str], image: str) -> None:
@@ -70,19 +81,20 @@ def main() -> int:
         click.echo(cluster)
         dump, text = BUILD / f"{cluster}.json", (HERE / f"clusters/{cluster}.yaml").read_text()
         dump.write_bytes(sketch.dump(msgspec.yaml.decode(text, type=sketch.Sketch)))
-        asked = {
-            name: one.format(node=node, image=image) for name, one in quiz["questions"].items()
+        questions = {
+            name: question.format(node=node, image=image)
+            for name, question in quiz["questions"].items()
         }
-        write_sheet(dump, asked, image)
+        write_sheet(dump, questions, image)
         if is_blind:
             continue
         for name, answer in answers(dump, node, image).items():
             key = keys[cluster][name]
             if answer == key["answer"]:
                 right += 1
-                click.echo(f"  right  {asked[name]} {answer}")
+                click.echo(f"  right  {questions[name]} {answer}")
             else:
-                click.echo(f"  WRONG  {asked[name]} {answer}")
+                click.echo(f"  WRONG  {questions[name]} {answer}")
                 click.echo(f"         The key: {key['answer']}. {key['because']}")
     click.echo(f"Sheets without the keys: {BUILD}/*.txt")
     if is_blind:

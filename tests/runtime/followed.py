@@ -1,4 +1,4 @@
-"""An informer that follows a scripted server into a store, in virtual time."""
+"""An informer that syncs a scripted server into a store, in virtual time."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from typing import Any
 
 import pytest
 
-from tests.runtime.scripted import ScriptedApi, passes
-from unmoor.model.cadence import Cadence
+from tests.runtime.scripted import ScriptedApi, advance_time
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import NODES, Resource
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.ports import ALL, Query
 from unmoor.runtime.store import Store
 from unmoor.sim.virtual import VirtualClock, run
 
-CALM_S = 2 * Cadence().watch_retry_most_s
+SETTLE_S = 2 * Timing().watch_retry_most_s
 
 
-class Followed:
-    """A server, an informer that follows its nodes (and pods, if asked), and a store."""
+class InformerHarness:
+    """A scripted server, an informer and a store."""
 
     def __init__(self, jitter: float = 1.0) -> None:
         self.api = ScriptedApi()
@@ -36,38 +36,38 @@ class Followed:
     def names(self) -> list[str]:
         return [node.name for node in self.store.sorted(NODES)]
 
-    def is_equal(self) -> bool:
-        held = {key: obj.metadata.resource_version for key, obj in self.store.all(NODES).items()}
-        there = self.api.objects["Node"].items()
-        return held == {key: body["metadata"]["resourceVersion"] for key, body in there}
+    def is_in_sync(self) -> bool:
+        cached = {key: obj.metadata.resource_version for key, obj in self.store.all(NODES).items()}
+        on_server = self.api.objects["Node"].items()
+        return cached == {key: body["metadata"]["resourceVersion"] for key, body in on_server}
 
     def times(self, verb: str) -> list[float]:
         return [at for at, called, _ in self.api.calls if called == verb]
 
 
-def follow(
-    play: Callable[[Followed], Awaitable[None]],
+def run_informer(
+    scenario: Callable[[InformerHarness], Awaitable[None]],
     *,
     resources: tuple[Resource[Any], ...] = (NODES,),
     query: Query = ALL,
     jitter: float = 1.0,
-    before: Callable[[Followed], None] = lambda _: None,
-) -> Followed:
-    """Run an informer while ``play`` plays."""
-    followed = Followed(jitter)
+    before: Callable[[InformerHarness], None] = lambda _: None,
+) -> InformerHarness:
+    """Run an informer for the duration of ``scenario``."""
+    env = InformerHarness(jitter)
 
     async def main() -> None:
-        before(followed)
+        before(env)
         queries = {resource.kind: query for resource in resources}
-        task = asyncio.create_task(followed.informer.run(resources, queries))
-        await play(followed)
+        task = asyncio.create_task(env.informer.run(resources, queries))
+        await scenario(env)
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
             await task
 
     run(main())
-    return followed
+    return env
 
 
-async def idle(_: Followed) -> None:
-    await passes(CALM_S)
+async def idle(_: InformerHarness) -> None:
+    await advance_time(SETTLE_S)

@@ -17,7 +17,7 @@ from unmoor.policy.shutdown.config import CRITICAL_PRIORITY, Bucket, Config
 from unmoor.runtime.ports import Unreachable
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.shutdown_ports import ShutdownPorts
-from unmoor.sim.actors.hosts import Records
+from unmoor.sim.actors.hosts import InMemoryRecords
 from unmoor.sim.logind import LogindClient, SimulatedLogind
 from unmoor.sim.virtual import VirtualClock
 
@@ -47,7 +47,7 @@ def table(seconds: dict[int, int]) -> Config:
 BOTH = (pod("web", 0), pod("dns", CRITICAL_PRIORITY))
 
 
-class Called(NamedTuple):
+class RecordedCall(NamedTuple):
     at: float
     method: str
     args: tuple[Any, ...]
@@ -57,7 +57,7 @@ class MemoryNode:
     """Pods take ``stop_s`` by name, else 1 s; a volume is mounted until ``unmount_at``."""
 
     def __init__(self, pods: Sequence[Pod], clock: VirtualClock) -> None:
-        self.pods = {one.name: one for one in pods}
+        self.pods = {p.name: p for p in pods}
         self.stop_s: dict[str, float] = {}
         self.unmount_at: dict[str, float] = {}
         self.write_s = 0.0
@@ -81,7 +81,7 @@ class MemoryNode:
 
     async def mounted(self, pods: Sequence[Pod]) -> Mounts:
         now = self._clock.now().mono
-        names = [one.name for one in pods if now < self.unmount_at.get(one.name, -math.inf)]
+        names = [p.name for p in pods if now < self.unmount_at.get(p.name, -math.inf)]
         return {name: [f"{name}-logs", f"{name}-data"] for name in names}
 
     async def flush(self) -> None:
@@ -93,19 +93,19 @@ class MemoryNode:
         self.pods.pop(pod.name, None)
 
 
-class _Tap:
-    def __init__(self, port: object, rig: Rig) -> None:
-        self._port, self._rig = port, rig
+class _RecordingProxy:
+    def __init__(self, port: object, harness: ShutdownHarness) -> None:
+        self._port, self._rig = port, harness
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         method = getattr(self._port, name)
 
         def immediate(*args: Any) -> None:
             method(*args)  # first: close(2) frees the descriptor even when it fails
-            self._rig.note(name, args)
+            self._rig.record_call(name, args)
 
         async def call(*args: Any) -> Any:
-            fault = self._rig.note(name, args)
+            fault = self._rig.record_call(name, args)
             if fault == "deaf":
                 with suppress(asyncio.CancelledError):
                     await asyncio.Event().wait()
@@ -117,7 +117,7 @@ class _Tap:
         return call if inspect.iscoroutinefunction(method) else immediate
 
 
-class Rig:
+class ShutdownHarness:
     def __init__(
         self, config: Config = periods(30, 10), pods: Sequence[Pod] = BOTH, limit_s: float = 40
     ) -> None:
@@ -125,13 +125,13 @@ class Rig:
         self.clock = VirtualClock()
         self.logind = SimulatedLogind(limit_s)
         self.node = MemoryNode(pods, self.clock)
-        self.records = Records()
-        self.calls: list[Called] = []
+        self.records = InMemoryRecords()
+        self.calls: list[RecordedCall] = []
         self.faults: dict[str | tuple[str, int], str] = {}
         """By method, or by method and the number of its call from 1. ``exit`` ends the driver."""
 
-    def note(self, method: str, args: tuple[Any, ...]) -> str:
-        self.calls.append(Called(round(self.clock.now().mono, 3), method, args))
+    def record_call(self, method: str, args: tuple[Any, ...]) -> str:
+        self.calls.append(RecordedCall(round(self.clock.now().mono, 3), method, args))
         fault = self.faults.get(method) or self.faults.get((method, len(self.times(method))), "")
         if fault in _RAISED:
             raise _RAISED[fault](f"{method} is broken")
@@ -139,14 +139,14 @@ class Rig:
             self.task.cancel()
         return fault
 
-    def _tapped(self, port: object) -> Any:
-        return _Tap(port, self)
+    def _proxy(self, port: object) -> Any:
+        return _RecordingProxy(port, self)
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator[Rig]:
-        """One process."""
-        node, records = self._tapped(self.node), self._tapped(self.records)
-        logind = self._tapped(LogindClient(self.logind))
+    async def running(self) -> AsyncIterator[ShutdownHarness]:
+        """Run the driver, as one agent process."""
+        node, records = self._proxy(self.node), self._proxy(self.records)
+        logind = self._proxy(LogindClient(self.logind))
         ports = ShutdownPorts(
             logind=logind,
             killer=node,
@@ -173,21 +173,21 @@ class Rig:
         self.logind.request_shutdown()
         await self.wait(then_s)
 
-    async def shut_down(self) -> Rig:
+    async def shut_down(self) -> ShutdownHarness:
         async with self.running():
             await self.signal(1000)
             assert not self.logind.locks
         return self
 
     def times(self, method: str) -> list[float]:
-        return [one.at for one in self.calls if one.method == method]
+        return [call.at for call in self.calls if call.method == method]
 
     def order(self, *methods: str) -> list[str]:
-        return [one.method for one in self.calls if one.method in methods]
+        return [call.method for call in self.calls if call.method in methods]
 
     @property
     def kills(self) -> list[tuple[float, str, int]]:
-        """When, which pod, with which grace."""
+        """(time, pod name, grace period) of each kill."""
         return [(at, args[0].name, args[1]) for at, method, args in self.calls if method == "kill"]
 
     def logged(self, message: str) -> list[str]:

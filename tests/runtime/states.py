@@ -1,4 +1,4 @@
-"""States of objects as the server would have written them."""
+"""Builds versioned objects and lists for store tests."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from unmoor.model.base import JSON, Object
-from unmoor.model.kinds import Resource, ref_of
-from unmoor.runtime.ports import Broken
+from unmoor.model.kinds import Resource, object_ref
+from unmoor.runtime.ports import Undecodable
 from unmoor.runtime.store import Store
 
 
@@ -19,22 +19,22 @@ def at_version(obj: Any, version: int | str, **meta: Any) -> Any:
     return msgspec.structs.replace(obj, metadata=metadata)
 
 
-def body_of(obj: Object) -> JSON:
+def to_json(obj: Object) -> JSON:
     body: JSON = msgspec.to_builtins(obj)
     return body
 
 
-def take(
+def apply_list(
     store: Store,
     resource: Resource[Any],
     objects: Iterable[Any],
     version: str,
-    odd: Sequence[Broken] = (),
+    bad: Sequence[Undecodable] = (),
 ) -> None:
-    """Let a store take a whole list."""
-    for _ in store.replacing(resource, tuple(objects), version, odd):
+    """Apply a complete list to a store."""
+    for _ in store.replace_steps(resource, tuple(objects), version, bad):
         pass
 
 
-def broken(obj: Object, version: int, problem: str = "odd") -> Broken:
-    return Broken(ref_of(obj), str(version), problem)
+def undecodable(obj: Object, version: int, problem: str = "odd") -> Undecodable:
+    return Undecodable(object_ref(obj), str(version), problem)

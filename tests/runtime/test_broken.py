@@ -1,4 +1,4 @@
-"""What can be said of an object that does not decode."""
+"""Details extracted from objects that fail to decode."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ import pytest
 
 from unmoor.model.base import JSON, Ref
 from unmoor.model.pod import Pod
-from unmoor.runtime.broken import broken_of
-from unmoor.runtime.ports import Broken
+from unmoor.runtime.broken import to_undecodable
+from unmoor.runtime.ports import Undecodable
 
 META = {"name": "odd", "namespace": "shop", "uid": "u-1", "resourceVersion": "7"}
 
 
-def read(body: JSON) -> Broken:
+def read(body: JSON) -> Undecodable:
     with pytest.raises(msgspec.ValidationError) as failed:
         msgspec.convert(body, Pod)
-    return broken_of("Pod", body, failed.value)
+    return to_undecodable("Pod", body, failed.value)
 
 
-def test_whose_it_is_and_where() -> None:
-    found = read({"metadata": META, "spec": {"nodeName": "a", "priority": "high"}})
+def test_identity_and_node_are_extracted() -> None:
+    result = read({"metadata": META, "spec": {"nodeName": "a", "priority": "high"}})
 
-    assert found.ref == Ref("Pod", "odd", namespace="shop", uid="u-1")
-    assert (found.resource_version, found.node, found.is_deleted) == ("7", "a", False)
+    assert result.ref == Ref("Pod", "odd", namespace="shop", uid="u-1")
+    assert (result.resource_version, result.node, result.is_deleted) == ("7", "a", False)
 
 
 @pytest.mark.parametrize(
@@ -45,23 +45,23 @@ def test_whose_it_is_and_where() -> None:
     ],
     ids=["field", "item", "map", "long", "whole"],
 )
-def test_which_field_and_what_stands_there(spec: Any, problem: str) -> None:
+def test_problem_names_field_and_value(spec: Any, problem: str) -> None:
     assert read({"metadata": META, "spec": spec}).problem.endswith(problem)
 
 
 @pytest.mark.parametrize("spec", [7, None, [], {"nodeName": 5}, {"nodeName": None}, {}])
-def test_a_node_that_cannot_be_read_is_none(spec: Any) -> None:
+def test_unreadable_node_name_is_empty(spec: Any) -> None:
     assert read({"metadata": {**META, "labels": 1}, "spec": spec}).node == ""
 
 
 @pytest.mark.parametrize("body", [{}, {"metadata": 7}, {"metadata": {"name": 5, "uid": []}}])
-def test_nothing_is_too_odd(body: JSON) -> None:
-    found = broken_of("Pod", body, "unexpected end of data")
+def test_malformed_metadata_does_not_raise(body: JSON) -> None:
+    result = to_undecodable("Pod", body, "unexpected end of data")
 
-    assert found == Broken(Ref("Pod", ""), "", "unexpected end of data")
+    assert result == Undecodable(Ref("Pod", ""), "", "unexpected end of data")
 
 
-def test_a_place_that_is_not_there_is_left_as_it_was_said() -> None:
-    said = "Invalid - at `$.spec.priority.more[3]`"
+def test_message_is_unchanged_if_path_does_not_exist() -> None:
+    message = "Invalid - at `$.spec.priority.more[3]`"
 
-    assert broken_of("Pod", {"spec": {"priority": "high"}}, said).problem == said
+    assert to_undecodable("Pod", {"spec": {"priority": "high"}}, message).problem == message

@@ -1,15 +1,15 @@
-"""How fast is fast: a burst, then a rate."""
+"""The token bucket."""
 
 from unmoor.runtime.bucket import TokenBucket
 
 
-def test_a_burst_is_free_and_then_each_waits_its_turn() -> None:
+def test_reservations_wait_after_the_burst() -> None:
     bucket = TokenBucket(rate_per_s=10, burst=2)
 
     assert [bucket.reserve(0.0) for _ in range(4)] == [0, 0, 0.1, 0.2]
 
 
-def test_it_fills_with_time_but_holds_no_more_than_its_burst() -> None:
+def test_refill_is_capped_at_burst() -> None:
     bucket = TokenBucket(rate_per_s=10, burst=2)
     for _ in range(2):
         bucket.reserve(0.0)

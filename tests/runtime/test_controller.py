@@ -1,4 +1,4 @@
-"""One process, assembled: synced, leading, acting, following its settings, and stopped cleanly."""
+"""The assembled operator: sync, leader election, live settings and clean shutdown."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from typing import Any
 
 import pytest
 
-from tests.runtime.scripted import Cut, ScriptedApi, Slow, passes, refused
-from tests.runtime.world import ON_NODES, Silent
+from tests.runtime.scripted import ScriptedApi, SlowRequest, WatchCut, advance_time, api_error
+from tests.runtime.world import ON_NODES, NullRecorder
 from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import JSON
-from unmoor.model.kinds import CONFIG_MAPS, NODES, Resource, ref_of
+from unmoor.model.kinds import CONFIG_MAPS, NODES, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.settings import CONFIG_MAP_NAME, Settings
-from unmoor.model.snapshot import Identity, View
-from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.model.snapshot import OperatorIdentity, View
+from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.leader import LeaseTimes
 from unmoor.runtime.loop import InlineExecutor
 from unmoor.runtime.ports import Unreachable
@@ -27,26 +27,26 @@ from unmoor.sim.virtual import VirtualClock, run
 SETTINGS = (CONFIG_MAP_NAME, "karpenter")
 
 
-class Play:
-    """A controller with one row, which marks each node once; ``steps`` notes what it saw."""
+class OperatorHarness:
+    """An operator with one reconciler, which labels each node once; ``steps`` records its calls."""
 
     def __init__(self, api: ScriptedApi, identity: str = "one", **options: Any) -> None:
         self.api = api
         self.reports: list[str] = []
-        self.leads: list[bool] = []
+        self.leadership: list[bool] = []
         self.lease_problems: list[str] = []
         self.steps: list[tuple[float, str, Settings]] = []
-        self.controller = Controller(
-            Ports(
+        self.operator = Operator(
+            OperatorPorts(
                 api=api,
                 clock=VirtualClock(),
                 executor=InlineExecutor(),
-                recorder=Silent(),
+                recorder=NullRecorder(),
                 jitter=lambda: 1.0,
             ),
-            Options(identity=identity, watched=(NODES, CONFIG_MAPS), **options),
+            OperatorOptions(identity=identity, watched=(NODES, CONFIG_MAPS), **options),
             report=self._report,
-            on_leadership=self.leads.append,
+            on_leadership=self.leadership.append,
             on_lease_problem=self.lease_problems.append,
         )
         self.task: asyncio.Task[None] | None = None
@@ -59,12 +59,12 @@ class Play:
         node = view.node(key)
         if node is None or node.metadata.labels:
             return Step()
-        body = {"metadata": {"labels": {"seen-by": self.controller.options.identity}}}
-        return Step(effects=(Patch(ref=ref_of(node), body=body),))
+        body = {"metadata": {"labels": {"seen-by": self.operator.options.identity}}}
+        return Step(effects=(Patch(ref=object_ref(node), body=body),))
 
     def start(self) -> None:
-        row = Reconciler(name="mark", step=self._step, wakes=ON_NODES)
-        self.task = asyncio.create_task(self.controller.run((row,)))
+        reconciler = Reconciler(name="mark", step=self._step, watches=ON_NODES)
+        self.task = asyncio.create_task(self.operator.run((reconciler,)))
 
     async def stop(self) -> None:
         assert self.task is not None
@@ -74,236 +74,238 @@ class Play:
 
     @property
     def settings(self) -> Settings:
-        return self.controller.store.settings
+        return self.operator.store.settings
 
     def configure(self, **data: str) -> None:
-        """A person edits the ConfigMap."""
+        """Write the settings ConfigMap."""
         keys = {name.replace("__", "."): value for name, value in data.items()}
         self.api.put("ConfigMap", *SETTINGS, data=keys)
 
 
-def play(
-    scene: Callable[[Play], Awaitable[None]],
+def run_operator(
+    scenario: Callable[[OperatorHarness], Awaitable[None]],
     *,
     before: Callable[[ScriptedApi], object] = lambda _: None,
     **options: Any,
-) -> Play:
+) -> OperatorHarness:
     api = ScriptedApi()
     api.put("Node", "a")
     before(api)
 
-    async def main() -> Play:
-        it = Play(api, **options)
-        it.start()
-        await scene(it)
-        await it.stop()
+    async def main() -> OperatorHarness:
+        env = OperatorHarness(api, **options)
+        env.start()
+        await scenario(env)
+        await env.stop()
         assert asyncio.all_tasks() == {asyncio.current_task()}
-        return it
+        return env
 
     return run(main())
 
 
 def holder(api: ScriptedApi) -> str:
-    held: JSON = api.objects["Lease"]["karpenter", "unmoor"]
-    return str(held["spec"]["holderIdentity"])
+    lease: JSON = api.objects["Lease"]["karpenter", "unmoor"]
+    return str(lease["spec"]["holderIdentity"])
 
 
-def marks(api: ScriptedApi) -> dict[str, str]:
+def seen_by(api: ScriptedApi) -> dict[str, str]:
     nodes = api.objects["Node"].values()
     return {n["metadata"]["name"]: n["metadata"].get("labels", {}).get("seen-by") for n in nodes}
 
 
-# ---------------------------------------------------------------------------------- life and death
+# Lifecycle
 
 
-def test_it_syncs_leads_acts_and_gives_the_lease_up() -> None:
-    async def scene(it: Play) -> None:
-        was_ready = it.controller.is_ready
-        await passes(1.0)
-        assert (was_ready, it.controller.is_ready) == (False, True)
-        assert holder(it.api) == "one"
-        it.api.put("Node", "b")
-        await passes(1.0)
-        assert marks(it.api) == {"a": "one", "b": "one"}
+def test_operator_syncs_leads_reconciles_and_releases_the_lease() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        was_ready = env.operator.is_ready
+        await advance_time(1.0)
+        assert (was_ready, env.operator.is_ready) == (False, True)
+        assert holder(env.api) == "one"
+        env.api.put("Node", "b")
+        await advance_time(1.0)
+        assert seen_by(env.api) == {"a": "one", "b": "one"}
 
-    it = play(scene)
-    assert holder(it.api) == ""
-    assert it.reports == []
-    assert it.leads == [False, True]
-
-
-def test_nothing_is_decided_before_everything_is_seen() -> None:
-    async def scene(it: Play) -> None:
-        await passes(29.0)
-        assert it.steps == []
-        assert it.api.objects["Lease"] == {}
-        await passes(2.0)
-        assert [key for _, key, _ in it.steps][:1] == ["a"]
-
-    play(scene, before=lambda api: api.plan("list", None, Slow(30.0)))
+    env = run_operator(scenario)
+    assert holder(env.api) == ""
+    assert env.reports == []
+    assert env.leadership == [False, True]
 
 
-def test_without_a_lease_it_acts_at_once_and_asks_for_none() -> None:
-    async def scene(it: Play) -> None:
-        await passes(1.0)
-        assert marks(it.api) == {"a": "one"}
+def test_nothing_is_reconciled_before_sync() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(29.0)
+        assert env.steps == []
+        assert env.api.objects["Lease"] == {}
+        await advance_time(2.0)
+        assert [key for _, key, _ in env.steps][:1] == ["a"]
 
-    it = play(scene, lease=None)
-    assert it.api.objects["Lease"] == {}
-    assert it.leads == [True]
+    run_operator(scenario, before=lambda api: api.inject("list", None, SlowRequest(30.0)))
 
 
-def test_losing_and_taking_the_lead_is_told() -> None:
-    async def scene(it: Play) -> None:
-        await passes(1.0)
+def test_without_leader_election_it_reconciles_at_once() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(1.0)
+        assert seen_by(env.api) == {"a": "one"}
+
+    env = run_operator(scenario, lease=None)
+    assert env.api.objects["Lease"] == {}
+    assert env.leadership == [True]
+
+
+def test_leadership_changes_are_reported() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(1.0)
         lost = [Unreachable("no route")] * 9
-        it.api.plan("get", *lost)
-        await passes(14.0)
-        assert it.leads == [False, True, False]
-        assert set(it.lease_problems) == {"lease/karpenter/unmoor is not held: no route"}
-        assert it.reports == []  # that is no watch
-        await passes(30.0)
+        env.api.inject("get", *lost)
+        await advance_time(14.0)
+        assert env.leadership == [False, True, False]
+        assert set(env.lease_problems) == {"lease/karpenter/unmoor is not held: no route"}
+        assert env.reports == []  # lease errors are not watch errors
+        await advance_time(30.0)
 
-    assert play(scene).leads == [False, True, False, True]
+    assert run_operator(scenario).leadership == [False, True, False, True]
 
 
-def test_a_standby_sees_everything_and_does_nothing_until_it_is_its_turn() -> None:
+def test_standby_syncs_but_reconciles_only_after_takeover() -> None:
     api = ScriptedApi()
     api.put("Node", "a")
 
     async def main() -> None:
-        first, second = Play(api, "one"), Play(api, "two")
+        first, second = OperatorHarness(api, "one"), OperatorHarness(api, "two")
         first.start()
-        await passes(0.5)
+        await advance_time(0.5)
         second.start()
-        await passes(60.0)
-        assert second.controller.is_ready
+        await advance_time(60.0)
+        assert second.operator.is_ready
         assert second.steps == []
         await first.stop()
         api.put("Node", "b")
-        await passes(LeaseTimes().retry_s + 0.1)
-        assert marks(api) == {"a": "one", "b": "two"}
+        await advance_time(LeaseTimes().retry_s + 0.1)
+        assert seen_by(api) == {"a": "one", "b": "two"}
         assert {key for _, key, _ in second.steps} == {"a", "b"}
         await second.stop()
 
     run(main())
 
 
-def test_a_stop_in_the_middle_of_an_effect_is_clean() -> None:
-    async def scene(it: Play) -> None:
-        await passes(5.0)
-        assert [verb for _, verb, _ in it.api.calls if verb == "patch"]
+def test_stop_during_an_effect_is_clean() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(5.0)
+        assert [verb for _, verb, _ in env.api.calls if verb == "patch"]
 
-    it = play(scene, before=lambda api: api.plan("patch", Slow(3600.0)))
-    assert holder(it.api) == ""
-    assert marks(it.api) == {"a": None}
+    env = run_operator(scenario, before=lambda api: api.inject("patch", SlowRequest(3600.0)))
+    assert holder(env.api) == ""
+    assert seen_by(env.api) == {"a": None}
 
 
 def test_a_stop_before_it_is_synced_is_clean() -> None:
-    async def scene(_: Play) -> None:
-        await passes(5.0)
+    async def scenario(_: OperatorHarness) -> None:
+        await advance_time(5.0)
 
-    it = play(scene, before=lambda api: api.plan("list", Slow(3600.0), Slow(3600.0)))
-    assert it.api.objects["Lease"] == {}
+    env = run_operator(
+        scenario, before=lambda api: api.inject("list", SlowRequest(3600.0), SlowRequest(3600.0))
+    )
+    assert env.api.objects["Lease"] == {}
 
 
-# ---------------------------------------------------------------------------------------- settings
+# Settings
 
 
-def test_settings_are_there_before_the_first_step() -> None:
+def test_settings_are_loaded_before_the_first_step() -> None:
     def before(api: ScriptedApi) -> None:
         api.put("ConfigMap", *SETTINGS, data={"batchMaxDuration": "20s"})
         api.put("ConfigMap", "other", "karpenter", data={"batchMaxDuration": "30s"})
         api.put("ConfigMap", CONFIG_MAP_NAME, "elsewhere", data={"batchMaxDuration": "40s"})
 
-    async def scene(it: Play) -> None:
-        await passes(1.0)
-        assert it.steps[0][2].batch_max_duration_s == 20.0
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(1.0)
+        assert env.steps[0][2].batch_max_duration_s == 20.0
 
-    play(scene, before=before)
+    run_operator(scenario, before=before)
 
 
-def test_a_change_wakes_everything() -> None:
-    async def scene(it: Play) -> None:
-        await passes(10.0)
-        it.steps.clear()
-        it.configure(batchMaxDuration="20s")
-        await passes(10.0)
-        assert [(at, key) for at, key, _ in it.steps] == [(10.0, "a")]
-        assert it.settings.batch_max_duration_s == 20.0
+def test_settings_change_requeues_all_keys() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(10.0)
+        env.steps.clear()
+        env.configure(batchMaxDuration="20s")
+        await advance_time(10.0)
+        assert [(at, key) for at, key, _ in env.steps] == [(10.0, "a")]
+        assert env.settings.batch_max_duration_s == 20.0
 
-    play(scene)
+    run_operator(scenario)
 
 
 def test_a_bad_value_keeps_the_last_good_one_and_is_reported() -> None:
-    async def scene(it: Play) -> None:
-        await passes(1.0)
-        it.configure(batchMaxDuration="20s", batchIdleDuration="2s")
-        await passes(1.0)
-        it.configure(batchMaxDuration="soon", batchIdleDuration="3s")
-        await passes(1.0)
-        assert it.settings.batch_max_duration_s == 20.0
-        assert it.settings.batch_idle_duration_s == 3.0
-        [report] = it.reports
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(1.0)
+        env.configure(batchMaxDuration="20s", batchIdleDuration="2s")
+        await advance_time(1.0)
+        env.configure(batchMaxDuration="soon", batchIdleDuration="3s")
+        await advance_time(1.0)
+        assert env.settings.batch_max_duration_s == 20.0
+        assert env.settings.batch_idle_duration_s == 3.0
+        [report] = env.reports
         assert "data[batchMaxDuration] is 'soon'" in report
-        it.configure()
-        await passes(1.0)
-        assert it.settings.batch_max_duration_s == 10.0
+        env.configure()
+        await advance_time(1.0)
+        assert env.settings.batch_max_duration_s == 10.0
 
-    play(scene)
+    run_operator(scenario)
 
 
-def test_an_unreadable_map_or_none_at_all_changes_nothing() -> None:
-    async def scene(it: Play) -> None:
-        it.configure(batchMaxDuration="20s")
-        await passes(1.0)
-        it.api.unreadable.add(("ConfigMap", SETTINGS[::-1]))
-        it.configure(batchMaxDuration="30s")
-        await passes(1.0)
-        assert it.settings.batch_max_duration_s == 20.0
-        it.api.unreadable.clear()
-        it.api.remove("ConfigMap", *SETTINGS)
-        await passes(1.0)
-        assert it.settings.batch_max_duration_s == 20.0
-        assert it.reports[-1].startswith(
+def test_undecodable_or_deleted_config_map_keeps_settings() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        env.configure(batchMaxDuration="20s")
+        await advance_time(1.0)
+        env.api.unreadable.add(("ConfigMap", SETTINGS[::-1]))
+        env.configure(batchMaxDuration="30s")
+        await advance_time(1.0)
+        assert env.settings.batch_max_duration_s == 20.0
+        env.api.unreadable.clear()
+        env.api.remove("ConfigMap", *SETTINGS)
+        await advance_time(1.0)
+        assert env.settings.batch_max_duration_s == 20.0
+        assert env.reports[-1].startswith(
             "configmaps: configmap/karpenter-global-settings: it is gone, and what it said stays"
         )
 
-    play(scene)
+    run_operator(scenario)
 
 
-def test_a_map_that_says_the_same_wakes_nobody() -> None:
-    async def scene(it: Play) -> None:
-        it.configure(batchMaxDuration="20s")
-        await passes(10.0)
-        it.steps.clear()
-        it.api.put("ConfigMap", *SETTINGS, meta={"labels": {"a": "b"}})
-        await passes(10.0)
-        assert it.steps == []
+def test_unchanged_settings_requeue_nothing() -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        env.configure(batchMaxDuration="20s")
+        await advance_time(10.0)
+        env.steps.clear()
+        env.api.put("ConfigMap", *SETTINGS, meta={"labels": {"a": "b"}})
+        await advance_time(10.0)
+        assert env.steps == []
 
-    play(scene)
-
-
-@pytest.mark.parametrize(("given", "cluster"), [("", "harbour"), ("quay", "quay")])
-def test_the_cluster_is_named_by_the_settings_unless_it_is_given(given: str, cluster: str) -> None:
-    async def scene(it: Play) -> None:
-        it.configure(aws__clusterName="harbour")
-        await passes(1.0)
-        assert it.controller.store.identity == Identity(cluster, "")
-
-    play(scene, cluster=given)
+    run_operator(scenario)
 
 
-def test_bad_weather_is_reported_and_weathered() -> None:
+@pytest.mark.parametrize(("override", "cluster"), [("", "harbour"), ("quay", "quay")])
+def test_cluster_name_comes_from_settings_unless_overridden(override: str, cluster: str) -> None:
+    async def scenario(env: OperatorHarness) -> None:
+        env.configure(aws__clusterName="harbour")
+        await advance_time(1.0)
+        assert env.operator.store.identity == OperatorIdentity(cluster, "")
+
+    run_operator(scenario, cluster=override)
+
+
+def test_list_and_watch_errors_are_reported_and_retried() -> None:
     def before(api: ScriptedApi) -> None:
-        api.plan("list", refused(500, "InternalError"))
-        api.plan("watch", Cut(0), Cut(0, refused(410, "Expired")))
+        api.inject("list", api_error(500, "InternalError"))
+        api.inject("watch", WatchCut(0), WatchCut(0, api_error(410, "Expired")))
 
-    async def scene(it: Play) -> None:
-        await passes(30.0)
-        it.api.put("Node", "b")
-        await passes(1.0)
-        assert marks(it.api) == {"a": "one", "b": "one"}
+    async def scenario(env: OperatorHarness) -> None:
+        await advance_time(30.0)
+        env.api.put("Node", "b")
+        await advance_time(1.0)
+        assert seen_by(env.api) == {"a": "one", "b": "one"}
 
-    it = play(scene, before=before)
-    assert len(it.reports) == 2
+    env = run_operator(scenario, before=before)
+    assert len(env.reports) == 2

@@ -1,4 +1,4 @@
-"""A pass runs off the loop, and nobody waits for one whose result is not wanted any more."""
+"""Passes run on a daemon thread that does not delay process exit."""
 
 import asyncio
 import subprocess
@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from unmoor.runtime.executor import TURN_S, ThreadExecutor
+from unmoor.runtime.executor import SWITCH_INTERVAL_S, ThreadExecutor
 
 
 async def test_work_runs_on_another_thread_and_its_result_comes_back() -> None:
@@ -17,22 +17,22 @@ async def test_work_runs_on_another_thread_and_its_result_comes_back() -> None:
     assert await executor.run(threading.get_ident) != threading.get_ident()
 
 
-async def test_a_pass_keeps_the_interpreter_from_the_loop_for_short_turns_only() -> None:
-    """At Python's own 5 ms, every request sent during a pass holds the loop up that long."""
+async def test_executor_lowers_the_gil_switch_interval() -> None:
+    """At Python's default of 5 ms, each request during a pass stalls the loop that long."""
     before = sys.getswitchinterval()
     try:
         sys.setswitchinterval(0.005)
         await ThreadExecutor().run(lambda: None)
-        assert sys.getswitchinterval() == pytest.approx(TURN_S, abs=2e-6)
+        assert sys.getswitchinterval() == pytest.approx(SWITCH_INTERVAL_S, abs=2e-6)
 
-        sys.setswitchinterval(TURN_S / 5)  # somebody wants shorter ones
+        sys.setswitchinterval(SWITCH_INTERVAL_S / 5)  # an already shorter interval is kept
         await ThreadExecutor().run(lambda: None)
-        assert sys.getswitchinterval() == pytest.approx(TURN_S / 5, abs=2e-6)
+        assert sys.getswitchinterval() == pytest.approx(SWITCH_INTERVAL_S / 5, abs=2e-6)
     finally:
         sys.setswitchinterval(before)
 
 
-async def test_what_it_raises_is_raised_where_it_was_asked_for() -> None:
+async def test_exception_is_raised_in_the_caller() -> None:
     def fail() -> None:
         raise ZeroDivisionError("a bug")
 
@@ -43,28 +43,28 @@ async def test_what_it_raises_is_raised_where_it_was_asked_for() -> None:
     assert await executor.run(lambda: 1) == 1
 
 
-async def test_one_pass_comes_after_another() -> None:
-    executor, begun, may_end = ThreadExecutor(), asyncio.Event(), threading.Event()
+async def test_passes_run_sequentially() -> None:
+    executor, started, may_end = ThreadExecutor(), asyncio.Event(), threading.Event()
     event_loop = asyncio.get_running_loop()
 
     def first() -> str:
-        event_loop.call_soon_threadsafe(begun.set)
+        event_loop.call_soon_threadsafe(started.set)
         may_end.wait(10)
         return "first"
 
-    one = asyncio.create_task(executor.run(first))
-    await begun.wait()
-    other = asyncio.create_task(executor.run(lambda: "second"))
+    first_task = asyncio.create_task(executor.run(first))
+    await started.wait()
+    second_task = asyncio.create_task(executor.run(lambda: "second"))
     dropped = asyncio.create_task(executor.run(lambda: 1 / 0))
     await asyncio.sleep(0)
     dropped.cancel()
     may_end.set()
 
-    assert await one == "first"
-    assert await other == "second"
+    assert await first_task == "first"
+    assert await second_task == "second"
 
 
-def test_an_endless_pass_does_not_hold_the_process_up() -> None:
+def test_endless_pass_does_not_block_exit() -> None:
     program = """
 import asyncio, threading
 from unmoor.runtime.executor import ThreadExecutor

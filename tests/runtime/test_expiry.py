@@ -1,29 +1,31 @@
-"""A patch that has expired does not reach the server, wherever it has waited."""
+"""An expired patch never reaches the server."""
 
 import pytest
 
-from tests.runtime.bench import Bench, cordon
-from tests.runtime.scripted import Slow
+from tests.runtime.bench import InterpreterHarness, cordon
+from tests.runtime.scripted import SlowRequest
 from unmoor.model.observation import ProblemKind
-from unmoor.runtime.interpreter import CONCURRENT_REQUESTS_MAX
+from unmoor.runtime.interpreter import MAX_CONCURRENT_REQUESTS
 
 
 @pytest.mark.parametrize(("delay_s", "problem"), [(14, None), (16, ProblemKind.UNKNOWN)])
-def test_it_is_cancelled_in_the_client(delay_s: float, problem: ProblemKind | None) -> None:
-    bench = Bench()
-    bench.api.plan("patch", Slow(delay_s))
+def test_expired_patch_is_cancelled_in_the_client(
+    delay_s: float, problem: ProblemKind | None
+) -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", SlowRequest(delay_s))
 
-    assert bench.problem(cordon(bench.node, expires_at=15)) is problem
-    assert bench.held(bench.node).is_cordoned == (problem is None)
+    assert env.problem_kind(cordon(env.node, expires_at=15)) is problem
+    assert env.cached(env.node).is_cordoned == (problem is None)
 
 
-def test_it_is_not_sent_after_waiting_behind_others() -> None:
-    bench = Bench()
-    others = [cordon(bench.see("Node", f"n{n}")) for n in range(CONCURRENT_REQUESTS_MAX)]
-    bench.api.plan("patch", *[Slow(16)] * len(others))
+def test_patch_that_expires_in_the_queue_is_not_sent() -> None:
+    env = InterpreterHarness()
+    others = [cordon(env.add("Node", f"n{n}")) for n in range(MAX_CONCURRENT_REQUESTS)]
+    env.api.inject("patch", *[SlowRequest(16)] * len(others))
 
-    *_, last = bench.do(*others, cordon(bench.node, expires_at=15))
+    *_, last = env.execute(*others, cordon(env.node, expires_at=15))
 
     assert last.problem is not None
     assert "before it was sent" in last.problem.message
-    assert not bench.held(bench.node).is_cordoned
+    assert not env.cached(env.node).is_cordoned

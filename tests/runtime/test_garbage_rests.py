@@ -1,4 +1,4 @@
-"""A pass is not held up by searches for garbage, and no garbage stays for good."""
+"""Full collections stay out of passes, and frozen garbage is eventually collected."""
 
 import gc
 import sys
@@ -9,20 +9,20 @@ from contextlib import ExitStack
 import pytest
 
 from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.garbage_rests import GROWTH, NEVER, GarbageRests
+from unmoor.runtime.garbage_rests import DISABLED_THRESHOLD, GROWTH_FACTOR, GcTuner
 
 DEFAULT = (700, 10, 10)
 
 
-class Ring:
-    """Something that refers to itself: without a search it stays."""
+class Cycle:
+    """A reference cycle, which only the cyclic collector frees."""
 
     def __init__(self) -> None:
         self.itself = self
 
 
 @pytest.fixture(autouse=True)
-def _as_python_begins() -> Iterator[None]:
+def _default_gc_thresholds() -> Iterator[None]:
     before = gc.get_threshold()
     gc.set_threshold(*DEFAULT)
     yield
@@ -30,42 +30,42 @@ def _as_python_begins() -> Iterator[None]:
     gc.unfreeze()
 
 
-def test_in_a_pass_the_new_is_searched_and_never_all() -> None:
-    rests, searched = GarbageRests(), []
-    gc.callbacks.append(lambda phase, about: searched.append((phase, about["generation"])))
+def test_only_young_generations_are_collected_during_a_pass() -> None:
+    tuner, collections = GcTuner(), []
+    gc.callbacks.append(lambda phase, info: collections.append((phase, info["generation"])))
     try:
-        with rests.during_pass():
-            dropped = [weakref.ref(Ring()) for _ in range(5_000)]
-            kept = [Ring() for _ in range(200_000)]  # by itself Python would search all for these
+        with tuner.during_pass():
+            dropped = [weakref.ref(Cycle()) for _ in range(5_000)]
+            kept = [Cycle() for _ in range(200_000)]  # enough to trigger a full collection
     finally:
         gc.callbacks.pop()
 
-    assert {generation for _, generation in searched} == {0, 1}
-    left = sum(one() is not None for one in dropped)
-    assert left < 50, "but for those that were in use at a search"
+    assert {generation for _, generation in collections} == {0, 1}
+    alive = sum(item() is not None for item in dropped)
+    assert alive < 50, "but for those that were in use at a search"
     assert len(kept) <= gc.get_freeze_count()
 
 
-def test_what_was_set_aside_is_searched_when_there_is_twice_as_much() -> None:
-    rests = GarbageRests(aside_least=1)
-    with rests.during_pass():
-        kept = Ring()
-    later = weakref.ref(kept)
+def test_frozen_objects_are_collected_when_the_heap_doubles() -> None:
+    tuner = GcTuner(min_frozen=1)
+    with tuner.during_pass():
+        kept = Cycle()
+    weak = weakref.ref(kept)
     del kept
     gc.collect()
-    assert later() is not None  # it is aside
+    assert weak() is not None  # it is frozen
 
-    with rests.during_pass():
-        more = [Ring() for _ in range(GROWTH * sys.getallocatedblocks())]
+    with tuner.during_pass():
+        extra = [Cycle() for _ in range(GROWTH_FACTOR * sys.getallocatedblocks())]
 
-    assert later() is None
-    assert all(one.itself is one for one in more)
+    assert weak() is None
+    assert all(item.itself is item for item in extra)
 
 
-def test_a_pass_that_fails_leaves_the_search_as_it_was() -> None:
+def test_failed_pass_restores_the_thresholds() -> None:
     def fail() -> None:
-        with GarbageRests().during_pass():
-            assert gc.get_threshold() == (*DEFAULT[:2], NEVER)
+        with GcTuner().during_pass():
+            assert gc.get_threshold() == (*DEFAULT[:2], DISABLED_THRESHOLD)
             raise ZeroDivisionError("a bug")
 
     with pytest.raises(ZeroDivisionError, match="a bug"):
@@ -73,34 +73,34 @@ def test_a_pass_that_fails_leaves_the_search_as_it_was() -> None:
     assert gc.get_threshold() == DEFAULT
 
 
-async def test_passes_on_a_thread_rest() -> None:
-    executor = ThreadExecutor(rests=GarbageRests())
+async def test_thread_executor_applies_the_gc_tuner() -> None:
+    executor = ThreadExecutor(gc_tuner=GcTuner())
 
-    assert (await executor.run(gc.get_threshold))[2] == NEVER
+    assert (await executor.run(gc.get_threshold))[2] == DISABLED_THRESHOLD
     assert gc.get_threshold() == DEFAULT
 
 
 def test_overlapping_passes_restore_the_thresholds_when_the_last_ends():
-    rests = GarbageRests()
-    first, second = rests.during_pass(), rests.during_pass()
+    tuner = GcTuner()
+    first, second = tuner.during_pass(), tuner.during_pass()
 
-    with ExitStack() as later:
+    with ExitStack() as stack:
         with first:
-            later.enter_context(second)
-        assert gc.get_threshold()[2] == NEVER
+            stack.enter_context(second)
+        assert gc.get_threshold()[2] == DISABLED_THRESHOLD
 
     assert gc.get_threshold() == DEFAULT
 
 
 def test_garbage_does_not_grow_while_a_long_pass_overlaps_the_others():
-    rests = GarbageRests(aside_least=1)
-    with rests.during_pass():
-        with rests.during_pass():
-            ring = Ring()
-        garbage = weakref.ref(ring)
-        del ring
-        with rests.during_pass():
-            kept = [[] for _ in range(GROWTH * sys.getallocatedblocks())]
+    tuner = GcTuner(min_frozen=1)
+    with tuner.during_pass():
+        with tuner.during_pass():
+            cycle = Cycle()
+        garbage = weakref.ref(cycle)
+        del cycle
+        with tuner.during_pass():
+            kept = [[] for _ in range(GROWTH_FACTOR * sys.getallocatedblocks())]
 
         assert kept
         assert garbage() is None

@@ -1,4 +1,4 @@
-"""List, then watch, for ever: what fails on the way leaves no gap, and is not hammered."""
+"""List and watch: failures lose no change and are retried with backoff."""
 
 from __future__ import annotations
 
@@ -7,337 +7,348 @@ from itertools import pairwise
 
 import pytest
 
-from tests.runtime.followed import CALM_S, Followed, follow, idle
-from tests.runtime.scripted import Cut, Slow, gone, passes, refused
+from tests.runtime.followed import SETTLE_S, InformerHarness, idle, run_informer
+from tests.runtime.scripted import SlowRequest, WatchCut, advance_time, api_error, expired_error
 from unmoor.model.base import JSON, Key
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import NODES, PODS
-from unmoor.model.observation import ASKED_PAUSE_MAX_S
+from unmoor.model.observation import MAX_RETRY_AFTER_S
 from unmoor.runtime.informer import (
-    GOOD_WATCH_S,
-    LIST_AFTER_BROKEN_S,
-    WATCH_FAILURES_MAX,
+    HEALTHY_WATCH_S,
+    MAX_WATCH_FAILURES,
+    RELIST_DELAY_S,
 )
 from unmoor.runtime.ports import Query, Unreachable
 from unmoor.sim.virtual import run
 
-RETRY_S = Cadence().watch_retry_s
-RETRY_MOST_S = Cadence().watch_retry_most_s
-SILENCE_S = Cadence().watch_silence_s
+RETRY_S = Timing().watch_retry_s
+MAX_RETRY_S = Timing().watch_retry_most_s
+SILENCE_S = Timing().watch_silence_s
 
-# ------------------------------------------------------------------------------------ good weather
-
-
-def test_what_is_there_and_what_comes_is_followed() -> None:
-    async def play(f: Followed) -> None:
-        assert not f.informer.is_synced
-        await f.informer.wait_synced()
-        assert f.names() == ["a"]
-        f.api.put("Node", "b")
-        f.api.put("Node", "a", spec={"unschedulable": True})
-        f.api.put("Node", "c")
-        f.api.remove("Node", "b")
-        await passes(0.1)
-        assert f.names() == ["a", "c"]
-        assert f.is_equal()
-
-    def before(f: Followed) -> None:
-        f.api.put("Node", "a")
-
-    follow(play, before=before)
+# Normal operation
 
 
-def test_synced_means_every_kind_of_every_run() -> None:
-    async def play(f: Followed) -> None:
-        await passes(1.0)
-        assert not f.informer.is_synced
-        await f.informer.wait_synced()
+def test_existing_objects_and_changes_are_synced() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        assert not env.informer.is_synced
+        await env.informer.wait_synced()
+        assert env.names() == ["a"]
+        env.api.put("Node", "b")
+        env.api.put("Node", "a", spec={"unschedulable": True})
+        env.api.put("Node", "c")
+        env.api.remove("Node", "b")
+        await advance_time(0.1)
+        assert env.names() == ["a", "c"]
+        assert env.is_in_sync()
+
+    def before(env: InformerHarness) -> None:
+        env.api.put("Node", "a")
+
+    run_informer(scenario, before=before)
+
+
+def test_synced_only_after_every_kind_is_listed() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await advance_time(1.0)
+        assert not env.informer.is_synced
+        await env.informer.wait_synced()
         assert asyncio.get_running_loop().time() == 2.0
 
-    follow(play, resources=(NODES, PODS), before=lambda f: f.api.plan("list", None, Slow(2.0)))
+    run_informer(
+        scenario,
+        resources=(NODES, PODS),
+        before=lambda env: env.api.inject("list", None, SlowRequest(2.0)),
+    )
 
 
-def test_following_nothing_is_synced_at_once() -> None:
+def test_informer_without_kinds_is_synced_at_once() -> None:
     async def main() -> None:
-        followed = Followed()
-        await followed.informer.run(())
-        assert followed.informer.is_synced
+        env = InformerHarness()
+        await env.informer.run(())
+        assert env.informer.is_synced
 
     run(main())
 
 
-def test_a_query_narrows_what_is_followed() -> None:
-    async def play(f: Followed) -> None:
-        f.api.put("Node", "b")
-        f.api.put("Node", "a")
-        await passes(1)
+def test_query_filters_objects() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        env.api.put("Node", "b")
+        env.api.put("Node", "a")
+        await advance_time(1)
 
-    followed = follow(play, query=Query(fields="metadata.name=a"))
+    finished = run_informer(scenario, query=Query(fields="metadata.name=a"))
 
-    assert followed.names() == ["a"]
-
-
-# ------------------------------------------------------------------------------------- bad weather
+    assert finished.names() == ["a"]
 
 
-def test_a_cut_watch_goes_on_where_it_was() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
+# Failures
+
+
+def test_interrupted_watch_resumes_from_last_version() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
         for name in "abcd":
-            f.api.put("Node", name)
-        await passes(CALM_S)
+            env.api.put("Node", name)
+        await advance_time(SETTLE_S)
 
-    followed = follow(
-        play,
-        before=lambda f: f.api.plan("watch", Cut(1, Unreachable("reset")), Cut(2), Cut(0)),
+    finished = run_informer(
+        scenario,
+        before=lambda env: env.api.inject(
+            "watch", WatchCut(1, Unreachable("reset")), WatchCut(2), WatchCut(0)
+        ),
     )
 
-    assert followed.is_equal()
-    assert len(followed.times("list")) == 1
-    versions = [what for _, verb, what in followed.api.calls if verb == "watch"]
+    assert finished.is_in_sync()
+    assert len(finished.times("list")) == 1
+    versions = [target for _, verb, target in finished.api.calls if verb == "watch"]
     assert versions == ["Node 100", "Node 101", "Node 103", "Node 103"]
-    assert followed.reports == ["nodes: reset"]
+    assert finished.reports == ["nodes: reset"]
 
 
 @pytest.mark.parametrize("how", ["opened", "running"])
-def test_a_version_that_is_too_old_is_given_up_for_a_list(how: str) -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        await passes(1)
-        f.api.put("Node", "late")
-        f.api.objects["Node"].pop(("", "a"))  # nobody is told
-        f.api.forget_history()
-        await passes(CALM_S)
+def test_expired_version_causes_relist(how: str) -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        await advance_time(1)
+        env.api.put("Node", "late")
+        env.api.objects["Node"].pop(("", "a"))  # without a watch event
+        env.api.compact()
+        await advance_time(SETTLE_S)
 
-    def before(f: Followed) -> None:
-        f.api.put("Node", "a")
-        f.api.plan("watch", Slow(5.0) if how == "opened" else None)
+    def before(env: InformerHarness) -> None:
+        env.api.put("Node", "a")
+        env.api.inject("watch", SlowRequest(5.0) if how == "opened" else None)
 
-    followed = follow(play, before=before)
+    finished = run_informer(scenario, before=before)
 
-    assert followed.names() == ["late"]
-    assert len(followed.times("list")) == 2
+    assert finished.names() == ["late"]
+    assert len(finished.times("list")) == 2
 
 
-def test_a_storm_of_410_does_not_become_a_storm_of_lists() -> None:
-    followed = follow(
-        lambda _: passes(60.0), before=lambda f: f.api.plan("watch", *[gone()] * 1000)
+def test_repeated_410_relists_with_backoff() -> None:
+    finished = run_informer(
+        lambda _: advance_time(60.0),
+        before=lambda env: env.api.inject("watch", *[expired_error()] * 1000),
     )
-    gaps = [later - at for at, later in pairwise(followed.times("list"))]
+    gaps = [later - at for at, later in pairwise(finished.times("list"))]
 
     assert gaps[:4] == pytest.approx([0.2, 0.4, 0.8, 1.6])
-    assert gaps[-1] == pytest.approx(RETRY_MOST_S)
+    assert gaps[-1] == pytest.approx(MAX_RETRY_S)
 
 
-def test_bookmarks_move_the_version_on() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        f.api.bookmark("Node")
-        await passes(CALM_S)
+def test_bookmarks_advance_the_version() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        env.api.bookmark("Node")
+        await advance_time(SETTLE_S)
 
-    followed = follow(play, before=lambda f: f.api.plan("watch", Cut(1)))
+    finished = run_informer(scenario, before=lambda env: env.api.inject("watch", WatchCut(1)))
 
-    versions = [what for _, verb, what in followed.api.calls if verb == "watch"]
+    versions = [target for _, verb, target in finished.api.calls if verb == "watch"]
     assert versions == ["Node 100", "Node 110"]
 
 
-def test_a_watch_that_ends_at_once_again_and_again_is_not_hammered() -> None:
-    followed = follow(
-        lambda _: passes(60.0), before=lambda f: f.api.plan("watch", *[Cut(0)] * 1000)
+def test_short_lived_watches_are_reopened_with_backoff() -> None:
+    finished = run_informer(
+        lambda _: advance_time(60.0),
+        before=lambda env: env.api.inject("watch", *[WatchCut(0)] * 1000),
     )
-    gaps = [later - at for at, later in pairwise(followed.times("watch"))]
+    gaps = [later - at for at, later in pairwise(finished.times("watch"))]
 
     assert gaps[:4] == pytest.approx([0.2, 0.4, 0.8, 1.6])
-    assert max(gaps) == pytest.approx(RETRY_MOST_S)
-    assert followed.reports == []
+    assert max(gaps) == pytest.approx(MAX_RETRY_S)
+    assert finished.reports == []
 
 
 def test_a_quiet_watch_that_the_server_closes_is_reopened_at_once() -> None:
-    ends = [Cut(0, after_s=GOOD_WATCH_S)] * 3
-    followed = follow(idle, before=lambda f: f.api.plan("watch", *ends))
+    ends = [WatchCut(0, after_s=HEALTHY_WATCH_S)] * 3
+    finished = run_informer(idle, before=lambda env: env.api.inject("watch", *ends))
 
-    assert followed.times("watch") == [0.0, 5.0, 10.0, 15.0]
-    assert len(followed.times("list")) == 1
-
-
-def test_a_version_that_no_watch_accepts_is_given_up_for_a_list() -> None:
-    """As after a restore from a backup: the server has not come as far as we have."""
-    refusals = [refused(504, "Timeout", "Too large resource version")] * WATCH_FAILURES_MAX
-    followed = follow(idle, before=lambda f: f.api.plan("watch", *refusals))
-
-    assert len(followed.times("list")) == 2
-    assert followed.informer.is_synced
+    assert finished.times("watch") == [0.0, 5.0, 10.0, 15.0]
+    assert len(finished.times("list")) == 1
 
 
-def test_a_server_that_has_gone_back_in_time_is_followed_from_there() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        f.api.put("Node", "b")
-        await passes(0.1)
-        assert f.names() == ["a", "b"]
-        f.api.restore(backup)
-        await passes(CALM_S)
-        assert f.names() == ["a"]
-        f.api.put("Node", "a")
-        f.api.put("Node", "c")
-        await passes(CALM_S)
-        assert f.is_equal()
+def test_repeatedly_rejected_version_causes_relist() -> None:
+    """As after a restore from a backup, when the server is behind the client."""
+    errors = [api_error(504, "Timeout", "Too large resource version")] * MAX_WATCH_FAILURES
+    finished = run_informer(idle, before=lambda env: env.api.inject("watch", *errors))
+
+    assert len(finished.times("list")) == 2
+    assert finished.informer.is_synced
+
+
+def test_informer_recovers_after_server_restore() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        env.api.put("Node", "b")
+        await advance_time(0.1)
+        assert env.names() == ["a", "b"]
+        env.api.restore(backup)
+        await advance_time(SETTLE_S)
+        assert env.names() == ["a"]
+        env.api.put("Node", "a")
+        env.api.put("Node", "c")
+        await advance_time(SETTLE_S)
+        assert env.is_in_sync()
 
     backup: dict[Key, JSON] = {}
 
-    def before(f: Followed) -> None:
-        f.api.put("Node", "a")
-        backup.update(f.api.objects["Node"])
-        f.api.plan("watch", Cut(1), *[refused(504, "Timeout")] * WATCH_FAILURES_MAX)
+    def before(env: InformerHarness) -> None:
+        env.api.put("Node", "a")
+        backup.update(env.api.objects["Node"])
+        env.api.inject("watch", WatchCut(1), *[api_error(504, "Timeout")] * MAX_WATCH_FAILURES)
 
-    followed = follow(play, before=before)
-    assert len(followed.times("list")) == 2
+    finished = run_informer(scenario, before=before)
+    assert len(finished.times("list")) == 2
 
 
 @pytest.mark.parametrize(("jitter", "pause"), [(0.0, RETRY_S / 2), (1.0, RETRY_S)])
-def test_pauses_are_spread(jitter: float, pause: float) -> None:
-    followed = follow(idle, jitter=jitter, before=lambda f: f.api.plan("list", Unreachable("down")))
+def test_backoff_is_jittered(jitter: float, pause: float) -> None:
+    finished = run_informer(
+        idle, jitter=jitter, before=lambda env: env.api.inject("list", Unreachable("down"))
+    )
 
-    assert followed.times("list") == [0.0, pause]
+    assert finished.times("list") == [0.0, pause]
 
 
 @pytest.mark.parametrize(
-    ("asked_s", "pause_s"), [(0.0, RETRY_S), (3.0, 3.0), (3600.0, ASKED_PAUSE_MAX_S)]
+    ("retry_after_s", "pause_s"), [(0.0, RETRY_S), (3.0, 3.0), (3600.0, MAX_RETRY_AFTER_S)]
 )
 @pytest.mark.parametrize("verb", ["list", "watch"])
-def test_a_server_that_names_a_time_is_left_alone_until_then(
-    verb: str, asked_s: float, pause_s: float
-) -> None:
-    busy = refused(429, "TooManyRequests", retry_after_s=asked_s)
-    followed = follow(
-        lambda _: passes(2 * ASKED_PAUSE_MAX_S), before=lambda f: f.api.plan(verb, busy)
+def test_retry_after_is_honored(verb: str, retry_after_s: float, pause_s: float) -> None:
+    busy = api_error(429, "TooManyRequests", retry_after_s=retry_after_s)
+    finished = run_informer(
+        lambda _: advance_time(2 * MAX_RETRY_AFTER_S), before=lambda env: env.api.inject(verb, busy)
     )
 
-    assert followed.times(verb) == [0.0, pytest.approx(pause_s)]
+    assert finished.times(verb) == [0.0, pytest.approx(pause_s)]
 
 
-# ----------------------------------------------------------------------------------------- silence
+# Idle watches
 
-HUNG = Cut(0, after_s=1e9)
+HUNG = WatchCut(0, after_s=1e9)
 
 
-def test_a_watch_that_says_nothing_is_opened_again() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        f.api.put("Node", "a")
-        await passes(SILENCE_S + 1)
-        assert f.names() == ["a"]
+def test_silent_watch_is_reopened() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        env.api.put("Node", "a")
+        await advance_time(SILENCE_S + 1)
+        assert env.names() == ["a"]
 
-    followed = follow(play, before=lambda f: f.api.plan("watch", HUNG))
+    finished = run_informer(scenario, before=lambda env: env.api.inject("watch", HUNG))
 
-    assert followed.times("watch") == [0.0, SILENCE_S]
-    assert len(followed.times("list")) == 1
+    assert finished.times("watch") == [0.0, SILENCE_S]
+    assert len(finished.times("list")) == 1
 
 
 def test_a_watch_that_falls_silent_is_opened_again() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        await passes(100.0)
-        f.api.put("Node", "a")
-        await passes(1.0)
-        f.api.put("Node", "b")
-        await passes(SILENCE_S)
-        assert f.names() == ["a", "b"]
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        await advance_time(100.0)
+        env.api.put("Node", "a")
+        await advance_time(1.0)
+        env.api.put("Node", "b")
+        await advance_time(SILENCE_S)
+        assert env.names() == ["a", "b"]
 
-    followed = follow(play, before=lambda f: f.api.plan("watch", Cut(1, after_s=1e9)))
-
-    assert followed.times("watch") == [0.0, 100.0 + SILENCE_S]
-
-
-def test_after_two_watches_that_say_nothing_a_list_is_made() -> None:
-    """Something on the way may hold back whatever it is given until the stream ends."""
-    followed = follow(
-        lambda _: passes(4.5 * SILENCE_S), before=lambda f: f.api.plan("watch", *[HUNG] * 9)
+    finished = run_informer(
+        scenario, before=lambda env: env.api.inject("watch", WatchCut(1, after_s=1e9))
     )
 
-    assert [at / SILENCE_S for at in followed.times("watch")] == [0, 1, 2, 3, 4]
-    assert [at / SILENCE_S for at in followed.times("list")] == [0, 2, 4]
+    assert finished.times("watch") == [0.0, 100.0 + SILENCE_S]
 
 
-def test_bookmarks_are_no_silence() -> None:
-    async def play(f: Followed) -> None:
+def test_two_silent_watches_cause_relist() -> None:
+    """A proxy may buffer the whole response until the stream ends."""
+    finished = run_informer(
+        lambda _: advance_time(4.5 * SILENCE_S),
+        before=lambda env: env.api.inject("watch", *[HUNG] * 9),
+    )
+
+    assert [at / SILENCE_S for at in finished.times("watch")] == [0, 1, 2, 3, 4]
+    assert [at / SILENCE_S for at in finished.times("list")] == [0, 2, 4]
+
+
+def test_bookmarks_reset_the_idle_timer() -> None:
+    async def scenario(env: InformerHarness) -> None:
         for _ in range(10):
-            await passes(SILENCE_S - 1)
-            f.api.bookmark("Node")
+            await advance_time(SILENCE_S - 1)
+            env.api.bookmark("Node")
 
-    followed = follow(play)
+    finished = run_informer(scenario)
 
-    assert followed.times("watch") == [0.0]
-
-
-# ---------------------------------------------------------------------------------- broken objects
+    assert finished.times("watch") == [0.0]
 
 
-def test_a_broken_object_does_not_blind_us_to_the_rest() -> None:
-    def before(f: Followed) -> None:
-        f.api.unreadable.add(("Node", ("", "odd")))
-        f.api.put("Node", "odd")
-        f.api.put("Node", "a")
-
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        assert f.names() == ["a"]
-        assert dict(f.store.broken(NODES)) == {("", "odd"): "odd"}
-        f.api.put("Node", "odd")
-        f.api.put("Node", "b")
-        await passes(1)
-        assert f.names() == ["a", "b"]
-        f.api.unreadable.clear()
-        f.api.put("Node", "odd")
-        await passes(1)
-        assert f.names() == ["a", "b", "odd"]
-        assert dict(f.store.broken(NODES)) == {}
-
-    followed = follow(play, before=before)
-
-    assert followed.reports == ["nodes: node/odd cannot be read: odd"] * 2
-    assert len(followed.times("watch")) == 1
+# Undecodable objects
 
 
-def test_a_deletion_that_cannot_be_read_is_a_deletion() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        f.api.unreadable.add(("Node", ("", "a")))
-        f.api.put("Node", "a")
-        await passes(1)
-        assert dict(f.store.broken(NODES)) == {("", "a"): "odd"}
-        f.api.remove("Node", "a")
-        await passes(1)
-        assert f.names() == ["b"]
-        assert dict(f.store.broken(NODES)) == {}
+def test_undecodable_object_does_not_hide_others() -> None:
+    def before(env: InformerHarness) -> None:
+        env.api.unreadable.add(("Node", ("", "odd")))
+        env.api.put("Node", "odd")
+        env.api.put("Node", "a")
 
-    def before(f: Followed) -> None:
-        f.api.put("Node", "a")
-        f.api.put("Node", "b")
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        assert env.names() == ["a"]
+        assert dict(env.store.decode_errors(NODES)) == {("", "odd"): "odd"}
+        env.api.put("Node", "odd")
+        env.api.put("Node", "b")
+        await advance_time(1)
+        assert env.names() == ["a", "b"]
+        env.api.unreadable.clear()
+        env.api.put("Node", "odd")
+        await advance_time(1)
+        assert env.names() == ["a", "b", "odd"]
+        assert dict(env.store.decode_errors(NODES)) == {}
 
-    followed = follow(play, before=before)
-    assert len(followed.times("list")) == 1
+    finished = run_informer(scenario, before=before)
+
+    assert finished.reports == ["nodes: node/odd cannot be read: odd"] * 2
+    assert len(finished.times("watch")) == 1
 
 
-@pytest.mark.parametrize("weather", ["good", "bad"])
-def test_a_deletion_of_nobody_knows_whom_is_noticed_soon(weather: str) -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        f.api.hides_uids = True
-        f.api.unreadable.add(("Node", ("", "a")))
-        f.api.remove("Node", "a")
-        await passes(1)
-        assert f.names() == ["a", "b"]
-        assert dict(f.store.broken(NODES)) == {("", "a"): "odd"}
-        await passes(LIST_AFTER_BROKEN_S)
-        assert f.names() == ["b"]
-        assert dict(f.store.broken(NODES)) == {}
+def test_undecodable_deletion_removes_the_object() -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        env.api.unreadable.add(("Node", ("", "a")))
+        env.api.put("Node", "a")
+        await advance_time(1)
+        assert dict(env.store.decode_errors(NODES)) == {("", "a"): "odd"}
+        env.api.remove("Node", "a")
+        await advance_time(1)
+        assert env.names() == ["b"]
+        assert dict(env.store.decode_errors(NODES)) == {}
 
-    def before(f: Followed) -> None:
-        f.api.put("Node", "a")
-        f.api.put("Node", "b")
-        if weather == "bad":
-            f.api.plan("watch", Cut(1), Cut(0), Cut(0, Unreachable("reset")))
+    def before(env: InformerHarness) -> None:
+        env.api.put("Node", "a")
+        env.api.put("Node", "b")
 
-    followed = follow(play, before=before)
-    assert len(followed.times("list")) == 2
+    finished = run_informer(scenario, before=before)
+    assert len(finished.times("list")) == 1
+
+
+@pytest.mark.parametrize("connection", ["good", "bad"])
+def test_deletion_without_uid_causes_relist(connection: str) -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        env.api.hides_uids = True
+        env.api.unreadable.add(("Node", ("", "a")))
+        env.api.remove("Node", "a")
+        await advance_time(1)
+        assert env.names() == ["a", "b"]
+        assert dict(env.store.decode_errors(NODES)) == {("", "a"): "odd"}
+        await advance_time(RELIST_DELAY_S)
+        assert env.names() == ["b"]
+        assert dict(env.store.decode_errors(NODES)) == {}
+
+    def before(env: InformerHarness) -> None:
+        env.api.put("Node", "a")
+        env.api.put("Node", "b")
+        if connection == "bad":
+            env.api.inject("watch", WatchCut(1), WatchCut(0), WatchCut(0, Unreachable("reset")))
+
+    finished = run_informer(scenario, before=before)
+    assert len(finished.times("list")) == 2

@@ -1,28 +1,41 @@
-"""Whatever fails on the way, the sink ends up equal to the server."""
+"""After any sequence of faults, the sink converges to the server's state."""
 
 from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.runtime.followed import CALM_S, Followed, follow
-from tests.runtime.scripted import Cut, Planned, Slow, gone, passes, refused
+from tests.runtime.followed import SETTLE_S, InformerHarness, run_informer
+from tests.runtime.scripted import (
+    Fault,
+    SlowRequest,
+    WatchCut,
+    advance_time,
+    api_error,
+    expired_error,
+)
 from unmoor.model.kinds import NODES
 from unmoor.runtime.informer import (
-    LIST_AFTER_BROKEN_S,
+    RELIST_DELAY_S,
 )
 from unmoor.runtime.ports import Unreachable
 
-HAPPENINGS: list[Planned] = [
+LIST_FAULTS: list[Fault] = [
     None,
-    gone(),
-    refused(500, "InternalError"),
-    refused(429, "TooManyRequests"),
+    expired_error(),
+    api_error(500, "InternalError"),
+    api_error(429, "TooManyRequests"),
     Unreachable("reset"),
-    Slow(3.0),
+    SlowRequest(3.0),
 ]
-CUTS: list[Planned] = [*HAPPENINGS, Cut(0), Cut(1), Cut(2, Unreachable("reset")), Cut(1, gone())]
-DOINGS = st.sampled_from(
+WATCH_FAULTS: list[Fault] = [
+    *LIST_FAULTS,
+    WatchCut(0),
+    WatchCut(1),
+    WatchCut(2, Unreachable("reset")),
+    WatchCut(1, expired_error()),
+]
+ACTIONS = st.sampled_from(
     [
         "put a",
         "put b",
@@ -38,55 +51,55 @@ DOINGS = st.sampled_from(
 )
 
 
-def do(f: Followed, doing: str) -> float:
-    """Do something on the server; return how long to wait then."""
-    verb, _, name = doing.partition(" ")
+def apply_action(env: InformerHarness, action: str) -> float:
+    """Apply an action on the server; return how long to wait afterwards."""
+    verb, _, name = action.partition(" ")
     match verb:
         case "put":
-            f.api.put("Node", name)
-        case "remove" if ("", name) in f.api.objects["Node"]:
-            f.api.remove("Node", name)
+            env.api.put("Node", name)
+        case "remove" if ("", name) in env.api.objects["Node"]:
+            env.api.remove("Node", name)
         case "forget":
-            f.api.forget_history()
+            env.api.compact()
         case "bookmark":
-            f.api.bookmark("Node")
+            env.api.bookmark("Node")
         case "odd":
-            f.api.unreadable.add(("Node", ("", name)))
+            env.api.unreadable.add(("Node", ("", name)))
         case "fine":
-            mend(f)
+            repair(env)
         case _:
             return 2.0
     return 0.0
 
 
-def mend(f: Followed) -> None:
-    """Somebody writes what was odd anew, and well."""
-    mended = sorted(f.api.unreadable)
-    f.api.unreadable.clear()
-    for kind, (_, name) in mended:
-        if ("", name) in f.api.objects[kind]:
-            f.api.put(kind, name)
+def repair(env: InformerHarness) -> None:
+    """Rewrite all undecodable objects in a valid form."""
+    repaired = sorted(env.api.unreadable)
+    env.api.unreadable.clear()
+    for kind, (_, name) in repaired:
+        if ("", name) in env.api.objects[kind]:
+            env.api.put(kind, name)
 
 
 @given(
-    lists=st.lists(st.sampled_from(HAPPENINGS), max_size=5),
-    watches=st.lists(st.sampled_from(CUTS), max_size=8),
-    doings=st.lists(DOINGS, max_size=25),
+    lists=st.lists(st.sampled_from(LIST_FAULTS), max_size=5),
+    watches=st.lists(st.sampled_from(WATCH_FAULTS), max_size=8),
+    actions=st.lists(ACTIONS, max_size=25),
 )
-def test_once_it_is_calm_the_sink_is_equal_to_the_server(
-    lists: list[Planned], watches: list[Planned], doings: list[str]
+def test_sink_converges_once_faults_stop(
+    lists: list[Fault], watches: list[Fault], actions: list[str]
 ) -> None:
-    async def play(f: Followed) -> None:
-        for doing in doings:
-            await passes(do(f, doing))
-        f.api.calm()
-        mend(f)
-        await passes(LIST_AFTER_BROKEN_S + CALM_S)
-        assert f.is_equal()
-        assert dict(f.store.broken(NODES)) == {}
+    async def scenario(env: InformerHarness) -> None:
+        for action in actions:
+            await advance_time(apply_action(env, action))
+        env.api.clear_faults()
+        repair(env)
+        await advance_time(RELIST_DELAY_S + SETTLE_S)
+        assert env.is_in_sync()
+        assert dict(env.store.decode_errors(NODES)) == {}
 
-    def before(f: Followed) -> None:
-        f.api.plan("list", *lists)
-        f.api.plan("watch", *watches)
+    def before(env: InformerHarness) -> None:
+        env.api.inject("list", *lists)
+        env.api.inject("watch", *watches)
 
-    follow(play, before=before)
+    run_informer(scenario, before=before)

@@ -1,4 +1,4 @@
-"""A list of many objects: in pages from the server, and in turns into the store."""
+"""Long lists are fetched in pages and applied in batches."""
 
 from __future__ import annotations
 
@@ -6,109 +6,109 @@ import asyncio
 
 import pytest
 
-from tests.runtime.followed import Followed, follow, idle
-from tests.runtime.scripted import gone, refused
-from unmoor.model.cadence import Cadence
-from unmoor.runtime.informer import PAGE_FAILURES_MAX, PAGE_SIZE
+from tests.runtime.followed import InformerHarness, idle, run_informer
+from tests.runtime.scripted import api_error, expired_error
+from unmoor.model.cadence import Timing
+from unmoor.runtime.informer import MAX_PAGE_FAILURES, PAGE_SIZE
 from unmoor.runtime.ports import Unreachable
-from unmoor.runtime.store import TURN
+from unmoor.runtime.store import APPLY_BATCH
 
-RETRY_S = Cadence().watch_retry_s
+RETRY_S = Timing().watch_retry_s
 
 
-def fill(f: Followed, count: int) -> None:
+def fill(env: InformerHarness, count: int) -> None:
     for number in range(count):
-        f.api.put("Node", f"n{number}")
+        env.api.put("Node", f"n{number}")
 
 
 def test_a_long_list_comes_in_pages_of_one_version() -> None:
-    def before(f: Followed) -> None:
-        fill(f, 2 * PAGE_SIZE + 1)
+    def before(env: InformerHarness) -> None:
+        fill(env, 2 * PAGE_SIZE + 1)
 
-    followed = follow(idle, before=before)
+    finished = run_informer(idle, before=before)
 
-    assert len(followed.names()) == 2 * PAGE_SIZE + 1
-    assert len(followed.times("list")) == 3
-    assert followed.times("watch") == [0.0]
-
-
-def test_a_page_that_fails_is_asked_for_again_and_not_those_before_it() -> None:
-    asked_s = 3.0
-    throttled = refused(429, "TooManyRequests", retry_after_s=asked_s)
-
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        assert asyncio.get_running_loop().time() == pytest.approx(RETRY_S + asked_s)
-        assert f.is_equal()
-
-    def before(f: Followed) -> None:
-        fill(f, 2 * PAGE_SIZE + 1)
-        f.api.plan("list", None, None, Unreachable("reset"), throttled)
-
-    followed = follow(play, before=before)
-
-    assert len(followed.times("list")) == 5
-    assert followed.reports == ["nodes: reset", f"nodes: {throttled}"]
+    assert len(finished.names()) == 2 * PAGE_SIZE + 1
+    assert len(finished.times("list")) == 3
+    assert finished.times("watch") == [0.0]
 
 
-def test_a_page_that_fails_again_and_again_begins_the_list_again() -> None:
-    def before(f: Followed) -> None:
-        fill(f, PAGE_SIZE + 1)
-        f.api.plan("list", None, *[refused(500, "InternalError")] * PAGE_FAILURES_MAX)
+def test_failed_page_is_retried_alone() -> None:
+    retry_after_s = 3.0
+    throttled = api_error(429, "TooManyRequests", retry_after_s=retry_after_s)
 
-    followed = follow(idle, before=before)
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        assert asyncio.get_running_loop().time() == pytest.approx(RETRY_S + retry_after_s)
+        assert env.is_in_sync()
 
-    assert followed.is_equal()
-    assert len(followed.times("list")) == 1 + PAGE_FAILURES_MAX + 2
+    def before(env: InformerHarness) -> None:
+        fill(env, 2 * PAGE_SIZE + 1)
+        env.api.inject("list", None, None, Unreachable("reset"), throttled)
 
+    finished = run_informer(scenario, before=before)
 
-def test_pages_of_two_versions_are_no_list() -> None:
-    def before(f: Followed) -> None:
-        fill(f, 2 * PAGE_SIZE)
-        f.api.mixes_pages = 2
-
-    followed = follow(idle, before=before)
-
-    assert followed.is_equal()
-    said = "nodes: the list of nodes has pages of version 1100 and of 1101"
-    assert followed.reports == [said, said]
+    assert len(finished.times("list")) == 5
+    assert finished.reports == ["nodes: reset", f"nodes: {throttled}"]
 
 
-def test_pages_that_expired_are_had_in_one_answer() -> None:
-    def before(f: Followed) -> None:
-        fill(f, PAGE_SIZE + 1)
-        f.api.plan("list", None, gone())
+def test_repeatedly_failing_page_restarts_the_list() -> None:
+    def before(env: InformerHarness) -> None:
+        fill(env, PAGE_SIZE + 1)
+        env.api.inject("list", None, *[api_error(500, "InternalError")] * MAX_PAGE_FAILURES)
 
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
+    finished = run_informer(idle, before=before)
+
+    assert finished.is_in_sync()
+    assert len(finished.times("list")) == 1 + MAX_PAGE_FAILURES + 2
+
+
+def test_pages_of_different_versions_are_rejected() -> None:
+    def before(env: InformerHarness) -> None:
+        fill(env, 2 * PAGE_SIZE)
+        env.api.mixes_pages = 2
+
+    finished = run_informer(idle, before=before)
+
+    assert finished.is_in_sync()
+    message = "nodes: the list of nodes has pages of version 1100 and of 1101"
+    assert finished.reports == [message, message]
+
+
+def test_expired_continue_token_falls_back_to_full_list() -> None:
+    def before(env: InformerHarness) -> None:
+        fill(env, PAGE_SIZE + 1)
+        env.api.inject("list", None, expired_error())
+
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
         assert asyncio.get_running_loop().time() == 0.0
-        assert f.is_equal()
+        assert env.is_in_sync()
 
-    follow(play, before=before)
-
-
-def test_a_page_that_comes_again_and_again_is_not_taken_for_a_list() -> None:
-    def before(f: Followed) -> None:
-        fill(f, 2 * PAGE_SIZE)
-        f.api.repeats_pages = 3
-
-    followed = follow(idle, before=before)
-
-    assert followed.is_equal()
-    assert set(followed.reports) == {"nodes: the list of nodes has the same page again and again"}
+    run_informer(scenario, before=before)
 
 
-def test_others_have_a_turn_while_a_long_list_is_taken() -> None:
+def test_repeated_continue_token_is_rejected() -> None:
+    def before(env: InformerHarness) -> None:
+        fill(env, 2 * PAGE_SIZE)
+        env.api.repeats_pages = 3
+
+    finished = run_informer(idle, before=before)
+
+    assert finished.is_in_sync()
+    assert set(finished.reports) == {"nodes: the list of nodes has the same page again and again"}
+
+
+def test_informer_yields_while_applying_a_long_list() -> None:
     sizes: list[int] = []
 
-    async def play(f: Followed) -> None:
-        while not f.informer.is_synced:
+    async def scenario(env: InformerHarness) -> None:
+        while not env.informer.is_synced:
             await asyncio.sleep(0)
-            sizes.append(len(f.names()))
+            sizes.append(len(env.names()))
 
-    def before(f: Followed) -> None:
-        fill(f, 4 * TURN)
+    def before(env: InformerHarness) -> None:
+        fill(env, 4 * APPLY_BATCH)
 
-    follow(play, before=before)
+    run_informer(scenario, before=before)
 
-    assert {TURN, 2 * TURN, 3 * TURN} <= set(sizes)
+    assert {APPLY_BATCH, 2 * APPLY_BATCH, 3 * APPLY_BATCH} <= set(sizes)

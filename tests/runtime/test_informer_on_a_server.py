@@ -1,4 +1,4 @@
-"""The informer and the store against the simulated API server, on a bad way to it."""
+"""The informer and the store against the simulated API server, with injected faults."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.runtime.scripted import passes
-from unmoor.model.cadence import Cadence
+from tests.runtime.scripted import advance_time
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import NODES
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.ports import ApiError, PortError
 from unmoor.runtime.store import Store
-from unmoor.sim.apiserver.server import Server
+from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.direct import DirectApi
 from unmoor.sim.faults import ApiFaults, FaultyApi
 from unmoor.sim.virtual import VirtualClock, run
 
-CADENCE = Cadence()
-STORM = ApiFaults(
+TIMING = Timing()
+FAULTS = ApiFaults(
     lost_request=(1, 5),
     server_error=(1, 5),
     too_many=(1, 10),
@@ -33,12 +33,12 @@ STORM = ApiFaults(
 )
 
 
-async def edit(api: DirectApi, dice: Random) -> None:
-    """Somebody else adds, labels or removes a node; what is there already, or not, is fine."""
-    ref = NODES.ref(dice.choice("abc"))
-    label = {"metadata": {"labels": {"turn": f"{dice.random()}"}}}
+async def edit(api: DirectApi, rng: Random) -> None:
+    """Create, label or delete a node as another client, ignoring 404 and 409."""
+    ref = NODES.ref(rng.choice("abc"))
+    label = {"metadata": {"labels": {"turn": f"{rng.random()}"}}}
     try:
-        match dice.choice(["create", "patch", "patch", "delete"]):
+        match rng.choice(["create", "patch", "patch", "delete"]):
             case "create":
                 await api.create(ref, {"metadata": {"name": ref.name}})
             case "patch":
@@ -51,23 +51,23 @@ async def edit(api: DirectApi, dice: Random) -> None:
 
 
 @given(st.integers(0, 2**32))
-def test_after_the_storm_the_store_is_equal_to_the_server(seed: int) -> None:
+def test_store_converges_after_faults(seed: int) -> None:
     async def main() -> None:
-        clock, dice, store = VirtualClock(), Random(seed), Store()
-        api = DirectApi(Server(clock.wall, seed))
-        way = FaultyApi(api, Random(seed + 1), clock, STORM)
-        task = asyncio.create_task(Informer(way, store, clock, jitter=dice.random).run((NODES,)))
+        clock, rng, store = VirtualClock(), Random(seed), Store()
+        api = DirectApi(ApiServer(clock.wall, seed))
+        faulty = FaultyApi(api, Random(seed + 1), clock, FAULTS)
+        task = asyncio.create_task(Informer(faulty, store, clock, jitter=rng.random).run((NODES,)))
         for _ in range(30):
-            await edit(api, dice)
-            await passes(dice.choice([0.0, 0.1, 2.0, 100.0]))
-            if dice.random() < 0.3:
-                # Our own writes are folded, too, and must not confuse what the watch brings.
+            await edit(api, rng)
+            await advance_time(rng.choice([0.0, 0.1, 2.0, 100.0]))
+            if rng.random() < 0.3:
+                # Live reads go into the store too, and must not conflict with watch events.
                 try:
-                    store.fold("Node", await way.get(NODES.ref(dice.choice("abc"))))
+                    store.ingest("Node", await faulty.get(NODES.ref(rng.choice("abc"))))
                 except PortError:
                     continue
-        way.calm()
-        await passes(4 * CADENCE.watch_retry_most_s + CADENCE.watch_silence_s)
+        faulty.disable_faults()
+        await advance_time(4 * TIMING.watch_retry_most_s + TIMING.watch_silence_s)
         page = await api.list(NODES)
         assert list(store.sorted(NODES)) == sorted(page.items, key=lambda node: node.name)
         task.cancel()

@@ -1,4 +1,4 @@
-"""Each effect against each answer: one problem kind, the answer folded, a look when in doubt."""
+"""API effects: error translation, storing responses, and reading back after failures."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import json
 import pytest
 
 from tests.builders import NOW
-from tests.runtime.bench import GONE_META, Bench, cordon
-from tests.runtime.scripted import Lost, Planned, Slow, passes, refused
-from unmoor.kube.answer import error_of
+from tests.runtime.bench import DELETING_META, InterpreterHarness, cordon
+from tests.runtime.scripted import Fault, LostResponse, SlowRequest, advance_time, api_error
+from unmoor.kube.answer import error_from_response
 from unmoor.lifecycle.effects import (
     AnyEffect,
     Create,
@@ -21,27 +21,27 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DISRUPTIONS, NODES, PODS
-from unmoor.model.observation import Asked, Problem, ProblemKind
+from unmoor.model.observation import Problem, ProblemKind, QueryKind
 from unmoor.runtime.ports import CloudError, PortError, Unreachable
-from unmoor.runtime.problems import problem_of
+from unmoor.runtime.problems import to_problem
 from unmoor.sim.virtual import run
 
-# -------------------------------------------------------------------------- theirs becomes ours
+# Error translation
 
 PROBLEMS: list[tuple[PortError, ProblemKind]] = [
-    (refused(400, "BadRequest"), ProblemKind.INVALID),
-    (refused(401, "Unauthorized"), ProblemKind.FORBIDDEN),
-    (refused(403, "Forbidden"), ProblemKind.FORBIDDEN),
-    (refused(404, "NotFound"), ProblemKind.FAILED),
-    (refused(408, "Timeout"), ProblemKind.UNKNOWN),
-    (refused(409, "Conflict"), ProblemKind.CONFLICT),
-    (refused(422, "Invalid"), ProblemKind.INVALID),
-    (refused(429, "TooManyRequests"), ProblemKind.TOO_MANY_REQUESTS),
-    (refused(500, "InternalError"), ProblemKind.FAILED),
-    (refused(500, "ServerTimeout"), ProblemKind.UNKNOWN),
-    (refused(502, "InternalError"), ProblemKind.UNKNOWN),
-    (refused(503, "ServiceUnavailable"), ProblemKind.UNKNOWN),
-    (refused(504, "Timeout"), ProblemKind.UNKNOWN),
+    (api_error(400, "BadRequest"), ProblemKind.INVALID),
+    (api_error(401, "Unauthorized"), ProblemKind.FORBIDDEN),
+    (api_error(403, "Forbidden"), ProblemKind.FORBIDDEN),
+    (api_error(404, "NotFound"), ProblemKind.FAILED),
+    (api_error(408, "Timeout"), ProblemKind.UNKNOWN),
+    (api_error(409, "Conflict"), ProblemKind.CONFLICT),
+    (api_error(422, "Invalid"), ProblemKind.INVALID),
+    (api_error(429, "TooManyRequests"), ProblemKind.TOO_MANY_REQUESTS),
+    (api_error(500, "InternalError"), ProblemKind.FAILED),
+    (api_error(500, "ServerTimeout"), ProblemKind.UNKNOWN),
+    (api_error(502, "InternalError"), ProblemKind.UNKNOWN),
+    (api_error(503, "ServiceUnavailable"), ProblemKind.UNKNOWN),
+    (api_error(504, "Timeout"), ProblemKind.UNKNOWN),
     (Unreachable("reset"), ProblemKind.UNKNOWN),
     (CloudError("not-found", "no"), ProblemKind.NOT_FOUND),
     (CloudError("insufficient-capacity", "no"), ProblemKind.INSUFFICIENT_CAPACITY),
@@ -52,99 +52,101 @@ PROBLEMS: list[tuple[PortError, ProblemKind]] = [
 
 
 @pytest.mark.parametrize(("error", "kind"), PROBLEMS, ids=[str(error) for error, _ in PROBLEMS])
-def test_each_port_error_is_one_problem(error: PortError, kind: ProblemKind) -> None:
-    assert problem_of(error).kind is kind
+def test_each_port_error_maps_to_a_problem_kind(error: PortError, kind: ProblemKind) -> None:
+    assert to_problem(error).kind is kind
 
 
-def test_a_problem_says_what_the_other_side_said() -> None:
-    api = problem_of(refused(429, "TooManyRequests", "slowly", retry_after_s=3.0))
-    cloud = problem_of(CloudError("rate-limited", "slowly", retry_after_s=4.0))
+def test_problem_keeps_message_code_and_retry_after() -> None:
+    api = to_problem(api_error(429, "TooManyRequests", "slowly", retry_after_s=3.0))
+    cloud = to_problem(CloudError("rate-limited", "slowly", retry_after_s=4.0))
 
     assert api == Problem(ProblemKind.TOO_MANY_REQUESTS, "slowly", 429, 3.0)
     assert cloud == Problem(ProblemKind.TOO_MANY_REQUESTS, "slowly", 0, 4.0)
-    assert problem_of(Unreachable()).message == "Unreachable"
+    assert to_problem(Unreachable()).message == "Unreachable"
 
 
-# ------------------------------------------------------------------------------------------- patch
+# Patch
 
 
-def test_a_patch_is_seen_at_once() -> None:
-    bench = Bench()
+def test_patch_response_is_stored() -> None:
+    env = InterpreterHarness()
 
-    assert bench.problem(cordon(bench.node)) is None
-    assert bench.held(bench.node).is_cordoned
-    assert bench.verbs() == ["patch node/a"]
-
-
-def test_the_last_finalizer_takes_the_object_with_it() -> None:
-    bench = Bench()
-    ref = bench.see("Machine", "m", meta={**GONE_META, "finalizers": ["x"]})
-
-    assert bench.problem(Patch(ref=ref, body={"metadata": {"finalizers": []}})) is None
-    assert bench.store.machine("m") is None
+    assert env.problem_kind(cordon(env.node)) is None
+    assert env.cached(env.node).is_cordoned
+    assert env.verbs() == ["patch node/a"]
 
 
-def test_a_patch_of_another_version_is_a_conflict_and_is_looked_at() -> None:
-    bench = Bench()
-    bench.api.put("Node", "a", meta={"labels": {"zone": "z2"}})
+def test_removing_last_finalizer_removes_object_from_store() -> None:
+    env = InterpreterHarness()
+    ref = env.add("Machine", "m", meta={**DELETING_META, "finalizers": ["x"]})
 
-    assert bench.problem(cordon(bench.node, resource_version="1")) is ProblemKind.CONFLICT
-    assert bench.held(bench.node).metadata.labels == {"zone": "z2"}
-    assert bench.verbs() == ["patch node/a", "get node/a"]
-
-
-def test_a_successor_is_never_touched_but_seen() -> None:
-    bench = Bench()
-    bench.api.remove("Node", "a")
-    bench.api.put("Node", "a")
-
-    assert bench.problem(cordon(bench.node)) is ProblemKind.CONFLICT
-    assert bench.held(bench.node) is None
-    successor = bench.store.node("a")
-    assert successor is not None
-    assert not successor.is_cordoned
+    assert env.problem_kind(Patch(ref=ref, body={"metadata": {"finalizers": []}})) is None
+    assert env.store.machine("m") is None
 
 
-def test_what_is_not_there_is_forgotten() -> None:
-    bench = Bench()
-    bench.api.remove("Node", "a")
+def test_stale_patch_conflicts_and_is_read_back() -> None:
+    env = InterpreterHarness()
+    env.api.put("Node", "a", meta={"labels": {"zone": "z2"}})
 
-    assert bench.problem(cordon(bench.node)) is ProblemKind.NOT_FOUND
-    assert bench.store.node("a") is None
-    assert bench.verbs() == ["patch node/a"]
+    assert env.problem_kind(cordon(env.node, resource_version="1")) is ProblemKind.CONFLICT
+    assert env.cached(env.node).metadata.labels == {"zone": "z2"}
+    assert env.verbs() == ["patch node/a", "get node/a"]
 
 
-def _answered(body: bytes) -> PortError:
-    """A 404 of a real API server, which puts its audit id on every answer."""
-    return error_of(404, {"Audit-Id": "a1"}, body, NOW)
+def test_recreated_object_is_stored_but_not_patched() -> None:
+    env = InterpreterHarness()
+    env.api.remove("Node", "a")
+    env.api.put("Node", "a")
+
+    assert env.problem_kind(cordon(env.node)) is ProblemKind.CONFLICT
+    assert env.cached(env.node) is None
+    recreated = env.store.node("a")
+    assert recreated is not None
+    assert not recreated.is_cordoned
+
+
+def test_not_found_removes_object_from_store() -> None:
+    env = InterpreterHarness()
+    env.api.remove("Node", "a")
+
+    assert env.problem_kind(cordon(env.node)) is ProblemKind.NOT_FOUND
+    assert env.store.node("a") is None
+    assert env.verbs() == ["patch node/a"]
+
+
+def _not_found_error(body: bytes) -> PortError:
+    """A 404 from a real API server, which sets an audit ID on every response."""
+    return error_from_response(404, {"Audit-Id": "a1"}, body, NOW)
 
 
 def _status(**details: str) -> bytes:
-    """A Status that says NotFound of what ``details`` name."""
-    said = {"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404}
-    return json.dumps({**said, "message": "no", "details": details}).encode()
+    """A NotFound Status with these details."""
+    body = {"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404}
+    return json.dumps({**body, "message": "no", "details": details}).encode()
 
 
 NOT_SERVED = {
-    "a path that is not served": _answered(b"404 page not found\n"),
-    "a resource that is not served": _answered(_status()),
-    "another kind of the same name": _answered(_status(kind="namespaces", name="a")),
-    "another name": _answered(_status(kind="nodes", name="b")),
-    "odd details": _answered(b'{"kind":"Status","reason":"NotFound","code":404,"details":[]}'),
+    "a path that is not served": _not_found_error(b"404 page not found\n"),
+    "a resource that is not served": _not_found_error(_status()),
+    "another kind of the same name": _not_found_error(_status(kind="namespaces", name="a")),
+    "another name": _not_found_error(_status(kind="nodes", name="b")),
+    "odd details": _not_found_error(
+        b'{"kind":"Status","reason":"NotFound","code":404,"details":[]}'
+    ),
 }
-not_served = pytest.mark.parametrize("said", NOT_SERVED.values(), ids=NOT_SERVED.keys())
+not_served = pytest.mark.parametrize("error", NOT_SERVED.values(), ids=NOT_SERVED.keys())
 
 
 @not_served
-def test_a_path_that_is_not_served_says_nothing_about_the_object(said: PortError) -> None:
-    bench = Bench()
-    bench.api.plan("patch", said)
-    bench.api.plan("delete", said)
+def test_unserved_path_does_not_mean_object_is_gone(error: PortError) -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", error)
+    env.api.inject("delete", error)
 
-    assert bench.problem(cordon(bench.node, subresource="status")) is ProblemKind.FAILED
-    assert bench.problem(Delete(ref=bench.node)) is ProblemKind.FAILED
-    assert bench.held(bench.node) is not None
-    assert bench.verbs() == [
+    assert env.problem_kind(cordon(env.node, subresource="status")) is ProblemKind.FAILED
+    assert env.problem_kind(Delete(ref=env.node)) is ProblemKind.FAILED
+    assert env.cached(env.node) is not None
+    assert env.verbs() == [
         "patch node/a status",
         "get node/a",
         "delete node/a",
@@ -153,238 +155,240 @@ def test_a_path_that_is_not_served_says_nothing_about_the_object(said: PortError
 
 
 @not_served
-def test_neither_does_a_kind_that_is_not_served(said: PortError) -> None:
-    bench = Bench()
-    bench.api.plan("patch", said)
-    bench.api.plan("get", said)
+def test_unserved_kind_does_not_mean_object_is_gone(error: PortError) -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", error)
+    env.api.inject("get", error)
 
-    assert bench.problem(cordon(bench.node)) is ProblemKind.FAILED
-    assert bench.held(bench.node) is not None
-
-
-@not_served
-def test_a_look_at_what_is_not_served_does_not_answer_that_it_is_gone(said: PortError) -> None:
-    bench = Bench()
-    bench.api.plan("get", said)
-    look = Observe(asked=Asked.OBJECT, subject="node/a", ref=bench.node)
-
-    assert bench.problem(look) is ProblemKind.FAILED
-    answer = bench.store.answer(Asked.OBJECT, "node/a")
-    assert answer is not None
-    assert not answer.is_missing
-    assert bench.held(bench.node) is not None
+    assert env.problem_kind(cordon(env.node)) is ProblemKind.FAILED
+    assert env.cached(env.node) is not None
 
 
 @not_served
-def test_nor_a_list_of_pods_that_nobody_is_on_the_node(said: PortError) -> None:
-    bench = Bench()
-    bench.api.plan("list", said)
+def test_read_of_unserved_path_is_not_observed_as_not_found(error: PortError) -> None:
+    env = InterpreterHarness()
+    env.api.inject("get", error)
+    observe = Observe(kind=QueryKind.OBJECT, subject="node/a", ref=env.node)
 
-    assert bench.problem(Observe(asked=Asked.PODS, subject="a")) is ProblemKind.FAILED
-    answer = bench.store.answer(Asked.PODS, "a")
-    assert answer is not None
-    assert not answer.is_missing
+    assert env.problem_kind(observe) is ProblemKind.FAILED
+    observation = env.store.observation(QueryKind.OBJECT, "node/a")
+    assert observation is not None
+    assert not observation.is_not_found
+    assert env.cached(env.node) is not None
 
 
 @not_served
-def test_nor_is_a_creation_there_refused_for_an_absence(said: PortError) -> None:
-    bench = Bench()
-    bench.api.plan("create", said)
-    bench.api.plan("get", said)
+def test_pod_list_on_unserved_path_is_not_observed_as_not_found(error: PortError) -> None:
+    env = InterpreterHarness()
+    env.api.inject("list", error)
 
-    assert bench.problem(Create(ref=COMMAND, body=COMMAND_BODY)) is ProblemKind.FAILED
+    assert env.problem_kind(Observe(kind=QueryKind.PODS, subject="a")) is ProblemKind.FAILED
+    observation = env.store.observation(QueryKind.PODS, "a")
+    assert observation is not None
+    assert not observation.is_not_found
+
+
+@not_served
+def test_create_on_unserved_path_fails(error: PortError) -> None:
+    env = InterpreterHarness()
+    env.api.inject("create", error)
+    env.api.inject("get", error)
+
+    assert env.problem_kind(Create(ref=DISRUPTION_REF, body=DISRUPTION_BODY)) is ProblemKind.FAILED
 
 
 @pytest.mark.parametrize(
-    ("happening", "kind", "is_done"),
+    ("fault", "kind", "is_done"),
     [
-        (Lost(), ProblemKind.UNKNOWN, True),
+        (LostResponse(), ProblemKind.UNKNOWN, True),
         (Unreachable("timeout"), ProblemKind.UNKNOWN, False),
-        (refused(503, "ServiceUnavailable"), ProblemKind.UNKNOWN, False),
-        (refused(500, "InternalError"), ProblemKind.FAILED, False),
-        (refused(422, "Invalid"), ProblemKind.INVALID, False),
-        (refused(403, "Forbidden"), ProblemKind.FORBIDDEN, False),
+        (api_error(503, "ServiceUnavailable"), ProblemKind.UNKNOWN, False),
+        (api_error(500, "InternalError"), ProblemKind.FAILED, False),
+        (api_error(422, "Invalid"), ProblemKind.INVALID, False),
+        (api_error(403, "Forbidden"), ProblemKind.FORBIDDEN, False),
     ],
 )
-def test_after_doubt_or_refusal_the_server_itself_is_asked(
-    happening: Planned, kind: ProblemKind, *, is_done: bool
+def test_rejected_or_uncertain_write_is_read_back(
+    fault: Fault, kind: ProblemKind, *, is_done: bool
 ) -> None:
-    bench = Bench()
-    bench.api.put("Node", "a", meta={"labels": {"zone": "z2"}})
-    bench.api.plan("patch", happening)
+    env = InterpreterHarness()
+    env.api.put("Node", "a", meta={"labels": {"zone": "z2"}})
+    env.api.inject("patch", fault)
 
-    assert bench.problem(cordon(bench.node)) is kind
-    assert bench.verbs() == ["patch node/a", "get node/a"]
-    assert bench.held(bench.node).metadata.labels == {"zone": "z2"}
-    assert bench.held(bench.node).is_cordoned == is_done
-
-
-def test_a_server_that_has_too_much_to_do_is_not_asked_more() -> None:
-    bench = Bench()
-    bench.api.plan("patch", refused(429, "TooManyRequests", retry_after_s=1.0))
-
-    assert bench.problem(cordon(bench.node)) is ProblemKind.TOO_MANY_REQUESTS
-    assert bench.verbs() == ["patch node/a"]
+    assert env.problem_kind(cordon(env.node)) is kind
+    assert env.verbs() == ["patch node/a", "get node/a"]
+    assert env.cached(env.node).metadata.labels == {"zone": "z2"}
+    assert env.cached(env.node).is_cordoned == is_done
 
 
-def test_a_look_that_fails_leaves_the_view_as_it_was() -> None:
-    bench = Bench()
-    bench.api.plan("patch", Unreachable("reset"))
-    bench.api.plan("get", Unreachable("reset"))
+def test_throttled_write_is_not_read_back() -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", api_error(429, "TooManyRequests", retry_after_s=1.0))
 
-    assert bench.problem(cordon(bench.node)) is ProblemKind.UNKNOWN
-    assert bench.held(bench.node) is not None
+    assert env.problem_kind(cordon(env.node)) is ProblemKind.TOO_MANY_REQUESTS
+    assert env.verbs() == ["patch node/a"]
+
+
+def test_failed_read_back_leaves_the_store_unchanged() -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", Unreachable("reset"))
+    env.api.inject("get", Unreachable("reset"))
+
+    assert env.problem_kind(cordon(env.node)) is ProblemKind.UNKNOWN
+    assert env.cached(env.node) is not None
 
 
 @pytest.mark.parametrize("effect", [cordon(NODES.ref("a")), Delete(ref=NODES.ref("a"))])
 def test_an_effect_without_a_uid_is_a_bug(effect: AnyEffect) -> None:
-    bench = Bench()
-    [outcome] = bench.do(effect)
+    env = InterpreterHarness()
+    [outcome] = env.execute(effect)
 
     assert "has no uid" in outcome.crash
-    assert bench.verbs() == []
+    assert env.verbs() == []
 
 
-# ------------------------------------------------------------------------------------------ create
+# Create
 
-COMMAND = DISRUPTIONS.ref("expire-a")
-COMMAND_BODY: JSON = {
+DISRUPTION_REF = DISRUPTIONS.ref("expire-a")
+DISRUPTION_BODY: JSON = {
     "spec": {"method": "expiration", "nodes": []},
 }
 
 
-def test_what_was_created_is_seen_at_once() -> None:
-    bench = Bench()
+def test_created_object_is_stored() -> None:
+    env = InterpreterHarness()
 
-    assert bench.problem(Create(ref=COMMAND, body=COMMAND_BODY)) is None
-    assert bench.store.disruption("expire-a") is not None
-    assert bench.verbs() == ["create disruption/expire-a"]
-
-
-def test_what_exists_already_is_done_and_seen() -> None:
-    bench = Bench()
-    bench.api.put("Disruption", "expire-a", **COMMAND_BODY)
-
-    assert bench.problem(Create(ref=COMMAND, body=COMMAND_BODY)) is None
-    assert bench.store.disruption("expire-a") is not None
+    assert env.problem_kind(Create(ref=DISRUPTION_REF, body=DISRUPTION_BODY)) is None
+    assert env.store.disruption("expire-a") is not None
+    assert env.verbs() == ["create disruption/expire-a"]
 
 
-def test_what_exists_already_but_cannot_be_seen_is_not_done() -> None:
-    bench = Bench()
-    bench.api.put("Disruption", "expire-a", **COMMAND_BODY)
-    bench.api.plan("get", Unreachable("reset"))
+def test_already_existing_object_counts_as_created() -> None:
+    env = InterpreterHarness()
+    env.api.put("Disruption", "expire-a", **DISRUPTION_BODY)
 
-    assert bench.problem(Create(ref=COMMAND, body=COMMAND_BODY)) is ProblemKind.UNKNOWN
-
-
-def test_a_creation_in_doubt_is_settled_by_a_look() -> None:
-    bench = Bench()
-    bench.api.plan("create", Lost(), Unreachable("reset"))
-    effect = Create(ref=COMMAND, body=COMMAND_BODY)
-    other = Create(ref=DISRUPTIONS.ref("other"), body=COMMAND_BODY)
-
-    assert bench.problem(effect) is None
-    assert bench.problem(other) is ProblemKind.UNKNOWN
-    assert bench.store.disruption("expire-a") is not None
-    assert bench.store.disruption("other") is None
+    assert env.problem_kind(Create(ref=DISRUPTION_REF, body=DISRUPTION_BODY)) is None
+    assert env.store.disruption("expire-a") is not None
 
 
-def test_a_look_does_not_forget_who_came_while_it_was_under_way() -> None:
-    """The GET was answered before the object came, its answer arrives after the watch told."""
-    bench = Bench()
+def test_already_existing_object_fails_if_read_back_fails() -> None:
+    env = InterpreterHarness()
+    env.api.put("Disruption", "expire-a", **DISRUPTION_BODY)
+    env.api.inject("get", Unreachable("reset"))
+
+    assert env.problem_kind(Create(ref=DISRUPTION_REF, body=DISRUPTION_BODY)) is ProblemKind.UNKNOWN
+
+
+def test_uncertain_create_is_resolved_by_read_back() -> None:
+    env = InterpreterHarness()
+    env.api.inject("create", LostResponse(), Unreachable("reset"))
+    effect = Create(ref=DISRUPTION_REF, body=DISRUPTION_BODY)
+    other = Create(ref=DISRUPTIONS.ref("other"), body=DISRUPTION_BODY)
+
+    assert env.problem_kind(effect) is None
+    assert env.problem_kind(other) is ProblemKind.UNKNOWN
+    assert env.store.disruption("expire-a") is not None
+    assert env.store.disruption("other") is None
+
+
+def test_slow_not_found_does_not_remove_newer_object() -> None:
+    """The GET ran before the object was created, but its response follows the watch event."""
+    env = InterpreterHarness()
 
     async def main() -> None:
-        bench.api.plan("get", Slow(5.0))
+        env.api.inject("get", SlowRequest(5.0))
         task = asyncio.create_task(
-            bench.interpreter.execute((Observe(asked=Asked.OBJECT, subject="x", ref=COMMAND),))
+            env.interpreter.execute(
+                (Observe(kind=QueryKind.OBJECT, subject="x", ref=DISRUPTION_REF),)
+            )
         )
-        await passes(1)
-        bench.store.fold("Disruption", bench.api.put("Disruption", "expire-a", **COMMAND_BODY))
-        bench.api.objects["Disruption"].clear()  # as it was when the question came
+        await advance_time(1)
+        env.store.ingest("Disruption", env.api.put("Disruption", "expire-a", **DISRUPTION_BODY))
+        env.api.objects["Disruption"].clear()  # the state when the GET ran
         await task
 
     run(main())
-    assert bench.store.disruption("expire-a") is not None
+    assert env.store.disruption("expire-a") is not None
 
 
-# -------------------------------------------------------------------------------- delete and evict
+# Delete and evict
 
 
-def test_what_goes_at_once_is_forgotten_at_once() -> None:
-    bench = Bench()
+def test_immediate_deletion_removes_object_from_store() -> None:
+    env = InterpreterHarness()
 
-    assert bench.problem(Delete(ref=bench.pod)) is None
-    assert bench.held(bench.pod) is None
-
-
-def test_what_has_changed_is_not_deleted_but_looked_at() -> None:
-    bench = Bench()
-    ref = bench.see("Machine", "m", meta={"finalizers": ["x"]})
-    version = bench.held(ref).metadata.resource_version
-    bench.api.put("Machine", "m", meta={"labels": {"a": "b"}})
-
-    assert bench.problem(Delete(ref=ref, resource_version=version)) is ProblemKind.CONFLICT
-    assert not bench.held(ref).is_deleting
-    assert bench.held(ref).metadata.labels == {"a": "b"}
-    version = bench.held(ref).metadata.resource_version
-    assert bench.problem(Delete(ref=ref, resource_version=version)) is None
-    assert bench.held(ref).is_deleting
+    assert env.problem_kind(Delete(ref=env.pod)) is None
+    assert env.cached(env.pod) is None
 
 
-def test_what_has_finalizers_is_seen_going() -> None:
-    bench = Bench()
-    ref = bench.see("Machine", "m", meta={"finalizers": ["x"]})
+def test_stale_delete_conflicts_and_is_read_back() -> None:
+    env = InterpreterHarness()
+    ref = env.add("Machine", "m", meta={"finalizers": ["x"]})
+    version = env.cached(ref).metadata.resource_version
+    env.api.put("Machine", "m", meta={"labels": {"a": "b"}})
 
-    assert bench.problem(Delete(ref=ref)) is None
-    assert bench.held(ref).is_deleting
-
-
-@pytest.mark.parametrize("what", ["delete", "eviction"])
-def test_a_pod_that_is_gone_already_is_forgotten(what: str) -> None:
-    bench = Bench()
-    bench.api.remove("Pod", "web-1", "shop")
-    effect = Delete(ref=bench.pod) if what == "delete" else Evict(ref=bench.pod)
-
-    assert bench.problem(effect) is ProblemKind.NOT_FOUND
-    assert bench.held(bench.pod) is None
-    assert bench.verbs() == [f"{what} pod/shop/web-1"]
+    assert env.problem_kind(Delete(ref=ref, resource_version=version)) is ProblemKind.CONFLICT
+    assert not env.cached(ref).is_deleting
+    assert env.cached(ref).metadata.labels == {"a": "b"}
+    version = env.cached(ref).metadata.resource_version
+    assert env.problem_kind(Delete(ref=ref, resource_version=version)) is None
+    assert env.cached(ref).is_deleting
 
 
-@pytest.mark.parametrize("what", ["delete", "eviction"])
-def test_a_pod_of_the_same_name_is_left_alone(what: str) -> None:
-    bench = Bench()
-    bench.api.remove("Pod", "web-1", "shop")
-    bench.api.put("Pod", "web-1", "shop")
-    effect = Delete(ref=bench.pod) if what == "delete" else Evict(ref=bench.pod)
+def test_object_with_finalizers_is_stored_as_deleting() -> None:
+    env = InterpreterHarness()
+    ref = env.add("Machine", "m", meta={"finalizers": ["x"]})
 
-    assert bench.problem(effect) is ProblemKind.CONFLICT
-    assert bench.held(bench.pod) is None
-    assert bench.store.get(PODS, "web-1", "shop") is not None
-    assert bench.api.objects["Pod"]
+    assert env.problem_kind(Delete(ref=ref)) is None
+    assert env.cached(ref).is_deleting
+
+
+@pytest.mark.parametrize("verb", ["delete", "eviction"])
+def test_already_deleted_pod_is_removed_from_store(verb: str) -> None:
+    env = InterpreterHarness()
+    env.api.remove("Pod", "web-1", "shop")
+    effect = Delete(ref=env.pod) if verb == "delete" else Evict(ref=env.pod)
+
+    assert env.problem_kind(effect) is ProblemKind.NOT_FOUND
+    assert env.cached(env.pod) is None
+    assert env.verbs() == [f"{verb} pod/shop/web-1"]
+
+
+@pytest.mark.parametrize("verb", ["delete", "eviction"])
+def test_a_pod_of_the_same_name_is_left_alone(verb: str) -> None:
+    env = InterpreterHarness()
+    env.api.remove("Pod", "web-1", "shop")
+    env.api.put("Pod", "web-1", "shop")
+    effect = Delete(ref=env.pod) if verb == "delete" else Evict(ref=env.pod)
+
+    assert env.problem_kind(effect) is ProblemKind.CONFLICT
+    assert env.cached(env.pod) is None
+    assert env.store.get(PODS, "web-1", "shop") is not None
+    assert env.api.objects["Pod"]
 
 
 @pytest.mark.parametrize(
-    ("happening", "kind", "is_looked_at"),
+    ("fault", "kind", "is_read_back"),
     [
         (None, None, False),
-        (refused(429, "TooManyRequests", retry_after_s=10), ProblemKind.TOO_MANY_REQUESTS, False),
-        (refused(500, "InternalError", "two budgets"), ProblemKind.FAILED, True),
-        (Lost(), ProblemKind.UNKNOWN, True),
+        (api_error(429, "TooManyRequests", retry_after_s=10), ProblemKind.TOO_MANY_REQUESTS, False),
+        (api_error(500, "InternalError", "two budgets"), ProblemKind.FAILED, True),
+        (LostResponse(), ProblemKind.UNKNOWN, True),
     ],
 )
-def test_what_came_of_an_eviction_is_in_the_view(
-    happening: Planned, kind: ProblemKind | None, *, is_looked_at: bool
+def test_eviction_result_is_stored_as_observation(
+    fault: Fault, kind: ProblemKind | None, *, is_read_back: bool
 ) -> None:
-    bench = Bench()
-    bench.api.plan("eviction", happening)
+    env = InterpreterHarness()
+    env.api.inject("eviction", fault)
 
-    assert bench.problem(Evict(ref=bench.pod)) is kind
-    answer = bench.store.answer(Asked.EVICTION, bench.pod.uid)
-    assert answer is not None
-    assert (answer.result, answer.problem and answer.problem.kind) == (
+    assert env.problem_kind(Evict(ref=env.pod)) is kind
+    observation = env.store.observation(QueryKind.EVICTION, env.pod.uid)
+    assert observation is not None
+    assert (observation.result, observation.problem and observation.problem.kind) == (
         True if kind is None else None,
         kind,
     )
-    assert ("get pod/shop/web-1" in bench.verbs()) == is_looked_at
-    if isinstance(happening, Lost):
-        assert bench.held(bench.pod).is_deleting
+    assert ("get pod/shop/web-1" in env.verbs()) == is_read_back
+    if isinstance(fault, LostResponse):
+        assert env.cached(env.pod).is_deleting

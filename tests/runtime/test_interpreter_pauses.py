@@ -1,4 +1,4 @@
-"""A server that names a time is left alone until then, also by the look after a failure."""
+"""Retry-After is honored, including by the read-back after a failure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.runtime.bench import Bench, cordon
-from tests.runtime.scripted import refused
+from tests.runtime.bench import InterpreterHarness, cordon
+from tests.runtime.scripted import api_error
 from unmoor.lifecycle.effects import AnyEffect, Create, Delete, Evict
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.observation import ProblemKind
@@ -15,32 +15,32 @@ from unmoor.runtime.ports import Unreachable
 
 
 @pytest.mark.parametrize(
-    ("verb", "made"),
+    ("verb", "make_effect"),
     [
-        ("patch", lambda bench: cordon(bench.node)),
+        ("patch", lambda env: cordon(env.node)),
         ("create", lambda _: Create(ref=DISRUPTIONS.ref("d"), body={"spec": {}})),
-        ("delete", lambda bench: Delete(ref=bench.node)),
-        ("eviction", lambda bench: Evict(ref=bench.pod)),
+        ("delete", lambda env: Delete(ref=env.node)),
+        ("eviction", lambda env: Evict(ref=env.pod)),
     ],
 )
-def test_a_server_that_names_a_time_is_left_alone_until_then(
-    verb: str, made: Callable[[Bench], AnyEffect]
+def test_write_with_retry_after_is_not_read_back(
+    verb: str, make_effect: Callable[[InterpreterHarness], AnyEffect]
 ) -> None:
-    bench = Bench()
-    bench.api.plan(verb, refused(503, "ServiceUnavailable", retry_after_s=20.0))
-    [outcome] = bench.do(made(bench))
+    env = InterpreterHarness()
+    env.api.inject(verb, api_error(503, "ServiceUnavailable", retry_after_s=20.0))
+    [outcome] = env.execute(make_effect(env))
 
     assert outcome.problem is not None
     assert outcome.problem.kind is ProblemKind.UNKNOWN
     assert outcome.problem.retry_after_s == 20.0
-    assert len(bench.verbs()) == 1
+    assert len(env.verbs()) == 1
 
 
-def test_a_time_that_the_look_after_a_failure_was_told_is_kept() -> None:
-    bench = Bench()
-    bench.api.plan("patch", Unreachable("reset"))
-    bench.api.plan("get", refused(429, "TooManyRequests", retry_after_s=20.0))
-    [outcome] = bench.do(cordon(bench.node))
+def test_retry_after_of_read_back_is_kept() -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", Unreachable("reset"))
+    env.api.inject("get", api_error(429, "TooManyRequests", retry_after_s=20.0))
+    [outcome] = env.execute(cordon(env.node))
 
     assert outcome.problem is not None
     assert outcome.problem.kind is ProblemKind.UNKNOWN

@@ -1,44 +1,44 @@
-"""What the view keeps for a while: what is on sale or sold out, and which pods are to go where."""
+"""Observations of instance types, unavailable offerings and nominations."""
 
 from __future__ import annotations
 
-from tests.runtime.bench import REQUEST, Bench, ScriptedCloud
+from tests.runtime.bench import REQUEST, InterpreterHarness, ScriptedCloud
 from unmoor.lifecycle.effects import Avoid, Launch, Nominate, Observe
 from unmoor.model.instance import OfferingName
 from unmoor.model.kinds import PROVISIONERS
-from unmoor.model.observation import Asked, ProblemKind
+from unmoor.model.observation import ProblemKind, QueryKind
 from unmoor.runtime.ports import CloudError
 
 
-def test_what_is_on_sale_is_asked_of_the_cloud() -> None:
-    bench = Bench(ScriptedCloud())
-    effect = Observe(asked=Asked.INSTANCE_TYPES, subject="sim")
+def test_instance_types_are_queried_from_the_cloud() -> None:
+    env = InterpreterHarness(ScriptedCloud())
+    effect = Observe(kind=QueryKind.INSTANCE_TYPES, subject="sim")
 
-    assert bench.problem(effect) is None
-    answer = bench.store.answer(Asked.INSTANCE_TYPES, "sim")
-    assert answer is not None
-    assert answer.result == ()
+    assert env.problem_kind(effect) is None
+    observation = env.store.observation(QueryKind.INSTANCE_TYPES, "sim")
+    assert observation is not None
+    assert observation.result == ()
 
 
-def test_what_a_launch_found_sold_out_is_in_the_view() -> None:
+def test_failed_launch_records_unavailable_offerings() -> None:
     cloud = ScriptedCloud()
-    gone = OfferingName("m5.large", "z1", "spot")
-    cloud.error = CloudError("insufficient-capacity", "none", sold_out=(gone,))
-    bench = Bench(cloud)
+    offering = OfferingName("m5.large", "z1", "spot")
+    cloud.error = CloudError("insufficient-capacity", "none", sold_out=(offering,))
+    env = InterpreterHarness(cloud)
 
-    assert bench.problem(Launch(machine=bench.node, request=REQUEST))
-    assert bench.store.answer(Asked.STOCK_OUT, "m5.large z1 on-demand") is None
-    answer = bench.store.answer(Asked.STOCK_OUT, "m5.large z1 spot")
-    assert answer is not None
-    assert answer.result == 1
+    assert env.problem_kind(Launch(machine=env.node, request=REQUEST))
+    assert env.store.observation(QueryKind.UNAVAILABLE_OFFERING, "m5.large z1 on-demand") is None
+    observation = env.store.observation(QueryKind.UNAVAILABLE_OFFERING, "m5.large z1 spot")
+    assert observation is not None
+    assert observation.result == 1
 
 
-def test_whether_there_was_capacity_is_remembered_about_the_owner() -> None:
+def test_capacity_errors_are_recorded_for_the_owner() -> None:
     cloud = ScriptedCloud()
-    bench = Bench(cloud)
+    env = InterpreterHarness(cloud)
     owner = PROVISIONERS.ref("default", uid="u1")
-    launch = Launch(machine=bench.node, request=REQUEST, owner=owner)
-    said: list[object] = []
+    launch = Launch(machine=env.node, request=REQUEST, owner=owner)
+    results: list[object] = []
     for error in (
         None,
         CloudError("insufficient-capacity", "none"),
@@ -46,32 +46,32 @@ def test_whether_there_was_capacity_is_remembered_about_the_owner() -> None:
         None,
     ):
         cloud.error = error
-        bench.problem(launch)
-        answer = bench.store.answer(Asked.CAPACITY, "u1")
-        problem = answer.problem if answer is not None else None
-        said.append(problem.kind if problem is not None else answer and answer.result)
+        env.problem_kind(launch)
+        observation = env.store.observation(QueryKind.CAPACITY, "u1")
+        problem = observation.problem if observation is not None else None
+        results.append(problem.kind if problem is not None else observation and observation.result)
 
-    none = ProblemKind.INSUFFICIENT_CAPACITY
-    assert said == [None, none, none, True]
-
-
-def test_nobody_outside_hears_of_a_nomination() -> None:
-    bench = Bench()
-    calls = list(bench.api.calls)
-
-    assert bench.problem(Nominate(places={"node/a": (("shop", "web-1"),)})) is None
-    assert bench.api.calls == calls
-    answer = bench.store.answer(Asked.NOMINATION, "node/a")
-    assert answer is not None
-    assert answer.result == (("shop", "web-1"),)
+    no_capacity = ProblemKind.INSUFFICIENT_CAPACITY
+    assert results == [None, no_capacity, no_capacity, True]
 
 
-def test_what_did_not_come_up_is_kept_for_who_plans() -> None:
-    bench = Bench()
-    calls = list(bench.api.calls)
+def test_nomination_makes_no_api_call() -> None:
+    env = InterpreterHarness()
+    calls = list(env.api.calls)
 
-    assert bench.problem(Avoid(subject="default m5.large z1 spot", times=2)) is None
-    assert bench.api.calls == calls
-    answer = bench.store.answer(Asked.NO_SHOW, "default m5.large z1 spot")
-    assert answer is not None
-    assert answer.result == 2
+    assert env.problem_kind(Nominate(nominations={"node/a": (("shop", "web-1"),)})) is None
+    assert env.api.calls == calls
+    observation = env.store.observation(QueryKind.NOMINATION, "node/a")
+    assert observation is not None
+    assert observation.result == (("shop", "web-1"),)
+
+
+def test_registration_failures_are_recorded_locally() -> None:
+    env = InterpreterHarness()
+    calls = list(env.api.calls)
+
+    assert env.problem_kind(Avoid(subject="default m5.large z1 spot", count=2)) is None
+    assert env.api.calls == calls
+    observation = env.store.observation(QueryKind.REGISTRATION_FAILURES, "default m5.large z1 spot")
+    assert observation is not None
+    assert observation.result == 2

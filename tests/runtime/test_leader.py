@@ -1,4 +1,4 @@
-"""One leads: takeovers within bounds, whatever clocks say and however bad the way to the API."""
+"""Leader election: at most one leader and bounded takeover, despite clock skew and faults."""
 
 from __future__ import annotations
 
@@ -10,66 +10,76 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.runtime.scripted import Late, Lost, Planned, ScriptedApi, Slow, passes, refused
+from tests.runtime.scripted import (
+    Fault,
+    LostResponse,
+    ScriptedApi,
+    SlowRequest,
+    SlowResponse,
+    advance_time,
+    api_error,
+)
 from unmoor.model.base import JSON, Ref
-from unmoor.runtime.leader import RELEASE_LIMIT_S, Leader, LeaseTimes
+from unmoor.runtime.leader import RELEASE_TIMEOUT_S, LeaderElector, LeaseTimes
 from unmoor.runtime.ports import Unreachable
 from unmoor.sim.virtual import VirtualClock, run
 
 TIMES = LeaseTimes()
 LEASE = ("karpenter", "unmoor")
-TAKEOVER_MOST_S = TIMES.duration_s + 2 * TIMES.retry_s
-"""From the holder's last renewal, as seen at the next look, until the look after its end."""
+MAX_TAKEOVER_S = TIMES.duration_s + 2 * TIMES.retry_s
+"""The lease duration, plus one retry period each to see the last renewal and the expiry."""
 
 
-class Way(ScriptedApi):
-    """One candidate's way to the shared server: its own troubles, the server's objects."""
+class Connection(ScriptedApi):
+    """One candidate's connection to the shared server, with its own faults."""
 
     def __init__(self, server: ScriptedApi) -> None:
         super().__init__()
         self.server = server
-        self.is_cut = False
+        self.is_partitioned = False
 
-    async def _pass(self, verb: str, call: Callable[[], Awaitable[JSON]]) -> JSON:
-        happening = await self._begin(verb, "")
-        if self.is_cut:
+    async def _forward(self, verb: str, call: Callable[[], Awaitable[JSON]]) -> JSON:
+        fault = await self._begin(verb, "")
+        if self.is_partitioned:
             raise Unreachable("cut off")
-        answer = await call()
-        if isinstance(happening, Lost):
+        response = await call()
+        if isinstance(fault, LostResponse):
             raise Unreachable("the answer was lost")
-        if isinstance(happening, Late):
-            await passes(happening.delay_s)
-        return answer
+        if isinstance(fault, SlowResponse):
+            await advance_time(fault.delay_s)
+        return response
 
     async def get(self, ref: Ref) -> JSON:
-        return await self._pass("get", lambda: self.server.get(ref))
+        return await self._forward("get", lambda: self.server.get(ref))
 
     async def create(self, ref: Ref, body: JSON, **_: Any) -> JSON:
-        return await self._pass("create", lambda: self.server.create(ref, body))
+        return await self._forward("create", lambda: self.server.create(ref, body))
 
     async def patch(self, ref: Ref, body: Any, **_: Any) -> JSON:
-        return await self._pass("patch", lambda: self.server.patch(ref, body))
+        return await self._forward("patch", lambda: self.server.patch(ref, body))
 
 
 class Candidate:
-    """An instance that wants to lead; ``changes`` notes (time, whether it leads)."""
+    """One replica; ``changes`` records (time, is_leading)."""
 
     def __init__(
         self, server: ScriptedApi, identity: str, skew_s: float = 0.0, times: LeaseTimes = TIMES
     ) -> None:
-        self.api = Way(server)
+        self.api = Connection(server)
         clock = VirtualClock()
         clock.skew_s = skew_s
-        self.leader = Leader(self.api, clock, identity=identity, namespace="karpenter", times=times)
+        self.leader = LeaderElector(
+            self.api, clock, identity=identity, namespace="karpenter", times=times
+        )
         self.changes: list[tuple[float, bool]] = []
         self.problems: list[str] = []
         self.task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        self.task = asyncio.create_task(self.leader.run(self._note, self.problems.append))
+        self.task = asyncio.create_task(self.leader.run(self._record_change, self.problems.append))
 
     async def stop(self) -> None:
-        """As a process stops: no more renewals, then the lease is given up."""
+        """Stop as a process does: end the renewals, then release the Lease."""
         assert self.task is not None
         self.task.cancel()
         with pytest.raises(asyncio.CancelledError):
@@ -81,11 +91,11 @@ class Candidate:
         self.task.cancel()
         self.leader._renewed_at = None
 
-    def _note(self, is_leading: bool) -> None:  # noqa: FBT001 - as the leader calls it
+    def _record_change(self, is_leading: bool) -> None:  # noqa: FBT001 - as the leader calls it
         self.changes.append((asyncio.get_running_loop().time(), is_leading))
 
 
-class Race:
+class Election:
     """Some candidates for one lease."""
 
     def __init__(self, count: int, times: LeaseTimes = TIMES) -> None:
@@ -103,202 +113,206 @@ class Race:
         spec: JSON = self.server.objects["Lease"][LEASE]["spec"]
         return spec
 
-    async def watch(self, seconds: float, step_s: float = 0.25) -> list[list[int]]:
-        """Who leads, looked at all the time."""
+    async def sample_leaders(self, seconds: float, step_s: float = 0.25) -> list[list[int]]:
+        """Sample the current leaders every ``step_s`` seconds."""
         seen: list[list[int]] = []
         end = asyncio.get_running_loop().time() + seconds
         while asyncio.get_running_loop().time() < end:
             seen.append(self.leaders())
-            await passes(step_s)
+            await advance_time(step_s)
         return seen
 
 
-def play(
-    scene: Callable[[Race], Awaitable[None]], count: int = 2, times: LeaseTimes = TIMES
-) -> Race:
-    race = Race(count, times)
+def run_election(
+    scenario: Callable[[Election], Awaitable[None]], count: int = 2, times: LeaseTimes = TIMES
+) -> Election:
+    election = Election(count, times)
 
     async def main() -> None:
-        for candidate in race.candidates:
+        for candidate in election.candidates:
             candidate.start()
-        await scene(race)
-        for candidate in race.candidates:
+        await scenario(election)
+        for candidate in election.candidates:
             if candidate.task is not None:
                 candidate.task.cancel()
 
     run(main())
-    return race
+    return election
 
 
 @pytest.mark.parametrize("count", [1, 2, 3])
-def test_the_first_leads_for_as_long_as_it_lives(count: int) -> None:
-    async def scene(race: Race) -> None:
-        await passes(0.1)
-        assert await race.watch(300.0) == [[0]] * 1200
+def test_first_candidate_keeps_leading(count: int) -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(0.1)
+        assert await election.sample_leaders(300.0) == [[0]] * 1200
 
-    race = play(scene, count)
-    assert race.candidates[0].changes == [(0.0, True)]
-    assert race.spec()["leaseTransitions"] == 0
-    assert race.spec()["leaseDurationSeconds"] == 15
+    election = run_election(scenario, count)
+    assert election.candidates[0].changes == [(0.0, True)]
+    assert election.spec()["leaseTransitions"] == 0
+    assert election.spec()["leaseDurationSeconds"] == 15
 
 
 @pytest.mark.parametrize("count", [2, 3])
-def test_another_takes_over_from_the_dead_within_bounds(count: int) -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.0)
-        race.candidates[0].crash()
-        seen = await race.watch(TAKEOVER_MOST_S)
+def test_takeover_after_crash_is_bounded(count: int) -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.0)
+        election.candidates[0].crash()
+        seen = await election.sample_leaders(MAX_TAKEOVER_S)
         assert {len(leaders) for leaders in seen} == {0, 1}
-        [winner] = race.leaders()
-        [(since, _)] = race.candidates[winner].changes
-        assert 60.0 + TIMES.duration_s - TIMES.retry_s <= since <= 60.0 + TAKEOVER_MOST_S
-        assert race.spec()["leaseTransitions"] == 1
-        assert race.spec()["holderIdentity"] == f"c{winner}"
+        [winner] = election.leaders()
+        [(since, _)] = election.candidates[winner].changes
+        assert 60.0 + TIMES.duration_s - TIMES.retry_s <= since <= 60.0 + MAX_TAKEOVER_S
+        assert election.spec()["leaseTransitions"] == 1
+        assert election.spec()["holderIdentity"] == f"c{winner}"
 
-    play(scene, count)
+    run_election(scenario, count)
 
 
 def test_a_clean_stop_hands_over_at_once() -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.5)
-        await race.candidates[0].stop()
-        assert not race.candidates[0].leader.may_act()
-        assert race.spec()["holderIdentity"] == ""
-        await passes(TIMES.retry_s)
-        assert race.leaders() == [1]
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        await election.candidates[0].stop()
+        assert not election.candidates[0].leader.may_act()
+        assert election.spec()["holderIdentity"] == ""
+        await advance_time(TIMES.retry_s)
+        assert election.leaders() == [1]
 
-    play(scene)
+    run_election(scenario)
 
 
-def test_whoever_is_cut_off_stops_before_the_other_begins() -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.5)
-        race.candidates[0].api.is_cut = True
-        seen = await race.watch(60.0, 0.05)
+def test_partitioned_leader_stops_before_takeover() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        election.candidates[0].api.is_partitioned = True
+        seen = await election.sample_leaders(60.0, 0.05)
         assert [] in seen
         assert all(len(leaders) <= 1 for leaders in seen)
-        race.candidates[0].api.is_cut = False
-        await passes(10.0)
-        assert race.leaders() == [1]
+        election.candidates[0].api.is_partitioned = False
+        await advance_time(10.0)
+        assert election.leaders() == [1]
 
-    race = play(scene)
-    [(_, begun), (stopped_at, ended)] = race.candidates[0].changes
+    election = run_election(scenario)
+    [(_, begun), (stopped_at, ended)] = election.candidates[0].changes
     assert (begun, ended) == (True, False)
     assert 60.0 + TIMES.renew_deadline_s <= stopped_at <= 60.5 + TIMES.renew_deadline_s + 2.0
 
 
-def test_short_troubles_cost_nobody_the_lead() -> None:
-    async def scene(race: Race) -> None:
-        await passes(0.5)
-        api = race.candidates[0].api
-        for trouble in (Unreachable("reset"), refused(500, "InternalError"), refused(429, "Slow")):
-            api.plan("get", trouble, None, None, None)
-            api.plan("patch", None, trouble, Lost(), None)
-        assert await race.watch(120.0) == [[0]] * 480
+def test_transient_errors_keep_leadership() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(0.5)
+        api = election.candidates[0].api
+        for fault in (
+            Unreachable("reset"),
+            api_error(500, "InternalError"),
+            api_error(429, "Slow"),
+        ):
+            api.inject("get", fault, None, None, None)
+            api.inject("patch", None, fault, LostResponse(), None)
+        assert await election.sample_leaders(120.0) == [[0]] * 480
 
-    play(scene)
-
-
-def test_a_hanging_request_is_given_up_in_time_to_try_again() -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.5)
-        race.candidates[0].api.plan("patch", Slow(600.0))
-        assert await race.watch(60.0) == [[0]] * 240
-
-    play(scene)
+    run_election(scenario)
 
 
-def test_a_label_on_the_lease_costs_nobody_the_lead() -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.5)
-        api = race.candidates[0].api
+def test_hung_request_times_out_in_time_for_a_retry() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        election.candidates[0].api.inject("patch", SlowRequest(600.0))
+        assert await election.sample_leaders(60.0) == [[0]] * 240
+
+    run_election(scenario)
+
+
+def test_labelling_the_lease_keeps_leadership() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        api = election.candidates[0].api
         for number in range(3):
-            api.plan("patch", Slow(0.5))
-            await passes(1.7)
-            race.server.put("Lease", "unmoor", "karpenter", meta={"labels": {"n": f"{number}"}})
-            assert await race.watch(0.3, 0.125) == [[0]] * 3
-        assert race.leaders() == [0]
+            api.inject("patch", SlowRequest(0.5))
+            await advance_time(1.7)
+            election.server.put("Lease", "unmoor", "karpenter", meta={"labels": {"n": f"{number}"}})
+            assert await election.sample_leaders(0.3, 0.125) == [[0]] * 3
+        assert election.leaders() == [0]
 
-    play(scene)
+    run_election(scenario)
 
 
-def test_a_lease_that_is_not_there_is_made_by_one() -> None:
-    async def scene(race: Race) -> None:
-        for candidate in race.candidates:
-            candidate.api.plan("create", Slow(0.5))
-        seen = await race.watch(10.0)
+def test_only_one_candidate_creates_a_missing_lease() -> None:
+    async def scenario(election: Election) -> None:
+        for candidate in election.candidates:
+            candidate.api.inject("create", SlowRequest(0.5))
+        seen = await election.sample_leaders(10.0)
         assert len(seen[-1]) == 1
         assert all(leaders in ([], seen[-1]) for leaders in seen)
 
-    play(scene, 3)
+    run_election(scenario, 3)
 
 
-def test_a_lease_that_somebody_deleted_goes_to_nobody_else_too_soon() -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.5)
-        race.candidates[0].api.is_cut = True
-        race.server.remove("Lease", "unmoor", "karpenter")
-        seen = await race.watch(60.0, 0.05)
+def test_deleted_lease_is_not_taken_over_early() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        election.candidates[0].api.is_partitioned = True
+        election.server.remove("Lease", "unmoor", "karpenter")
+        seen = await election.sample_leaders(60.0, 0.05)
         assert all(len(leaders) <= 1 for leaders in seen)
         assert seen[-1] == [1]
 
-    play(scene)
+    run_election(scenario)
 
 
-def test_a_released_lease_of_a_foreign_version_is_read() -> None:
-    async def scene(race: Race) -> None:
-        await passes(0.1)
-        assert race.leaders() == [0]
+def test_lease_with_null_fields_is_acquired() -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(0.1)
+        assert election.leaders() == [0]
 
-    race = Race(1)
-    race.server.put("Lease", "unmoor", "karpenter", spec={"leaseTransitions": None})
+    election = Election(1)
+    election.server.put("Lease", "unmoor", "karpenter", spec={"leaseTransitions": None})
 
     async def main() -> None:
-        race.candidates[0].start()
-        await scene(race)
+        election.candidates[0].start()
+        await scenario(election)
 
     run(main())
-    assert race.spec()["leaseTransitions"] == 1
+    assert election.spec()["leaseTransitions"] == 1
 
 
-@pytest.mark.parametrize("trouble", ["never led", "unreachable", "hangs", "taken"])
-def test_releasing_is_quick_and_never_raises(trouble: str) -> None:
-    async def scene(race: Race) -> None:
-        await passes(60.5)
-        one = race.candidates[1 if trouble == "never led" else 0]
-        match trouble:
+@pytest.mark.parametrize("fault", ["never led", "unreachable", "hangs", "taken"])
+def test_releasing_is_quick_and_never_raises(fault: str) -> None:
+    async def scenario(election: Election) -> None:
+        await advance_time(60.5)
+        target = election.candidates[1 if fault == "never led" else 0]
+        match fault:
             case "unreachable":
-                one.api.is_cut = True
+                target.api.is_partitioned = True
             case "hangs":
-                one.api.plan("get", Slow(600.0))
+                target.api.inject("get", SlowRequest(600.0))
             case "taken":
-                held = {**race.spec(), "holderIdentity": "c9"}
-                race.server.put("Lease", "unmoor", "karpenter", spec=held)
+                spec = {**election.spec(), "holderIdentity": "c9"}
+                election.server.put("Lease", "unmoor", "karpenter", spec=spec)
             case _:
                 pass
         before = asyncio.get_running_loop().time()
-        await one.stop()
-        assert asyncio.get_running_loop().time() <= before + RELEASE_LIMIT_S
-        assert race.spec()["holderIdentity"] == ("c9" if trouble == "taken" else "c0")
+        await target.stop()
+        assert asyncio.get_running_loop().time() <= before + RELEASE_TIMEOUT_S
+        assert election.spec()["holderIdentity"] == ("c9" if fault == "taken" else "c0")
 
-    play(scene)
+    run_election(scenario)
 
 
-def test_what_was_taken_in_doubt_is_released_too() -> None:
-    async def scene(race: Race) -> None:
-        race.candidates[0].api.plan("create", Lost())
-        await passes(0.5)
-        assert race.leaders() == []
-        await race.candidates[0].stop()
-        assert race.spec()["holderIdentity"] == ""
+def test_lease_acquired_with_lost_response_is_released() -> None:
+    async def scenario(election: Election) -> None:
+        election.candidates[0].api.inject("create", LostResponse())
+        await advance_time(0.5)
+        assert election.leaders() == []
+        await election.candidates[0].stop()
+        assert election.spec()["holderIdentity"] == ""
 
-    play(scene, 1)
+    run_election(scenario, 1)
 
 
 @pytest.mark.parametrize(
     "times", [(15.0, 16.0, 2.0), (15.0, 10.0, 11.0), (15.0, 10.0, 0.0), (0.0, 0.0, 0.0)]
 )
-def test_times_that_would_make_two_leaders_are_refused(times: tuple[float, float, float]) -> None:
+def test_times_that_allow_two_leaders_are_rejected(times: tuple[float, float, float]) -> None:
     with pytest.raises(ValueError, match="keep 0 < retry_s <= renew_deadline_s <= duration_s"):
         LeaseTimes(*times)
 
@@ -307,81 +321,81 @@ def test_short_times_are_rounded_to_the_safe_side() -> None:
     """The lease counts whole seconds; 1.4 must not become 1."""
     times = LeaseTimes(1.4, 1.2, 0.1)
 
-    async def scene(race: Race) -> None:
-        await passes(10.05)
-        race.candidates[0].api.is_cut = True
-        seen = await race.watch(5.0, 0.01)
+    async def scenario(election: Election) -> None:
+        await advance_time(10.05)
+        election.candidates[0].api.is_partitioned = True
+        seen = await election.sample_leaders(5.0, 0.01)
         assert all(len(leaders) <= 1 for leaders in seen)
         assert seen[-1] == [1]
 
-    race = play(scene, times=times)
-    assert race.spec()["leaseDurationSeconds"] == 2
+    election = run_election(scenario, times=times)
+    assert election.spec()["leaseDurationSeconds"] == 2
 
 
-TROUBLES: list[Planned] = [
+FAULTS: list[Fault] = [
     None,
     Unreachable("reset"),
-    Lost(),
-    Slow(1.0),
-    Slow(4.0),
-    Slow(30.0),
-    Late(4.0),
-    refused(409, "Conflict"),
-    refused(500, "InternalError"),
+    LostResponse(),
+    SlowRequest(1.0),
+    SlowRequest(4.0),
+    SlowRequest(30.0),
+    SlowResponse(4.0),
+    api_error(409, "Conflict"),
+    api_error(500, "InternalError"),
 ]
-DOINGS = ["cut 0", "cut 1", "cut 2", "mend 0", "mend 1", "mend 2", "crash 0", "crash 1", "label"]
+ACTIONS = ["cut 0", "cut 1", "cut 2", "mend 0", "mend 1", "mend 2", "crash 0", "crash 1", "label"]
 
 
-def test_the_time_to_act_counts_from_the_question_not_from_the_answer() -> None:
+def test_renew_deadline_counts_from_the_request() -> None:
     times = LeaseTimes(3.0, 3.0, 0.5)
 
-    async def scene(race: Race) -> None:
-        await passes(10.1)
-        race.candidates[0].api.plan("patch", Late(1.4))
-        await passes(1.5)
-        race.candidates[0].api.is_cut = True
-        seen = await race.watch(20.0, 0.01)
+    async def scenario(election: Election) -> None:
+        await advance_time(10.1)
+        election.candidates[0].api.inject("patch", SlowResponse(1.4))
+        await advance_time(1.5)
+        election.candidates[0].api.is_partitioned = True
+        seen = await election.sample_leaders(20.0, 0.01)
         assert all(len(leaders) <= 1 for leaders in seen)
         assert seen[-1] == [1]
 
-    play(scene, times=times)
+    run_election(scenario, times=times)
 
 
 @given(
-    troubles=st.lists(
+    faults=st.lists(
         st.tuples(
             st.integers(0, 2),
             st.sampled_from(["get", "patch", "create"]),
-            st.sampled_from(TROUBLES),
+            st.sampled_from(FAULTS),
         ),
         max_size=30,
     ),
-    doings=st.lists(st.sampled_from(DOINGS), max_size=8),
+    actions=st.lists(st.sampled_from(ACTIONS), max_size=8),
 )
-def test_there_are_never_two_leaders_and_finally_there_is_one(
-    troubles: list[tuple[int, str, Planned]], doings: list[str]
+def test_never_two_leaders_and_eventually_one(
+    faults: list[tuple[int, str, Fault]], actions: list[str]
 ) -> None:
-    async def scene(race: Race) -> None:
-        for who, what, trouble in troubles:
-            race.candidates[who].api.plan(what, trouble)
+    async def scenario(election: Election) -> None:
+        for index, method, fault in faults:
+            election.candidates[index].api.inject(method, fault)
         seen: list[list[int]] = []
-        for doing in doings:
-            verb, _, number = doing.partition(" ")
+        for action in actions:
+            verb, _, number = action.partition(" ")
             match verb:
-                case "label" if race.server.objects["Lease"]:
-                    race.server.put("Lease", "unmoor", "karpenter", meta={"labels": {"a": "b"}})
+                case "label" if election.server.objects["Lease"]:
+                    election.server.put("Lease", "unmoor", "karpenter", meta={"labels": {"a": "b"}})
                 case "crash":
-                    race.candidates[int(number)].crash()
+                    election.candidates[int(number)].crash()
                 case "cut" | "mend":
-                    race.candidates[int(number)].api.is_cut = verb == "cut"
+                    election.candidates[int(number)].api.is_partitioned = verb == "cut"
                 case _:
                     pass
-            seen += await race.watch(7.0)
-        for candidate in race.candidates:
-            candidate.api.calm()
-            candidate.api.is_cut = False
-        seen += await race.watch(60.0)
+            seen += await election.sample_leaders(7.0)
+        for candidate in election.candidates:
+            candidate.api.clear_faults()
+            candidate.api.is_partitioned = False
+        seen += await election.sample_leaders(60.0)
         assert all(len(leaders) <= 1 for leaders in seen)
         assert len(seen[-1]) == 1
 
-    play(scene, 3)
+    run_election(scenario, 3)

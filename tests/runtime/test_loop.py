@@ -1,4 +1,4 @@
-"""key -> view -> step -> effects -> wake: one key at a time, nothing lost, nothing spins."""
+"""The reconcile loop: triggers, per-key serialization, rate limits and passes."""
 
 from __future__ import annotations
 
@@ -6,347 +6,354 @@ from typing import Any
 
 import pytest
 
-from tests.runtime.scripted import Slow, passes
+from tests.runtime.scripted import SlowRequest, advance_time
 from tests.runtime.world import (
     ON_BOTH,
     ON_NODES,
-    StepOf,
-    World,
-    both_nodes,
-    mark,
+    LoopHarness,
+    StepFn,
+    label_patch,
     node_name,
-    nothing,
+    noop_step,
+    pod_nodes,
 )
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Asked, ProblemKind
+from unmoor.model.observation import ProblemKind, QueryKind
 from unmoor.model.snapshot import View
 from unmoor.runtime.loop import (
-    CONCURRENT_KEYS_MAX,
-    KNOWN_KEYS_FOR_S,
-    LOOKS,
+    LIVE_KEYS_TTL_S,
+    MAX_CONCURRENT_KEYS,
+    SCAN_BATCH,
     InlineExecutor,
 )
-from unmoor.runtime.queue import SPINS_MAX
-from unmoor.runtime.reconciler import ONE, Wake, Where, either
+from unmoor.runtime.queue import MAX_RUNS_PER_WINDOW
+from unmoor.runtime.reconciler import SINGLETON_KEY, ExecutionMode, WatchSpec, new_or_old
 
-# --------------------------------------------------------------------------------------- what wakes
+# Triggers
 
 
-def test_what_is_there_is_stepped_at_the_start_in_order_of_names() -> None:
-    world = World()
+def test_existing_objects_are_reconciled_at_start_in_name_order() -> None:
+    env = LoopHarness()
     for name in ("c", "a", "b"):
-        world.see("Node", name)
-    world.play([world.row(nothing, wakes=ON_NODES)])
+        env.add("Node", name)
+    env.run([env.reconciler(noop_step, watches=ON_NODES)])
 
-    assert world.steps == [(0.0, "a"), (0.0, "b"), (0.0, "c")]
+    assert env.steps == [(0.0, "a"), (0.0, "b"), (0.0, "c")]
 
 
-def test_of_many_objects_the_first_are_stepped_before_the_last_are_looked_at() -> None:
-    world = World()
-    count = 3 * LOOKS
+def test_reconciling_starts_before_the_scan_finishes() -> None:
+    env = LoopHarness()
+    count = 3 * SCAN_BATCH
     for number in range(count):
-        world.see("Node", f"n{number:04}")
-    looked: list[str] = []
+        env.add("Node", f"n{number:04}")
+    scanned: list[str] = []
 
-    def look(view: View, old: Any, new: Any) -> list[str]:
-        looked.append(either(old, new).name)
+    def map_fn(view: View, old: Any, new: Any) -> list[str]:
+        scanned.append(new_or_old(old, new).name)
         return node_name(view, old, new)
 
     def step(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
         if key == "n0000":
-            assert not world.loop.is_idle
-            assert len(looked) < count
-        return nothing(view, key, memory, moment)
+            assert not env.loop.is_idle
+            assert len(scanned) < count
+        return noop_step(view, key, memory, moment)
 
-    world.play([world.row(step, wakes=(Wake("Node", look),))])
+    env.run([env.reconciler(step, watches=(WatchSpec("Node", map_fn),))])
 
-    assert world.keys() == [f"n{number:04}" for number in range(count)]
-    assert world.crashes() == []
+    assert env.keys() == [f"n{number:04}" for number in range(count)]
+    assert env.crashes() == []
 
 
-def test_whoever_begins_to_lead_while_looking_looks_at_everything_again() -> None:
-    world = World()
-    names = [f"n{number:04}" for number in range(3 * LOOKS)]
+def test_gaining_leadership_restarts_the_scan() -> None:
+    env = LoopHarness()
+    names = [f"n{number:04}" for number in range(3 * SCAN_BATCH)]
     for name in names:
-        world.see("Node", name)
+        env.add("Node", name)
     has_led: list[bool] = []
 
     def step(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
         if not has_led:
             has_led.append(True)
-            world.loop.lead()
-        return nothing(view, key, memory, moment)
+            env.loop.start_leading()
+        return noop_step(view, key, memory, moment)
 
-    world.play([world.row(step, wakes=ON_NODES)])
+    env.run([env.reconciler(step, watches=ON_NODES)])
 
-    assert set(world.keys()) == set(names)
-    assert world.loop.is_idle
-
-
-def test_kinds_that_say_nothing_new_are_not_gone_through_at_the_start() -> None:
-    world = World()
-    world.see("Node", "a")
-    world.see("Pod", "web-1", "shop", spec={"nodeName": "b"})
-
-    async def scene() -> None:
-        await passes(1)
-        assert world.keys() == ["a"]
-        world.see("Pod", "web-1", "shop", spec={"nodeName": "c"})
-        await passes(1)
-        assert world.keys() == ["a", "b", "c"]
-
-    row = world.row(nothing, wakes=(*ON_NODES, Wake("Pod", both_nodes, at_start=False)))
-    world.play([row], scene)
+    assert set(env.keys()) == set(names)
+    assert env.loop.is_idle
 
 
-def test_a_change_wakes_the_old_key_and_the_new() -> None:
-    world = World()
-    world.see("Pod", "web-1", "shop", spec={"nodeName": "a"})
+def test_watches_without_at_start_are_not_scanned() -> None:
+    env = LoopHarness()
+    env.add("Node", "a")
+    env.add("Pod", "web-1", "shop", spec={"nodeName": "b"})
 
-    async def scene() -> None:
-        await passes(1)
-        world.steps.clear()
-        world.see("Pod", "web-1", "shop", spec={"nodeName": "b"})
-        await passes(1)
-        assert world.keys() == ["a", "b"]
+    async def scenario() -> None:
+        await advance_time(1)
+        assert env.keys() == ["a"]
+        env.add("Pod", "web-1", "shop", spec={"nodeName": "c"})
+        await advance_time(1)
+        assert env.keys() == ["a", "b", "c"]
 
-    world.play([world.row(nothing, wakes=ON_BOTH)], scene)
-
-
-def test_a_deletion_wakes_and_other_kinds_do_not() -> None:
-    world = World()
-    ref = world.see("Node", "a")
-
-    async def scene() -> None:
-        await passes(1)
-        world.see("Machine", "m")
-        await passes(1)
-        world.lose(ref)
-        await passes(1)
-
-    world.play([world.row(nothing, wakes=ON_NODES)], scene)
-    assert world.steps == [(0.0, "a"), (2.0, "a")]
+    reconciler = env.reconciler(
+        noop_step, watches=(*ON_NODES, WatchSpec("Pod", pod_nodes, at_start=False))
+    )
+    env.run([reconciler], scenario)
 
 
-def test_a_step_says_when_to_look_again() -> None:
-    world = World()
-    world.see("Node", "a")
+def test_change_enqueues_old_and_new_key() -> None:
+    env = LoopHarness()
+    env.add("Pod", "web-1", "shop", spec={"nodeName": "a"})
+
+    async def scenario() -> None:
+        await advance_time(1)
+        env.steps.clear()
+        env.add("Pod", "web-1", "shop", spec={"nodeName": "b"})
+        await advance_time(1)
+        assert env.keys() == ["a", "b"]
+
+    env.run([env.reconciler(noop_step, watches=ON_BOTH)], scenario)
+
+
+def test_deletion_enqueues_and_unwatched_kinds_do_not() -> None:
+    env = LoopHarness()
+    ref = env.add("Node", "a")
+
+    async def scenario() -> None:
+        await advance_time(1)
+        env.add("Machine", "m")
+        await advance_time(1)
+        env.remove(ref)
+        await advance_time(1)
+
+    env.run([env.reconciler(noop_step, watches=ON_NODES)], scenario)
+    assert env.steps == [(0.0, "a"), (2.0, "a")]
+
+
+def test_step_sets_its_requeue_time() -> None:
+    env = LoopHarness()
+    env.add("Node", "a")
 
     def step(_view: View, _key: Any, _memory: Any, moment: Moment) -> Step[Any]:
         return Step(wake_at=moment.after(0.1) if moment.mono < 0.25 else None)
 
-    world.play([world.row(step, wakes=ON_NODES)])
-    assert world.times("a") == [0.0, 0.1, 0.2, pytest.approx(0.3)]
+    env.run([env.reconciler(step, watches=ON_NODES)])
+    assert env.times("a") == [0.0, 0.1, 0.2, pytest.approx(0.3)]
 
 
-def test_a_row_with_one_key_keeps_its_cadence_from_step_to_step() -> None:
-    world = World()
-    row = world.row(nothing, is_single=True, every_s=lambda view: view.settings.cadence.resync_s)
-    world.play([row], 200.0)
+def test_singleton_is_resynced_periodically() -> None:
+    env = LoopHarness()
+    reconciler = env.reconciler(
+        noop_step, is_singleton=True, resync_s=lambda view: view.settings.cadence.resync_s
+    )
+    env.run([reconciler], 200.0)
 
-    assert world.times() == [0.0, 60.0, 120.0, 180.0]
-
-
-def test_a_cadence_ends_with_the_object() -> None:
-    world = World()
-    world.see("Node", "stays")
-    goes = world.see("Node", "goes")
-
-    async def scene() -> None:
-        await passes(100.0)
-        world.see("Node", "comes")
-        world.lose(goes)
-        await passes(3 * KNOWN_KEYS_FOR_S)
-
-    world.play([world.row(nothing, wakes=ON_NODES, every_s=lambda _: 50.0)], scene)
-    assert max(world.times("goes")) <= 100.0 + KNOWN_KEYS_FOR_S
-    assert len(world.times("stays")) == len(range(0, int(3 * KNOWN_KEYS_FOR_S) + 100, 50))
-    assert world.times("comes") == [100.0 + 50.0 * n for n in range(37)]
+    assert env.times() == [0.0, 60.0, 120.0, 180.0]
 
 
-def test_rows_do_not_wait_for_each_other() -> None:
-    world = World()
-    ref = world.see("Node", "a")
-    world.api.plan("patch", Slow(5.0))
+def test_resync_stops_after_object_is_deleted() -> None:
+    env = LoopHarness()
+    env.add("Node", "stays")
+    removed = env.add("Node", "goes")
+
+    async def scenario() -> None:
+        await advance_time(100.0)
+        env.add("Node", "comes")
+        env.remove(removed)
+        await advance_time(3 * LIVE_KEYS_TTL_S)
+
+    env.run([env.reconciler(noop_step, watches=ON_NODES, resync_s=lambda _: 50.0)], scenario)
+    assert max(env.times("goes")) <= 100.0 + LIVE_KEYS_TTL_S
+    assert len(env.times("stays")) == len(range(0, int(3 * LIVE_KEYS_TTL_S) + 100, 50))
+    assert env.times("comes") == [100.0 + 50.0 * n for n in range(37)]
+
+
+def test_reconcilers_do_not_block_each_other() -> None:
+    env = LoopHarness()
+    ref = env.add("Node", "a")
+    env.api.inject("patch", SlowRequest(5.0))
 
     def slow(view: View, key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
         node = view.node(key)
         is_done = node is not None and node.metadata.labels
-        return Step() if is_done else Step(effects=(mark(ref, "x"),))
+        return Step() if is_done else Step(effects=(label_patch(ref, "x"),))
 
-    rows = [world.row(slow, "slow", wakes=ON_NODES), world.row(nothing, "quick", wakes=ON_NODES)]
-    world.play(rows)
+    reconcilers = [
+        env.reconciler(slow, "slow", watches=ON_NODES),
+        env.reconciler(noop_step, "quick", watches=ON_NODES),
+    ]
+    env.run(reconcilers)
 
-    assert world.times("a") == [0.0, 0.0, 5.0, 5.0]
+    assert env.times("a") == [0.0, 0.0, 5.0, 5.0]
 
 
-# -------------------------------------------------------------------------------- one key at a time
+# Per-key serialization
 
 
-def test_a_key_is_not_stepped_while_its_effects_are_under_way() -> None:
-    world = World()
-    ref = world.see("Node", "a")
-    world.api.plan("patch", Slow(3.0), Slow(3.0))
+def test_key_is_not_reconciled_while_its_effects_run() -> None:
+    env = LoopHarness()
+    ref = env.add("Node", "a")
+    env.api.inject("patch", SlowRequest(3.0), SlowRequest(3.0))
 
     def step(_view: View, _key: Any, memory: Any, _moment: Moment) -> Step[Any]:
-        turn = memory or 0
-        effects = (mark(ref, f"{turn}"),) if turn < 2 else ()
-        return Step(effects=effects, memory=turn + 1)
+        count = memory or 0
+        effects = (label_patch(ref, f"{count}"),) if count < 2 else ()
+        return Step(effects=effects, memory=count + 1)
 
-    async def scene() -> None:
+    async def scenario() -> None:
         for _ in range(10):
-            await passes(0.5)
-            world.see("Pod", "web-1", "shop", spec={"nodeName": "a"})
-        await passes(5)
+            await advance_time(0.5)
+            env.add("Pod", "web-1", "shop", spec={"nodeName": "a"})
+        await advance_time(5)
 
-    world.play([world.row(step, wakes=ON_BOTH)], scene)
-    assert world.times("a") == [0.0, 3.0, 6.0]
+    env.run([env.reconciler(step, watches=ON_BOTH)], scenario)
+    assert env.times("a") == [0.0, 3.0, 6.0]
 
 
-def test_the_next_step_reads_our_own_writes() -> None:
-    world = World()
-    ref = world.see("Node", "a")
+def test_next_step_reads_own_writes() -> None:
+    env = LoopHarness()
+    ref = env.add("Node", "a")
     seen: list[dict[str, str]] = []
 
     def step(view: View, key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
         node = view.node(key)
         assert node is not None
         seen.append(node.metadata.labels)
-        return Step() if node.metadata.labels else Step(effects=(mark(ref, "x"),))
+        return Step() if node.metadata.labels else Step(effects=(label_patch(ref, "x"),))
 
-    world.play([world.row(step, wakes=ON_NODES)])
+    env.run([env.reconciler(step, watches=ON_NODES)])
     assert seen == [{}, {"mark": "x"}]
 
 
-def test_a_row_that_is_full_waits_although_something_is_due() -> None:
-    world = World()
-    names = [f"n{number}" for number in range(CONCURRENT_KEYS_MAX)]
-    refs = {ref.name: ref for ref in (world.see("Node", name) for name in ("a", *names))}
-    world.api.plan("patch", *[Slow(60.0)] * CONCURRENT_KEYS_MAX)
+def test_worker_at_its_limit_delays_due_keys() -> None:
+    env = LoopHarness()
+    names = [f"n{number}" for number in range(MAX_CONCURRENT_KEYS)]
+    refs = {ref.name: ref for ref in (env.add("Node", name) for name in ("a", *names))}
+    env.api.inject("patch", *[SlowRequest(60.0)] * MAX_CONCURRENT_KEYS)
 
     def step(_view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
         if key == "a":
             return Step(wake_at=moment.after(0.5))
-        return Step(memory=1, effects=() if memory else (mark(refs[key], "x"),))
+        return Step(memory=1, effects=() if memory else (label_patch(refs[key], "x"),))
 
-    world.play([world.row(step, wakes=ON_NODES)], 61.0)
-    assert world.times("a")[:2] == [0.0, 60.0]
+    env.run([env.reconciler(step, watches=ON_NODES)], 61.0)
+    assert env.times("a")[:2] == [0.0, 60.0]
 
 
-def test_no_more_keys_than_allowed_are_under_way() -> None:
-    world = World()
-    count = 2 * CONCURRENT_KEYS_MAX + 5
-    refs = {ref.name: ref for ref in (world.see("Node", f"n{n:03}") for n in range(count))}
-    world.api.plan("patch", *[Slow(1.0)] * count)
+def test_keys_in_flight_are_limited() -> None:
+    env = LoopHarness()
+    count = 2 * MAX_CONCURRENT_KEYS + 5
+    refs = {ref.name: ref for ref in (env.add("Node", f"n{n:03}") for n in range(count))}
+    env.api.inject("patch", *[SlowRequest(1.0)] * count)
 
     def step(view: View, key: Any, _memory: Any, moment: Moment) -> Step[Any]:
         node = view.node(key)
         assert node is not None
         if node.metadata.labels:
             return Step(wake_at=moment.mono + 0.1)  # so that something is due all the time
-        return Step(effects=(mark(refs[key], "x"),))
+        return Step(effects=(label_patch(refs[key], "x"),))
 
-    async def scene() -> None:
-        await passes(0.5)
-        assert len(world.steps) == CONCURRENT_KEYS_MAX
-        await passes(1.0)
-        assert {key for _, key in world.steps} == set(sorted(refs)[: 2 * CONCURRENT_KEYS_MAX])
-        await passes(2.0)
-        assert {key for _, key in world.steps} == set(refs)
+    async def scenario() -> None:
+        await advance_time(0.5)
+        assert len(env.steps) == MAX_CONCURRENT_KEYS
+        await advance_time(1.0)
+        assert {key for _, key in env.steps} == set(sorted(refs)[: 2 * MAX_CONCURRENT_KEYS])
+        await advance_time(2.0)
+        assert {key for _, key in env.steps} == set(refs)
 
-    world.play([world.row(step, wakes=ON_NODES)], scene)
-
-
-# ------------------------------------------------------------------------------------ spinning keys
+    env.run([env.reconciler(step, watches=ON_NODES)], scenario)
 
 
-def asks_for_ever(_view: View, _key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
-    return Step(effects=(Observe(asked=Asked.OBJECT, subject="x", ref=DISRUPTIONS.ref("d")),))
+# Hot loops
 
 
-def wakes_at_once(_view: View, _key: Any, _memory: Any, moment: Moment) -> Step[Any]:
+def always_queries(_view: View, _key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
+    return Step(effects=(Observe(kind=QueryKind.OBJECT, subject="x", ref=DISRUPTIONS.ref("d")),))
+
+
+def always_requeues(_view: View, _key: Any, _memory: Any, moment: Moment) -> Step[Any]:
     return Step(wake_at=moment.mono)
 
 
-@pytest.mark.parametrize("step", [asks_for_ever, wakes_at_once])
-def test_a_spinning_key_is_slowed_down_and_the_others_are_not(step: StepOf) -> None:
-    world = World()
-    row = world.row(step, "spinning", is_single=True)
-    other = world.row(
-        lambda _view, _key, _memory, moment: Step(wake_at=moment.after(0.1)), wakes=ON_NODES
+@pytest.mark.parametrize("step", [always_queries, always_requeues])
+def test_hot_key_is_rate_limited_alone(step: StepFn) -> None:
+    env = LoopHarness()
+    reconciler = env.reconciler(step, "spinning", is_singleton=True)
+    other = env.reconciler(
+        lambda _view, _key, _memory, moment: Step(wake_at=moment.after(0.1)), watches=ON_NODES
     )
-    world.see("Node", "a")
-    world.play([row, other], 9.95)
+    env.add("Node", "a")
+    env.run([reconciler, other], 9.95)
 
-    assert len(world.times()) == 10 * SPINS_MAX
-    assert len(world.times("a")) == 100
+    assert len(env.times()) == 10 * MAX_RUNS_PER_WINDOW
+    assert len(env.times("a")) == 100
 
 
-def test_a_key_that_changes_its_own_object_for_ever_is_slowed_down() -> None:
-    world = World()
-    ref = world.see("Node", "a")
+def test_key_that_keeps_updating_its_object_is_rate_limited() -> None:
+    env = LoopHarness()
+    ref = env.add("Node", "a")
 
     def step(_view: View, _key: Any, memory: Any, _moment: Moment) -> Step[Any]:
-        turn = (memory or 0) + 1
-        return Step(effects=(mark(ref, f"{turn}"),), memory=turn)
+        count = (memory or 0) + 1
+        return Step(effects=(label_patch(ref, f"{count}"),), memory=count)
 
-    world.play([world.row(step, wakes=ON_NODES)], 9.5)
-    assert len(world.times("a")) == 10 * SPINS_MAX
-
-
-def test_a_quiet_loop_does_nothing_at_all() -> None:
-    world = World()
-    world.see("Node", "a")
-    world.play([world.row(nothing, wakes=ON_NODES)], 1e6)
-
-    assert world.times("a") == [0.0]
+    env.run([env.reconciler(step, watches=ON_NODES)], 9.5)
+    assert len(env.times("a")) == 10 * MAX_RUNS_PER_WINDOW
 
 
-# ----------------------------------------------------------------------------- passes, off the loop
+def test_idle_loop_runs_no_steps() -> None:
+    env = LoopHarness()
+    env.add("Node", "a")
+    env.run([env.reconciler(noop_step, watches=ON_NODES)], 1e6)
+
+    assert env.times("a") == [0.0]
 
 
-def test_a_pass_sees_a_frozen_world_and_holds_nobody_up() -> None:
+# Passes on the executor
+
+
+def test_pass_gets_a_frozen_view_and_blocks_nothing() -> None:
     async def delay() -> None:
-        await passes(5.0)
+        await advance_time(5.0)
 
-    world = World(executor=InlineExecutor(delay))
+    env = LoopHarness(executor=InlineExecutor(delay))
     views: list[View] = []
 
     def step(view: View, _key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
         views.append(view)
         return Step()
 
-    async def scene() -> None:
-        await passes(2.0)
-        world.see("Node", "late")
-        await passes(10.0)
+    async def scenario() -> None:
+        await advance_time(2.0)
+        env.add("Node", "late")
+        await advance_time(10.0)
 
-    rows = [
-        world.row(
+    reconcilers = [
+        env.reconciler(
             step,
             "pass",
-            where=Where.WORKER,
-            is_single=True,
-            wakes=(Wake("Node", lambda *_: [ONE]),),
+            mode=ExecutionMode.WORKER,
+            is_singleton=True,
+            watches=(WatchSpec("Node", lambda *_: [SINGLETON_KEY]),),
         ),
-        world.row(nothing, "quick", wakes=ON_NODES),
+        env.reconciler(noop_step, "quick", watches=ON_NODES),
     ]
-    world.play(rows, scene)
-    assert world.times("late") == [2.0]
-    assert world.times() == [0.0, 5.0]
+    env.run(reconcilers, scenario)
+    assert env.times("late") == [2.0]
+    assert env.times() == [0.0, 5.0]
     assert [view.node("late") is not None for view in views] == [False, True]
-    assert world.store not in views
+    assert env.store not in views
 
 
-def test_a_pass_acts_on_the_world_as_it_is_by_its_preconditions() -> None:
+def test_stale_pass_effects_fail_their_preconditions() -> None:
     async def delay() -> None:
-        await passes(5.0)
+        await advance_time(5.0)
 
-    world = World(executor=InlineExecutor(delay))
-    ref = world.see("Node", "a")
+    env = LoopHarness(executor=InlineExecutor(delay))
+    ref = env.add("Node", "a")
 
     def step(view: View, _key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
         node = view.node("a")
@@ -355,15 +362,15 @@ def test_a_pass_acts_on_the_world_as_it_is_by_its_preconditions() -> None:
         patch = Patch(ref=ref, body={"spec": {"unschedulable": True}}, resource_version=version)
         return Step() if node.is_cordoned else Step(effects=(patch,))
 
-    async def scene() -> None:
-        await passes(2.0)
-        world.see("Node", "a", meta={"labels": {"somebody": "else"}})
-        await passes(20.0)
+    async def scenario() -> None:
+        await advance_time(2.0)
+        env.add("Node", "a", meta={"labels": {"somebody": "else"}})
+        await advance_time(20.0)
 
-    world.play([world.row(step, where=Where.WORKER, is_single=True)], scene)
-    first, second, *_ = world.story.all()
+    env.run([env.reconciler(step, mode=ExecutionMode.WORKER, is_singleton=True)], scenario)
+    first, second, *_ = env.trace.all()
     assert first.outcomes[0].problem is not None
     assert first.outcomes[0].problem.kind is ProblemKind.CONFLICT
     assert second.outcomes[0].problem is None
     assert first.version < second.version
-    assert world.times()[:2] == pytest.approx([0.0, 5.1])
+    assert env.times()[:2] == pytest.approx([0.0, 5.1])

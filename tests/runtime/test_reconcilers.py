@@ -1,4 +1,4 @@
-"""Which keys a change concerns: exactly those whose step could come out differently."""
+"""A change enqueues exactly the keys whose step could have a different result."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ import pytest
 
 from tests import builders
 from tests.builders import disruption, machine, node, pod, provisioner
-from tests.lifecycle.pending import waiting
+from tests.lifecycle.pending import pending_pod
 from tests.model.test_drift_fields import template
 from unmoor.model.base import Object, ObjectMeta
 from unmoor.model.cluster import ConfigMap, Lease
-from unmoor.model.kinds import KIND_OF, KINDS
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS
 from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment, VolumeAttachmentSpec
-from unmoor.model.taint import GOING_SOON
-from unmoor.runtime.reconciler import ONE
+from unmoor.model.taint import SOFT_TAINT
+from unmoor.runtime.reconciler import SINGLETON_KEY
 from unmoor.runtime.reconcilers import RECONCILERS
 
 DELETED = node(deleted_at=builders.NOW)
 CONFIG = ConfigMap(metadata=ObjectMeta(name="ours", namespace="harbour"))
-WAITING = waiting()
-PROMISED = waiting(status={"nominatedNodeName": "a"})
-TOLD = builders.changed(provisioner(), status__resources={"cpu": "4"})
+UNSCHEDULABLE = pending_pod()
+NOMINATED = pending_pod(status={"nominatedNodeName": "a"})
+STATUS_CHANGED = builders.replace_fields(provisioner(), status__resources={"cpu": "4"})
 TEMPLATE = {"node-template": ["default"]}
 BY_PROVISIONER = {"disruption-conditions": ["m-a"], "provisioner": ["default"]} | TEMPLATE
-LARGER = builders.changed(node(), status__capacity={"cpu": "8"})
+LARGER = builders.replace_fields(node(), status__capacity={"cpu": "8"})
 ATTACHED = VolumeAttachment(spec=VolumeAttachmentSpec(node_name="a"))
 
 
@@ -34,20 +34,20 @@ def lease(**meta: Any) -> Lease:
     return Lease(metadata=ObjectMeta(name="a", **meta))
 
 
-def woken(view: View, old: Object | None, new: Object | None) -> dict[str, list[Any]]:
-    either = new if new is not None else old
-    assert either is not None
-    kind = KIND_OF[type(either)]
+def enqueued_keys(view: View, old: Object | None, new: Object | None) -> dict[str, list[Any]]:
+    changed = new if new is not None else old
+    assert changed is not None
+    kind = KIND_BY_TYPE[type(changed)]
     keys: dict[str, set[Any]] = {}
-    for row in RECONCILERS:
-        for wake in row.wakes:
-            if wake.kind == kind:
-                keys.setdefault(row.name, set()).update(wake.keys(view, old, new))
-    return {name: sorted(found) for name, found in keys.items() if found}
+    for reconciler in RECONCILERS:
+        for watch in reconciler.watches:
+            if watch.kind == kind:
+                keys.setdefault(reconciler.name, set()).update(watch.map_fn(view, old, new))
+    return {name: sorted(mapped) for name, mapped in keys.items() if mapped}
 
 
 @pytest.mark.parametrize(
-    ("there", "old", "new", "expected"),
+    ("existing", "old", "new", "expected"),
     [
         ([node()], None, node(), {}),
         (
@@ -56,19 +56,19 @@ def woken(view: View, old: Object | None, new: Object | None) -> dict[str, list[
             node(),
             {"machine": ["m-a"], "disruption-conditions": ["m-a"]},
         ),
-        ([DELETED], node(), DELETED, {"termination": ["a"], "provisioning": [ONE]}),
+        ([DELETED], node(), DELETED, {"termination": ["a"], "provisioning": [SINGLETON_KEY]}),
         ([], node(), None, {"leases": ["a"]}),
-        ([], None, node(disruption="x"), {"deprovisioning": [ONE]}),
-        ([], node(disruption="x"), node(), {"deprovisioning": [ONE]}),
+        ([], None, node(disruption="x"), {"deprovisioning": [SINGLETON_KEY]}),
+        ([], node(disruption="x"), node(), {"deprovisioning": [SINGLETON_KEY]}),
         ([node(), machine()], None, pod(), {"disruption-conditions": ["m-a"]}),
         ([DELETED], None, pod(), {"termination": ["a"]}),
-        ([], None, WAITING, {"provisioning": [ONE]}),
-        ([], pod(on=""), WAITING, {"provisioning": [ONE]}),
-        ([], WAITING, WAITING, {}),
-        ([], WAITING, pod(on="b"), {}),
-        ([], PROMISED, WAITING, {"provisioning": [ONE]}),
-        ([], WAITING, PROMISED, {}),
-        ([PROMISED], node(), None, {"leases": ["a"], "provisioning": [ONE]}),
+        ([], None, UNSCHEDULABLE, {"provisioning": [SINGLETON_KEY]}),
+        ([], pod(on=""), UNSCHEDULABLE, {"provisioning": [SINGLETON_KEY]}),
+        ([], UNSCHEDULABLE, UNSCHEDULABLE, {}),
+        ([], UNSCHEDULABLE, pod(on="b"), {}),
+        ([], NOMINATED, UNSCHEDULABLE, {"provisioning": [SINGLETON_KEY]}),
+        ([], UNSCHEDULABLE, NOMINATED, {}),
+        ([NOMINATED], node(), None, {"leases": ["a"], "provisioning": [SINGLETON_KEY]}),
         ([], None, pod(on=""), {}),
         ([DELETED], pod(), None, {"termination": ["a"]}),
         ([], None, pod(on="b"), {}),
@@ -102,15 +102,15 @@ def woken(view: View, old: Object | None, new: Object | None) -> dict[str, list[
             {"disruption-conditions": ["m-a"], **TEMPLATE},
         ),
         ([machine()], template(), None, TEMPLATE),
-        ([machine(), provisioner()], None, TOLD, {"machine": ["m-a"], **BY_PROVISIONER}),
-        ([machine()], provisioner(), TOLD, {"provisioner": ["default"]}),
+        ([machine(), provisioner()], None, STATUS_CHANGED, {"machine": ["m-a"], **BY_PROVISIONER}),
+        ([machine()], provisioner(), STATUS_CHANGED, {"provisioner": ["default"]}),
         ([], provisioner(), None, {"provisioner": ["default"]}),
         ([provisioner()], node(), LARGER, {"provisioner": ["default"]}),
         ([provisioner()], LARGER, LARGER, {}),
         ([], node(), LARGER, {}),
-        ([], None, disruption(), {"deprovisioning": [ONE], "steering": [ONE]}),
-        ([], None, node(taints=(GOING_SOON,)), {"steering": [ONE]}),
-        ([], node(taints=(GOING_SOON,)), node(), {"steering": [ONE]}),
+        ([], None, disruption(), {"deprovisioning": [SINGLETON_KEY], "steering": [SINGLETON_KEY]}),
+        ([], None, node(taints=(SOFT_TAINT,)), {"steering": [SINGLETON_KEY]}),
+        ([], node(taints=(SOFT_TAINT,)), node(), {"steering": [SINGLETON_KEY]}),
         ([DELETED], None, ATTACHED, {"termination": ["a"]}),
         ([], None, lease(namespace="kube-node-lease"), {"leases": ["a"]}),
         ([], None, lease(namespace="elsewhere"), {}),
@@ -124,13 +124,13 @@ def woken(view: View, old: Object | None, new: Object | None) -> dict[str, list[
         ([], CONFIG, None, {}),
     ],
 )
-def test_who_is_woken(
-    there: list[Object], old: Object | None, new: Object | None, expected: dict[str, list[Any]]
+def test_change_enqueues_expected_keys(
+    existing: list[Object], old: Object | None, new: Object | None, expected: dict[str, list[Any]]
 ) -> None:
-    assert woken(View.of(*there), old, new) == expected
+    assert enqueued_keys(View.from_objects(*existing), old, new) == expected
 
 
-WORLDS: dict[str, list[Object]] = {
+CLUSTERS: dict[str, list[Object]] = {
     "at work": [node(), machine(), provisioner(), pod(), pod("web-2", on="", nominated_to="a")],
     "on its way out": [DELETED, machine(), pod(), ATTACHED],
     "without machines": [node("a"), node("b", provider_id=""), pod(), pod("web-2", on="b")],
@@ -138,29 +138,35 @@ WORLDS: dict[str, list[Object]] = {
 }
 
 
-@pytest.mark.parametrize("world", WORLDS)
-def test_what_is_not_gone_through_at_the_start_is_named_by_others(world: str) -> None:
-    view = View.of(*WORLDS[world])
-    for row in RECONCILERS:
-        named: dict[bool, set[Any]] = {True: set(), False: set()}
-        for wake in row.wakes:
-            for obj in view.all(KINDS[wake.kind]).values():
-                named[wake.at_start].update(wake.keys(view, None, obj))
+@pytest.mark.parametrize("cluster", CLUSTERS)
+def test_watches_skipped_at_start_add_no_keys(cluster: str) -> None:
+    view = View.from_objects(*CLUSTERS[cluster])
+    for reconciler in RECONCILERS:
+        mapped: dict[bool, set[Any]] = {True: set(), False: set()}
+        for watch in reconciler.watches:
+            for obj in view.all(KINDS[watch.kind]).values():
+                mapped[watch.at_start].update(watch.map_fn(view, None, obj))
 
-        assert named[False] <= named[True], row.name
+        assert mapped[False] <= mapped[True], reconciler.name
 
 
-def test_every_row_can_wake() -> None:
+def test_every_reconciler_has_a_trigger_and_a_unique_name() -> None:
     assert [
-        row.name for row in RECONCILERS if not (row.wakes or row.woken_by or row.is_single)
+        reconciler.name
+        for reconciler in RECONCILERS
+        if not (reconciler.watches or reconciler.triggered_by or reconciler.is_singleton)
     ] == []
-    assert len({row.name for row in RECONCILERS}) == len(RECONCILERS)
+    assert len({reconciler.name for reconciler in RECONCILERS}) == len(RECONCILERS)
 
 
-def test_intervals_are_settings() -> None:
-    every = {row.name: row.every_s(View()) for row in RECONCILERS if row.every_s is not None}
+def test_resync_periods_come_from_settings() -> None:
+    periods = {
+        reconciler.name: reconciler.resync_s(View())
+        for reconciler in RECONCILERS
+        if reconciler.resync_s is not None
+    }
 
-    assert every == {
+    assert periods == {
         "deprovisioning": 10.0,
         "garbage": 120.0,
         "unreadable": 60.0,

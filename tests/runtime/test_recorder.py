@@ -1,4 +1,4 @@
-"""Events: the same words are counted, too many are dropped, and nothing ever waits or fails."""
+"""The event recorder: deduplication, aggregation, rate limits and retries."""
 
 import asyncio
 from datetime import timedelta
@@ -8,19 +8,27 @@ import pytest
 from aiohttp import web
 from structlog.testing import capture_logs
 
-from tests.kube.server import START, ManualClock, Server, cuts, refuses, says, status
+from tests.kube.server import (
+    START,
+    FakeServer,
+    ManualClock,
+    reset_connection,
+    respond,
+    respond_status,
+    status,
+)
 from unmoor.kube.client import KubeApi
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import Ref
 from unmoor.model.kinds import MACHINES, NODES, PODS
-from unmoor.runtime.recorder import LOGGED_AGAIN_S, EventLimits, EventRecorder
+from unmoor.runtime.recorder import ERROR_LOG_INTERVAL_S, EventLimits, EventRecorder
 
 NODE = NODES.ref("a", uid="u-a")
 MINUTE = timedelta(minutes=1)
 
 
 class EventStore:
-    """As much of an API server as events need."""
+    """A minimal API server for Events."""
 
     def __init__(self) -> None:
         self.events: dict[str, dict[str, Any]] = {}
@@ -45,13 +53,13 @@ class EventStore:
         return event
 
 
-class Stage:
-    """A recorder, its clock, and the server that it speaks to."""
+class RecorderHarness:
+    """A fake server and a manual clock, with a factory for recorders."""
 
-    def __init__(self, server: Server, api: KubeApi, clock: ManualClock) -> None:
+    def __init__(self, server: FakeServer, api: KubeApi, clock: ManualClock) -> None:
         self.server, self.api, self.clock = server, api, clock
         self.store = EventStore()
-        server.otherwise = self.store.handle
+        server.default_handler = self.store.handle
 
     def recorder(self, component: str = "unmoor", **limits: Any) -> EventRecorder:
         return EventRecorder(
@@ -60,13 +68,13 @@ class Stage:
 
 
 @pytest.fixture
-async def stage() -> Any:
+async def env() -> Any:
     clock = ManualClock()
-    async with Server() as server, server.api(clock=clock) as api:
-        yield Stage(server, api, clock)
+    async with FakeServer() as server, server.api(clock=clock) as api:
+        yield RecorderHarness(server, api, clock)
 
 
-def say(
+def make_event(
     message: str = "no room",
     *,
     on: Ref = NODE,
@@ -81,12 +89,12 @@ def say(
     )
 
 
-async def test_an_event_as_kubectl_describe_shows_it(stage: Stage) -> None:
-    recorder = stage.recorder("karpenter")
-    recorder.publish(say(is_warning=True), START)
+async def test_an_event_as_kubectl_describe_shows_it(env: RecorderHarness) -> None:
+    recorder = env.recorder("karpenter")
+    recorder.publish(make_event(is_warning=True), START)
     await recorder.flush()
 
-    ((path, event),) = stage.store.events.items()
+    ((path, event),) = env.store.events.items()
     name = event["metadata"]["name"]
     assert path == f"/api/v1/namespaces/default/events/{name}"
     assert name.startswith("a.")
@@ -107,13 +115,13 @@ async def test_an_event_as_kubectl_describe_shows_it(stage: Stage) -> None:
     }
 
 
-async def test_an_event_lives_where_its_object_lives(stage: Stage) -> None:
-    recorder = stage.recorder()
-    recorder.publish(say(on=PODS.ref("cart-0", "shop")), START)
-    recorder.publish(say(on=MACHINES.ref("m-1")), START)
+async def test_event_is_created_in_its_objects_namespace(env: RecorderHarness) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event(on=PODS.ref("cart-0", "shop")), START)
+    recorder.publish(make_event(on=MACHINES.ref("m-1")), START)
     await recorder.flush()
 
-    pod, machine = stage.store.events.values()
+    pod, machine = env.store.events.values()
     assert pod["metadata"]["namespace"] == "shop"
     assert pod["involvedObject"] == {
         "kind": "Pod",
@@ -125,66 +133,70 @@ async def test_an_event_lives_where_its_object_lives(stage: Stage) -> None:
     assert machine["involvedObject"]["apiVersion"] == "karpenter.sh/v1alpha5"
 
 
-async def test_the_same_words_are_counted(stage: Stage) -> None:
-    """001: x3 over 30m."""
-    recorder = stage.recorder()
+async def test_repeated_event_increments_count(env: RecorderHarness) -> None:
+    """kubectl shows this as "x3 over 30m"."""
+    recorder = env.recorder()
     for round_ in range(3):
-        recorder.publish(say(), START + 15 * round_ * MINUTE)
+        recorder.publish(make_event(), START + 15 * round_ * MINUTE)
         await recorder.flush()
 
-    event = stage.store.only
+    event = env.store.only
     assert event["count"] == 3
     assert event["firstTimestamp"] == "2026-01-01T00:00:00Z"
     assert event["lastTimestamp"] == "2026-01-01T00:30:00Z"
-    assert [seen.method for seen in stage.server.seen] == ["POST", "PATCH", "PATCH"]
+    assert [seen.method for seen in env.server.requests] == ["POST", "PATCH", "PATCH"]
 
 
-async def test_other_words_are_another_event(stage: Stage) -> None:
-    recorder = stage.recorder()
-    recorder.publish(say("one"), START)
-    recorder.publish(say("two"), START)
-    recorder.publish(say("one", is_warning=True), START)
-    recorder.publish(say("one", on=NODES.ref("b", uid="u-b")), START)
-    recorder.publish(say("one", on=NODES.ref("a", uid="u-reborn")), START)
+async def test_different_events_are_stored_separately(env: RecorderHarness) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event("one"), START)
+    recorder.publish(make_event("two"), START)
+    recorder.publish(make_event("one", is_warning=True), START)
+    recorder.publish(make_event("one", on=NODES.ref("b", uid="u-b")), START)
+    recorder.publish(make_event("one", on=NODES.ref("a", uid="u-reborn")), START)
     await recorder.flush()
 
-    assert len(stage.store.events) == 5
+    assert len(env.store.events) == 5
 
 
 @pytest.mark.parametrize("soon_s", [120, 10])  # T376
-async def test_the_same_words_too_soon_are_not_said_again(stage: Stage, soon_s: float) -> None:
-    recorder = stage.recorder()
+async def test_repeat_within_dedupe_interval_is_suppressed(
+    env: RecorderHarness, soon_s: float
+) -> None:
+    recorder = env.recorder()
     for second in (0, 1, soon_s - 1, soon_s, soon_s + 9):
-        recorder.publish(say(), START + timedelta(seconds=second), soon_s)
+        recorder.publish(make_event(), START + timedelta(seconds=second), soon_s)
     await recorder.flush()
 
-    assert stage.store.only["count"] == 2
+    assert env.store.only["count"] == 2
     assert (recorder.sent, recorder.repeated, dict(recorder.dropped)) == (2, 3, {})
 
 
-async def test_a_wall_clock_that_went_back_does_not_silence_us(stage: Stage) -> None:
-    recorder = stage.recorder()
-    recorder.publish(say(), START)
-    recorder.publish(say(), START - 60 * MINUTE)
+async def test_clock_going_back_does_not_suppress_events(env: RecorderHarness) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event(), START)
+    recorder.publish(make_event(), START - 60 * MINUTE)
 
     assert recorder.pending == 2
 
 
-async def test_many_words_for_one_reason_are_combined_and_leave_room_for_others(
-    stage: Stage,
+async def test_similar_events_are_combined_without_starving_other_reasons(
+    env: RecorderHarness,
 ) -> None:
-    """A drain that says at each step how many pods are left."""
-    recorder = stage.recorder()
-    for left in range(100, 0, -1):
-        recorder.publish(say(f"{left} pods still to go"), START + (100 - left) * MINUTE / 10)
+    """A drain that reports the remaining pods at each step."""
+    recorder = env.recorder()
+    for remaining in range(100, 0, -1):
+        recorder.publish(
+            make_event(f"{remaining} pods still to go"), START + (100 - remaining) * MINUTE / 10
+        )
         await recorder.flush()
-    recorder.publish(say("done", reason="Drained"), START + 10 * MINUTE)
+    recorder.publish(make_event("done", reason="Drained"), START + 10 * MINUTE)
     await recorder.flush()
 
-    told = {event["message"]: event["count"] for event in stage.store.events.values()}
+    counts = {event["message"]: event["count"] for event in env.store.events.values()}
     combined = "(combined from similar events): 11 pods still to go"
-    assert told == {
-        **{f"{left} pods still to go": 1 for left in range(100, 91, -1)},
+    assert counts == {
+        **{f"{remaining} pods still to go": 1 for remaining in range(100, 91, -1)},
         combined: 5,
         "done": 1,
     }
@@ -192,176 +204,178 @@ async def test_many_words_for_one_reason_are_combined_and_leave_room_for_others(
     assert recorder.repeated == 100 - 9 - 5
 
 
-async def test_what_was_said_before_goes_on_by_itself(stage: Stage) -> None:
-    recorder = stage.recorder()
+async def test_earlier_message_is_not_combined(env: RecorderHarness) -> None:
+    recorder = env.recorder()
     for number in range(12):
-        recorder.publish(say(f"words {number}", on=NODES.ref("b")), START)
-    recorder.publish(say("words 0", on=NODES.ref("b")), START + 5 * MINUTE)
+        recorder.publish(make_event(f"words {number}", on=NODES.ref("b")), START)
+    recorder.publish(make_event("words 0", on=NODES.ref("b")), START + 5 * MINUTE)
     await recorder.flush()
 
-    told = {event["message"]: event["count"] for event in stage.store.events.values()}
-    assert told["words 0"] == 2
-    assert sum(message.startswith("(combined") for message in told) == 1
+    counts = {event["message"]: event["count"] for event in env.store.events.values()}
+    assert counts["words 0"] == 2
+    assert sum(message.startswith("(combined") for message in counts) == 1
 
 
-async def test_after_a_pause_words_are_single_again(stage: Stage) -> None:
-    recorder = stage.recorder()
+async def test_aggregation_resets_after_the_window(env: RecorderHarness) -> None:
+    recorder = env.recorder()
     for number in range(10):
-        recorder.publish(say(f"words {number}"), START)
-    recorder.publish(say("much later"), START + 11 * MINUTE)
+        recorder.publish(make_event(f"words {number}"), START)
+    recorder.publish(make_event("much later"), START + 11 * MINUTE)
     await recorder.flush()
 
-    said = [event["message"] for event in stage.store.events.values()]
-    assert said[-2:] == ["(combined from similar events): words 9", "much later"]
+    messages = [event["message"] for event in env.store.events.values()]
+    assert messages[-2:] == ["(combined from similar events): words 9", "much later"]
 
 
-async def test_after_a_restart_the_count_goes_on(stage: Stage) -> None:
+async def test_count_continues_after_restart(env: RecorderHarness) -> None:
     for round_ in range(3):
-        recorder = stage.recorder()
-        recorder.publish(say(), START + round_ * MINUTE)
+        recorder = env.recorder()
+        recorder.publish(make_event(), START + round_ * MINUTE)
         await recorder.flush()
 
-    assert stage.store.only["count"] == 3
-    assert stage.store.only["firstTimestamp"] == "2026-01-01T00:00:00Z"
+    assert env.store.only["count"] == 3
+    assert env.store.only["firstTimestamp"] == "2026-01-01T00:00:00Z"
 
 
-async def test_an_event_that_the_server_has_forgotten_begins_anew(stage: Stage) -> None:
-    recorder = stage.recorder()
-    recorder.publish(say(), START)
+async def test_expired_event_is_recreated(env: RecorderHarness) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event(), START)
     await recorder.flush()
-    stage.store.events.clear()
+    env.store.events.clear()
 
-    recorder.publish(say(), START + 70 * MINUTE)
+    recorder.publish(make_event(), START + 70 * MINUTE)
     await recorder.flush()
 
-    assert stage.store.only["count"] == 1
-    assert stage.store.only["firstTimestamp"] == "2026-01-01T01:10:00Z"
+    assert env.store.only["count"] == 1
+    assert env.store.only["firstTimestamp"] == "2026-01-01T01:10:00Z"
 
 
-async def test_two_components_do_not_count_for_each_other(stage: Stage) -> None:
+async def test_components_have_separate_counts(env: RecorderHarness) -> None:
     for component in ("unmoor", "karpenter"):
-        recorder = stage.recorder(component)
-        recorder.publish(say(), START)
+        recorder = env.recorder(component)
+        recorder.publish(make_event(), START)
         await recorder.flush()
 
-    assert [event["count"] for event in stage.store.events.values()] == [1, 1]
+    assert [event["count"] for event in env.store.events.values()] == [1, 1]
 
 
 @pytest.mark.parametrize("name", ["n" * 253, "n" * 236 + ".x", "a.b"])
-async def test_a_name_fits_whatever_the_object_is_called(stage: Stage, name: str) -> None:
-    recorder = stage.recorder()
-    recorder.publish(say(on=NODES.ref(name)), START)
+async def test_event_name_is_valid_for_any_object_name(env: RecorderHarness, name: str) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event(on=NODES.ref(name)), START)
     await recorder.flush()
 
-    made: str = stage.store.only["metadata"]["name"]
-    assert len(made) <= 253
-    assert ".." not in made
-    assert "-." not in made
+    event_name: str = env.store.only["metadata"]["name"]
+    assert len(event_name) <= 253
+    assert ".." not in event_name
+    assert "-." not in event_name
 
 
-async def test_a_long_message_is_cut(stage: Stage) -> None:
-    recorder = stage.recorder()
-    recorder.publish(say("x" * 5000), START)
+async def test_long_message_is_truncated(env: RecorderHarness) -> None:
+    recorder = env.recorder()
+    recorder.publish(make_event("x" * 5000), START)
     await recorder.flush()
 
-    assert stage.store.only["message"] == "x" * 1021 + "..."
+    assert env.store.only["message"] == "x" * 1021 + "..."
 
 
-# ------------------------------------------------------------------------------------------ limits
+# Limits
 
 
-async def test_one_object_has_a_burst_and_then_one_in_five_minutes(stage: Stage) -> None:
-    recorder = stage.recorder()
+async def test_one_object_has_a_burst_and_then_one_in_five_minutes(env: RecorderHarness) -> None:
+    recorder = env.recorder()
     for number in range(30):
-        recorder.publish(say(reason=f"Reason{number}"), START)
-    recorder.publish(say(on=NODES.ref("b")), START)
+        recorder.publish(make_event(reason=f"Reason{number}"), START)
+    recorder.publish(make_event(on=NODES.ref("b")), START)
 
     assert recorder.dropped == {"rate-limited": 5}
     assert recorder.pending == 26
 
-    recorder.publish(say("later"), START + 5 * MINUTE)
-    recorder.publish(say("at once again"), START + 5 * MINUTE)
+    recorder.publish(make_event("later"), START + 5 * MINUTE)
+    recorder.publish(make_event("at once again"), START + 5 * MINUTE)
     assert recorder.dropped == {"rate-limited": 6}
 
 
-async def test_a_full_queue_drops_and_counts(stage: Stage) -> None:
-    recorder = stage.recorder(queue_max=2)
+async def test_a_full_queue_drops_and_counts(env: RecorderHarness) -> None:
+    recorder = env.recorder(max_queued=2)
     for name in "abcd":
-        recorder.publish(say(on=NODES.ref(name)), START)
+        recorder.publish(make_event(on=NODES.ref(name)), START)
 
     assert (recorder.pending, recorder.dropped) == (2, {"queue-full": 2})
 
 
-async def test_what_was_dropped_may_be_said_again(stage: Stage) -> None:
-    recorder = stage.recorder(queue_max=1)
-    recorder.publish(say("one"), START)
-    recorder.publish(say("two"), START)
+async def test_dropped_event_is_not_deduplicated(env: RecorderHarness) -> None:
+    recorder = env.recorder(max_queued=1)
+    recorder.publish(make_event("one"), START)
+    recorder.publish(make_event("two"), START)
     await recorder.flush()
 
-    recorder.publish(say("two"), START)
+    recorder.publish(make_event("two"), START)
 
     assert recorder.pending == 1
 
 
-async def test_memory_is_bounded(stage: Stage) -> None:
-    recorder = stage.recorder(queue_max=10_000, words_max=100, objects_max=50)
+async def test_memory_is_bounded(env: RecorderHarness) -> None:
+    recorder = env.recorder(max_queued=10_000, max_events=100, max_objects=50)
     for number in range(1000):
-        recorder.publish(say(on=NODES.ref(f"n{number}")), START)
+        recorder.publish(make_event(on=NODES.ref(f"n{number}")), START)
 
-    known = (len(recorder._words), len(recorder._buckets), len(recorder._similar))
-    assert known == (100, 50, 50)
-
-
-# ---------------------------------------------------------------------------------------- failures
+    sizes = (len(recorder._series), len(recorder._buckets), len(recorder._aggregates))
+    assert sizes == (100, 50, 50)
 
 
-async def test_trouble_is_tried_again_after_a_pause(stage: Stage) -> None:
-    busy = says(429, status(429, "TooManyRequests"), headers={"Retry-After": "7"})
-    stage.server.answers.extend([busy, refuses(500, "InternalError")])
-    recorder = stage.recorder()
-    recorder.publish(say(), START)
+# Failures
+
+
+async def test_transient_errors_are_retried_with_backoff(env: RecorderHarness) -> None:
+    busy = respond(429, status(429, "TooManyRequests"), headers={"Retry-After": "7"})
+    env.server.handlers.extend([busy, respond_status(500, "InternalError")])
+    recorder = env.recorder()
+    recorder.publish(make_event(), START)
     await recorder.flush()
 
-    assert stage.store.only["count"] == 1
-    assert stage.clock.naps == [7, 2]
+    assert env.store.only["count"] == 1
+    assert env.clock.sleeps == [7, 2]
     assert (recorder.sent, dict(recorder.dropped)) == (1, {})
 
 
-async def test_trouble_that_stays_is_given_up(stage: Stage) -> None:
-    stage.server.answers.extend([cuts()] * 3)
-    recorder = stage.recorder()
-    recorder.publish(say("lost"), START)
-    recorder.publish(say("next"), START)
+async def test_event_is_dropped_after_max_attempts(env: RecorderHarness) -> None:
+    env.server.handlers.extend([reset_connection()] * 3)
+    recorder = env.recorder()
+    recorder.publish(make_event("lost"), START)
+    recorder.publish(make_event("next"), START)
     await recorder.flush()
 
-    assert stage.store.only["message"] == "next"
+    assert env.store.only["message"] == "next"
     assert (recorder.sent, dict(recorder.dropped)) == (1, {"failed": 1})
-    recorder.publish(say("lost"), START)
+    recorder.publish(make_event("lost"), START)
     assert recorder.pending == 1
 
 
 @pytest.mark.parametrize(
     ("code", "reason"), [(403, "Forbidden"), (404, "NotFound"), (422, "Invalid")]
 )
-async def test_a_refusal_is_final(stage: Stage, code: int, reason: str) -> None:
-    stage.server.answers.append(refuses(code, reason))
-    recorder = stage.recorder()
-    recorder.publish(say(), START)
+async def test_permanent_error_is_not_retried(env: RecorderHarness, code: int, reason: str) -> None:
+    env.server.handlers.append(respond_status(code, reason))
+    recorder = env.recorder()
+    recorder.publish(make_event(), START)
     await recorder.flush()
 
     assert (recorder.sent, dict(recorder.dropped)) == (0, {"refused": 1})
-    assert stage.clock.naps == []
+    assert env.clock.sleeps == []
 
 
-async def test_where_no_event_arrives_the_log_is_not_filled(stage: Stage) -> None:
-    recorder = stage.recorder()
+async def test_send_failure_logs_are_rate_limited(env: RecorderHarness) -> None:
+    recorder = env.recorder()
     with capture_logs() as logged:
         for minute in range(2):
-            stage.server.answers.extend([refuses(403, "Forbidden")] * 10)
+            env.server.handlers.extend([respond_status(403, "Forbidden")] * 10)
             for number in range(10):
-                recorder.publish(say(f"{number}", on=NODES.ref(f"n{number}-{minute}")), START)
+                recorder.publish(
+                    make_event(f"{number}", on=NODES.ref(f"n{number}-{minute}")), START
+                )
             await recorder.flush()
-            await stage.clock.sleep(LOGGED_AGAIN_S)
+            await env.clock.sleep(ERROR_LOG_INTERVAL_S)
 
     assert [(line["event"], line["others"]) for line in logged] == [
         ("event not sent", 0),
@@ -371,23 +385,23 @@ async def test_where_no_event_arrives_the_log_is_not_filled(stage: Stage) -> Non
     assert dict(recorder.dropped) == {"refused": 20}
 
 
-async def test_run_sends_what_is_published_until_it_is_cancelled(stage: Stage) -> None:
+async def test_run_sends_what_is_published_until_it_is_cancelled(env: RecorderHarness) -> None:
     arrived = asyncio.Event()
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        response = await stage.store.handle(request)
+        response = await env.store.handle(request)
         arrived.set()
         return response
 
-    stage.server.otherwise = handle
-    recorder = stage.recorder()
+    env.server.default_handler = handle
+    recorder = env.recorder()
     task = asyncio.create_task(recorder.run())
     for message in ("one", "two"):
-        recorder.publish(say(message), START)
+        recorder.publish(make_event(message), START)
         await arrived.wait()
         arrived.clear()
     task.cancel()
 
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert len(stage.store.events) == 2
+    assert len(env.store.events) == 2

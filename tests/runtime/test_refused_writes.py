@@ -1,70 +1,72 @@
-"""What the server will not write is an answer that steps find, until a write is done."""
+"""A rejected write is stored as an observation until a later write succeeds."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.runtime.bench import Bench, cordon
-from tests.runtime.scripted import Planned, refused
+from tests.runtime.bench import InterpreterHarness, cordon
+from tests.runtime.scripted import Fault, api_error
 from unmoor.lifecycle.effects import Create, Evict
 from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.runtime.ports import Unreachable
 
 
 @pytest.mark.parametrize(
-    ("answer", "is_refusal"),
+    ("fault", "is_rejection"),
     [
-        (refused(403, "Forbidden", "admission webhook denied the request"), True),
-        (refused(422, "Invalid"), True),
-        (refused(500, "InternalError", "failed calling webhook"), True),
-        (refused(409, "Conflict"), False),
-        (refused(429, "TooManyRequests"), False),
+        (api_error(403, "Forbidden", "admission webhook denied the request"), True),
+        (api_error(422, "Invalid"), True),
+        (api_error(500, "InternalError", "failed calling webhook"), True),
+        (api_error(409, "Conflict"), False),
+        (api_error(429, "TooManyRequests"), False),
         (Unreachable("reset"), False),
     ],
     ids=str,
 )
-def test_only_a_word_of_the_server_is_a_refusal(answer: Planned, *, is_refusal: bool) -> None:
-    bench = Bench()
-    bench.api.plan("patch", answer)
-    bench.do(cordon(bench.node))
-    found = bench.store.answer(Asked.WRITE, bench.node.uid)
+def test_only_definite_rejections_are_recorded(fault: Fault, *, is_rejection: bool) -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", fault)
+    env.execute(cordon(env.node))
+    observation = env.store.observation(QueryKind.WRITE, env.node.uid)
 
-    assert (found is not None) == is_refusal
-    assert found is None or found.problem is not None
-
-
-def test_a_write_that_is_done_ends_it() -> None:
-    bench = Bench()
-    bench.api.plan("patch", refused(403, "Forbidden"), None)
-    bench.do(cordon(bench.node))
-    bench.do(cordon(bench.node))
-    found = bench.store.answer(Asked.WRITE, bench.node.uid)
-
-    assert found is not None
-    assert found.result is True
+    assert (observation is not None) == is_rejection
+    assert observation is None or observation.problem is not None
 
 
-def test_evictions_have_an_answer_of_their_own() -> None:
-    bench = Bench()
-    bench.api.plan("create", refused(403, "Forbidden"))
-    bench.do(Evict(ref=bench.pod))
+def test_successful_write_clears_the_rejection() -> None:
+    env = InterpreterHarness()
+    env.api.inject("patch", api_error(403, "Forbidden"), None)
+    env.execute(cordon(env.node))
+    env.execute(cordon(env.node))
+    observation = env.store.observation(QueryKind.WRITE, env.node.uid)
 
-    assert bench.store.answer(Asked.WRITE, bench.pod.uid) is None
-    assert bench.store.answer(Asked.EVICTION, bench.pod.uid) is not None
+    assert observation is not None
+    assert observation.result is True
 
 
-def test_a_creation_that_is_refused_is_remembered_about_its_owner() -> None:
-    """Until one is done; what nobody knows changes nothing."""
-    bench = Bench()
+def test_evictions_are_recorded_separately() -> None:
+    env = InterpreterHarness()
+    env.api.inject("create", api_error(403, "Forbidden"))
+    env.execute(Evict(ref=env.pod))
+
+    assert env.store.observation(QueryKind.WRITE, env.pod.uid) is None
+    assert env.store.observation(QueryKind.EVICTION, env.pod.uid) is not None
+
+
+def test_rejected_create_is_recorded_for_its_owner() -> None:
+    """It stays until a create succeeds; an unknown outcome changes nothing."""
+    env = InterpreterHarness()
     owner = PROVISIONERS.ref("default", uid="uid-default")
-    bench.api.plan("create", None, refused(403, "Forbidden", "quota"), Unreachable("reset"), None)
-    found = []
+    env.api.inject("create", None, api_error(403, "Forbidden", "quota"), Unreachable("reset"), None)
+    results = []
     for number in range(4):
         ref = DISRUPTIONS.ref(f"expire-{number}")
         body = {"spec": {"method": "expiration", "nodes": []}}
-        bench.do(Create(ref=ref, body=body, owner=owner))
-        answer = bench.store.answer(Asked.CREATION, owner.uid)
-        found.append(answer and (answer.problem.message if answer.problem else "done"))
+        env.execute(Create(ref=ref, body=body, owner=owner))
+        observation = env.store.observation(QueryKind.CREATION, owner.uid)
+        results.append(
+            observation and (observation.problem.message if observation.problem else "done")
+        )
 
-    assert found == [None, "quota", "quota", "done"]
+    assert results == [None, "quota", "quota", "done"]

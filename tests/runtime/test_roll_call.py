@@ -1,87 +1,87 @@
-"""The question who is on a node, against the answers of a server."""
+"""Live lists of a node's pods and of all nodes."""
 
 from __future__ import annotations
 
-from tests.runtime.bench import Bench
-from tests.runtime.scripted import Slow, refused
+from tests.runtime.bench import InterpreterHarness
+from tests.runtime.scripted import SlowRequest, api_error
 from unmoor.lifecycle.effects import Observe
 from unmoor.model.kinds import NODES
-from unmoor.model.observation import Asked, ProblemKind
+from unmoor.model.observation import ProblemKind, QueryKind
 
 
-def whom() -> Observe:
-    return Observe(asked=Asked.PODS, subject="a")
+def observe_pods() -> Observe:
+    return Observe(kind=QueryKind.PODS, subject="a")
 
 
-def test_who_is_on_a_node_is_in_the_view_with_the_time_of_asking() -> None:
-    bench = Bench()
-    gone = bench.see("Pod", "gone", "shop", spec={"nodeName": "a"})
-    elsewhere = bench.see("Pod", "elsewhere", "shop", spec={"nodeName": "b"})
-    bench.api.remove("Pod", "gone", "shop")
-    bench.api.put("Pod", "hidden", "shop", spec={"nodeName": "a"})
-    bench.api.plan("list", Slow(5.0))
-    assert bench.problem(whom()) is None
-    answer = bench.store.answer(Asked.PODS, "a")
+def test_pod_list_is_stored_with_request_time() -> None:
+    env = InterpreterHarness()
+    deleted = env.add("Pod", "gone", "shop", spec={"nodeName": "a"})
+    elsewhere = env.add("Pod", "elsewhere", "shop", spec={"nodeName": "b"})
+    env.api.remove("Pod", "gone", "shop")
+    env.api.put("Pod", "hidden", "shop", spec={"nodeName": "a"})
+    env.api.inject("list", SlowRequest(5.0))
+    assert env.problem_kind(observe_pods()) is None
+    observation = env.store.observation(QueryKind.PODS, "a")
 
-    assert [one.name for one in bench.store.pods_on("a")] == ["hidden"]
-    assert bench.held(gone) is None
-    assert bench.held(elsewhere) is not None
-    assert answer is not None
-    assert (answer.result, answer.at.mono, answer.problem) == (0.0, 5.0, None)
-
-
-def test_who_is_there_and_cannot_be_read_is_there() -> None:
-    """Not even where it is can be read; but the server has been asked for this node."""
-    bench = Bench()
-    bench.api.put("Pod", "odd", "shop", spec={"nodeName": "a"})
-    bench.api.unreadable.add(("Pod", ("shop", "odd")))
-
-    assert bench.problem(whom()) is None
-    assert bench.store.unreadable_pods_on("a") == ((("shop", "odd"), "odd"),)
+    assert [pod.name for pod in env.store.pods_on("a")] == ["hidden"]
+    assert env.cached(deleted) is None
+    assert env.cached(elsewhere) is not None
+    assert observation is not None
+    assert (observation.result, observation.at.mono, observation.problem) == (0.0, 5.0, None)
 
 
-def test_a_roll_call_without_an_answer_changes_nothing() -> None:
-    bench = Bench()
-    there = bench.see("Pod", "there", "shop", spec={"nodeName": "a"})
-    bench.api.remove("Pod", "there", "shop")
-    bench.api.plan("list", refused(500, "InternalError"))
-    assert bench.problem(whom()) is ProblemKind.FAILED
-    answer = bench.store.answer(Asked.PODS, "a")
+def test_undecodable_pod_is_attributed_to_the_listed_node() -> None:
+    """Its node name is unreadable too, but the list was filtered by node."""
+    env = InterpreterHarness()
+    env.api.put("Pod", "odd", "shop", spec={"nodeName": "a"})
+    env.api.unreadable.add(("Pod", ("shop", "odd")))
 
-    assert bench.held(there) is not None
-    assert answer is not None
-    assert answer.result is None
-    assert answer.problem is not None
+    assert env.problem_kind(observe_pods()) is None
+    assert env.store.unreadable_pods_on("a") == ((("shop", "odd"), "odd"),)
 
 
-def which() -> Observe:
-    return Observe(asked=Asked.NODES, subject="all")
+def test_failed_pod_list_changes_nothing() -> None:
+    env = InterpreterHarness()
+    existing = env.add("Pod", "there", "shop", spec={"nodeName": "a"})
+    env.api.remove("Pod", "there", "shop")
+    env.api.inject("list", api_error(500, "InternalError"))
+    assert env.problem_kind(observe_pods()) is ProblemKind.FAILED
+    observation = env.store.observation(QueryKind.PODS, "a")
+
+    assert env.cached(existing) is not None
+    assert observation is not None
+    assert observation.result is None
+    assert observation.problem is not None
 
 
-def test_which_nodes_there_are_is_in_the_view_with_the_time_of_asking() -> None:
-    bench = Bench()
-    gone = bench.see("Node", "gone")
-    bench.api.remove("Node", "gone")
-    bench.api.put("Node", "hidden")
-    bench.api.put("Node", "odd")
-    bench.api.unreadable.add(("Node", ("", "odd")))
-    bench.api.plan("list", Slow(5.0))
-    assert bench.problem(which()) is None
-    answer = bench.store.answer(Asked.NODES, "all")
-
-    assert bench.store.node("hidden") is not None
-    assert bench.store.broken(NODES) == {("", "odd"): "odd"}
-    assert bench.held(gone) is not None  # the watch will say so
-    assert answer is not None
-    assert (answer.result, answer.at.mono, answer.problem) == (0.0, 5.0, None)
+def observe_nodes() -> Observe:
+    return Observe(kind=QueryKind.NODES, subject="all")
 
 
-def test_which_nodes_there_are_may_be_left_open() -> None:
-    bench = Bench()
-    bench.api.plan("list", refused(500, "InternalError"))
-    assert bench.problem(which()) is ProblemKind.FAILED
-    answer = bench.store.answer(Asked.NODES, "all")
+def test_node_list_is_stored_with_request_time() -> None:
+    env = InterpreterHarness()
+    deleted = env.add("Node", "gone")
+    env.api.remove("Node", "gone")
+    env.api.put("Node", "hidden")
+    env.api.put("Node", "odd")
+    env.api.unreadable.add(("Node", ("", "odd")))
+    env.api.inject("list", SlowRequest(5.0))
+    assert env.problem_kind(observe_nodes()) is None
+    observation = env.store.observation(QueryKind.NODES, "all")
 
-    assert answer is not None
-    assert answer.result is None
-    assert answer.problem is not None
+    assert env.store.node("hidden") is not None
+    assert env.store.decode_errors(NODES) == {("", "odd"): "odd"}
+    assert env.cached(deleted) is not None  # removal is left to the watch
+    assert observation is not None
+    assert (observation.result, observation.at.mono, observation.problem) == (0.0, 5.0, None)
+
+
+def test_failed_node_list_is_recorded() -> None:
+    env = InterpreterHarness()
+    env.api.inject("list", api_error(500, "InternalError"))
+    assert env.problem_kind(observe_nodes()) is ProblemKind.FAILED
+    observation = env.store.observation(QueryKind.NODES, "all")
+
+    assert observation is not None
+    assert observation.result is None
+    assert observation.problem is not None

@@ -16,21 +16,21 @@ from tests.scenarios import virtual
 from tests.sim.actors.cluster import TYPES_BY_NAME, Cluster, in_virtual_time
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.shutdown import marks
-from unmoor.lifecycle.shutdown.deletion import PODS_AT_ONCE
+from unmoor.lifecycle.shutdown.deletion import MAX_CONCURRENT_PODS
 from unmoor.lifecycle.shutdown.protocol import Log, Record
 from unmoor.model import names
 from unmoor.model.kinds import EVENTS, NODES, PODS
 from unmoor.model.node import Node
 from unmoor.policy.shutdown import published, status
 from unmoor.policy.shutdown.config import Bucket, Config
-from unmoor.policy.shutdown.published import Published
-from unmoor.runtime.around import ApiAround, Call
+from unmoor.policy.shutdown.published import AgentAnnotation
+from unmoor.runtime.around import ApiCall, ApiMiddleware
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
 from unmoor.runtime.shutdown_api import ApiNode
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.shutdown_ports import ShutdownPorts
 from unmoor.sim.actors.kubelet import STOP_SECONDS, HollowKubelets
-from unmoor.sim.apiserver import Manners
+from unmoor.sim.apiserver import ServerFeatures
 from unmoor.sim.direct import DirectApi
 from unmoor.sim.faults import ApiFaults, FaultyApi
 from unmoor.sim.logind import LogindClient, SimulatedLogind
@@ -42,22 +42,22 @@ ALL_MARKS = {"cordon", "claim", "taint", "condition"}
 SETTLED_S = 60.0
 
 
-class Agent(ApiAround):
-    """One boot of a node. It records the agent's successful requests, and can refuse them."""
+class Agent(ApiMiddleware):
+    """One boot of a node. It records the agent's successful requests, and can fail them."""
 
     def __init__(self, api: Api, clock: Clock) -> None:
         super().__init__(api)
         self.clock, self.logind = clock, SimulatedLogind()
-        self.calls: list[Call] = []
+        self.calls: list[ApiCall] = []
         self.lines: list[Log] = []
-        self.refusal: Callable[[Call], Exception | None] = lambda _: None
+        self.inject_error: Callable[[ApiCall], Exception | None] = lambda _: None
 
-    async def _through(self, call: Call, ask: Callable[[], Awaitable[T]]) -> T:
-        if error := self.refusal(call):
+    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+        if error := self.inject_error(call):
             raise error
-        answer = await ask()
+        response = await send()
         self.calls.append(call)
-        return answer
+        return response
 
     async def load(self) -> Record:
         return Record()
@@ -73,14 +73,14 @@ class Agent(ApiAround):
 
     @property
     def deleted(self) -> list[tuple[str, int]]:
-        return [(one.ref.name, one.body.grace_s) for one in self.calls if one.verb == "delete"]
+        return [(item.ref.name, item.body.grace_s) for item in self.calls if item.verb == "delete"]
 
     async def shut_down(self) -> int:
         """Return for how many seconds the shutdown was delayed."""
-        began = self.clock.now().mono
+        started_at = self.clock.now().mono
         self.logind.request_shutdown()
         await self.logind.going_down.wait()
-        return round(self.clock.now().mono - began)
+        return round(self.clock.now().mono - started_at)
 
 
 @asynccontextmanager
@@ -106,8 +106,8 @@ async def booted(
 @asynccontextmanager
 async def populated() -> AsyncIterator[Cluster]:
     """Pods web and dns, which take 4 s to stop, and three that the agent must leave alone."""
-    cluster, slow = Cluster(manners=Manners(tracks_node_managers=True)), {STOP_SECONDS: "4"}
-    async with cluster.playing(HollowKubelets(cluster.stage, TYPES_BY_NAME)):
+    cluster, slow = Cluster(features=ServerFeatures(tracks_node_managers=True)), {STOP_SECONDS: "4"}
+    async with cluster.run_controllers(HollowKubelets(cluster.ctx, TYPES_BY_NAME)):
         await cluster.add_node("a")
         await cluster.add_node("b")
         await cluster.add_pod("web", "a", annotations=slow)
@@ -122,30 +122,30 @@ async def populated() -> AsyncIterator[Cluster]:
 def marks_on(node: Node | None) -> set[str]:
     assert node is not None
     assert node.is_ready
-    found = {
+    present = {
         "cordon": node.is_cordoned,
         "claim": names.CORDONED in node.metadata.annotations,
         "taint": marks.TAINT in node.spec.taints,
-        "condition": any(one.type == marks.CONDITION for one in node.status.conditions),
+        "condition": any(item.type == marks.CONDITION for item in node.status.conditions),
     }
-    return {name for name, is_there in found.items() if is_there}
+    return {name for name, is_present in present.items() if is_present}
 
 
 @in_virtual_time
-async def test_the_node_is_marked_and_then_each_pod_is_told_why_and_deleted() -> None:
+async def test_node_is_marked_then_each_pod_gets_the_reason_and_is_deleted() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
         agent.calls.clear()
 
         assert await agent.shut_down() == 8
-        writes = [one for one in agent.calls if one.verb in {"patch", "delete"}]
-        assert [f"{one.verb} {one.ref.name}/{one.subresource}" for one in writes] == [
+        writes = [item for item in agent.calls if item.verb in {"patch", "delete"}]
+        assert [f"{item.verb} {item.ref.name}/{item.subresource}" for item in writes] == [
             *("patch a/", "patch a/status"),
             *("patch web/status", "delete web/", "patch dns/status", "delete dns/"),
         ]
         assert writes[2].body["status"]["message"] == status.TERMINATED_MESSAGE
         assert agent.deleted == [("web", 20), ("dns", 10)]
         assert marks_on(cluster.node("a")) == ALL_MARKS
-        assert "Shutdown" in [one.reason for one in await cluster.listed(EVENTS)]
+        assert "Shutdown" in [item.reason for item in await cluster.list_objects(EVENTS)]
 
 
 @in_virtual_time
@@ -160,10 +160,10 @@ async def test_a_phase_of_zero_seconds_forces_no_deletion() -> None:
 @pytest.mark.parametrize("config", [CONFIG, Config()])
 @pytest.mark.parametrize("cordoned", ["never", "before", "again"])
 @in_virtual_time
-async def test_a_reboot_removes_our_marks_and_no_others(config: Config, cordoned: str) -> None:
-    theirs = [{"key": "team", "effect": "NoSchedule"}]
+async def test_reboot_removes_only_the_agents_marks(config: Config, cordoned: str) -> None:
+    user_taints = [{"key": "team", "effect": "NoSchedule"}]
     async with populated() as cluster:
-        spec = {"unschedulable": cordoned == "before", "taints": theirs}
+        spec = {"unschedulable": cordoned == "before", "taints": user_taints}
         await cluster.patch(NODE, {"spec": spec})
         async with booted(cluster.api, cluster.clock) as agent:
             await agent.shut_down()
@@ -172,11 +172,11 @@ async def test_a_reboot_removes_our_marks_and_no_others(config: Config, cordoned
                 await cluster.wait(1)
         async with booted(cluster.api, cluster.clock, "a", config):
             assert marks_on(cluster.node("a")) == (set() if cordoned == "never" else {"cordon"})
-            assert cluster.server.get(NODE)["spec"]["taints"] == theirs
+            assert cluster.server.get(NODE)["spec"]["taints"] == user_taints
 
 
 @in_virtual_time
-async def test_a_cordon_that_a_person_renewed_while_the_machine_was_off_stays() -> None:
+async def test_cordon_renewed_by_user_while_powered_off_stays() -> None:
     async with populated() as cluster:
         async with booted(cluster.api, cluster.clock) as agent:
             await agent.shut_down()
@@ -188,11 +188,11 @@ async def test_a_cordon_that_a_person_renewed_while_the_machine_was_off_stays() 
 
 
 @in_virtual_time
-async def test_the_agent_inherits_the_cordon_of_a_withdrawn_command() -> None:
+async def test_agent_inherits_the_cordon_of_a_cancelled_command() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
         await cluster.patch(NODE, effects.cordon(builders.node(), disruption="d").body)
         await agent.shut_down()
-        await cluster.patch(NODE, effects.uncordon((await cluster.listed(NODES))[0]).body)
+        await cluster.patch(NODE, effects.uncordon((await cluster.list_objects(NODES))[0]).body)
         await cluster.wait(1)
         assert marks_on(cluster.node("a")) == ALL_MARKS
 
@@ -223,22 +223,22 @@ async def test_a_pod_that_is_bound_after_the_signal_is_terminated(
 
 
 @in_virtual_time
-async def test_a_cancel_spares_a_pod_whose_deletion_has_not_got_through() -> None:
+async def test_cancel_spares_a_pod_whose_deletion_failed() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
         before = cluster.status(PODS, "web")
-        agent.refusal = lambda call: Unreachable("down") if call.verb == "delete" else None
+        agent.inject_error = lambda call: Unreachable("down") if call.verb == "delete" else None
         agent.logind.request_shutdown()
         await cluster.wait(3)
         assert cluster.status(PODS, "web")["reason"] == "Terminated"
         agent.logind.cancel()
-        agent.refusal = lambda _: None
+        agent.inject_error = lambda _: None
         await cluster.wait(SETTLED_S)
 
         assert (agent.deleted, cluster.status(PODS, "web")) == ([], before)
 
 
 @in_virtual_time
-async def test_a_namesake_is_neither_marked_nor_deleted() -> None:
+async def test_recreated_pod_is_neither_marked_nor_deleted() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
         agent.logind.request_shutdown()
         await cluster.wait(1)
@@ -251,24 +251,26 @@ async def test_a_namesake_is_neither_marked_nor_deleted() -> None:
 
 
 @in_virtual_time
-async def test_neither_a_finalizer_nor_a_refused_reason_holds_a_phase_up() -> None:
+async def test_finalizer_and_rejected_status_patch_do_not_delay_a_phase() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
         await cluster.patch(PODS.ref("web", "default"), {"metadata": {"finalizers": ["a.b/c"]}})
-        refused = ApiError(403, "Forbidden", "no")
-        agent.refusal = lambda call: refused if call.subresource and call.ref.namespace else None
+        forbidden = ApiError(403, "Forbidden", "no")
+        agent.inject_error = lambda call: (
+            forbidden if call.subresource and call.ref.namespace else None
+        )
 
         assert await agent.shut_down() == 8
-        assert "pod/default/web: 403 Forbidden: no" in [one.detail for one in agent.lines]
+        assert "pod/default/web: 403 Forbidden: no" in [item.detail for item in agent.lines]
 
 
 @in_virtual_time
 async def test_pods_whose_deletion_keeps_failing_do_not_hold_up_the_others() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
-        for number in range(PODS_AT_ONCE):
+        for number in range(MAX_CONCURRENT_PODS):
             await cluster.add_pod(f"guarded-{number}", "a")
         await cluster.wait(1)
         failed = ApiError(500, "InternalError", "failed calling webhook")
-        agent.refusal = lambda call: failed if call.ref.name.startswith("guarded") else None
+        agent.inject_error = lambda call: failed if call.ref.name.startswith("guarded") else None
         await agent.shut_down()
 
         assert agent.deleted == [("web", 20), ("dns", 10)]
@@ -278,7 +280,7 @@ async def test_pods_whose_deletion_keeps_failing_do_not_hold_up_the_others() -> 
 async def test_an_outage_of_the_api_shortens_the_grace() -> None:
     async with populated() as cluster, booted(cluster.api, cluster.clock) as agent:
         back_at = cluster.now_s + 7
-        agent.refusal = lambda _: Unreachable("down") if cluster.now_s < back_at else None
+        agent.inject_error = lambda _: Unreachable("down") if cluster.now_s < back_at else None
         await agent.shut_down()
 
         assert agent.deleted == [("web", 13), ("dns", 10)]
@@ -291,7 +293,7 @@ async def test_a_pod_with_a_short_grace_is_not_overtaken_during_an_outage_of_the
         await cluster.add_pod("brief", "a", terminationGracePeriodSeconds=5)
         await cluster.wait(10)
         back_at = cluster.now_s + 13
-        agent.refusal = lambda _: Unreachable("down") if cluster.now_s < back_at else None
+        agent.inject_error = lambda _: Unreachable("down") if cluster.now_s < back_at else None
         await agent.shut_down()
 
         assert agent.deleted == [("brief", 1), ("dns", 10)]
@@ -331,7 +333,7 @@ async def test_the_volume_of_a_spared_pod_is_not_waited_for(kept: list[str]) -> 
 
 @pytest.mark.parametrize("seed", range(12))
 @in_virtual_time
-async def test_a_shutdown_and_its_cancel_get_through_a_faulty_api(seed: int) -> None:
+async def test_shutdown_and_cancel_succeed_on_a_faulty_api(seed: int) -> None:
     kinds = ("lost_request", "lost_answer", "conflict", "too_many", "server_error", "watch_cut")
     faults = ApiFaults(**dict.fromkeys(kinds, (1, 12)))
     async with populated() as cluster:
@@ -347,26 +349,29 @@ async def test_a_shutdown_and_its_cancel_get_through_a_faulty_api(seed: int) -> 
 
 @in_virtual_time
 async def test_the_controller_leaves_the_marks_alone() -> None:
-    async with virtual.stage() as stage:
-        (name,) = await stage.nodes_up(await stage.field("shop"), "m")
-        async with booted(stage.api, stage.clock, name) as agent:
+    async with virtual.scenario_cluster() as env:
+        (name,) = await env.create_nodes(await env.create_pool("shop"), "m")
+        async with booted(env.api, env.clock, name) as agent:
             await agent.shut_down()
-            await stage.unmoor.stop()
-            await stage.unmoor.start()
-            await stage.clock.sleep(2 * SETTLED_S)
+            await env.unmoor.stop()
+            await env.unmoor.start()
+            await env.clock.sleep(2 * SETTLED_S)
 
-            assert marks_on(await stage.node(name)) == ALL_MARKS
+            assert marks_on(await env.node(name)) == ALL_MARKS
 
 
 @pytest.mark.parametrize(
-    ("fields", "heir"), [({"disruption": "d"}, "d"), ({"deleted_at": builders.NOW}, "termination")]
+    ("fields", "new_owner"),
+    [({"disruption": "d"}, "d"), ({"deleted_at": builders.NOW}, "termination")],
 )
-def test_a_command_or_a_deletion_inherits_the_cordon(fields: dict[str, Any], heir: str) -> None:
+def test_a_command_or_a_deletion_inherits_the_cordon(
+    fields: dict[str, Any], new_owner: str
+) -> None:
     node = builders.node(is_cordoned=True, annotations={names.CORDONED: marks.CLAIM}, **fields)
     patch = marks.withdraw(node)
 
     assert patch is not None
-    assert patch.body["metadata"]["annotations"] == {names.CORDONED: heir}
+    assert patch.body["metadata"]["annotations"] == {names.CORDONED: new_owner}
     assert "unschedulable" not in patch.body["spec"]
 
 
@@ -374,25 +379,29 @@ def test_a_command_or_a_deletion_inherits_the_cordon(fields: dict[str, Any], hei
 async def test_a_node_that_registers_late_is_annotated_once() -> None:
     cluster, config = Cluster(), Config(by_priority=(Bucket(1000, 7), Bucket(0, 90)))
     async with booted(cluster.api, cluster.clock, "a", config) as agent:
-        assert "The node does not exist" in [one.message for one in agent.lines]
+        assert "The node does not exist" in [item.message for item in agent.lines]
         await cluster.add_node("a")
         await cluster.wait(3600)
-        (node,) = await cluster.listed(NODES)
+        (node,) = await cluster.list_objects(NODES)
 
-        assert published.of_node(node) == Published(config, 97, own_pod="default/agent")
-        assert sum(one.is_write for one in agent.calls) == 1
+        assert published.read_agent_annotation(node) == AgentAnnotation(
+            config, 97, own_pod="default/agent"
+        )
+        assert sum(item.is_write for item in agent.calls) == 1
 
 
-KEYS = st.sampled_from(list(json.loads(published.encode(Published(CONFIG, 5, "e", "a/b")))))
+KEYS = st.sampled_from(list(json.loads(published.encode(AgentAnnotation(CONFIG, 5, "e", "a/b")))))
 VALUES = st.floats() | st.text() | st.just("30s") | st.lists(st.integers())
 
 
 @given(st.text() | st.dictionaries(KEYS, VALUES, max_size=2).map(json.dumps))
 def test_any_annotation_reads_as_settings_that_survive_a_round_trip(text: str) -> None:
-    def read(value: str) -> Published | None:
-        return published.of_node(builders.node(annotations={names.SHUTDOWN_CONFIG: value}))
+    def read(value: str) -> AgentAnnotation | None:
+        return published.read_agent_annotation(
+            builders.node(annotations={names.SHUTDOWN_CONFIG: value})
+        )
 
-    found = read(text)
+    result = read(text)
 
-    assert found is not None
-    assert read(published.encode(found)) == found
+    assert result is not None
+    assert read(published.encode(result)) == result

@@ -1,4 +1,4 @@
-"""The agent beside a hollow kubelet, when requests are slow or pods change under it."""
+"""The agent beside a hollow kubelet, with slow requests and concurrent pod changes."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -10,7 +10,7 @@ from tests.runtime.test_shutdown_api import SETTLED_S, booted, marks_on, populat
 from tests.sim.actors.cluster import Cluster, in_virtual_time
 from unmoor.model import names
 from unmoor.model.kinds import PODS
-from unmoor.runtime.around import ApiAround, Call
+from unmoor.runtime.around import ApiCall, ApiMiddleware
 from unmoor.runtime.ports import ApiError, Unreachable
 from unmoor.sim.actors.kubelet import STOP_SECONDS
 
@@ -18,18 +18,18 @@ T = TypeVar("T")
 DENIED = ApiError(403, "Forbidden", "admission webhook denied the request")
 
 
-class Slow(ApiAround):
-    """Requests arrive after ``delay_s``; with ``outlives_caller`` also those that were given up."""
+class SlowApi(ApiMiddleware):
+    """Delays requests by ``delay_s``; with ``outlives_caller``, cancelled ones still arrive."""
 
     def __init__(self, cluster: Cluster, *, outlives_caller: bool = False) -> None:
         super().__init__(cluster.api)
         self._clock, self._outlives_caller = cluster.clock, outlives_caller
-        self.delay_s: Callable[[Call], float] = lambda _: 0
+        self.delay_s: Callable[[ApiCall], float] = lambda _: 0
 
-    async def _through(self, call: Call, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         async def arrive() -> T:
             await self._clock.sleep(self.delay_s(call))
-            return await ask()
+            return await send()
 
         return await (asyncio.shield(arrive()) if self._outlives_caller else arrive())
 
@@ -38,12 +38,12 @@ class Slow(ApiAround):
 @in_virtual_time
 async def test_a_write_that_arrives_after_the_cancel_is_undone(slow: str) -> None:
     async with populated() as cluster:
-        api = Slow(cluster, outlives_caller=True)
+        api = SlowApi(cluster, outlives_caller=True)
         async with booted(api, cluster.clock) as agent:
             before = cluster.status(PODS, "web")
-            agent.refusal = lambda call: DENIED if call.verb == "delete" else None
-            api.delay_s = lambda one: (
-                8 * one.is_write * (f"{one.ref.name}/{one.subresource}" == slow)
+            agent.inject_error = lambda call: DENIED if call.verb == "delete" else None
+            api.delay_s = lambda call: (
+                8 * call.is_write * (f"{call.ref.name}/{call.subresource}" == slow)
             )
             agent.logind.request_shutdown()
             await cluster.wait(1)
@@ -59,7 +59,7 @@ async def test_a_pod_that_survives_the_reboot_loses_the_reason() -> None:
     async with populated() as cluster:
         async with booted(cluster.api, cluster.clock) as agent:
             before = cluster.status(PODS, "web")
-            agent.refusal = lambda call: DENIED if call.verb == "delete" else None
+            agent.inject_error = lambda call: DENIED if call.verb == "delete" else None
             await agent.shut_down()
             assert cluster.status(PODS, "web") != before
         async with booted(cluster.api, cluster.clock):
@@ -68,8 +68,8 @@ async def test_a_pod_that_survives_the_reboot_loses_the_reason() -> None:
 
 @in_virtual_time
 async def test_a_slow_withdrawal_leaves_the_reason_of_the_next_shutdown() -> None:
-    async with populated() as cluster, booted(api := Slow(cluster), cluster.clock) as agent:
-        agent.refusal = lambda call: Unreachable("down") if call.verb == "delete" else None
+    async with populated() as cluster, booted(api := SlowApi(cluster), cluster.clock) as agent:
+        agent.inject_error = lambda call: Unreachable("down") if call.verb == "delete" else None
         agent.logind.request_shutdown()
         await cluster.wait(1)
         api.delay_s = lambda call: 2 * (call.verb == "get")
@@ -83,7 +83,7 @@ async def test_a_slow_withdrawal_leaves_the_reason_of_the_next_shutdown() -> Non
 
 @in_virtual_time
 async def test_a_deletion_outlasts_the_timeout_of_a_webhook_that_is_down() -> None:
-    async with populated() as cluster, booted(api := Slow(cluster), cluster.clock) as agent:
+    async with populated() as cluster, booted(api := SlowApi(cluster), cluster.clock) as agent:
         api.delay_s = lambda call: 10 * (call.verb == "delete" and call.ref.name == "web")
         await agent.shut_down()
 
@@ -107,17 +107,17 @@ async def test_a_pod_that_finishes_before_its_phase_is_left_alone() -> None:
             assert "reason" not in cluster.status(PODS, "job")
 
 
-@pytest.mark.parametrize(("grace_s", "left_s"), [(600, 20), (70, 10)])
+@pytest.mark.parametrize(("grace_s", "remaining_s"), [(600, 20), (70, 10)])
 @in_virtual_time
 async def test_a_terminating_pod_gets_its_phase_or_the_rest_of_its_grace(
-    grace_s: int, left_s: int
+    grace_s: int, remaining_s: int
 ) -> None:
     async with populated() as cluster:
         await cluster.add_pod("db", "a", annotations={STOP_SECONDS: "999"})
         async with booted(cluster.api, cluster.clock) as agent:
             await cluster.delete(PODS.ref("db", "default"), grace_s)
             await cluster.wait(60)
-            due = cluster.clock.now().plus(left_s)
+            due = cluster.clock.now().plus(remaining_s)
             agent.logind.request_shutdown()
             await cluster.wait(5)
 

@@ -1,4 +1,4 @@
-"""Any operations in any order: indexes and frozen views are as if built anew."""
+"""After any operations, indexes and frozen views equal freshly built ones."""
 
 from __future__ import annotations
 
@@ -8,38 +8,38 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.builders import budget, machine, node, owner, pod, provisioner
-from tests.runtime.states import at_version, body_of, broken, take
+from tests.builders import machine, node, owner, pdb, pod, provisioner
+from tests.runtime.states import apply_list, at_version, to_json, undecodable
 from unmoor.model import kinds
 from unmoor.model.base import Object, ObjectMeta, Ref
-from unmoor.model.kinds import KIND_OF, KINDS, Resource
+from unmoor.model.kinds import KIND_BY_TYPE, KINDS, Resource
 from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment, VolumeAttachmentSpec
-from unmoor.runtime.reconciler import either
+from unmoor.runtime.reconciler import new_or_old
 from unmoor.runtime.store import Store
 
 NAMES = st.sampled_from(["a", "b", "c"])
-WHERE = st.sampled_from(["", "a", "b"])
+TARGETS = st.sampled_from(["", "a", "b"])
 
 
 @st.composite
 def objects(draw: st.DrawFn) -> Any:
-    """An object of some kind, whose every index entry may be this or that."""
-    name, where = draw(NAMES), draw(WHERE)
+    """An object of any kind, with random values in its indexed fields."""
+    name, target = draw(NAMES), draw(TARGETS)
     match draw(st.sampled_from(["Pod", "Node", "Machine", "Budget", "Attachment", "Provisioner"])):
         case "Pod":
             owners = draw(st.lists(st.sampled_from(["x", "y"]), unique=True, max_size=2))
             references = tuple(owner("ReplicaSet", uid, uid) for uid in owners)
-            obj: Any = pod(name, on=where, owners=references)
+            obj: Any = pod(name, on=target, owners=references)
         case "Node":
-            obj = node(name, provider_id=where, disruption=draw(WHERE))
+            obj = node(name, provider_id=target, disruption=draw(TARGETS))
         case "Machine":
-            obj = machine(name, provider_id=where)
+            obj = machine(name, provider_id=target)
         case "Budget":
-            obj = budget(name, namespace=draw(st.sampled_from(["shop", "bank"])))
+            obj = pdb(name, namespace=draw(st.sampled_from(["shop", "bank"])))
         case "Attachment":
             obj = VolumeAttachment(
-                metadata=ObjectMeta(name=name), spec=VolumeAttachmentSpec(node_name=where)
+                metadata=ObjectMeta(name=name), spec=VolumeAttachmentSpec(node_name=target)
             )
         case _:
             obj = provisioner(name)
@@ -47,66 +47,66 @@ def objects(draw: st.DrawFn) -> Any:
     return at_version(obj, draw(st.integers(0, 30)), uid=uid)
 
 
-def resource_of(obj: Object) -> Resource[Any]:
-    return KINDS[KIND_OF[type(obj)]]
+def resource_for(obj: Object) -> Resource[Any]:
+    return KINDS[KIND_BY_TYPE[type(obj)]]
 
 
 @st.composite
 def operations(draw: st.DrawFn) -> tuple[str, Any]:
-    what = draw(st.sampled_from(["put", "put", "drop", "fold", "break", "list", "forget"]))
-    if what != "list":
-        return what, draw(objects())
-    some = draw(st.lists(objects(), max_size=4))
-    return what, (draw(st.integers(0, 30)), some)
+    operation = draw(st.sampled_from(["put", "put", "drop", "fold", "break", "list", "forget"]))
+    if operation != "list":
+        return operation, draw(objects())
+    listed_objects = draw(st.lists(objects(), max_size=4))
+    return operation, (draw(st.integers(0, 30)), listed_objects)
 
 
-def apply(store: Store, what: str, given_: Any) -> None:
-    match what:
+def apply(store: Store, operation: str, arg: Any) -> None:
+    match operation:
         case "put":
-            store.put(resource_of(given_), given_)
+            store.put(resource_for(arg), arg)
         case "drop":
-            store.drop(resource_of(given_), given_)
+            store.drop(resource_for(arg), arg)
         case "fold":
-            store.fold(KIND_OF[type(given_)], body_of(given_))
+            store.ingest(KIND_BY_TYPE[type(arg)], to_json(arg))
         case "break":
-            store.mark_broken(
-                resource_of(given_), broken(given_, int(given_.metadata.resource_version))
+            store.mark_undecodable(
+                resource_for(arg), undecodable(arg, int(arg.metadata.resource_version))
             )
         case "forget":
-            store.forget(KIND_OF[type(given_)], given_.key, given_.uid)
+            store.forget(KIND_BY_TYPE[type(arg)], arg.key, arg.uid)
         case _:
-            version, some = given_
+            version, listed_objects = arg
             for resource in (kinds.PODS, kinds.NODES, kinds.MACHINES):
-                of_kind = {o.key: o for o in some if resource_of(o) == resource}
-                take(store, resource, of_kind.values(), str(version))
+                of_kind = {o.key: o for o in listed_objects if resource_for(o) == resource}
+                apply_list(store, resource, of_kind.values(), str(version))
 
 
-def everything(view: View) -> list[Object]:
+def all_objects(view: View) -> list[Object]:
     return [obj for resource in KINDS.values() for obj in view.sorted(resource)]
 
 
 @given(st.lists(operations(), max_size=40))
-def test_indexes_are_as_if_built_anew(steps: list[tuple[str, Any]]) -> None:
+def test_indexes_equal_freshly_built_ones(steps: list[tuple[str, Any]]) -> None:
     store = Store()
     frozen: list[tuple[View, list[Object]]] = []
     mirror: dict[Ref, Any] = {}
 
-    def hear(kind: str, old: Any | None, new: Any | None) -> None:
-        obj = either(old, new)
-        where = Ref(kind, obj.name, namespace=obj.namespace)
-        assert mirror.get(where) == old
-        mirror[where] = new
+    def on_change(kind: str, old: Any | None, new: Any | None) -> None:
+        obj = new_or_old(old, new)
+        ref = Ref(kind, obj.name, namespace=obj.namespace)
+        assert mirror.get(ref) == old
+        mirror[ref] = new
 
-    store.subscribe(hear)
-    for what, given_ in steps:
-        apply(store, what, given_)
-        frozen.append((store.freeze(), everything(store)))
+    store.subscribe(on_change)
+    for operation, arg in steps:
+        apply(store, operation, arg)
+        frozen.append((store.freeze(), all_objects(store)))
 
-    for view, objects_then in [*frozen, (store, everything(store))]:
-        assert view._indexes == View.of(*objects_then)._indexes
-        assert everything(view) == objects_then
+    for view, expected in [*frozen, (store, all_objects(store))]:
+        assert view._indexes == View.from_objects(*expected)._indexes
+        assert all_objects(view) == expected
     assert [mirror[ref] for ref in sorted(mirror) if mirror[ref] is not None] == sorted(
-        everything(store), key=lambda obj: Ref(KIND_OF[type(obj)], obj.name, obj.namespace)
+        all_objects(store), key=lambda obj: Ref(KIND_BY_TYPE[type(obj)], obj.name, obj.namespace)
     )
 
 
@@ -114,51 +114,51 @@ def test_indexes_are_as_if_built_anew(steps: list[tuple[str, Any]]) -> None:
     st.lists(st.tuples(NAMES, st.sampled_from(["write", "write", "delete"])), max_size=15),
     st.randoms(use_true_random=False),
 )
-def test_late_and_repeated_events_of_a_history_lead_to_its_end(
-    writes: list[tuple[str, str]], chance: Random
-) -> None:
-    there: dict[str, Any] = {}
+def test_shuffled_and_repeated_events_converge(writes: list[tuple[str, str]], rng: Random) -> None:
+    on_server: dict[str, Any] = {}
     events: list[tuple[str, Any]] = []
-    for number, (name, what) in enumerate(writes):
-        old = there.pop(name, None)
+    for number, (name, operation) in enumerate(writes):
+        old = on_server.pop(name, None)
         uid = old.uid if old is not None else f"{name}-{number}"
         new = at_version(node(name), number + 1, uid=uid)
-        if what == "write":
-            there[name] = new
+        if operation == "write":
+            on_server[name] = new
             events.append(("put", new))
         elif old is not None:
             events.append(("drop", new))
-    told = [*events, *events[::2]]
-    chance.shuffle(told)
+    delivered = [*events, *events[::2]]
+    rng.shuffle(delivered)
 
     store = Store()
-    for what, obj in told:
-        apply(store, what, obj)
+    for operation, obj in delivered:
+        apply(store, operation, obj)
 
-    assert everything(store) == [there[name] for name in sorted(there)]
+    assert all_objects(store) == [on_server[name] for name in sorted(on_server)]
 
 
 @given(
     st.lists(operations(), max_size=30),
-    st.lists(objects(), max_size=6, unique_by=lambda obj: (KIND_OF[type(obj)], obj.key)),
+    st.lists(objects(), max_size=6, unique_by=lambda obj: (KIND_BY_TYPE[type(obj)], obj.key)),
     st.integers(0, 30),
 )
-def test_a_list_that_was_asked_for_ends_all_doubt(
+def test_complete_list_overrides_all_cached_state(
     steps: list[tuple[str, Any]], listed: list[Any], version: int
 ) -> None:
-    """Whatever was known: a server may have gone back in time, or somebody may have lied."""
+    """The server may have been restored from a backup, or a proxy may have sent bad data."""
     store = Store()
-    for what, given_ in steps:
-        apply(store, what, given_)
+    for operation, arg in steps:
+        apply(store, operation, arg)
 
     for resource in KINDS.values():
-        store.begin(resource)
-        take(store, resource, [o for o in listed if resource_of(o) == resource], str(version))
+        store.begin_list(resource)
+        apply_list(
+            store, resource, [o for o in listed if resource_for(o) == resource], str(version)
+        )
 
-    assert everything(store) == [
+    assert all_objects(store) == [
         obj
         for resource in KINDS.values()
         for obj in sorted(listed, key=lambda obj: obj.key)
-        if resource_of(obj) == resource
+        if resource_for(obj) == resource
     ]
-    assert not any(store.broken(resource) for resource in KINDS.values())
+    assert not any(store.decode_errors(resource) for resource in KINDS.values())

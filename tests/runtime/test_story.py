@@ -1,4 +1,4 @@
-"""The story: bounded, quiet when nothing is new, and readable."""
+"""The trace: size limits, deduplication and formatting."""
 
 from __future__ import annotations
 
@@ -18,110 +18,118 @@ from unmoor.lifecycle.effects import (
 )
 from unmoor.lifecycle.step import Step
 from unmoor.model.instance import LaunchRequest
-from unmoor.model.kinds import MACHINES, ref_of
-from unmoor.model.observation import Asked, Problem, ProblemKind
+from unmoor.model.kinds import MACHINES, object_ref
+from unmoor.model.observation import Problem, ProblemKind, QueryKind
 from unmoor.policy.verdict import Method, Reason, Verdict
 from unmoor.runtime import story as story_module
-from unmoor.runtime.story import KEYS_KEPT, RECORDS_KEPT, Outcome, Record, Story, describe, tell
+from unmoor.runtime.story import (
+    MAX_KEYS,
+    MAX_RECORDS_PER_KEY,
+    EffectOutcome,
+    StepRecord,
+    Trace,
+    describe_effect,
+    format_trace,
+)
 
-NODE = ref_of(node("a"))
-POD = ref_of(pod("web-1"))
+NODE = object_ref(node("a"))
+POD = object_ref(pod("web-1"))
 MACHINE = MACHINES.ref("m", uid="u")
-CORDON = Patch(ref=NODE, body={"spec": {"unschedulable": True}}, why="it goes")
+CORDON = Patch(ref=NODE, body={"spec": {"unschedulable": True}}, cause="it goes")
 
 
 def verdict(message: str) -> Verdict:
     return Verdict(subject=NODE, method=Method.DRAIN, reason=Reason.PODS_LEFT, message=message)
 
 
-def record(key: str = "a", after_s: float = 0.0, **given: object) -> Record:
-    verdicts = given.get("verdicts", ())
-    effects = given.get("effects", ())
+def record(key: str = "a", after_s: float = 0.0, **fields: object) -> StepRecord:
+    verdicts = fields.get("verdicts", ())
+    effects = fields.get("effects", ())
     assert isinstance(verdicts, tuple)
     assert isinstance(effects, tuple)
     step: Step[str] = Step(effects=effects, verdicts=verdicts, memory="much")
-    crash = str(given.get("crash", ""))
-    return Record("termination", key, moment(after_s), 7, step, (), crash)
+    crash = str(fields.get("crash", ""))
+    return StepRecord("termination", key, moment(after_s), 7, step, (), crash)
 
 
 def test_records_are_kept_in_order_without_the_memory() -> None:
-    story = Story()
-    story(record("b", 2, effects=(CORDON,)))
-    story(record("a", 1, effects=(CORDON,)))
-    story(record("a", 3, crash="Boom"))
+    trace = Trace()
+    trace(record("b", 2, effects=(CORDON,)))
+    trace(record("a", 1, effects=(CORDON,)))
+    trace(record("a", 3, crash="Boom"))
 
-    assert [r.moment for r in story.of("termination", "a")] == [moment(1), moment(3)]
-    assert [r.key for r in story.all()] == ["a", "b", "a"]
-    assert {r.step.memory for r in story.all()} == {None}
-    assert story.of("termination", "gone") == ()
+    assert [r.moment for r in trace.for_key("termination", "a")] == [moment(1), moment(3)]
+    assert [r.key for r in trace.all()] == ["a", "b", "a"]
+    assert {r.step.memory for r in trace.all()} == {None}
+    assert trace.for_key("termination", "gone") == ()
 
 
-def test_what_says_nothing_new_is_not_kept() -> None:
-    story = Story()
+def test_repeated_verdicts_are_not_stored() -> None:
+    trace = Trace()
     waits, waits_less = (verdict("2 pods are left"),), (verdict("1 pod is left"),)
-    for after_s, said in enumerate([(), waits, waits, waits_less, waits_less, (), ()]):
-        story(record(after_s=after_s, verdicts=said))
+    for after_s, verdicts in enumerate([(), waits, waits, waits_less, waits_less, (), ()]):
+        trace(record(after_s=after_s, verdicts=verdicts))
 
-    assert [r.moment for r in story.all()] == [moment(1), moment(3), moment(5)]
+    assert [r.moment for r in trace.all()] == [moment(1), moment(3), moment(5)]
 
 
-def test_a_crash_that_repeats_is_written_out_once() -> None:
+def test_repeated_traceback_is_printed_once() -> None:
     bug, other = "Traceback\n  line 7\nKeyError: 'a'\n", "Traceback\n  line 9\nKeyError: 'b'\n"
-    told = tell(
+    output = format_trace(
         [record(after_s=at, crash=crash) for at, crash in enumerate([bug, other, bug, bug])]
     )
 
-    assert told.count("line 7") == told.count("line 9") == 1
-    assert told.count("CRASH as above: KeyError: 'a'") == 2
+    assert output.count("line 7") == output.count("line 9") == 1
+    assert output.count("CRASH as above: KeyError: 'a'") == 2
 
 
-def test_what_fails_again_in_the_same_words_is_not_kept() -> None:
-    """A refusal that is met every ten seconds must not push out how it came to that."""
-    story = Story()
-    looks = Observe(asked=Asked.INSTANCE, subject="nonsense")
+def test_repeated_failure_is_not_stored() -> None:
+    """An error that recurs every ten seconds must not displace the records that led to it."""
+    trace = Trace()
+    observe = Observe(kind=QueryKind.INSTANCE, subject="nonsense")
     tried: list[tuple[AnyEffect, Problem | None]] = [
         (CORDON, None),
         (CORDON, None),
         (CORDON, Problem(ProblemKind.FORBIDDEN, "a webhook says no")),
         (CORDON, Problem(ProblemKind.FORBIDDEN, "a webhook says no")),
         (CORDON, Problem(ProblemKind.FORBIDDEN, "another says no")),
-        (looks, None),
-        (looks, None),
+        (observe, None),
+        (observe, None),
     ]
     for after_s, (effect, problem) in enumerate(tried):
-        outcomes = (Outcome(effect, problem),)
+        outcomes = (EffectOutcome(effect, problem),)
         step: Step[str] = Step(effects=(effect,))
-        story(Record("termination", "a", moment(after_s), 7, step, outcomes))
+        trace(StepRecord("termination", "a", moment(after_s), 7, step, outcomes))
 
-    assert [r.moment for r in story.all()] == [moment(s) for s in (0, 1, 2, 4, 5)]
+    assert [r.moment for r in trace.all()] == [moment(s) for s in (0, 1, 2, 4, 5)]
 
 
 def test_the_same_crash_is_kept_once() -> None:
-    story = Story()
-    for after_s in range(RECORDS_KEPT + 1):
-        story(record(after_s=after_s, crash="Boom"))
+    trace = Trace()
+    for after_s in range(MAX_RECORDS_PER_KEY + 1):
+        trace(record(after_s=after_s, crash="Boom"))
 
-    assert [r.moment for r in story.all()] == [moment()]
+    assert [r.moment for r in trace.all()] == [moment()]
 
 
 def test_keys_and_records_are_bounded() -> None:
-    story = Story()
-    for number in range(KEYS_KEPT + 10):
-        story(record(f"{number}", number, effects=(CORDON,)))
-    for after_s in range(RECORDS_KEPT + 10):
-        story(record("busy", 10_000 + after_s, effects=(CORDON,)))
+    trace = Trace()
+    for number in range(MAX_KEYS + 10):
+        trace(record(f"{number}", number, effects=(CORDON,)))
+    for after_s in range(MAX_RECORDS_PER_KEY + 10):
+        trace(record("busy", 10_000 + after_s, effects=(CORDON,)))
 
-    assert story.of("termination", "9") == ()
-    assert len(story.of("termination", "busy")) == RECORDS_KEPT
-    assert len(story.all()) == KEYS_KEPT - 1 + RECORDS_KEPT
+    assert trace.for_key("termination", "9") == ()
+    assert len(trace.for_key("termination", "busy")) == MAX_RECORDS_PER_KEY
+    assert len(trace.all()) == MAX_KEYS - 1 + MAX_RECORDS_PER_KEY
 
 
-def test_the_whole_is_bounded_too() -> None:
-    story = Story(records_max=100)
-    for after_s in range(RECORDS_KEPT * 5):
-        story(record(f"{after_s % 4}", after_s, effects=(CORDON,)))
+def test_total_records_are_bounded() -> None:
+    trace = Trace(max_records=100)
+    for after_s in range(MAX_RECORDS_PER_KEY * 5):
+        trace(record(f"{after_s % 4}", after_s, effects=(CORDON,)))
 
-    assert len(story.all()) <= 100
+    assert len(trace.all()) <= 100
 
 
 EFFECTS: list[tuple[AnyEffect, str]] = [
@@ -138,7 +146,7 @@ EFFECTS: list[tuple[AnyEffect, str]] = [
         "launch u-1 for machine/m",
     ),
     (Terminate(provider_id="sim:///a"), "terminate sim:///a"),
-    (Observe(asked=Asked.INSTANCE, subject="sim:///a"), "observe instance sim:///a"),
+    (Observe(kind=QueryKind.INSTANCE, subject="sim:///a"), "observe instance sim:///a"),
     (
         Publish(regarding=NODE, reason="Cordoned", message="no new pods"),
         "publish Cordoned on node/a: no new pods",
@@ -146,22 +154,22 @@ EFFECTS: list[tuple[AnyEffect, str]] = [
 ]
 
 
-@pytest.mark.parametrize(("effect", "said"), EFFECTS, ids=[type(e).__name__ for e, _ in EFFECTS])
-def test_effects_are_described_shortly(effect: AnyEffect, said: str) -> None:
-    assert describe(effect) == said
+@pytest.mark.parametrize(("effect", "message"), EFFECTS, ids=[type(e).__name__ for e, _ in EFFECTS])
+def test_effect_descriptions(effect: AnyEffect, message: str) -> None:
+    assert describe_effect(effect) == message
 
 
-def test_a_story_can_be_read() -> None:
-    refusal = Problem(ProblemKind.CONFLICT, "modified")
+def test_format_trace_output() -> None:
+    conflict = Problem(ProblemKind.CONFLICT, "modified")
     step: Step[None] = Step(effects=(CORDON,), verdicts=(verdict("2 pods are left"),))
-    told = tell(
+    output = format_trace(
         [
-            Record("termination", "a", moment(), 7, step, (Outcome(CORDON, refusal),)),
-            Record("termination", "a", moment(1.5), 8, Step(), (), "ZeroDivisionError"),
+            StepRecord("termination", "a", moment(), 7, step, (EffectOutcome(CORDON, conflict),)),
+            StepRecord("termination", "a", moment(1.5), 8, Step(), (), "ZeroDivisionError"),
         ]
     )
 
-    assert told.splitlines() == [
+    assert output.splitlines() == [
         "12:00:00.000 termination a",
         "    says  2 pods are left",
         '    does  patch node/a {"spec":{"unschedulable":true}} (it goes) -> conflict: modified',
@@ -170,5 +178,5 @@ def test_a_story_can_be_read() -> None:
     ]
 
 
-def test_limits_are_named() -> None:
-    assert story_module.RECORDS_MAX < KEYS_KEPT * RECORDS_KEPT
+def test_total_limit_is_below_the_per_key_limits() -> None:
+    assert story_module.MAX_RECORDS < MAX_KEYS * MAX_RECORDS_PER_KEY

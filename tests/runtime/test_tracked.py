@@ -1,4 +1,4 @@
-"""Once it is synced, everything that the server has is looked at; before, it is not synced."""
+"""Once the informer has synced, the cluster state has every Node and Machine."""
 
 from __future__ import annotations
 
@@ -7,37 +7,37 @@ from typing import Any
 
 import pytest
 
-from tests.runtime.followed import Followed, follow
-from tests.runtime.scripted import Slow, passes
-from unmoor.engine.scenery import scene_of
+from tests.runtime.followed import InformerHarness, run_informer
+from tests.runtime.scripted import SlowRequest, advance_time
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model.kinds import MACHINES, NODES, Resource
 
-Before = Callable[[Followed], Any]
+Setup = Callable[[InformerHarness], Any]
 
 
-def node(name: str, provider_id: str = "") -> Before:
+def node(name: str, provider_id: str = "") -> Setup:
     spec = {"providerID": provider_id} if provider_id else {}
-    return lambda f: f.api.put("Node", name, spec=spec)
+    return lambda env: env.api.put("Node", name, spec=spec)
 
 
-def machine(name: str, provider_id: str) -> Before:
-    return lambda f: f.api.put("Machine", name, status={"providerID": provider_id})
+def machine(name: str, provider_id: str) -> Setup:
+    return lambda env: env.api.put("Machine", name, status={"providerID": provider_id})
 
 
-def all_of(*parts: Before) -> Before:
-    def before(f: Followed) -> None:
+def all_of(*parts: Setup) -> Setup:
+    def before(env: InformerHarness) -> None:
         for part in parts:
-            part(f)
+            part(env)
 
     return before
 
 
-def second_list_is_slow(f: Followed) -> None:
-    f.api.plan("list", None, Slow(2.0))
+def second_list_is_slow(env: InformerHarness) -> None:
+    env.api.inject("list", None, SlowRequest(2.0))
 
 
-def places(f: Followed) -> list[str]:
-    return [place.name for place in scene_of(f.store.freeze(), ()).places]
+def state_node_names(env: InformerHarness) -> list[str]:
+    return [state_node.name for state_node in build_cluster_state(env.store.freeze(), ()).nodes]
 
 
 @pytest.mark.parametrize(
@@ -62,36 +62,36 @@ def places(f: Followed) -> list[str]:
         ),
     ],
 )
-def test_synced_it_knows_every_node_and_machine(before: Before, expected: list[str]) -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        assert sorted(places(f)) == expected
+def test_synced_state_has_every_node_and_machine(before: Setup, expected: list[str]) -> None:
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        assert sorted(state_node_names(env)) == expected
 
-    follow(play, resources=(NODES, MACHINES), before=before)
+    run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
 def test_t197_it_stays_synced_while_nodes_get_their_provider_ids() -> None:
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        node("a", "sim:///a")(f)
-        await passes(0.1)
-        assert f.informer.is_synced
-        assert places(f) == ["a"]
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        node("a", "sim:///a")(env)
+        await advance_time(0.1)
+        assert env.informer.is_synced
+        assert state_node_names(env) == ["a"]
 
     before = all_of(node("a"), machine("m-a", "sim:///a"))
-    follow(play, resources=(NODES, MACHINES), before=before)
+    run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
-def test_it_is_synced_though_a_machine_has_no_provider_id() -> None:
-    """R39, instead of T201. It is among those that are to come, and no place yet."""
+def test_synced_with_a_machine_without_provider_id() -> None:
+    """R39, instead of T201. It is an in-flight Machine, not yet a state node."""
 
-    async def play(f: Followed) -> None:
-        await f.informer.wait_synced()
-        assert [key[1] for key in f.store.all(MACHINES)] == ["m-b"]
-        assert places(f) == ["a"]
+    async def scenario(env: InformerHarness) -> None:
+        await env.informer.wait_synced()
+        assert [key[1] for key in env.store.all(MACHINES)] == ["m-b"]
+        assert state_node_names(env) == ["a"]
 
     before = all_of(node("a", "sim:///a"), machine("m-b", ""))
-    follow(play, resources=(NODES, MACHINES), before=before)
+    run_informer(scenario, resources=(NODES, MACHINES), before=before)
 
 
 @pytest.mark.parametrize(
@@ -101,18 +101,18 @@ def test_it_is_synced_though_a_machine_has_no_provider_id() -> None:
         pytest.param((MACHINES, NODES), id="T203"),  # T203
     ],
 )
-def test_it_is_not_synced_while_one_of_them_is_unknown(
+def test_not_synced_until_both_kinds_are_listed(
     resources: tuple[Resource[Any], ...],
 ) -> None:
     """The first kind is listed at once, the second only two seconds later."""
 
-    async def play(f: Followed) -> None:
-        await passes(1.0)
+    async def scenario(env: InformerHarness) -> None:
+        await advance_time(1.0)
         first, second = resources
-        assert (len(f.store.all(first)), len(f.store.all(second))) == (1, 0)
-        assert not f.informer.is_synced
-        await f.informer.wait_synced()
-        assert places(f) == ["a"]
+        assert (len(env.store.all(first)), len(env.store.all(second))) == (1, 0)
+        assert not env.informer.is_synced
+        await env.informer.wait_synced()
+        assert state_node_names(env) == ["a"]
 
-    there = all_of(node("a", "sim:///a"), machine("m-a", "sim:///a"))
-    follow(play, resources=resources, before=all_of(there, second_list_is_slow))
+    existing = all_of(node("a", "sim:///a"), machine("m-a", "sim:///a"))
+    run_informer(scenario, resources=resources, before=all_of(existing, second_list_is_slow))

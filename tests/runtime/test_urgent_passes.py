@@ -5,10 +5,10 @@ import threading
 
 import msgspec
 
-from tests.bench.watch import Silent
+from tests.bench.watch import NullRecorder
 from unmoor.lifecycle.step import Step
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.executor import ThreadExecutor
 from unmoor.runtime.reconcilers import RECONCILERS
 
@@ -20,23 +20,23 @@ async def test_provisioning_runs_while_a_consolidation_pass_does():
         both_running.wait(timeout=20)
         return Step()
 
-    ports = Ports(
+    ports = OperatorPorts(
         api=None,
         clock=SystemClock(),
         executor=ThreadExecutor(),
         urgent_executor=ThreadExecutor(),
-        recorder=Silent(),
+        recorder=NullRecorder(),
         jitter=float,
     )
-    controller = Controller(ports, Options(lease=None), observers=(records.put_nowait,))
-    rows = [
-        msgspec.structs.replace(row, step=step)
-        for row in RECONCILERS
-        if row.name in {"deprovisioning", "provisioning"}
+    operator = Operator(ports, OperatorOptions(lease=None), observers=(records.put_nowait,))
+    reconcilers = [
+        msgspec.structs.replace(reconciler, step=step)
+        for reconciler in RECONCILERS
+        if reconciler.name in {"deprovisioning", "provisioning"}
     ]
-    running = asyncio.create_task(controller.loop.run(rows))
+    running = asyncio.create_task(operator.loop.run(reconcilers))
     try:
-        assert [(await records.get()).crash for _ in rows] == ["", ""]
+        assert [(await records.get()).crash for _ in reconcilers] == ["", ""]
     finally:
         running.cancel()
         await asyncio.gather(running, return_exceptions=True)

@@ -1,4 +1,4 @@
-"""Virtual time: exact, deterministic, and honest about a world that cannot go on."""
+"""Virtual time is exact and deterministic, and detects deadlocks and livelocks."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from tests.runtime.scripted import passes
+from tests.runtime.scripted import advance_time
 from unmoor.sim.virtual import EPOCH, Deadlock, Livelock, VirtualClock, run
 
 DAY_S = 86_400.0
 
 
-def test_waiting_costs_nothing_and_takes_exactly_as_long_as_asked() -> None:
+def test_sleep_advances_time_exactly() -> None:
     async def main() -> float:
         await asyncio.sleep(100 * DAY_S)
         return asyncio.get_running_loop().time()
@@ -35,7 +35,7 @@ def test_timers_fire_when_they_are_due_and_never_before(start: float, delay: flo
     run(main())
 
 
-def test_what_is_due_at_once_happens_in_the_order_of_asking() -> None:
+def test_simultaneous_timers_fire_in_creation_order() -> None:
     async def main() -> list[str]:
         order: list[str] = []
 
@@ -52,9 +52,9 @@ def test_what_is_due_at_once_happens_in_the_order_of_asking() -> None:
     assert [run(main()) for _ in range(3)] == [expected] * 3
 
 
-def test_a_deadlock_names_who_waits_and_where() -> None:
+def test_deadlock_names_the_waiting_tasks() -> None:
     async def starve() -> None:
-        await passes(5)
+        await advance_time(5)
         await asyncio.Event().wait()
 
     async def main() -> None:
@@ -65,9 +65,9 @@ def test_a_deadlock_names_who_waits_and_where() -> None:
         run(main())
 
 
-def test_standing_time_is_noticed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_livelock_is_detected(capsys: pytest.CaptureFixture[str]) -> None:
     async def main() -> None:
-        await passes(3)
+        await advance_time(3)
         loop = asyncio.get_running_loop()
 
         def again() -> None:
@@ -91,7 +91,7 @@ def test_timeouts_work_in_virtual_time() -> None:
     assert run(main()) == 30
 
 
-def test_a_clock_may_be_off_on_the_wall_only() -> None:
+def test_clock_skew_affects_only_wall_time() -> None:
     async def main() -> None:
         clock = VirtualClock()
         clock.skew_s = 90.0

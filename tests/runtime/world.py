@@ -1,4 +1,4 @@
-"""A loop over a store and a scripted server, played in virtual time."""
+"""A reconcile loop over a store and a scripted server, in virtual time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.runtime.scripted import ScriptedApi, passes
+from tests.runtime.scripted import ScriptedApi, advance_time
 from unmoor.lifecycle.effects import Patch, Publish
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Ref
@@ -17,61 +17,61 @@ from unmoor.model.snapshot import View
 from unmoor.runtime.interpreter import Interpreter
 from unmoor.runtime.loop import (
     InlineExecutor,
-    Loop,
+    ReconcileLoop,
 )
 from unmoor.runtime.ports import Executor
-from unmoor.runtime.reconciler import ONE, Key, Reconciler, Wake, either
+from unmoor.runtime.reconciler import SINGLETON_KEY, Key, Reconciler, WatchSpec, new_or_old
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Observer, Story
+from unmoor.runtime.story import Observer, Trace
 from unmoor.sim.virtual import VirtualClock, run
 
-StepOf = Callable[[View, Any, Any, Moment], Step[Any]]
+StepFn = Callable[[View, Any, Any, Moment], Step[Any]]
 
 
-class Silent:
-    """A recorder that nobody hears."""
+class NullRecorder:
+    """A recorder that discards events."""
 
     def publish(self, event: Publish, now: object, repeat_after_s: float) -> None:
         assert event.message or now
         assert repeat_after_s > 0
 
 
-class World:
-    """A loop over a store; ``steps`` notes (time, key) of each step."""
+class LoopHarness:
+    """A loop over a store; ``steps`` records (time, key) of each step."""
 
     def __init__(self, *observers: Observer, executor: Executor | None = None) -> None:
         self.api = ScriptedApi()
         self.store = Store()
-        self.story = Story()
+        self.trace = Trace()
         self.steps: list[tuple[float, Key]] = []
         self.is_leading = True
         clock = VirtualClock()
-        self.loop = Loop(
+        self.loop = ReconcileLoop(
             self.store,
-            Interpreter(self.api, self.store, clock, cloud=None, recorder=Silent()),
+            Interpreter(self.api, self.store, clock, cloud=None, recorder=NullRecorder()),
             clock,
             executor=executor or InlineExecutor(),
-            observers=(self.story, *observers),
+            observers=(self.trace, *observers),
             may_act=lambda: self.is_leading,
         )
 
-    def see(self, kind: str, name: str, namespace: str = "", /, **fields: Any) -> Ref:
+    def add(self, kind: str, name: str, namespace: str = "", /, **fields: Any) -> Ref:
         body = self.api.put(kind, name, namespace, **fields)
-        self.store.fold(kind, body)
+        self.store.ingest(kind, body)
         return Ref(kind, name, namespace=namespace, uid=body["metadata"]["uid"])
 
-    def lose(self, ref: Ref) -> None:
+    def remove(self, ref: Ref) -> None:
         self.api.remove(ref.kind, ref.name, ref.namespace)
         self.store.forget(ref.kind, ref.key, ref.uid)
 
-    def row(self, step: StepOf, name: str = "row", **given: Any) -> Reconciler:
-        def noted(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
+    def reconciler(self, step: StepFn, name: str = "row", **fields: Any) -> Reconciler:
+        def recording_step(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
             self.steps.append((moment.mono, key))
             return step(view, key, memory, moment)
 
-        return Reconciler(name=name, step=noted, **given)
+        return Reconciler(name=name, step=recording_step, **fields)
 
-    def times(self, key: Key = ONE) -> list[float]:
+    def times(self, key: Key = SINGLETON_KEY) -> list[float]:
         return [at for at, stepped in self.steps if stepped == key]
 
     def keys(self) -> list[Key]:
@@ -79,20 +79,22 @@ class World:
 
     def crashes(self) -> list[str]:
         return [
-            record.crash.strip().splitlines()[-1] for record in self.story.all() if record.crash
+            record.crash.strip().splitlines()[-1] for record in self.trace.all() if record.crash
         ]
 
-    def play(
-        self, rows: Iterable[Reconciler], scene: Callable[[], Awaitable[None]] | float = 10.0
+    def run(
+        self,
+        reconcilers: Iterable[Reconciler],
+        scenario: Callable[[], Awaitable[None]] | float = 10.0,
     ) -> None:
-        """Run the rows while the scene plays, or for some seconds; then stop them."""
+        """Run the reconcilers during the scenario, or for that many seconds; then stop them."""
 
         async def main() -> None:
-            task = asyncio.create_task(self.loop.run(list(rows)))
-            if callable(scene):
-                await scene()
+            task = asyncio.create_task(self.loop.run(list(reconcilers)))
+            if callable(scenario):
+                await scenario()
             else:
-                await passes(scene)
+                await advance_time(scenario)
             assert not task.done()
             task.cancel()
             with pytest.raises(asyncio.CancelledError):
@@ -102,21 +104,21 @@ class World:
         run(main())
 
 
-def nothing(_view: View, _key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
+def noop_step(_view: View, _key: Any, _memory: Any, _moment: Moment) -> Step[Any]:
     return Step()
 
 
 def node_name(_view: View, old: Any, new: Any) -> list[str]:
-    return [either(old, new).name]
+    return [new_or_old(old, new).name]
 
 
-def both_nodes(_view: View, old: Any, new: Any) -> list[str]:
+def pod_nodes(_view: View, old: Any, new: Any) -> list[str]:
     return [pod.spec.node_name for pod in (old, new) if pod is not None and pod.spec.node_name]
 
 
-ON_NODES = (Wake("Node", node_name),)
-ON_BOTH = (*ON_NODES, Wake("Pod", both_nodes))
+ON_NODES = (WatchSpec("Node", node_name),)
+ON_BOTH = (*ON_NODES, WatchSpec("Pod", pod_nodes))
 
 
-def mark(ref: Ref, value: str) -> Patch:
+def label_patch(ref: Ref, value: str) -> Patch:
     return Patch(ref=ref, body={"metadata": {"labels": {"mark": value}}})

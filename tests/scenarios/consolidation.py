@@ -1,107 +1,113 @@
-"""Stories of nodes that cost more than what runs on them needs (001:77-107)."""
+"""Consolidation scenarios."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
 from tests.scenarios.replacing import (
-    finished,
-    finished_of_any,
-    machines_of,
-    of_one_zone,
-    switch_on,
+    enable_consolidation,
+    list_machines,
+    single_zone_spec,
+    wait_for_any_command,
+    wait_for_commands,
 )
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.disruption import DisruptionPhase
 
-SOLD = ("m5.large", "m5.4xlarge")
+INSTANCE_TYPES = ("m5.large", "m5.4xlarge")
 
 
-async def consolidation(stage: Stage) -> None:
-    """A node goes when its pods fit onto the others; they are ready there before it is over."""
-    field = await stage.field("merging", **of_one_zone("merging", *SOLD))
-    await stage.nodes_up(field, "merged-1", "merged-2")
-    await stage.apply(objects.deployment("web", namespace=field, replicas=4))
-    await stage.ready(field, "web", 4)
-    assert len({pod.node_name for pod in await stage.pods(field, "web")}) == 2
+async def consolidation(cluster: ScenarioCluster) -> None:
+    """A node is deleted when its pods fit on the others."""
+    pool = await cluster.create_pool("merging", **single_zone_spec("merging", *INSTANCE_TYPES))
+    await cluster.create_nodes(pool, "merged-1", "merged-2")
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=4))
+    await cluster.wait_for_pods(pool, "web", 4)
+    assert len({pod.node_name for pod in await cluster.pods(pool, "web")}) == 2
 
-    await switch_on(stage, field)
-    [command] = await finished_of_any(stage, "merged-1", "merged-2")
+    await enable_consolidation(cluster, pool)
+    [command] = await wait_for_any_command(cluster, "merged-1", "merged-2")
 
     assert command.spec.action == "delete"
     assert command.spec.replacements == ()
     assert command.phase is DisruptionPhase.SUCCEEDED
-    pods = await stage.ready(field, "web", 4)
-    [left] = await machines_of(stage, field)
-    assert {pod.node_name for pod in pods} == {left.node_name}
+    pods = await cluster.wait_for_pods(pool, "web", 4)
+    [remaining] = await list_machines(cluster, pool)
+    assert {pod.node_name for pod in pods} == {remaining.node_name}
 
 
-async def empty_nodes_go_together(stage: Stage) -> None:
-    """Nobody has to move: one command takes them all."""
-    field = await stage.field("idle", **of_one_zone("idle", *SOLD))
-    await stage.nodes_up(field, "idle-1", "idle-2")
+async def empty_nodes_are_deleted_together(cluster: ScenarioCluster) -> None:
+    """One command deletes all empty nodes."""
+    pool = await cluster.create_pool("idle", **single_zone_spec("idle", *INSTANCE_TYPES))
+    await cluster.create_nodes(pool, "idle-1", "idle-2")
 
-    await switch_on(stage, field)
-    [command] = await finished(stage, "idle-1", "idle-2")
+    await enable_consolidation(cluster, pool)
+    [command] = await wait_for_commands(cluster, "idle-1", "idle-2")
 
     assert (command.spec.method, command.spec.action) == ("consolidation", "delete")
     assert command.spec.reason == "empty"
     assert command.phase is DisruptionPhase.SUCCEEDED
-    assert await machines_of(stage, field) == []
+    assert await list_machines(cluster, pool) == []
 
 
-async def several_nodes_go_together(stage: Stage) -> None:
-    """Each has a pod, and one of them has room for all."""
-    field = await stage.field("sparse", **of_one_zone("sparse", *SOLD))
-    names_of = ("sparse-1", "sparse-2", "sparse-3")
-    await stage.nodes_up(field, *names_of)
-    await stage.apply(objects.deployment("web", namespace=field, replicas=3))
-    pods = await stage.ready(field, "web", 3)
+async def multi_node_consolidation(cluster: ScenarioCluster) -> None:
+    """Each node has a pod, and one node has room for all of them."""
+    pool = await cluster.create_pool("sparse", **single_zone_spec("sparse", *INSTANCE_TYPES))
+    machine_names = ("sparse-1", "sparse-2", "sparse-3")
+    await cluster.create_nodes(pool, *machine_names)
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=3))
+    pods = await cluster.wait_for_pods(pool, "web", 3)
     assert len({pod.node_name for pod in pods}) == 3
 
-    await switch_on(stage, field)
-    [command] = await finished_of_any(stage, *names_of)
+    await enable_consolidation(cluster, pool)
+    [command] = await wait_for_any_command(cluster, *machine_names)
 
     assert command.spec.action == "delete"
     assert len(command.spec.nodes) == 2
     assert command.phase is DisruptionPhase.SUCCEEDED
-    [left] = await machines_of(stage, field)
-    assert {pod.node_name for pod in await stage.ready(field, "web", 3)} == {left.node_name}
+    [remaining] = await list_machines(cluster, pool)
+    assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 3)} == {
+        remaining.node_name
+    }
 
 
-async def a_dear_node_is_replaced(stage: Stage) -> None:
-    """One that is too large for its pods goes when a cheaper one is up."""
-    field = await stage.field("shrinking", **of_one_zone("shrinking", *SOLD))
-    [large] = await stage.nodes_up(field, "large-1", types=("m5.4xlarge",))
-    await stage.apply(objects.deployment("web", namespace=field, replicas=2))
-    await stage.ready(field, "web", 2)
+async def oversized_node_is_replaced(cluster: ScenarioCluster) -> None:
+    """An oversized node is deleted once a cheaper one is ready."""
+    pool = await cluster.create_pool("shrinking", **single_zone_spec("shrinking", *INSTANCE_TYPES))
+    [large] = await cluster.create_nodes(pool, "large-1", types=("m5.4xlarge",))
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=2))
+    await cluster.wait_for_pods(pool, "web", 2)
 
-    await switch_on(stage, field)
-    [command] = await finished(stage, "large-1")
+    await enable_consolidation(cluster, pool)
+    [command] = await wait_for_commands(cluster, "large-1")
 
     assert command.spec.action == "replace"
-    assert [one.instance_types for one in command.spec.replacements] == [("m5.large",)]
+    assert [replacement.instance_types for replacement in command.spec.replacements] == [
+        ("m5.large",)
+    ]
     assert float(command.spec.saving_per_hour) > 0
-    [small] = await machines_of(stage, field)
+    [small] = await list_machines(cluster, pool)
     assert small.metadata.labels[names.INSTANCE_TYPE] == "m5.large"
-    assert {pod.node_name for pod in await stage.ready(field, "web", 2)} == {small.node_name}
-    assert await stage.find(kinds.NODES.ref(large)) is None
+    assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 2)} == {
+        small.node_name
+    }
+    assert await cluster.find(kinds.NODES.ref(large)) is None
 
 
-async def a_node_that_must_not_be_consolidated_stays(stage: Stage) -> None:
-    """It is said why, and other nodes may still go onto it (R16)."""
-    field = await stage.field("staying", **of_one_zone("staying", *SOLD))
-    [kept] = await stage.nodes_up(field, "kept-1", types=("m5.4xlarge",))
-    await stage.apply(objects.deployment("web", namespace=field, replicas=1))
-    await stage.ready(field, "web", 1)
-    marked = {"metadata": {"annotations": {names.DO_NOT_CONSOLIDATE: "true"}}}
-    await stage.api.patch(kinds.NODES.ref(kept), marked)
+async def do_not_consolidate_node_is_kept(cluster: ScenarioCluster) -> None:
+    """An event gives the reason; other nodes' pods may still move onto it (R16)."""
+    pool = await cluster.create_pool("staying", **single_zone_spec("staying", *INSTANCE_TYPES))
+    [kept] = await cluster.create_nodes(pool, "kept-1", types=("m5.4xlarge",))
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=1))
+    await cluster.wait_for_pods(pool, "web", 1)
+    patch = {"metadata": {"annotations": {names.DO_NOT_CONSOLIDATE: "true"}}}
+    await cluster.api.patch(kinds.NODES.ref(kept), patch)
 
-    await switch_on(stage, field)
+    await enable_consolidation(cluster, pool)
 
-    async def is_told() -> list[str]:
-        said = await stage.events("Unconsolidatable", kept)
-        return [message for message in said if names.DO_NOT_CONSOLIDATE in message]
+    async def matching_events() -> list[str]:
+        messages = await cluster.events("Unconsolidatable", kept)
+        return [message for message in messages if names.DO_NOT_CONSOLIDATE in message]
 
-    await stage.eventually("it is told", is_told)
-    assert await stage.find(kinds.NODES.ref(kept)) is not None
+    await cluster.eventually("it is told", matching_events)
+    assert await cluster.find(kinds.NODES.ref(kept)) is not None

@@ -1,153 +1,155 @@
-"""Stories of what people delete: nodes, machines, provisioners, and the machine behind a node."""
+"""Scenarios in which a user deletes nodes, Machines, Provisioners or instances."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 
 
-async def manual_delete(stage: Stage) -> None:
-    """``kubectl delete node``: cordon, drain, terminate, release (001:24-32)."""
-    field = await stage.field("manual-delete")
-    first, second = await stage.nodes_up(field, "manual-1", "manual-2")
-    await stage.apply(objects.deployment("web", namespace=field, replicas=3))
-    await stage.ready(field, "web", 3)
+async def manual_delete(cluster: ScenarioCluster) -> None:
+    """``kubectl delete node``: cordon, drain, terminate, remove the finalizer."""
+    pool = await cluster.create_pool("manual-delete")
+    first, second = await cluster.create_nodes(pool, "manual-1", "manual-2")
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=3))
+    await cluster.wait_for_pods(pool, "web", 3)
 
-    await stage.delete(kinds.NODES.ref(first))
+    await cluster.delete(kinds.NODES.ref(first))
 
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("manual-1"))
-    pods = await stage.ready(field, "web", 3)
+    await cluster.wait_until_gone(kinds.NODES.ref(first), kinds.MACHINES.ref("manual-1"))
+    pods = await cluster.wait_for_pods(pool, "web", 3)
     assert {pod.node_name for pod in pods} == {second}
-    await stage.eventually("the instance is told to go", lambda: stage.has_no_instance("manual-1"))
-
-
-async def delete_by_label(stage: Stage) -> None:
-    """``kubectl delete nodes -l karpenter.sh/provisioner-name=x`` (001:42-47)."""
-    field = await stage.field("by-label")
-    nodes = await stage.nodes_up(field, "label-1", "label-2", "label-3")
-    for one in await stage.listed(kinds.NODES, labels=f"{names.PROVISIONER_NAME}={field}"):
-        await stage.delete(kinds.NODES.ref(one.name))
-
-    await stage.gone(*(kinds.NODES.ref(name) for name in nodes))
-    await stage.gone(*(kinds.MACHINES.ref(f"label-{i}") for i in (1, 2, 3)))
-    await stage.eventually(
-        "no instance is left", lambda: stage.has_no_instance("label-1", "label-2", "label-3")
+    await cluster.eventually(
+        "the instance is told to go", lambda: cluster.has_no_instance("manual-1")
     )
 
 
-async def cascade_in_background(stage: Stage) -> None:
-    """Deleting the Provisioner takes its nodes along, gracefully (001:50, R4)."""
-    await _cascade(stage, "cascade-b", "Background")
+async def delete_by_label(cluster: ScenarioCluster) -> None:
+    """``kubectl delete nodes -l karpenter.sh/provisioner-name=x``."""
+    pool = await cluster.create_pool("by-label")
+    nodes = await cluster.create_nodes(pool, "label-1", "label-2", "label-3")
+    for node in await cluster.list_objects(kinds.NODES, labels=f"{names.PROVISIONER_NAME}={pool}"):
+        await cluster.delete(kinds.NODES.ref(node.name))
+
+    await cluster.wait_until_gone(*(kinds.NODES.ref(name) for name in nodes))
+    await cluster.wait_until_gone(*(kinds.MACHINES.ref(f"label-{i}") for i in (1, 2, 3)))
+    await cluster.eventually(
+        "no instance is left", lambda: cluster.has_no_instance("label-1", "label-2", "label-3")
+    )
 
 
-async def cascade_in_foreground(stage: Stage) -> None:
-    """The same, and the Provisioner stays until its machines are gone (R4)."""
-    await _cascade(stage, "cascade-f", "Foreground")
+async def cascade_in_background(cluster: ScenarioCluster) -> None:
+    """Deleting a Provisioner drains and deletes its nodes (R4)."""
+    await _cascade(cluster, "cascade-b", "Background")
 
 
-async def _cascade(stage: Stage, field: str, propagation: str) -> None:
-    await stage.field(field)
-    machines = (f"{field}-1", f"{field}-2")
-    nodes = await stage.nodes_up(field, *machines)
-    await stage.apply(objects.pod("naked", namespace=field))
-    await stage.ready(field, "naked", 1)
-
-    await stage.delete(kinds.PROVISIONERS.ref(field), propagation=propagation)
-
-    await stage.gone(*(kinds.NODES.ref(name) for name in nodes))
-    await stage.gone(*(kinds.MACHINES.ref(name) for name in machines))
-    await stage.gone(kinds.PROVISIONERS.ref(field))
-    await stage.eventually("no instance is left", lambda: stage.has_no_instance(*machines))
+async def cascade_in_foreground(cluster: ScenarioCluster) -> None:
+    """With foreground deletion, the Provisioner stays until its Machines are gone (R4)."""
+    await _cascade(cluster, "cascade-f", "Foreground")
 
 
-async def delete_machine(stage: Stage) -> None:
-    """``kubectl delete machine``: the node goes first, then the instance (T081)."""
-    field = await stage.field("delete-machine")
-    (first,) = await stage.nodes_up(field, "dm-1")
+async def _cascade(cluster: ScenarioCluster, pool: str, propagation: str) -> None:
+    await cluster.create_pool(pool)
+    machines = (f"{pool}-1", f"{pool}-2")
+    nodes = await cluster.create_nodes(pool, *machines)
+    await cluster.apply(objects.pod("naked", namespace=pool))
+    await cluster.wait_for_pods(pool, "naked", 1)
 
-    await stage.delete(kinds.MACHINES.ref("dm-1"))
+    await cluster.delete(kinds.PROVISIONERS.ref(pool), propagation=propagation)
 
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("dm-1"))
-    await stage.eventually("no instance is left", lambda: stage.has_no_instance("dm-1"))
+    await cluster.wait_until_gone(*(kinds.NODES.ref(name) for name in nodes))
+    await cluster.wait_until_gone(*(kinds.MACHINES.ref(name) for name in machines))
+    await cluster.wait_until_gone(kinds.PROVISIONERS.ref(pool))
+    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance(*machines))
 
 
-async def delete_one_of_two_machines(stage: Stage) -> None:
-    """Two Machines stand for one instance: it goes with the last of them, and not before."""
-    field = await stage.field("twice")
-    (first,) = await stage.nodes_up(field, "twice-1")
-    (provider_id,) = await stage.instances("twice-1")
+async def delete_machine(cluster: ScenarioCluster) -> None:
+    """``kubectl delete machine`` removes the node first, then the instance (T081)."""
+    pool = await cluster.create_pool("delete-machine")
+    (node_name,) = await cluster.create_nodes(pool, "dm-1")
+
+    await cluster.delete(kinds.MACHINES.ref("dm-1"))
+
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("dm-1"))
+    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("dm-1"))
+
+
+async def delete_one_of_two_machines(cluster: ScenarioCluster) -> None:
+    """An instance shared by two Machines is terminated only with the last of them."""
+    pool = await cluster.create_pool("twice")
+    (node_name,) = await cluster.create_nodes(pool, "twice-1")
+    (provider_id,) = await cluster.instances("twice-1")
     linked = {names.LINKED: provider_id}
-    await stage.apply(objects.machine("twice-2", provisioner=field, annotations=linked))
+    await cluster.apply(objects.machine("twice-2", provisioner=pool, annotations=linked))
 
-    async def is_up() -> bool:
-        found = await stage.machine("twice-2")
-        return found is not None and found.is_initialized
+    async def is_initialized() -> bool:
+        machine = await cluster.machine("twice-2")
+        return machine is not None and machine.is_initialized
 
-    async def is_spared() -> bool:
-        found = await stage.node(first)
-        return found is not None and not found.is_deleting
+    async def is_kept() -> bool:
+        node = await cluster.node(node_name)
+        return node is not None and not node.is_deleting
 
-    await stage.eventually("the second machine has the node, too", is_up)
-    await stage.delete(kinds.MACHINES.ref("twice-1"))
-    await stage.gone(kinds.MACHINES.ref("twice-1"))
-    await stage.always("the node stays", is_spared)
-    assert len(await stage.instances("twice-1")) == 1
+    await cluster.eventually("the second machine has the node, too", is_initialized)
+    await cluster.delete(kinds.MACHINES.ref("twice-1"))
+    await cluster.wait_until_gone(kinds.MACHINES.ref("twice-1"))
+    await cluster.consistently("the node stays", is_kept)
+    assert len(await cluster.instances("twice-1")) == 1
 
-    await stage.delete(kinds.MACHINES.ref("twice-2"))
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("twice-2"))
-    await stage.eventually("no instance is left", lambda: stage.has_no_instance("twice-1"))
-
-
-async def node_taken_away(stage: Stage) -> None:
-    """Somebody removes a node's finalizer, and the node: its machine does not run on for ever."""
-    field = await stage.field("taken-away")
-    (first,) = await stage.nodes_up(field, "taken-1")
-
-    await stage.api.patch(kinds.NODES.ref(first), {"metadata": {"finalizers": None}})
-    await stage.delete(kinds.NODES.ref(first))
-
-    async def said() -> list[str]:
-        return await stage.events("NodeLost", "taken-1")
-
-    assert await stage.eventually("it is told until when it may come back", said)
-    assert await stage.find(kinds.MACHINES.ref("taken-1")) is not None
-    await stage.gone(kinds.MACHINES.ref("taken-1"))
-    await stage.eventually("its instance went", lambda: stage.has_no_instance("taken-1"))
+    await cluster.delete(kinds.MACHINES.ref("twice-2"))
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("twice-2"))
+    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("twice-1"))
 
 
-async def machine_gone(stage: Stage) -> None:
-    """The machine vanishes under a held drain: the node is released at once (001:29, R20)."""
-    field = await stage.field("machine-gone")
-    (first,) = await stage.nodes_up(field, "gone-1")
-    await stage.guarded(field, 1, minAvailable=1)
-    await stage.begin_drain(first)
-    (provider_id,) = await stage.instances("gone-1")
+async def node_force_deleted(cluster: ScenarioCluster) -> None:
+    """A node is deleted without its finalizer; its instance is eventually terminated."""
+    pool = await cluster.create_pool("taken-away")
+    (node_name,) = await cluster.create_nodes(pool, "taken-1")
 
-    await stage.cloud.terminate(provider_id)
+    await cluster.api.patch(kinds.NODES.ref(node_name), {"metadata": {"finalizers": None}})
+    await cluster.delete(kinds.NODES.ref(node_name))
 
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("gone-1"))
+    async def lost_events() -> list[str]:
+        return await cluster.events("NodeLost", "taken-1")
+
+    assert await cluster.eventually("it is told until when it may come back", lost_events)
+    assert await cluster.find(kinds.MACHINES.ref("taken-1")) is not None
+    await cluster.wait_until_gone(kinds.MACHINES.ref("taken-1"))
+    await cluster.eventually("its instance went", lambda: cluster.has_no_instance("taken-1"))
 
 
-async def somebody_elses_finalizer(stage: Stage) -> None:
-    """We drain, terminate and release our part; a finalizer of another keeps the node."""
-    field = await stage.field("finalizer")
-    (first,) = await stage.nodes_up(field, "finalizer-1")
-    found = await stage.api.get(kinds.NODES.ref(first))
-    finalizers = [*found["metadata"]["finalizers"], objects.HOLD]
-    await stage.api.patch(kinds.NODES.ref(first), {"metadata": {"finalizers": finalizers}})
-    await stage.delete(kinds.NODES.ref(first))
+async def instance_terminated_during_drain(cluster: ScenarioCluster) -> None:
+    """The instance disappears during a blocked drain; the node is released at once (R20)."""
+    pool = await cluster.create_pool("machine-gone")
+    (node_name,) = await cluster.create_nodes(pool, "gone-1")
+    await cluster.deploy_with_pdb(pool, 1, minAvailable=1)
+    await cluster.begin_drain(node_name)
+    (provider_id,) = await cluster.instances("gone-1")
 
-    async def only_theirs() -> bool:
-        found = await stage.find(kinds.NODES.ref(first))
-        return found is not None and found["metadata"].get("finalizers") == [objects.HOLD]
+    await cluster.cloud.terminate(provider_id)
 
-    await stage.eventually("only the other finalizer is left", only_theirs)
-    await stage.eventually(
-        "the instance is told to go", lambda: stage.has_no_instance("finalizer-1")
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("gone-1"))
+
+
+async def third_party_finalizer(cluster: ScenarioCluster) -> None:
+    """unmoor drains and terminates; another controller's finalizer keeps the Node."""
+    pool = await cluster.create_pool("finalizer")
+    (node_name,) = await cluster.create_nodes(pool, "finalizer-1")
+    node = await cluster.api.get(kinds.NODES.ref(node_name))
+    finalizers = [*node["metadata"]["finalizers"], objects.HOLD_FINALIZER]
+    await cluster.api.patch(kinds.NODES.ref(node_name), {"metadata": {"finalizers": finalizers}})
+    await cluster.delete(kinds.NODES.ref(node_name))
+
+    async def has_only_other_finalizer() -> bool:
+        node = await cluster.find(kinds.NODES.ref(node_name))
+        return node is not None and node["metadata"].get("finalizers") == [objects.HOLD_FINALIZER]
+
+    await cluster.eventually("only the other finalizer is left", has_only_other_finalizer)
+    await cluster.eventually(
+        "the instance is told to go", lambda: cluster.has_no_instance("finalizer-1")
     )
-    await stage.always("the node waits for its other owner", only_theirs)
+    await cluster.consistently("the node waits for its other owner", has_only_other_finalizer)
 
-    await stage.api.patch(kinds.NODES.ref(first), {"metadata": {"finalizers": None}})
+    await cluster.api.patch(kinds.NODES.ref(node_name), {"metadata": {"finalizers": None}})
 
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("finalizer-1"))
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("finalizer-1"))

@@ -1,79 +1,83 @@
-"""Stories of drains that must wait, and for how long."""
+"""Scenarios in which a drain has to wait."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 
 
-async def budget_held_then_released(stage: Stage) -> None:
-    """A budget holds the drain for as long as it is exhausted (001:28, T073)."""
-    field = await stage.field("budget")
-    (first,) = await stage.nodes_up(field, "budget-1")
-    (pod,) = await stage.guarded(field, 1, minAvailable=1)
-    await stage.begin_drain(first)
+async def pdb_blocks_drain_until_deleted(cluster: ScenarioCluster) -> None:
+    """An exhausted PDB blocks the drain (T073)."""
+    pool = await cluster.create_pool("budget")
+    (node_name,) = await cluster.create_nodes(pool, "budget-1")
+    (pod,) = await cluster.deploy_with_pdb(pool, 1, minAvailable=1)
+    await cluster.begin_drain(node_name)
 
-    async def said() -> list[str]:
-        return await stage.events("FailedDraining", first)
+    async def drain_events() -> list[str]:
+        return await cluster.events("FailedDraining", node_name)
 
-    messages = await stage.eventually("the drain says what it waits for", said)
-    await stage.eventually(
-        "an event names the budget", lambda: _named(stage, first, f"{field}/web")
+    messages = await cluster.eventually("the drain says what it waits for", drain_events)
+    await cluster.eventually(
+        "an event names the budget", lambda: _has_drain_event(cluster, node_name, f"{pool}/web")
     )
     assert messages
-    await stage.always("the pod is spared", lambda: stage.is_running(field, pod.uid))
+    await cluster.consistently("the pod is spared", lambda: cluster.is_running(pool, pod.uid))
 
-    await stage.delete(kinds.BUDGETS.ref("web", field))
+    await cluster.delete(kinds.PDBS.ref("web", pool))
 
-    await stage.gone(kinds.NODES.ref(first))
-
-
-async def _named(stage: Stage, about: str, what: str) -> bool:
-    return any(what in message for message in await stage.events("FailedDraining", about))
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name))
 
 
-async def drain_deadline(stage: Stage) -> None:
-    """With a deadline, the budget holds until then and no longer (decisions, "Ours, on top")."""
-    field = await stage.field("deadline")
-    (first,) = await stage.nodes_up(field, "deadline-1", annotations={names.DRAIN_DEADLINE: "8s"})
-    (pod,) = await stage.guarded(field, 1, minAvailable=1)
-    await stage.begin_drain(first)
-    await stage.always("the pod is spared", lambda: stage.is_running(field, pod.uid), for_s=3.0)
-
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("deadline-1"))
+async def _has_drain_event(cluster: ScenarioCluster, node_name: str, text: str) -> bool:
+    return any(text in message for message in await cluster.events("FailedDraining", node_name))
 
 
-async def stuck_terminating_pod(stage: Stage) -> None:
-    """A pod that never goes is given up some time after its grace (spec 5.2, T078)."""
-    field = await stage.field("stuck")
-    (first,) = await stage.nodes_up(field, "stuck-1")
-    await stage.apply(objects.pod("held", namespace=field, finalizers=(objects.HOLD,)))
-    await stage.ready(field, "held", 1)
+async def drain_deadline(cluster: ScenarioCluster) -> None:
+    """A PDB blocks the drain only until the deadline."""
+    pool = await cluster.create_pool("deadline")
+    (node_name,) = await cluster.create_nodes(
+        pool, "deadline-1", annotations={names.DRAIN_DEADLINE: "8s"}
+    )
+    (pod,) = await cluster.deploy_with_pdb(pool, 1, minAvailable=1)
+    await cluster.begin_drain(node_name)
+    await cluster.consistently(
+        "the pod is spared", lambda: cluster.is_running(pool, pod.uid), for_s=3.0
+    )
 
-    await stage.delete(kinds.NODES.ref(first))
-
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("stuck-1"))
-    held = kinds.PODS.ref("held", field)
-    if await stage.find(held) is not None:
-        await stage.api.patch(held, {"metadata": {"finalizers": None}})
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("deadline-1"))
 
 
-async def blanket_toleration(stage: Stage) -> None:
-    """Pods that come back to the draining node do not hold it for ever (R1)."""
-    field = await stage.field("blanket")
-    (first,) = await stage.nodes_up(field, "blanket-1")
-    await stage.apply(
+async def stuck_terminating_pod(cluster: ScenarioCluster) -> None:
+    """A pod that is stuck terminating is ignored some time after its grace period (T078)."""
+    pool = await cluster.create_pool("stuck")
+    (node_name,) = await cluster.create_nodes(pool, "stuck-1")
+    await cluster.apply(objects.pod("held", namespace=pool, finalizers=(objects.HOLD_FINALIZER,)))
+    await cluster.wait_for_pods(pool, "held", 1)
+
+    await cluster.delete(kinds.NODES.ref(node_name))
+
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("stuck-1"))
+    pod_ref = kinds.PODS.ref("held", pool)
+    if await cluster.find(pod_ref) is not None:
+        await cluster.api.patch(pod_ref, {"metadata": {"finalizers": None}})
+
+
+async def blanket_toleration(cluster: ScenarioCluster) -> None:
+    """Pods that return to the draining node do not block it forever (R1)."""
+    pool = await cluster.create_pool("blanket")
+    (node_name,) = await cluster.create_nodes(pool, "blanket-1")
+    await cluster.apply(
         objects.deployment(
             "stubborn",
-            namespace=field,
+            namespace=pool,
             replicas=1,
             tolerations=[{"operator": "Exists"}],
         )
     )
-    await stage.ready(field, "stubborn", 1)
+    await cluster.wait_for_pods(pool, "stubborn", 1)
 
-    await stage.delete(kinds.NODES.ref(first))
+    await cluster.delete(kinds.NODES.ref(node_name))
 
-    await stage.gone(kinds.NODES.ref(first), kinds.MACHINES.ref("blanket-1"))
-    await stage.eventually("no instance is left", lambda: stage.has_no_instance("blanket-1"))
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name), kinds.MACHINES.ref("blanket-1"))
+    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("blanket-1"))

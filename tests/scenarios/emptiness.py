@@ -1,35 +1,35 @@
-"""Stories of nodes that fall empty."""
+"""Emptiness scenarios."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds
 from unmoor.model.disruption import DisruptionPhase
 
 
-async def emptiness(stage: Stage) -> None:
-    """An empty node goes when its time is up, one with a workload stays (001:53)."""
-    field = await stage.field("emptiness", ttlSecondsAfterEmpty=5)
-    await stage.nodes_up(field, "full-1")
-    await stage.apply(objects.deployment("web", namespace=field, replicas=1))
-    (pod,) = await stage.ready(field, "web", 1)
-    await stage.apply(
-        objects.machine("empty-1", provisioner=field, field=f"{field}-none"),
+async def emptiness(cluster: ScenarioCluster) -> None:
+    """An empty node is deleted after its TTL; a node with a workload is kept."""
+    pool = await cluster.create_pool("emptiness", ttlSecondsAfterEmpty=5)
+    await cluster.create_nodes(pool, "full-1")
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=1))
+    (pod,) = await cluster.wait_for_pods(pool, "web", 1)
+    await cluster.apply(
+        objects.machine("empty-1", provisioner=pool, pool=f"{pool}-none"),
     )
-    empty = await stage.node_of("empty-1")
+    empty = await cluster.wait_for_node("empty-1")
 
-    await stage.gone(kinds.NODES.ref(empty), kinds.MACHINES.ref("empty-1"))
+    await cluster.wait_until_gone(kinds.NODES.ref(empty), kinds.MACHINES.ref("empty-1"))
 
-    assert await stage.find(kinds.NODES.ref(pod.node_name)) is not None
-    await stage.eventually("no instance is left", lambda: stage.has_no_instance("empty-1"))
+    assert await cluster.find(kinds.NODES.ref(pod.node_name)) is not None
+    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance("empty-1"))
 
-    async def finished() -> bool:
-        done = [
-            d
-            for d in await stage.listed(kinds.DISRUPTIONS)
-            if any(n.name == empty for n in d.spec.nodes)
+    async def has_succeeded() -> bool:
+        commands = [
+            command
+            for command in await cluster.list_objects(kinds.DISRUPTIONS)
+            if any(candidate.name == empty for candidate in command.spec.nodes)
         ]
-        return [d.phase for d in done] == [DisruptionPhase.SUCCEEDED]
+        return [command.phase for command in commands] == [DisruptionPhase.SUCCEEDED]
 
-    await stage.eventually("one command stands in the ledger as succeeded", finished)
+    await cluster.eventually("one command stands in the ledger as succeeded", has_succeeded)

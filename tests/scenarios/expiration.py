@@ -1,28 +1,30 @@
-"""Stories of nodes that have lived for long enough (001:54)."""
+"""Expiration scenarios."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.replacing import finished, machines_of, of_one_zone
-from tests.scenarios.stage import Stage
+from tests.scenarios.replacing import list_machines, single_zone_spec, wait_for_commands
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds
 from unmoor.model.disruption import DisruptionPhase
 
 
-async def expiration(stage: Stage) -> None:
-    """An old node is replaced by a new one before it goes, and its pods are moved."""
-    field = await stage.field("ageing", **of_one_zone("ageing"))
-    [old] = await stage.nodes_up(field, "ageing-old")
-    await stage.apply(objects.deployment("web", namespace=field, replicas=2))
-    await stage.ready(field, "web", 2)
+async def expiration(cluster: ScenarioCluster) -> None:
+    """An expired node is replaced before it is deleted, and its pods move."""
+    pool = await cluster.create_pool("ageing", **single_zone_spec("ageing"))
+    [old] = await cluster.create_nodes(pool, "ageing-old")
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=2))
+    await cluster.wait_for_pods(pool, "web", 2)
 
-    await stage.api.patch(kinds.PROVISIONERS.ref(field), {"spec": {"ttlSecondsUntilExpired": 0}})
-    [command, *_] = await finished(stage, "ageing-old")
-    await stage.api.patch(kinds.PROVISIONERS.ref(field), {"spec": {"ttlSecondsUntilExpired": None}})
+    await cluster.api.patch(kinds.PROVISIONERS.ref(pool), {"spec": {"ttlSecondsUntilExpired": 0}})
+    [command, *_] = await wait_for_commands(cluster, "ageing-old")
+    await cluster.api.patch(
+        kinds.PROVISIONERS.ref(pool), {"spec": {"ttlSecondsUntilExpired": None}}
+    )
 
     assert command.spec.method == "expiration"
     assert command.spec.action == "replace"
     assert command.phase is DisruptionPhase.SUCCEEDED
-    assert await stage.find(kinds.NODES.ref(old)) is None
-    assert await machines_of(stage, field)
-    await stage.ready(field, "web", 2)
+    assert await cluster.find(kinds.NODES.ref(old)) is None
+    assert await list_machines(cluster, pool)
+    await cluster.wait_for_pods(pool, "web", 2)

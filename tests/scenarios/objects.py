@@ -1,6 +1,6 @@
-"""Manifests that scenarios apply: plain JSON that a real API server accepts.
+"""Manifests for scenarios, as plain JSON that a real API server accepts.
 
-Names are given, never drawn, so that a scenario reads the same in virtual time and in real time.
+Names are fixed, so a scenario is the same in virtual and in real time.
 """
 
 from __future__ import annotations
@@ -11,19 +11,19 @@ from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 
 CLUSTER = "rehearsal"
-"""The cluster's name in every scenario: whose machines are ours."""
+"""The cluster name in every scenario."""
 DRIVER = "csi.scenario.unmoor.dev"
-"""A storage driver that does not exist: scenarios attach and detach for it."""
-HOLD = "scenario.unmoor.dev/hold"
-"""A finalizer of somebody else."""
-FIELD = "scenario.unmoor.dev/name"
-"""A label that keeps the pods of a scenario on the nodes of that scenario."""
+"""A CSI driver that does not exist; scenarios attach and detach on its behalf."""
+HOLD_FINALIZER = "scenario.unmoor.dev/hold"
+"""A third-party finalizer."""
+POOL_LABEL = "scenario.unmoor.dev/name"
+"""Keeps a scenario's pods on that scenario's nodes."""
 
 
 def provisioner(
     name: str, *, annotations: dict[str, str] | None = None, **spec: Any
 ) -> tuple[Ref, JSON]:
-    """A Provisioner; ``spec`` in the API's own words."""
+    """Build a Provisioner; ``spec`` uses API field names."""
     body = {"providerRef": {"name": "default"}, **spec}
     return _object(kinds.PROVISIONERS, name, annotations=annotations, spec=body)
 
@@ -32,12 +32,12 @@ def machine(
     name: str,
     *,
     provisioner: str,
-    field: str = "",
+    pool: str = "",
     annotations: dict[str, str] | None = None,
     types: tuple[str, ...] = ("m5.large",),
     **spec: Any,
 ) -> tuple[Ref, JSON]:
-    """A Machine of ours, of one of ``types``, on demand."""
+    """Build a managed on-demand Machine of one of ``types``."""
     body = {
         "requirements": [
             {"key": names.INSTANCE_TYPE, "operator": "In", "values": list(types)},
@@ -47,7 +47,7 @@ def machine(
         "machineTemplateRef": {"name": "default"},
         **spec,
     }
-    labels = {names.PROVISIONER_NAME: provisioner, **({FIELD: field} if field else {})}
+    labels = {names.PROVISIONER_NAME: provisioner, **({POOL_LABEL: pool} if pool else {})}
     return _object(
         kinds.MACHINES,
         name,
@@ -57,7 +57,7 @@ def machine(
     )
 
 
-def pod_template(field: str, app: str, **spec: Any) -> JSON:
+def pod_template(pool: str, app: str, **spec: Any) -> JSON:
     """A small pod that runs only on the nodes of its scenario."""
     annotations = spec.pop("annotations", {})
     return {
@@ -70,7 +70,7 @@ def pod_template(field: str, app: str, **spec: Any) -> JSON:
                     "resources": {"requests": {"cpu": "100m", "memory": "64Mi"}},
                 }
             ],
-            "nodeSelector": {FIELD: field},
+            "nodeSelector": {POOL_LABEL: pool},
             "terminationGracePeriodSeconds": 2,
             **spec,
         },
@@ -119,10 +119,10 @@ def stateful_set(name: str, *, namespace: str, replicas: int, **pod: Any) -> tup
     )
 
 
-def budget(name: str, *, namespace: str, app: str, **spec: Any) -> tuple[Ref, JSON]:
+def pdb(name: str, *, namespace: str, app: str, **spec: Any) -> tuple[Ref, JSON]:
     """A PodDisruptionBudget over one application."""
     return _object(
-        kinds.BUDGETS,
+        kinds.PDBS,
         name,
         namespace=namespace,
         spec={"selector": {"matchLabels": {"app": app}}, **spec},
@@ -151,7 +151,7 @@ def pod(
 
 
 def claimed_volume(name: str, *, namespace: str, node: str) -> tuple[tuple[Ref, JSON], ...]:
-    """A volume that one node may mount at a time, its claim, and its attachment to a node."""
+    """Build a ReadWriteOnce volume, its claim and its attachment to a node."""
     size, modes = {"storage": "1Gi"}, ["ReadWriteOnce"]
     driver = {"driver": DRIVER, "volumeHandle": name}
     claim = {"volumeName": name, "storageClassName": "", "accessModes": modes}
@@ -185,7 +185,7 @@ def namespace(name: str) -> tuple[Ref, JSON]:
 
 
 def settings(namespace: str, **data: str) -> tuple[Ref, JSON]:
-    """The settings ConfigMap. Keys are given with "__" for "."."""
+    """Build the settings ConfigMap. Write "__" for "." in keys."""
     ref, body = _object(kinds.CONFIG_MAPS, "karpenter-global-settings", namespace=namespace)
     body["data"] = {"aws.clusterName": CLUSTER} | {k.replace("__", "."): v for k, v in data.items()}
     return ref, body

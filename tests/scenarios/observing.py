@@ -1,49 +1,53 @@
-"""Stories of what is only observed: recorded, and not done."""
+"""Observe-only mode scenarios."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption, DisruptionPhase
 
 
-async def what_is_observed_is_recorded_and_not_done(stage: Stage) -> None:
-    """As soon as nobody asks for that any more, it is done."""
-    watched = {names.OBSERVE: "true"}
-    field = await stage.field("watching", annotations=watched, ttlSecondsAfterEmpty=1)
-    await stage.apply(objects.machine("watched-1", provisioner=field, field=f"{field}-none"))
-    node = await stage.node_of("watched-1")
+async def observed_command_is_recorded_but_not_executed(cluster: ScenarioCluster) -> None:
+    """The command is executed once the observe annotation is removed."""
+    observe = {names.OBSERVE: "true"}
+    pool = await cluster.create_pool("watching", annotations=observe, ttlSecondsAfterEmpty=1)
+    await cluster.apply(objects.machine("watched-1", provisioner=pool, pool=f"{pool}-none"))
+    node = await cluster.wait_for_node("watched-1")
 
     async def phases() -> list[tuple[DisruptionPhase, bool]]:
-        commands = [one for one in await stage.listed(kinds.DISRUPTIONS) if _is_about(one, node)]
-        return sorted((one.phase, one.spec.is_observed) for one in commands)
+        commands = [
+            command
+            for command in await cluster.list_objects(kinds.DISRUPTIONS)
+            if _includes_node(command, node)
+        ]
+        return sorted((command.phase, command.spec.is_observed) for command in commands)
 
     async def is_observed() -> bool:
         return await phases() == [(DisruptionPhase.OBSERVED, True)]
 
     async def is_untouched() -> bool:
-        found = await stage.node(node)
-        assert found is not None
-        return not (found.is_deleting or found.is_cordoned or found.disruption)
+        current = await cluster.node(node)
+        assert current is not None
+        return not (current.is_deleting or current.is_cordoned or current.disruption)
 
-    await stage.eventually("it is recorded", is_observed)
-    await stage.always("it is recorded once", is_observed, for_s=4.0)
+    await cluster.eventually("it is recorded", is_observed)
+    await cluster.consistently("it is recorded once", is_observed, for_s=4.0)
     assert await is_untouched()
-    assert await stage.events("DeprovisioningObserved", node)
+    assert await cluster.events("DeprovisioningObserved", node)
 
-    unwatched = {"metadata": {"annotations": {names.OBSERVE: None}}}
-    await stage.api.patch(kinds.PROVISIONERS.ref(field), unwatched)
-    await stage.gone(kinds.NODES.ref(node), kinds.MACHINES.ref("watched-1"))
+    stop_observing = {"metadata": {"annotations": {names.OBSERVE: None}}}
+    await cluster.api.patch(kinds.PROVISIONERS.ref(pool), stop_observing)
+    await cluster.wait_until_gone(kinds.NODES.ref(node), kinds.MACHINES.ref("watched-1"))
 
-    async def is_over() -> bool:
+    async def is_finished() -> bool:
         return await phases() == [
             (DisruptionPhase.CANCELLED, True),
             (DisruptionPhase.SUCCEEDED, False),
         ]
 
-    await stage.eventually("the record says so", is_over)
+    await cluster.eventually("the record says so", is_finished)
 
 
-def _is_about(command: Disruption, node: str) -> bool:
-    return any(one.name == node for one in command.spec.nodes)
+def _includes_node(command: Disruption, node: str) -> bool:
+    return any(candidate.name == node for candidate in command.spec.nodes)

@@ -1,67 +1,67 @@
-"""Stories of pods that are not like others."""
+"""Drain scenarios with special pods."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 
 
-async def naked_and_do_not_evict_pods(stage: Stage) -> None:
-    """A drain evicts what nobody re-creates and what asked to stay (R7, R17, T069, T071)."""
-    field = await stage.field("naked")
-    (first,) = await stage.nodes_up(field, "naked-1")
-    await stage.apply(
-        objects.pod("naked", namespace=field),
-        objects.pod("stays", namespace=field, annotations={names.DO_NOT_EVICT: "true"}),
+async def bare_and_do_not_evict_pods(cluster: ScenarioCluster) -> None:
+    """A drain evicts bare pods and do-not-evict pods (R7, R17, T069, T071)."""
+    pool = await cluster.create_pool("naked")
+    (node_name,) = await cluster.create_nodes(pool, "naked-1")
+    await cluster.apply(
+        objects.pod("naked", namespace=pool),
+        objects.pod("stays", namespace=pool, annotations={names.DO_NOT_EVICT: "true"}),
     )
-    await stage.ready(field, "naked", 1)
-    await stage.ready(field, "stays", 1)
+    await cluster.wait_for_pods(pool, "naked", 1)
+    await cluster.wait_for_pods(pool, "stays", 1)
 
-    await stage.delete(kinds.NODES.ref(first))
+    await cluster.delete(kinds.NODES.ref(node_name))
 
-    await stage.gone(kinds.NODES.ref(first))
-    await stage.gone(kinds.PODS.ref("naked", field), kinds.PODS.ref("stays", field))
+    await cluster.wait_until_gone(kinds.NODES.ref(node_name))
+    await cluster.wait_until_gone(kinds.PODS.ref("naked", pool), kinds.PODS.ref("stays", pool))
 
 
-async def daemon_and_static_pods(stage: Stage) -> None:
-    """Pods that belong to the node are neither evicted nor waited for (001:28 as R1, T075)."""
-    field = await stage.field("daemons")
-    (first,) = await stage.nodes_up(field, "daemons-1")
-    found = await stage.api.get(kinds.NODES.ref(first))
+async def daemon_and_static_pods(cluster: ScenarioCluster) -> None:
+    """DaemonSet and static pods are neither evicted nor waited for (R1, T075)."""
+    pool = await cluster.create_pool("daemons")
+    (node_name,) = await cluster.create_nodes(pool, "daemons-1")
+    node = await cluster.api.get(kinds.NODES.ref(node_name))
     owner = {
         "apiVersion": "v1",
         "kind": "Node",
-        "name": first,
-        "uid": found["metadata"]["uid"],
+        "name": node_name,
+        "uid": node["metadata"]["uid"],
         "controller": True,
     }
-    await stage.apply(
-        objects.daemon_set("agent", namespace=field),
+    await cluster.apply(
+        objects.daemon_set("agent", namespace=pool),
         objects.pod(
             "static",
-            namespace=field,
+            namespace=pool,
             annotations={
                 "kubernetes.io/config.mirror": "a1",
                 "kubernetes.io/config.source": "file",
             },
             owners=(owner,),
-            nodeName=first,
+            nodeName=node_name,
             tolerations=[{"operator": "Exists"}],
         ),
     )
-    (agent,) = await stage.ready(field, "agent", 1)
-    (static,) = await stage.ready(field, "static", 1)
+    (agent,) = await cluster.wait_for_pods(pool, "agent", 1)
+    (static,) = await cluster.wait_for_pods(pool, "static", 1)
     evicted: list[str] = []
 
-    async def gone_or_spared() -> bool:
-        alive = await stage.find(kinds.NODES.ref(first)) is not None
-        running = {p.uid for p in await stage.pods(field) if not p.is_deleting}
+    async def is_node_gone() -> bool:
+        alive = await cluster.find(kinds.NODES.ref(node_name)) is not None
+        running = {pod.uid for pod in await cluster.pods(pool) if not pod.is_deleting}
         if alive and not {agent.uid, static.uid} <= running:
             evicted.append("a pod of the node went before the node")
         return not alive
 
-    await stage.delete(kinds.NODES.ref(first))
+    await cluster.delete(kinds.NODES.ref(node_name))
 
-    await stage.eventually("the node is gone", gone_or_spared)
+    await cluster.eventually("the node is gone", is_node_gone)
     assert not evicted

@@ -1,70 +1,74 @@
-"""Stories of what a Provisioner says about itself."""
+"""Provisioner status scenarios."""
 
 from __future__ import annotations
 
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
-from unmoor.model.base import JSON, Ref, condition_of
+from unmoor.model.base import JSON, Ref, find_condition
 from unmoor.model.provisioner import Provisioner
 
 
-async def a_provisioner_says_what_it_has(stage: Stage) -> None:
-    """Its status is what its nodes have, and empty again when they are gone; its hash follows."""
-    field = await stage.field("counted", labels={"team": "shop"})
-    (node,) = await stage.nodes_up(field, "counted-1")
-    found = await stage.node(node)
-    assert found is not None
+async def provisioner_status_tracks_resources(cluster: ScenarioCluster) -> None:
+    """The status follows the nodes' resources, and the hash follows the spec."""
+    pool = await cluster.create_pool("counted", labels={"team": "shop"})
+    (node,) = await cluster.create_nodes(pool, "counted-1")
+    node_object = await cluster.node(node)
+    assert node_object is not None
 
-    pods = found.status.capacity["pods"]
+    pods = node_object.status.capacity["pods"]
 
-    async def has_all() -> bool:
-        return (await _provisioner(stage, field)).status.resources.get("pods") == pods
+    async def counts_node() -> bool:
+        return (await _get_provisioner(cluster, pool)).status.resources.get("pods") == pods
 
-    await stage.eventually("the node is counted", has_all)
-    told = await _provisioner(stage, field)
-    assert {"cpu", "memory", "pods"} <= told.status.resources.keys()
-    machine = await stage.machine("counted-1")
+    await cluster.eventually("the node is counted", counts_node)
+    provisioner = await _get_provisioner(cluster, pool)
+    assert {"cpu", "memory", "pods"} <= provisioner.status.resources.keys()
+    machine = await cluster.machine("counted-1")
     assert machine is not None
-    assert told.status.last_scale_time == machine.metadata.creation_timestamp
-    before = told.metadata.annotations[names.PROVISIONER_HASH]
+    assert provisioner.status.last_scale_time == machine.metadata.creation_timestamp
+    before = provisioner.metadata.annotations[names.PROVISIONER_HASH]
 
-    await stage.api.patch(_ref(field), {"spec": {"labels": {"team": "front"}}})
+    await cluster.api.patch(_ref(pool), {"spec": {"labels": {"team": "front"}}})
 
-    async def is_hashed_anew() -> bool:
-        one = await _provisioner(stage, field)
-        return one.metadata.annotations[names.PROVISIONER_HASH] != before
+    async def has_new_hash() -> bool:
+        current = await _get_provisioner(cluster, pool)
+        return current.metadata.annotations[names.PROVISIONER_HASH] != before
 
-    await stage.eventually("the hash has followed", is_hashed_anew)
-    await stage.delete(kinds.MACHINES.ref("counted-1"))
-    await stage.gone(kinds.NODES.ref(node), kinds.MACHINES.ref("counted-1"))
+    await cluster.eventually("the hash has followed", has_new_hash)
+    await cluster.delete(kinds.MACHINES.ref("counted-1"))
+    await cluster.wait_until_gone(kinds.NODES.ref(node), kinds.MACHINES.ref("counted-1"))
 
-    async def has_nothing() -> bool:
-        return (await _provisioner(stage, field)).status.resources == {}
+    async def counts_nothing() -> bool:
+        return (await _get_provisioner(cluster, pool)).status.resources == {}
 
-    await stage.eventually("nothing is counted any more", has_nothing)
+    await cluster.eventually("nothing is counted any more", counts_nothing)
 
 
-async def a_broken_provisioner_says_why(stage: Stage) -> None:
-    """What the server lets pass and makes no sense is told on the object, until it is mended."""
-    field = await stage.field("broken", limits={"resources": {"cpu": "1e30"}})
+async def invalid_provisioner_reports_reason(cluster: ScenarioCluster) -> None:
+    """A spec that passes the schema but is invalid is reported until it is fixed."""
+    pool = await cluster.create_pool("broken", limits={"resources": {"cpu": "1e30"}})
 
-    async def says(status: str) -> str:
-        active = condition_of((await _provisioner(stage, field)).status.conditions, "Active")
+    async def active_message(status: str) -> str:
+        active = find_condition((await _get_provisioner(cluster, pool)).status.conditions, "Active")
         return active.message or active.reason if active and active.status == status else ""
 
-    said = await stage.eventually("it says that it is broken", lambda: says("False"))
-    assert said.startswith("spec.limits.resources.cpu is '1e30': it is more than can be counted")
-    await stage.eventually("an event says so", lambda: stage.events("Invalid", field))
+    message = await cluster.eventually("it says that it is broken", lambda: active_message("False"))
+    assert message.startswith("spec.limits.resources.cpu is '1e30': it is more than can be counted")
+    await cluster.eventually("an event says so", lambda: cluster.events("Invalid", pool))
 
-    mended: JSON = {"spec": {"limits": {"resources": {"cpu": "10"}}}}
-    await stage.api.patch(_ref(field), mended)
-    await stage.eventually("it says that it is in order", lambda: says("True"))
+    fix: JSON = {"spec": {"limits": {"resources": {"cpu": "10"}}}}
+    await cluster.api.patch(_ref(pool), fix)
+    await cluster.eventually("it says that it is in order", lambda: active_message("True"))
 
 
 def _ref(name: str) -> Ref:
     return kinds.PROVISIONERS.ref(name)
 
 
-async def _provisioner(stage: Stage, name: str) -> Provisioner:
-    (found,) = [one for one in await stage.listed(kinds.PROVISIONERS) if one.name == name]
-    return found
+async def _get_provisioner(cluster: ScenarioCluster, name: str) -> Provisioner:
+    (provisioner,) = [
+        candidate
+        for candidate in await cluster.list_objects(kinds.PROVISIONERS)
+        if candidate.name == name
+    ]
+    return provisioner

@@ -1,55 +1,55 @@
-"""Stories of pods that wait for a node."""
+"""Provisioning scenarios."""
 
 from __future__ import annotations
 
 from tests.scenarios import objects
-from tests.scenarios.replacing import machines_of
-from tests.scenarios.stage import Stage
+from tests.scenarios.replacing import list_machines
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 
 
-async def a_machine_for_pods_that_wait(stage: Stage) -> None:
-    """Pods without a place get one machine together, and run on its node."""
-    field = await stage.field("pending", labels={objects.FIELD: "pending"})
-    await stage.apply(objects.deployment("web", namespace=field, replicas=3))
-    pods = await stage.ready(field, "web", 3)
+async def pending_pods_get_a_machine(cluster: ScenarioCluster) -> None:
+    """Pending pods share one new Machine and run on its node."""
+    pool = await cluster.create_pool("pending", labels={objects.POOL_LABEL: "pending"})
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=3))
+    pods = await cluster.wait_for_pods(pool, "web", 3)
 
     (node,) = {pod.node_name for pod in pods}
-    (machine,) = await machines_of(stage, field)
+    (machine,) = await list_machines(cluster, pool)
     assert machine.node_name == node
     assert machine.metadata.annotations[names.MANAGED_BY] == objects.CLUSTER
-    assert [owner.name for owner in machine.metadata.owner_references] == [field]
-    found = await stage.node(node)
-    assert found is not None
-    assert found.metadata.labels[objects.FIELD] == field
-    assert len(await stage.instances(machine.name)) == 1
-    assert await stage.events("Nominated", pods[0].name) != []
+    assert [owner.name for owner in machine.metadata.owner_references] == [pool]
+    node_object = await cluster.node(node)
+    assert node_object is not None
+    assert node_object.metadata.labels[objects.POOL_LABEL] == pool
+    assert len(await cluster.instances(machine.name)) == 1
+    assert await cluster.events("Nominated", pods[0].name) != []
 
 
-async def pods_of_a_node_that_goes_find_another(stage: Stage) -> None:
+async def deleted_node_is_replaced(cluster: ScenarioCluster) -> None:
     """A deleted node is replaced before its last pod has gone (T216)."""
-    field = await stage.field("moving", labels={objects.FIELD: "moving"})
-    await stage.guarded(field, 2, maxUnavailable=1)
-    (old,) = await machines_of(stage, field)
-    await stage.delete(kinds.NODES.ref(old.node_name))
+    pool = await cluster.create_pool("moving", labels={objects.POOL_LABEL: "moving"})
+    await cluster.deploy_with_pdb(pool, 2, maxUnavailable=1)
+    (old,) = await list_machines(cluster, pool)
+    await cluster.delete(kinds.NODES.ref(old.node_name))
 
-    await stage.gone(kinds.NODES.ref(old.node_name), kinds.MACHINES.ref(old.name))
-    pods = await stage.ready(field, "web", 2)
-    (new,) = await machines_of(stage, field)
+    await cluster.wait_until_gone(kinds.NODES.ref(old.node_name), kinds.MACHINES.ref(old.name))
+    pods = await cluster.wait_for_pods(pool, "web", 2)
+    (new,) = await list_machines(cluster, pool)
     assert {pod.node_name for pod in pods} == {new.node_name}
-    await stage.eventually("no instance is left", lambda: stage.has_no_instance(old.name))
+    await cluster.eventually("no instance is left", lambda: cluster.has_no_instance(old.name))
 
 
-async def a_pod_that_fits_nowhere_is_told_why(stage: Stage) -> None:
-    """No machine is made for a pod that none could take."""
-    field = await stage.field("hopeless", labels={objects.FIELD: "hopeless"})
+async def unschedulable_pod_gets_an_event(cluster: ScenarioCluster) -> None:
+    """No Machine is created for a pod that fits no instance type."""
+    pool = await cluster.create_pool("hopeless", labels={objects.POOL_LABEL: "hopeless"})
     huge = {"name": "main", "image": "x", "resources": {"requests": {"cpu": "5000"}}}
-    await stage.apply(objects.pod("huge", namespace=field, containers=[huge]))
+    await cluster.apply(objects.pod("huge", namespace=pool, containers=[huge]))
 
-    async def is_told() -> list[str]:
-        said = await stage.events("FailedScheduling", "huge")
-        return [message for message in said if "nor can one be made" in message]
+    async def matching_events() -> list[str]:
+        messages = await cluster.events("FailedScheduling", "huge")
+        return [message for message in messages if "nor can one be made" in message]
 
-    (message,) = await stage.eventually("it is told", is_told)
+    (message,) = await cluster.eventually("it is told", matching_events)
     assert "cpu" in message
-    assert await machines_of(stage, field) == []
+    assert await list_machines(cluster, pool) == []

@@ -1,128 +1,147 @@
-"""Stories of replacements that do not come up, or are not wanted any more (001:20-21)."""
+"""Scenarios in which a replacement fails, is cancelled or outlives the process."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from tests.scenarios import objects
-from tests.scenarios.replacing import machines_of, switch_on
-from tests.scenarios.stage import Stage
+from tests.scenarios.replacing import enable_consolidation, list_machines
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
-from unmoor.model.cluster import SIMULATED_SHELF, UNAVAILABLE
-from unmoor.model.disruption import Disruption, DisruptionPhase, LeftOutReason
+from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
+from unmoor.model.disruption import Disruption, DisruptionPhase, ExclusionReason
 from unmoor.model.machine import Machine
 from unmoor.runtime.ports import ApiError
 
 SMALL, LARGE = "m6i.large", "m6i.4xlarge"
-"""Types of these stories alone: one of them is sold out."""
-OLD, NEW = "m7i.large", "m7i.4xlarge"
-LITTLE, GREAT = "m6a.large", "m6a.4xlarge"
+"""Each scenario has its own instance types, because one of them is made unavailable."""
+CANCEL_SMALL, CANCEL_LARGE = "m7i.large", "m7i.4xlarge"
+RESTART_SMALL, RESTART_LARGE = "m6a.large", "m6a.4xlarge"
 
 
-async def without_capacity_for_its_replacement_a_node_stays(stage: Stage) -> None:
-    """It is uncordoned, its pods have not moved, and nothing of the attempt is left."""
-    field = await _underused(stage, "soldout", "soldout-1", (SMALL, LARGE))
-    before = {pod.uid for pod in await stage.ready(field, "web", 2)}
-    await _sold_out(stage, f"{SMALL} * *")
+async def node_is_kept_when_replacement_has_no_capacity(cluster: ScenarioCluster) -> None:
+    """The node is uncordoned, its pods do not move, and the Machine is cleaned up."""
+    pool = await _create_oversized_node(cluster, "soldout", "soldout-1", (SMALL, LARGE))
+    before = {pod.uid for pod in await cluster.wait_for_pods(pool, "web", 2)}
+    await _set_unavailable(cluster, f"{SMALL} * *")
 
-    await switch_on(stage, field)
-    command = await _over(stage, "soldout-1")
+    await enable_consolidation(cluster, pool)
+    command = await _wait_for_command(cluster, "soldout-1")
 
     assert command.phase is DisruptionPhase.CANCELLED
-    assert {one.reason for one in command.status.left_out.values()} == {
-        LeftOutReason.REPLACEMENT_FAILED
+    assert {left_out.reason for left_out in command.status.excluded.values()} == {
+        ExclusionReason.REPLACEMENT_FAILED
     }
     assert "did not come up" in command.status.message
-    await stage.eventually("nothing of it is left", lambda: _is_as_before(stage, field))
-    assert {pod.uid for pod in await stage.ready(field, "web", 2)} == before
+    await cluster.eventually("nothing of it is left", lambda: _is_rolled_back(cluster, pool))
+    assert {pod.uid for pod in await cluster.wait_for_pods(pool, "web", 2)} == before
 
 
-async def who_uncordons_gets_the_node_back_and_the_replacement_goes(stage: Stage) -> None:
-    """A person wants the node to stay while its replacement is coming up."""
-    field = await _underused(stage, "wanted", "wanted-1", (OLD, NEW), startup=True)
-    await switch_on(stage, field)
-    [machine] = await stage.eventually("its replacement is there", lambda: _second(stage, field))
-    node = await stage.node_of("wanted-1")
-    await stage.api.patch(kinds.NODES.ref(node), {"spec": {"unschedulable": False}})
+async def uncordon_cancels_replacement(cluster: ScenarioCluster) -> None:
+    """A user uncordons the node while its replacement is starting."""
+    pool = await _create_oversized_node(
+        cluster, "wanted", "wanted-1", (CANCEL_SMALL, CANCEL_LARGE), startup=True
+    )
+    await enable_consolidation(cluster, pool)
+    [machine] = await cluster.eventually(
+        "its replacement is there", lambda: _launched_replacements(cluster, pool)
+    )
+    node = await cluster.wait_for_node("wanted-1")
+    await cluster.api.patch(kinds.NODES.ref(node), {"spec": {"unschedulable": False}})
 
-    command = await _over(stage, "wanted-1")
+    command = await _wait_for_command(cluster, "wanted-1")
     assert command.phase is DisruptionPhase.CANCELLED
     assert "uncordoned" in command.status.message
-    await stage.gone(kinds.MACHINES.ref(machine.name))
-    await stage.eventually("nothing of it is left", lambda: _is_as_before(stage, field))
+    await cluster.wait_until_gone(kinds.MACHINES.ref(machine.name))
+    await cluster.eventually("nothing of it is left", lambda: _is_rolled_back(cluster, pool))
 
 
-async def a_restart_while_a_replacement_comes_up(stage: Stage) -> None:
-    """The next process goes on with the command, from its object: nothing is made twice."""
-    field = await _underused(stage, "resumed", "resumed-1", (LITTLE, GREAT))
-    await switch_on(stage, field)
-    [machine] = await stage.eventually("its replacement is there", lambda: _second(stage, field))
-    await stage.unmoor.kill()
-    await stage.unmoor.start()
+async def restart_during_replacement(cluster: ScenarioCluster) -> None:
+    """The next process resumes the command from its object and creates nothing twice."""
+    pool = await _create_oversized_node(
+        cluster, "resumed", "resumed-1", (RESTART_SMALL, RESTART_LARGE)
+    )
+    await enable_consolidation(cluster, pool)
+    [machine] = await cluster.eventually(
+        "its replacement is there", lambda: _launched_replacements(cluster, pool)
+    )
+    await cluster.unmoor.kill()
+    await cluster.unmoor.start()
 
-    command = await _over(stage, "resumed-1")
+    command = await _wait_for_command(cluster, "resumed-1")
     assert command.phase is DisruptionPhase.SUCCEEDED
-    [left] = await machines_of(stage, field)
-    assert left.name == machine.name
-    assert {pod.node_name for pod in await stage.ready(field, "web", 2)} == {left.node_name}
-    assert await stage.instances(machine.name, "resumed-1") == await stage.instances(machine.name)
+    [remaining] = await list_machines(cluster, pool)
+    assert remaining.name == machine.name
+    assert {pod.node_name for pod in await cluster.wait_for_pods(pool, "web", 2)} == {
+        remaining.node_name
+    }
+    assert await cluster.instances(machine.name, "resumed-1") == await cluster.instances(
+        machine.name
+    )
 
 
-async def _underused(
-    stage: Stage, name: str, machine: str, types: tuple[str, str], *, startup: bool = False
+async def _create_oversized_node(
+    cluster: ScenarioCluster,
+    name: str,
+    machine: str,
+    types: tuple[str, str],
+    *,
+    startup: bool = False,
 ) -> str:
-    """A node that is too large for its pods; the next one of its Provisioner never gets ready, if
-    ``startup``: nobody removes its startup taint.
-    """
-    asked = {
+    """Create an oversized node. With ``startup``, its replacement never initializes."""
+    allowed = {
         names.INSTANCE_TYPE: list(types),
         names.CAPACITY_TYPE: ["on-demand"],
         names.ZONE: ["us-east-1a"],
     }
-    terms = [{"key": key, "operator": "In", "values": values} for key, values in asked.items()]
+    terms = [{"key": key, "operator": "In", "values": values} for key, values in allowed.items()]
     taint = {"key": "x.y/wait", "effect": "NoSchedule"}
-    more: dict[str, Any] = {"startupTaints": [taint]} if startup else {}
-    field = await stage.field(name, requirements=terms, labels={objects.FIELD: name}, **more)
-    await stage.nodes_up(field, machine, types=types[1:])
-    await stage.apply(objects.deployment("web", namespace=field, replicas=2))
-    await stage.ready(field, "web", 2)
-    return field
+    spec: dict[str, Any] = {"startupTaints": [taint]} if startup else {}
+    pool = await cluster.create_pool(
+        name, requirements=terms, labels={objects.POOL_LABEL: name}, **spec
+    )
+    await cluster.create_nodes(pool, machine, types=types[1:])
+    await cluster.apply(objects.deployment("web", namespace=pool, replicas=2))
+    await cluster.wait_for_pods(pool, "web", 2)
+    return pool
 
 
-async def _sold_out(stage: Stage, what: str) -> None:
-    data = {UNAVAILABLE: what}
+async def _set_unavailable(cluster: ScenarioCluster, pattern: str) -> None:
+    data = {UNAVAILABLE: pattern}
     try:
-        await stage.api.patch(SIMULATED_SHELF, {"data": data})
+        await cluster.api.patch(SIMULATED_CLOUD_CONFIG, {"data": data})
     except ApiError as error:
         if error.code != 404:
             raise
-        name = {"name": SIMULATED_SHELF.name, "namespace": SIMULATED_SHELF.namespace}
+        name = {"name": SIMULATED_CLOUD_CONFIG.name, "namespace": SIMULATED_CLOUD_CONFIG.namespace}
         body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": name, "data": data}
-        await stage.apply((SIMULATED_SHELF, body))
+        await cluster.apply((SIMULATED_CLOUD_CONFIG, body))
 
 
-async def _over(stage: Stage, machine: str) -> Disruption:
-    """The first command that was to replace the node of this machine, once it is over."""
+async def _wait_for_command(cluster: ScenarioCluster, machine: str) -> Disruption:
+    """Wait for the first finished command that includes this Machine."""
 
-    async def over() -> list[Disruption]:
+    async def final_commands() -> list[Disruption]:
         return [
-            one
-            for one in await stage.listed(kinds.DISRUPTIONS)
-            if one.phase.is_final and any(node.machine == machine for node in one.spec.nodes)
+            command
+            for command in await cluster.list_objects(kinds.DISRUPTIONS)
+            if command.phase.is_final
+            and any(node.machine == machine for node in command.spec.nodes)
         ]
 
-    found = await stage.eventually(f"a command over {machine} is over", over)
-    return min(found, key=lambda one: len(one.name))
+    commands = await cluster.eventually(f"a command over {machine} is over", final_commands)
+    return min(commands, key=lambda command: len(command.name))
 
 
-async def _second(stage: Stage, field: str) -> list[Machine]:
-    """The machine that bears the name of a command, when it has an instance."""
-    found = [one for one in await machines_of(stage, field) if one.replacement_for]
-    return [one for one in found if one.provider_id]
+async def _launched_replacements(cluster: ScenarioCluster, pool: str) -> list[Machine]:
+    replacements = [
+        machine for machine in await list_machines(cluster, pool) if machine.replacement_for
+    ]
+    return [machine for machine in replacements if machine.provider_id]
 
 
-async def _is_as_before(stage: Stage, field: str) -> bool:
-    machines = await machines_of(stage, field)
-    nodes = [await stage.node(one.node_name) for one in machines]
-    is_free = all(node and not (node.is_cordoned or node.disruption) for node in nodes)
-    return len(machines) == 1 and is_free
+async def _is_rolled_back(cluster: ScenarioCluster, pool: str) -> bool:
+    machines = await list_machines(cluster, pool)
+    nodes = [await cluster.node(machine.node_name) for machine in machines]
+    is_released = all(node and not (node.is_cordoned or node.disruption) for node in nodes)
+    return len(machines) == 1 and is_released

@@ -1,59 +1,65 @@
-"""What stories of replaced nodes have in common."""
+"""Shared steps of the disruption scenarios."""
 
 from __future__ import annotations
 
 from typing import Any
 
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
 from unmoor.model.machine import Machine
 
 
-def of_one_zone(field: str, *types: str) -> dict[str, Any]:
-    """A provisioner's spec: one type, one zone, on demand, and the label of its field."""
-    asked = {
+def single_zone_spec(pool: str, *types: str) -> dict[str, Any]:
+    """Return a Provisioner spec with the given types, one zone, on-demand and the pool label."""
+    allowed = {
         names.INSTANCE_TYPE: list(types or ("m5.large",)),
         names.CAPACITY_TYPE: ["on-demand"],
         names.ZONE: ["us-east-1a"],
     }
-    requirements = [{"key": key, "operator": "In", "values": asked[key]} for key in asked]
-    return {"requirements": requirements, "labels": {objects.FIELD: field}}
+    requirements = [{"key": key, "operator": "In", "values": allowed[key]} for key in allowed]
+    return {"requirements": requirements, "labels": {objects.POOL_LABEL: pool}}
 
 
-async def finished(stage: Stage, *machines: str) -> list[Disruption]:
-    """The commands over these machines, once all of them are in one and all are over."""
-    return await _finished(stage, machines, len(machines))
+async def wait_for_commands(cluster: ScenarioCluster, *machines: str) -> list[Disruption]:
+    """Wait until finished commands cover all these Machines, and return them."""
+    return await _wait_for_commands(cluster, machines, len(machines))
 
 
-async def finished_of_any(stage: Stage, *machines: str) -> list[Disruption]:
-    """The commands over any of these machines, once there is one and all are over."""
-    return await _finished(stage, machines, 1)
+async def wait_for_any_command(cluster: ScenarioCluster, *machines: str) -> list[Disruption]:
+    """Wait until a finished command covers one of these Machines, and return the commands."""
+    return await _wait_for_commands(cluster, machines, 1)
 
 
-async def _finished(stage: Stage, machines: tuple[str, ...], least: int) -> list[Disruption]:
-    async def over() -> list[Disruption]:
-        found = [
-            one
-            for one in await stage.listed(kinds.DISRUPTIONS)
-            if any(node.machine in machines for node in one.spec.nodes)
+async def _wait_for_commands(
+    cluster: ScenarioCluster, machines: tuple[str, ...], min_machines: int
+) -> list[Disruption]:
+    async def final_commands() -> list[Disruption]:
+        commands = [
+            command
+            for command in await cluster.list_objects(kinds.DISRUPTIONS)
+            if any(node.machine in machines for node in command.spec.nodes)
         ]
-        there = {node.machine for one in found for node in one.spec.nodes}
-        is_over = len(there & {*machines}) >= least and all(one.phase.is_final for one in found)
-        return found if is_over else []
+        covered = {node.machine for command in commands for node in command.spec.nodes}
+        is_done = len(covered & {*machines}) >= min_machines and all(
+            command.phase.is_final for command in commands
+        )
+        return commands if is_done else []
 
-    return await stage.eventually(f"a command over {', '.join(machines)} is over", over)
+    return await cluster.eventually(f"a command over {', '.join(machines)} is over", final_commands)
 
 
-async def switch_on(stage: Stage, provisioner: str) -> None:
-    """Consolidation may act on its nodes from now on."""
+async def enable_consolidation(cluster: ScenarioCluster, provisioner: str) -> None:
+    """Enable consolidation on a Provisioner."""
     spec = {"spec": {"consolidation": {"enabled": True}}}
-    await stage.api.patch(kinds.PROVISIONERS.ref(provisioner), spec)
+    await cluster.api.patch(kinds.PROVISIONERS.ref(provisioner), spec)
 
 
-async def machines_of(stage: Stage, provisioner: str) -> list[Machine]:
-    """The machines of a provisioner."""
+async def list_machines(cluster: ScenarioCluster, provisioner: str) -> list[Machine]:
+    """Return a Provisioner's Machines."""
     return [
-        one for one in await stage.listed(kinds.MACHINES) if one.provisioner_name == provisioner
+        machine
+        for machine in await cluster.list_objects(kinds.MACHINES)
+        if machine.provisioner_name == provisioner
     ]

@@ -1,8 +1,8 @@
-"""The stories that must hold on every cluster: each a coroutine on a stage.
+"""The scenarios that must pass on every cluster.
 
-They run in virtual time on the embedded cluster and in real time on a real control plane, with the
-same shortened cadences and without a line that knows which. Every public coroutine of the modules
-below is one; a disruption method has one of its own name.
+They run unchanged in virtual time on the embedded cluster and in real time on a real control plane,
+with the same short intervals. Every public coroutine in the modules below is a scenario, and each
+disruption method has one named after it.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from tests.scenarios import (
     replacements,
     volumes,
 )
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 
-Scenario = Callable[[Stage], Awaitable[None]]
-SUBJECTS = (
+Scenario = Callable[[ScenarioCluster], Awaitable[None]]
+SCENARIO_MODULES = (
     consolidation,
     deletions,
     drains,
@@ -46,16 +46,20 @@ SUBJECTS = (
 )
 
 
-def stories(module: ModuleType) -> dict[str, Scenario]:
-    """The scenarios of a module, by name: what takes a stage and nothing else."""
+def find_scenarios(module: ModuleType) -> dict[str, Scenario]:
+    """Return a module's public one-argument coroutines, by dashed name."""
     return {
-        name.replace("_", "-"): play
-        for name, play in vars(module).items()
-        if iscoroutinefunction(play)
-        and play.__module__ == module.__name__
+        name.replace("_", "-"): function
+        for name, function in vars(module).items()
+        if iscoroutinefunction(function)
+        and function.__module__ == module.__name__
         and not name.startswith("_")
-        and len(signature(play).parameters) == 1
+        and len(signature(function).parameters) == 1
     }
 
 
-SCENARIOS = {name: play for module in SUBJECTS for name, play in stories(module).items()}
+SCENARIOS = {
+    name: function
+    for module in SCENARIO_MODULES
+    for name, function in find_scenarios(module).items()
+}

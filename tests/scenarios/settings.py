@@ -1,4 +1,4 @@
-"""The cadences of a rehearsal: every wait that a scenario meets, short enough for real time."""
+"""Settings for scenarios, with intervals short enough for real time."""
 
 from __future__ import annotations
 

@@ -1,9 +1,7 @@
-"""What a scenario acts on: a cluster, a cloud, and unmoor, in virtual time or in real time.
+"""The cluster, cloud and unmoor process that a scenario runs against.
 
-A scenario never asks which. Waiting is ``eventually``: the condition is looked at again and again
-on the stage's own clock.
-
-Must not: have a branch on what kind of stage it is; the factories build different parts.
+The interface is the same in virtual and in real time. ``eventually`` polls on the cluster's own
+clock.
 """
 
 from __future__ import annotations
@@ -22,9 +20,8 @@ from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, DeleteOptions, Que
 
 T = TypeVar("T")
 Restart: TypeAlias = Callable[[], Awaitable[None]]
-LOOK_AGAIN_S = 0.1
-PATIENCE_S = 60.0
-"""How long a scenario waits for one thing, by default."""
+POLL_INTERVAL_S = 0.1
+DEFAULT_TIMEOUT_S = 60.0
 
 
 class Unmoor(Protocol):
@@ -35,21 +32,21 @@ class Unmoor(Protocol):
         ...
 
     async def stop(self) -> None:
-        """Stop it cleanly."""
+        """Stop it gracefully."""
         ...
 
     async def kill(self) -> None:
-        """Stop it between two effects, without a goodbye."""
+        """Kill it between two effects."""
         ...
 
 
-class Stage:
-    """One cluster with a cast; many scenarios may play on it, each in a namespace of its own."""
+class ScenarioCluster:
+    """A cluster that scenarios can share, each in its own namespace."""
 
     def __init__(
         self, api: Api, clock: Clock, cloud: Cloud, unmoor: Unmoor, restart_server: Restart
     ) -> None:
-        """Take the parts. ``restart_server`` returns when the API server answers again."""
+        """``restart_server`` returns once the API server responds again."""
         self.api = api
         self.clock = clock
         self.cloud = cloud
@@ -61,7 +58,7 @@ class Stage:
         return [await self.api.create(ref, body) for ref, body in manifests]
 
     async def find(self, ref: Ref) -> JSON | None:
-        """An object as it is now, None when it is not there."""
+        """Return an object, or None if it does not exist."""
         try:
             return await self.api.get(ref)
         except ApiError as error:
@@ -69,20 +66,25 @@ class Stage:
                 return None
             raise
 
-    async def listed(self, resource: Resource[T], namespace: str = "", labels: str = "") -> list[T]:
-        """Objects of a kind."""
+    async def list_objects(
+        self, resource: Resource[T], namespace: str = "", labels: str = ""
+    ) -> list[T]:
+        """List objects of a kind."""
         page = await self.api.list(resource, Query(namespace=namespace, labels=labels))
         return list(page.items)
 
     async def delete(self, ref: Ref, **options: Any) -> None:
-        """Delete as a person does: by name."""
+        """Delete by name, as kubectl does."""
         await self.api.delete(ref, DeleteOptions(**options))
 
     async def eventually(
-        self, what: str, probe: Callable[[], Awaitable[T]], within_s: float = PATIENCE_S
+        self,
+        description: str,
+        probe: Callable[[], Awaitable[T]],
+        within_s: float = DEFAULT_TIMEOUT_S,
     ) -> T:
-        """Wait until ``probe`` is true-ish; raise with its last value when it never is."""
-        ends_at = self.clock.now().mono + within_s
+        """Wait until ``probe`` is truthy; on timeout, fail with its last value."""
+        deadline = self.clock.now().mono + within_s
         while True:
             try:
                 value = await probe()
@@ -92,25 +94,25 @@ class Stage:
                 problem = f"last: {value!r}"
             if value:
                 return value
-            if self.clock.now().mono >= ends_at:
-                raise AssertionError(f"{what}: not within {within_s:g} s ({problem})")
-            await self.clock.sleep(LOOK_AGAIN_S)
+            if self.clock.now().mono >= deadline:
+                raise AssertionError(f"{description}: not within {within_s:g} s ({problem})")
+            await self.clock.sleep(POLL_INTERVAL_S)
 
-    async def always(
-        self, what: str, probe: Callable[[], Awaitable[bool]], for_s: float = 3.0
+    async def consistently(
+        self, description: str, probe: Callable[[], Awaitable[bool]], for_s: float = 3.0
     ) -> None:
-        """Watch that ``probe`` stays true for a while."""
-        ends_at = self.clock.now().mono + for_s
-        while self.clock.now().mono < ends_at:
-            assert await probe(), what
-            await self.clock.sleep(LOOK_AGAIN_S)
+        """Assert that ``probe`` stays true for a while."""
+        deadline = self.clock.now().mono + for_s
+        while self.clock.now().mono < deadline:
+            assert await probe(), description
+            await self.clock.sleep(POLL_INTERVAL_S)
 
-    # What scenarios speak of.
+    # Scenario steps.
 
-    async def field(
+    async def create_pool(
         self, name: str, *, annotations: dict[str, str] | None = None, **spec: Any
     ) -> str:
-        """A namespace and a Provisioner of one name: the field that one scenario plays on."""
+        """Create a namespace and a Provisioner with the same name, and return the name."""
         provisioner = objects.provisioner(name, annotations=annotations, **spec)
         await self.apply(objects.namespace(name), provisioner)
         await self.eventually(
@@ -119,27 +121,29 @@ class Stage:
         )
         return name
 
-    async def nodes_up(self, field: str, *machines: str, **machine: Any) -> list[str]:
+    async def create_nodes(self, pool: str, *machines: str, **machine: Any) -> list[str]:
         """Apply Machines and wait until each has an initialised node; return the nodes' names."""
         for name in machines:
-            await self.apply(objects.machine(name, provisioner=field, field=field, **machine))
-        return [await self.node_of(name) for name in machines]
+            await self.apply(objects.machine(name, provisioner=pool, pool=pool, **machine))
+        return [await self.wait_for_node(name) for name in machines]
 
-    async def node_of(self, machine: str) -> str:
-        """The name of a machine's node, once it is initialised."""
+    async def wait_for_node(self, machine: str) -> str:
+        """Wait until a Machine is initialized, and return its node's name."""
 
         async def initialized() -> str:
-            found = await self.machine(machine)
-            if found is None or not found.is_initialized:
+            current = await self.machine(machine)
+            if current is None or not current.is_initialized:
                 return ""
-            return found.status.node_name
+            return current.status.node_name
 
         return await self.eventually(f"machine {machine} is initialised", initialized)
 
     async def machine(self, name: str) -> Machine | None:
         """One machine."""
-        found = [m for m in await self.listed(kinds.MACHINES) if m.name == name]
-        return found[0] if found else None
+        matches = [
+            machine for machine in await self.list_objects(kinds.MACHINES) if machine.name == name
+        ]
+        return matches[0] if matches else None
 
     async def node(self, name: str) -> Node | None:
         """One node."""
@@ -148,42 +152,46 @@ class Stage:
 
     async def pods(self, namespace: str, app: str = "") -> list[Pod]:
         """The pods of a scenario, or of one application in it."""
-        return await self.listed(kinds.PODS, namespace, f"app={app}" if app else "")
+        return await self.list_objects(kinds.PODS, namespace, f"app={app}" if app else "")
 
-    async def ready(self, namespace: str, app: str, count: int) -> list[Pod]:
-        """Wait until an application has this many ready pods that are not going."""
+    async def wait_for_pods(self, namespace: str, app: str, count: int) -> list[Pod]:
+        """Wait until an app has exactly this many ready, non-terminating pods."""
 
         async def ready_pods() -> list[Pod]:
-            pods = [p for p in await self.pods(namespace, app) if p.is_ready and not p.is_deleting]
+            pods = [
+                pod
+                for pod in await self.pods(namespace, app)
+                if pod.is_ready and not pod.is_deleting
+            ]
             return pods if len(pods) == count else []
 
         return await self.eventually(f"{count} ready pods of {namespace}/{app}", ready_pods)
 
-    async def guarded(self, field: str, replicas: int, **budget: Any) -> list[Pod]:
-        """Apply ``web`` and a budget over it; its pods, once both are as they should be."""
+    async def deploy_with_pdb(self, pool: str, replicas: int, **pdb_spec: Any) -> list[Pod]:
+        """Deploy ``web`` with a PDB; return its pods once both are ready."""
         await self.apply(
-            objects.deployment("web", namespace=field, replicas=replicas),
-            objects.budget("web", namespace=field, app="web", **budget),
+            objects.deployment("web", namespace=pool, replicas=replicas),
+            objects.pdb("web", namespace=pool, app="web", **pdb_spec),
         )
-        pods = await self.ready(field, "web", replicas)
-        await self.counted(field, "web")
+        pods = await self.wait_for_pods(pool, "web", replicas)
+        await self.wait_for_pdb(pool, "web")
         return pods
 
     async def is_running(self, namespace: str, uid: str) -> bool:
-        """The pod is there, and nobody has asked it to go."""
-        return any(p.uid == uid and not p.is_deleting for p in await self.pods(namespace))
+        """Return whether the pod exists and is not terminating."""
+        return any(pod.uid == uid and not pod.is_deleting for pod in await self.pods(namespace))
 
-    async def counted(self, namespace: str, budget: str) -> None:
-        """Wait until a disruption budget knows its pods."""
+    async def wait_for_pdb(self, namespace: str, name: str) -> None:
+        """Wait until a PDB's status counts its pods."""
 
-        async def has_counted() -> bool:
-            found = await self.find(kinds.BUDGETS.ref(budget, namespace))
-            return bool((found or {}).get("status", {}).get("expectedPods"))
+        async def has_status() -> bool:
+            pdb = await self.find(kinds.PDBS.ref(name, namespace))
+            return bool((pdb or {}).get("status", {}).get("expectedPods"))
 
-        await self.eventually(f"budget {namespace}/{budget} has counted its pods", has_counted)
+        await self.eventually(f"budget {namespace}/{name} has counted its pods", has_status)
 
-    async def gone(self, *refs: Ref, within_s: float = PATIENCE_S) -> None:
-        """Wait until none of these is there."""
+    async def wait_until_gone(self, *refs: Ref, within_s: float = DEFAULT_TIMEOUT_S) -> None:
+        """Wait until none of these objects exists."""
         for ref in refs:
 
             async def is_gone(ref: Ref = ref) -> bool:
@@ -197,23 +205,31 @@ class Stage:
         await self.eventually(f"the drain of {node} has begun", lambda: self.is_draining(node))
 
     async def is_draining(self, node: str) -> bool:
-        """Deleted, cordoned and out of the load balancers, but still there."""
-        found = await self.node(node)
-        if found is None:
+        """Return whether the node is terminating, cordoned and excluded from load balancers."""
+        current = await self.node(node)
+        if current is None:
             return False
-        label = found.metadata.labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS)
-        return found.is_deleting and found.is_cordoned and label == "karpenter"
+        label = current.metadata.labels.get(names.EXCLUDE_FROM_LOAD_BALANCERS)
+        return current.is_deleting and current.is_cordoned and label == "karpenter"
 
     async def instances(self, *machines: str) -> list[str]:
-        """The provider ids of these machines' instances that are not going."""
-        found = await self.cloud.list(objects.CLUSTER)
-        return [i.provider_id for i in found if i.machine in machines and not i.state.is_going]
+        """Return the provider IDs of these Machines' live instances."""
+        instances = await self.cloud.list(objects.CLUSTER)
+        return [
+            instance.provider_id
+            for instance in instances
+            if instance.machine in machines and not instance.state.is_terminating
+        ]
 
     async def has_no_instance(self, *machines: str) -> bool:
-        """None of these machines has an instance that is not going."""
+        """Return whether none of these Machines has a live instance."""
         return not await self.instances(*machines)
 
-    async def events(self, reason: str, about: str) -> list[str]:
-        """The messages of the events about an object with this reason."""
-        found = await self.listed(kinds.EVENTS)
-        return [e.message for e in found if e.reason == reason and e.involved_object.name == about]
+    async def events(self, reason: str, object_name: str) -> list[str]:
+        """Return the messages of an object's events with this reason."""
+        events = await self.list_objects(kinds.EVENTS)
+        return [
+            event.message
+            for event in events
+            if event.reason == reason and event.involved_object.name == object_name
+        ]

@@ -1,4 +1,4 @@
-"""Interruptions from notice to terminated node, in virtual time with the default cadences."""
+"""Interruptions from notice to terminated node, in virtual time with default intervals."""
 
 import asyncio
 import io
@@ -12,8 +12,8 @@ import structlog
 
 from tests.aws import events
 from tests.scenarios import objects
-from tests.scenarios.stage import Stage
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.stage import ScenarioCluster
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from tests.sim.actors.cluster import TYPES_BY_NAME, in_virtual_time
 from unmoor.app import logs
 from unmoor.app.metrics import Metrics
@@ -25,12 +25,12 @@ from unmoor.model.cluster import MAINTENANCE, SPOT_WARNING
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.instance import LaunchRequest
 from unmoor.model.interruption import instance_id
-from unmoor.runtime.around import ApiAround
-from unmoor.runtime.controller import Options
-from unmoor.runtime.interpreter import CONCURRENT_REQUESTS_MAX
+from unmoor.runtime.around import ApiMiddleware
+from unmoor.runtime.controller import OperatorOptions
+from unmoor.runtime.interpreter import MAX_CONCURRENT_REQUESTS
 from unmoor.runtime.ports import ApiError, CloudError
-from unmoor.runtime.reconcilers import OBSERVING, RECONCILERS
-from unmoor.sim.world import Process, World
+from unmoor.runtime.reconcilers import OBSERVE_MODE_RECONCILERS, RECONCILERS
+from unmoor.sim.world import ControllerProcess, Environment
 
 TYPES = (TYPES_BY_NAME["m5.large"],)
 POLL_S = 0.25
@@ -80,32 +80,32 @@ class Queue:
             raise CloudError("failed", self.errors[call])
 
 
-class InterceptedApi(ApiAround):
+class InterceptedApi(ApiMiddleware):
     """Calls ``before`` with each request."""
 
     before = None
 
-    async def _through(self, call, ask):
+    async def _intercept(self, call, send):
         if self.before is not None:
             await self.before(call)
-        return await ask()
+        return await send()
 
 
-class Cluster(Stage):
-    def __init__(self, world):
-        self.world = world
-        self.queue = Queue(world.clock)
-        self.line = InterceptedApi(world.api)
-        self.metrics = Metrics(world.clock)
+class InterruptionCluster(ScenarioCluster):
+    def __init__(self, env):
+        self.env = env
+        self.queue = Queue(env.clock)
+        self.intercepted = InterceptedApi(env.api)
+        self.metrics = Metrics(env.clock)
         self.records = []
         self._log = io.StringIO()
-        logs.configure(level="warning", form="json", stream=self._log)
-        super().__init__(world.api, world.clock, world.cloud, self.process(), None)
+        logs.configure_logging(level="warning", log_format="json", stream=self._log)
+        super().__init__(env.api, env.clock, env.cloud, self.process(), None)
 
-    def process(self, options=Options(lease=None), reconcilers=RECONCILERS):
-        observers = (self.records.append, self.metrics, logs.LogObserver(self.world.clock))
-        process = Process(
-            self.world, options, api=self.line, observers=observers, reconcilers=reconcilers
+    def process(self, options=OperatorOptions(lease=None), reconcilers=RECONCILERS):
+        observers = (self.records.append, self.metrics, logs.LogObserver(self.env.clock))
+        process = ControllerProcess(
+            self.env, options, api=self.intercepted, observers=observers, reconcilers=reconcilers
         )
         process.interruptions = self.queue
         return process
@@ -124,7 +124,7 @@ class Cluster(Stage):
     async def configure(self, data):
         await self.api.patch(SETTINGS, {"data": data})
 
-    async def web(self, replicas=1, grace_s=30, **pod):
+    async def deploy_web(self, replicas=1, grace_s=30, **pod):
         """Run pods on a node that provisioning launches, and return its name."""
         deployment = objects.deployment(
             "web", namespace="shop", replicas=replicas, terminationGracePeriodSeconds=grace_s, **pod
@@ -137,11 +137,11 @@ class Cluster(Stage):
 
         return await self.eventually("web is ready", node, 400)
 
-    async def remaining(self):
-        machines = await self.listed(kinds.MACHINES)
+    async def remaining_machines(self):
+        machines = await self.list_objects(kinds.MACHINES)
         return [machine.name for machine in machines if not machine.is_deleting]
 
-    def times(self, effect_type, since_s):
+    def effect_times(self, effect_type, since_s):
         """Return when effects of a type succeeded, in seconds after ``since_s``."""
         return [
             record.moment.mono - since_s
@@ -164,22 +164,24 @@ def _default_logging():
 
 
 @asynccontextmanager
-async def cluster(*, boot_s=1.0, queue="interruptions", simulated=False, **provisioner):
-    kubelet = msgspec.structs.replace(QUICK.kubelet, boot_s=(boot_s, boot_s))
-    delays = msgspec.structs.replace(QUICK, kubelet=kubelet)
-    async with World(
+async def interruption_cluster(
+    *, boot_s=1.0, queue="interruptions", simulated=False, **provisioner
+):
+    kubelet = msgspec.structs.replace(FAST_DELAYS.kubelet, boot_s=(boot_s, boot_s))
+    delays = msgspec.structs.replace(FAST_DELAYS, kubelet=kubelet)
+    async with Environment(
         0, cloud=lambda api: SimulatedCloud(api, TYPES), types=TYPES_BY_NAME, delays=delays
-    ) as world:
-        built = Cluster(world)
+    ) as env:
+        cluster = InterruptionCluster(env)
         if simulated:
-            built.unmoor.interruptions = world.cloud.interruptions(world.clock)
+            cluster.unmoor.interruptions = env.cloud.interruptions(env.clock)
         settings = objects.settings(NAMESPACE, aws__interruptionQueueName=queue)
-        await built.apply(objects.namespace(NAMESPACE), settings)
-        await built.field("shop", labels={objects.FIELD: "shop"}, **provisioner)
-        await built.unmoor.start()
-        yield built
-        await built.unmoor.stop()
-    assert not [record.crash for record in built.records if record.crash]
+        await cluster.apply(objects.namespace(NAMESPACE), settings)
+        await cluster.create_pool("shop", labels={objects.POOL_LABEL: "shop"}, **provisioner)
+        await cluster.unmoor.start()
+        yield cluster
+        await cluster.unmoor.stop()
+    assert not [record.crash for record in cluster.records if record.crash]
 
 
 # Notices.
@@ -194,17 +196,21 @@ async def cluster(*, boot_s=1.0, queue="interruptions", simulated=False, **provi
 )
 @in_virtual_time
 async def test_t384_t385_a_notice_terminates_the_machine(body, event, message_type):
-    async with cluster() as c:
-        node, _ = await c.nodes_up("shop", "a", "b")
-        c.queue.send(body(node, time=c.now))
-        await c.elapse(10)
+    async with interruption_cluster() as cluster:
+        node, _ = await cluster.create_nodes("shop", "a", "b")
+        cluster.queue.send(body(node, time=cluster.now))
+        await cluster.elapse(10)
 
-        assert [machine.name for machine in await c.listed(kinds.MACHINES)] == ["b"]
-        assert await c.node(node) is None
-        assert await c.has_no_instance("a")
-        assert not c.queue.messages
+        assert [machine.name for machine in await cluster.list_objects(kinds.MACHINES)] == ["b"]
+        assert await cluster.node(node) is None
+        assert await cluster.has_no_instance("a")
+        assert not cluster.queue.messages
         for reason in (event, "TerminatingOnInterruption"):
-            assert len(await c.events(reason, "a")) == len(await c.events(reason, node)) == 1
+            assert (
+                len(await cluster.events(reason, "a"))
+                == len(await cluster.events(reason, node))
+                == 1
+            )
         for series in (
             f'interruption_received_messages{{message_type="{message_type}"}}',
             "interruption_deleted_messages",
@@ -212,99 +218,113 @@ async def test_t384_t385_a_notice_terminates_the_machine(body, event, message_ty
             'interruption_actions_performed{action_type="CordonAndDrain"}',
             'machines_terminated{provisioner="shop",reason="interruption"}',
         ):
-            assert c.metric(f"karpenter_{series}") == 1, series
+            assert cluster.metric(f"karpenter_{series}") == 1, series
 
 
 @in_virtual_time
 async def test_t386_t389_only_stopping_and_terminating_states_delete_machines():
     states = ("stopping", "stopped", "shutting-down", "terminated", "creating", "running")  # T389
-    async with cluster() as c:
-        nodes = await c.nodes_up("shop", *states)
+    async with interruption_cluster() as cluster:
+        nodes = await cluster.create_nodes("shop", *states)
         for node in nodes[:2]:
-            await c.world.machines.power_off(node)
-        c.queue.send(*map(events.state_change, nodes, states))
-        await c.elapse(10)
+            await cluster.env.machines.power_off(node)
+        cluster.queue.send(*map(events.state_change, nodes, states))
+        await cluster.elapse(10)
 
-        assert await c.remaining() == ["creating", "running"]
-        assert not c.queue.messages
-        assert await c.events("Stopping", "stopped")
-        assert await c.events("Terminating", "shutting-down")
+        assert await cluster.remaining_machines() == ["creating", "running"]
+        assert not cluster.queue.messages
+        assert await cluster.events("Stopping", "stopped")
+        assert await cluster.events("Terminating", "shutting-down")
 
 
 @in_virtual_time
 async def test_t387_a_hundred_warnings_delete_a_hundred_machines():
-    async with cluster(boot_s=600) as c:
-        await c.apply(*(objects.machine(f"m{n}", provisioner="shop") for n in range(100)))
-        await c.elapse(3)
-        launched = [instance_id(m.provider_id) for m in await c.listed(kinds.MACHINES)]
-        c.queue.send(*(events.spot_warning(name, c.now) for name in launched))
-        await c.elapse(2)
+    async with interruption_cluster(boot_s=600) as cluster:
+        await cluster.apply(
+            *(objects.machine(f"m{index}", provisioner="shop") for index in range(100))
+        )
+        await cluster.elapse(3)
+        launched = [
+            instance_id(candidate.provider_id)
+            for candidate in await cluster.list_objects(kinds.MACHINES)
+        ]
+        cluster.queue.send(*(events.spot_warning(name, cluster.now) for name in launched))
+        await cluster.elapse(2)
 
-        assert (await c.remaining(), c.queue.messages) == ([], {})
-        assert c.metric("karpenter_interruption_actions_performed") == 100
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
+        assert cluster.metric("karpenter_interruption_actions_performed") == 100
 
 
 @pytest.mark.parametrize(("latency_s", "earliest_s", "latest_s"), [(2, 4, 6), (100, 20, 22)])
 @in_virtual_time
-async def test_other_work_waits_for_a_flood_but_not_for_long(latency_s, earliest_s, latest_s):
-    async with cluster(boot_s=600) as c:
+async def test_other_work_is_delayed_only_briefly_by_a_notice_flood(
+    latency_s, earliest_s, latest_s
+):
+    async with interruption_cluster(boot_s=600) as cluster:
 
         async def delay(call):
             if call.is_write and call.ref.kind == "Machine" and call.ref.name.startswith("m"):
-                await c.elapse(latency_s)
+                await cluster.elapse(latency_s)
 
-        await c.apply(*(objects.machine(f"m{n}", provisioner="shop") for n in range(30)))
-        await c.elapse(3)
-        c.line.before, flooded_s = delay, c.clock.now().mono
-        launched = [instance_id(m.provider_id) for m in await c.listed(kinds.MACHINES)]
-        c.queue.send(*(events.spot_warning(name, c.now) for name in launched))
-        await c.elapse(1)
-        await c.apply(objects.machine("other", provisioner="shop"))
-        await c.elapse(30)
+        await cluster.apply(
+            *(objects.machine(f"m{index}", provisioner="shop") for index in range(30))
+        )
+        await cluster.elapse(3)
+        cluster.intercepted.before, flooded_s = delay, cluster.clock.now().mono
+        launched = [
+            instance_id(candidate.provider_id)
+            for candidate in await cluster.list_objects(kinds.MACHINES)
+        ]
+        cluster.queue.send(*(events.spot_warning(name, cluster.now) for name in launched))
+        await cluster.elapse(1)
+        await cluster.apply(objects.machine("other", provisioner="shop"))
+        await cluster.elapse(30)
 
-        (launched_s,) = c.times(Launch, flooded_s)
+        (launched_s,) = cluster.effect_times(Launch, flooded_s)
         assert earliest_s <= launched_s <= latest_s
 
 
 @in_virtual_time
-async def test_a_warning_overtakes_requests_that_are_waiting():
-    async with cluster() as c:
+async def test_interruption_has_priority_over_queued_requests():
+    async with interruption_cluster() as cluster:
 
         async def delay(call):
             if call.subresource == "eviction":
-                await c.elapse(10)
+                await cluster.elapse(10)
 
-        drained, warned = await c.nodes_up("shop", "drained", "warned")
-        for n in range(3 * CONCURRENT_REQUESTS_MAX + 50):
-            await c.apply(objects.pod(f"p{n}", namespace="shop", nodeName=drained))
-        c.line.before = delay
-        await c.begin_drain(drained)
-        c.queue.send(events.health_event(warned))
-        await c.elapse(12)
+        drained, warned = await cluster.create_nodes("shop", "drained", "warned")
+        for index in range(3 * MAX_CONCURRENT_REQUESTS + 50):
+            await cluster.apply(objects.pod(f"p{index}", namespace="shop", nodeName=drained))
+        cluster.intercepted.before = delay
+        await cluster.begin_drain(drained)
+        cluster.queue.send(events.health_event(warned))
+        await cluster.elapse(12)
 
-        assert await c.remaining() == []
+        assert await cluster.remaining_machines() == []
 
 
 @in_virtual_time
 async def test_a_rebalance_recommendation_only_publishes_an_event():
-    async with cluster() as c:
-        (node,) = await c.nodes_up("shop", "a")
-        c.queue.send(events.rebalance(node, c.now))
-        await c.elapse(10)
+    async with interruption_cluster() as cluster:
+        (node,) = await cluster.create_nodes("shop", "a")
+        cluster.queue.send(events.rebalance(node, cluster.now))
+        await cluster.elapse(10)
 
-        assert (await c.remaining(), c.queue.messages) == (["a"], {})
-        assert not (await c.node(node)).is_cordoned
-        assert await c.events("SpotRebalanceRecommendation", node)
-        assert c.metric('karpenter_interruption_actions_performed{action_type="NoAction"}') == 1
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == (["a"], {})
+        assert not (await cluster.node(node)).is_cordoned
+        assert await cluster.events("SpotRebalanceRecommendation", node)
+        assert (
+            cluster.metric('karpenter_interruption_actions_performed{action_type="NoAction"}') == 1
+        )
 
 
 @in_virtual_time
 async def test_t388_t393_foreign_and_unknown_messages_are_deleted_quietly():
-    async with cluster() as c:
-        (node,) = await c.nodes_up("shop", "theirs")
+    async with interruption_cluster() as cluster:
+        (node,) = await cluster.create_nodes("shop", "theirs")
         handed_over = {"metadata": {"annotations": {names.MANAGED_BY: "another-cluster"}}}
-        await c.api.patch(kinds.MACHINES.ref("theirs"), handed_over)
-        c.queue.send(
+        await cluster.api.patch(kinds.MACHINES.ref("theirs"), handed_over)
+        cluster.queue.send(
             '{"field1": "a", "field2": "b"}',
             " ",
             events.spot_warning("i-unknown"),  # T393
@@ -312,24 +332,30 @@ async def test_t388_t393_foreign_and_unknown_messages_are_deleted_quietly():
             events.spot_warning(node),
             events.health_event(),
         )
-        await c.elapse(2)
+        await cluster.elapse(2)
 
-        assert (await c.remaining(), c.queue.messages, c.log) == (["theirs"], {}, [])
-        assert (await c.machine("theirs")).reclaim_at is None
+        assert (await cluster.remaining_machines(), cluster.queue.messages, cluster.log) == (
+            ["theirs"],
+            {},
+            [],
+        )
+        assert (await cluster.machine("theirs")).reclaim_at is None
 
 
 @in_virtual_time
-async def test_i01_malformed_messages_are_logged_once_and_hold_up_nothing():
-    async with cluster() as c:
-        (node,) = await c.nodes_up("shop", "a")
-        c.queue.send(*["abcd", "[]", "x" * 300_000] * 10, events.spot_warning(node, c.now))
-        await c.elapse(2)
+async def test_i01_malformed_messages_are_logged_once_and_block_nothing():
+    async with interruption_cluster() as cluster:
+        (node,) = await cluster.create_nodes("shop", "a")
+        cluster.queue.send(
+            *["abcd", "[]", "x" * 300_000] * 10, events.spot_warning(node, cluster.now)
+        )
+        await cluster.elapse(2)
 
-        assert (await c.remaining(), c.queue.messages) == ([], {})
-        (line,) = c.log
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
+        (line,) = cluster.log
         assert "queue interruptions holds malformed messages" in line["because"]
-        assert c.metric("karpenter_interruption_received_messages") == 1
-        assert c.metric("karpenter_interruption_deleted_messages") == 31
+        assert cluster.metric("karpenter_interruption_received_messages") == 1
+        assert cluster.metric("karpenter_interruption_deleted_messages") == 31
 
 
 @in_virtual_time
@@ -338,55 +364,61 @@ async def test_i03_a_message_stays_until_its_own_machine_is_deleted():
         if (call.verb, call.ref.name) == ("delete", "b"):
             raise ApiError(403, "Forbidden", "denied by a webhook")
 
-    async with cluster() as c:
-        nodes = await c.nodes_up("shop", "a", "b")
-        c.line.before = refuse
-        c.queue.send(*(events.spot_warning(node, c.now) for node in nodes))
-        await c.elapse(30)
-        assert (await c.remaining(), list(c.queue.messages)) == (["b"], ["1"])
+    async with interruption_cluster() as cluster:
+        nodes = await cluster.create_nodes("shop", "a", "b")
+        cluster.intercepted.before = refuse
+        cluster.queue.send(*(events.spot_warning(node, cluster.now) for node in nodes))
+        await cluster.elapse(30)
+        assert (await cluster.remaining_machines(), list(cluster.queue.messages)) == (["b"], ["1"])
 
-        await c.unmoor.kill()
-        c.line.before = None
-        await c.unmoor.start()
-        await c.elapse(21)
-        assert (await c.remaining(), c.queue.messages) == ([], {})
+        await cluster.unmoor.kill()
+        cluster.intercepted.before = None
+        await cluster.unmoor.start()
+        await cluster.elapse(21)
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
 
 
 @in_virtual_time
 async def test_i05_a_machine_that_vanishes_before_the_delete_counts_as_handled():
-    async with cluster() as c:
+    async with interruption_cluster() as cluster:
 
         async def remove_first(call):
             if (call.verb, call.ref.name) == ("delete", "a"):
-                await c.api.patch(kinds.MACHINES.ref("a"), {"metadata": {"finalizers": None}})
-                await c.delete(kinds.MACHINES.ref("a"))
+                await cluster.api.patch(kinds.MACHINES.ref("a"), {"metadata": {"finalizers": None}})
+                await cluster.delete(kinds.MACHINES.ref("a"))
 
-        (node,) = await c.nodes_up("shop", "a")
-        c.line.before = remove_first
-        c.queue.send(events.health_event(node))
-        await c.elapse(2)
+        (node,) = await cluster.create_nodes("shop", "a")
+        cluster.intercepted.before = remove_first
+        cluster.queue.send(events.health_event(node))
+        await cluster.elapse(2)
 
-        assert (await c.remaining(), c.queue.messages, c.log) == ([], {}, [])
+        assert (await cluster.remaining_machines(), cluster.queue.messages, cluster.log) == (
+            [],
+            {},
+            [],
+        )
 
 
 @in_virtual_time
-async def test_duplicates_and_our_own_terminations_cause_no_noise():
-    async with cluster() as c:
-        node = await c.web()
-        await c.apply(objects.budget("web", namespace="shop", app="web", minAvailable=1))
-        await c.counted("shop", "web")
-        (name,) = await c.remaining()
-        c.queue.send(events.spot_warning(node, c.now))
-        await c.elapse(5)
-        deadline = (await c.machine(name)).reclaim_at
+async def test_duplicate_notices_and_own_terminations_are_ignored():
+    async with interruption_cluster() as cluster:
+        node = await cluster.deploy_web()
+        await cluster.apply(objects.pdb("web", namespace="shop", app="web", minAvailable=1))
+        await cluster.wait_for_pdb("shop", "web")
+        (name,) = await cluster.remaining_machines()
+        cluster.queue.send(events.spot_warning(node, cluster.now))
+        await cluster.elapse(5)
+        deadline = (await cluster.machine(name)).reclaim_at
 
-        c.queue.send(events.spot_warning(node, c.now), events.state_change(node, "shutting-down"))
-        await c.elapse(5)
+        cluster.queue.send(
+            events.spot_warning(node, cluster.now), events.state_change(node, "shutting-down")
+        )
+        await cluster.elapse(5)
 
-        assert not c.queue.messages
-        assert (await c.machine(name)).reclaim_at == deadline
-        assert not await c.events("Terminating", name)
-        assert c.metric("karpenter_interruption_actions_performed") == 1
+        assert not cluster.queue.messages
+        assert (await cluster.machine(name)).reclaim_at == deadline
+        assert not await cluster.events("Terminating", name)
+        assert cluster.metric("karpenter_interruption_actions_performed") == 1
 
 
 @in_virtual_time
@@ -395,18 +427,18 @@ async def test_a_warning_waits_for_the_provider_id_of_a_launching_machine():
         if call.ref.name == "a" and "providerID" in str(call.body):
             raise ApiError(500, "InternalError", "try later")
 
-    async with cluster(boot_s=600) as c:
-        c.line.before = refuse
-        await c.apply(objects.machine("a", provisioner="shop"))
-        await c.elapse(3)
-        (provider_id,) = await c.instances("a")
-        c.queue.send(events.spot_warning(instance_id(provider_id), c.now))
-        await c.elapse(30)
-        assert c.queue.messages
+    async with interruption_cluster(boot_s=600) as cluster:
+        cluster.intercepted.before = refuse
+        await cluster.apply(objects.machine("a", provisioner="shop"))
+        await cluster.elapse(3)
+        (provider_id,) = await cluster.instances("a")
+        cluster.queue.send(events.spot_warning(instance_id(provider_id), cluster.now))
+        await cluster.elapse(30)
+        assert cluster.queue.messages
 
-        c.line.before = None
-        await c.elapse(15)
-        assert (await c.remaining(), c.queue.messages) == ([], {})
+        cluster.intercepted.before = None
+        await cluster.elapse(15)
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == ([], {})
 
 
 @in_virtual_time
@@ -415,27 +447,27 @@ async def test_a_launch_that_hangs_keeps_foreign_messages_for_two_minutes_only()
         if call.is_write and call.ref.name == "a":
             raise ApiError(500, "InternalError", "try later")
 
-    async with cluster() as c:
-        c.line.before = refuse
-        await c.apply(objects.machine("a", provisioner="shop"))
-        c.queue.send(events.spot_warning("i-unknown"))
-        await c.elapse(125)
+    async with interruption_cluster() as cluster:
+        cluster.intercepted.before = refuse
+        await cluster.apply(objects.machine("a", provisioner="shop"))
+        cluster.queue.send(events.spot_warning("i-unknown"))
+        await cluster.elapse(125)
 
-        assert (await c.remaining(), c.queue.messages) == (["a"], {})
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == (["a"], {})
 
 
 @pytest.mark.parametrize(("stops_after_s", "remaining"), [(None, ["a"]), (20, [])])
 @in_virtual_time
 async def test_a_stop_counts_only_if_the_cloud_confirms_it(stops_after_s, remaining):
-    async with cluster() as c:
-        (node,) = await c.nodes_up("shop", "a")
-        c.queue.send(events.state_change(node, "stopped", c.now))
+    async with interruption_cluster() as cluster:
+        (node,) = await cluster.create_nodes("shop", "a")
+        cluster.queue.send(events.state_change(node, "stopped", cluster.now))
         if stops_after_s:
-            await c.elapse(stops_after_s)
-            await c.world.machines.power_off(node)
-        await c.elapse(70)
+            await cluster.elapse(stops_after_s)
+            await cluster.env.machines.power_off(node)
+        await cluster.elapse(70)
 
-        assert (await c.remaining(), c.queue.messages) == (remaining, {})
+        assert (await cluster.remaining_machines(), cluster.queue.messages) == (remaining, {})
 
 
 # The queue.
@@ -444,81 +476,83 @@ async def test_a_stop_counts_only_if_the_cloud_confirms_it(stops_after_s, remain
 @pytest.mark.parametrize("call", ["receive", "acknowledge", "scheduled"])
 @in_virtual_time
 async def test_t391_t392_a_failing_call_is_logged_once_and_retried_slowly(call):
-    async with cluster() as c:
-        c.queue.errors[call] = "AccessDenied; allow the action"
-        (node,) = await c.nodes_up("shop", "a")
-        await c.elapse(20)
-        c.queue.send(events.rebalance(node), events.rebalance("i-2"), events.rebalance("i-3"))
-        await c.elapse(300)
+    async with interruption_cluster() as cluster:
+        cluster.queue.errors[call] = "AccessDenied; allow the action"
+        (node,) = await cluster.create_nodes("shop", "a")
+        await cluster.elapse(20)
+        cluster.queue.send(events.rebalance(node), events.rebalance("i-2"), events.rebalance("i-3"))
+        await cluster.elapse(300)
 
-        assert [line["error"] for line in c.log] == ["AccessDenied; allow the action"]
-        assert c.queue.receives < 100
-        unavailable = await c.events("InterruptionQueueUnavailable", SETTINGS.name)
+        assert [line["error"] for line in cluster.log] == ["AccessDenied; allow the action"]
+        assert cluster.queue.receives < 100
+        unavailable = await cluster.events("InterruptionQueueUnavailable", SETTINGS.name)
         assert len(unavailable) == (call == "receive")
 
-        c.queue.errors.clear()
-        await c.elapse(35)
-        assert not c.queue.messages
+        cluster.queue.errors.clear()
+        await cluster.elapse(35)
+        assert not cluster.queue.messages
 
 
 @in_virtual_time
 async def test_the_setting_switches_the_queue_on_and_off_without_a_restart():
-    async with cluster(queue="") as c:
-        first, second = await c.nodes_up("shop", "a", "b")
-        c.queue.send(events.health_event(first))
-        await c.elapse(30)
-        assert c.queue.receives == 0
+    async with interruption_cluster(queue="") as cluster:
+        first, second = await cluster.create_nodes("shop", "a", "b")
+        cluster.queue.send(events.health_event(first))
+        await cluster.elapse(30)
+        assert cluster.queue.receives == 0
 
-        await c.configure({"aws.interruptionQueueName": "q"})
-        await c.elapse(2)
-        assert await c.remaining() == ["b"]
+        await cluster.configure({"aws.interruptionQueueName": "q"})
+        await cluster.elapse(2)
+        assert await cluster.remaining_machines() == ["b"]
 
-        await c.configure({"aws.interruptionQueueName": ""})
-        await c.elapse(21)
-        c.queue.send(events.health_event(second))
-        await c.elapse(30)
-        assert await c.remaining() == ["b"]
+        await cluster.configure({"aws.interruptionQueueName": ""})
+        await cluster.elapse(21)
+        cluster.queue.send(events.health_event(second))
+        await cluster.elapse(30)
+        assert await cluster.remaining_machines() == ["b"]
 
 
 @in_virtual_time
-async def test_neither_a_standby_nor_an_observer_takes_messages():
-    async with cluster() as c:
-        await c.unmoor.stop()
-        leader = c.process(Options(identity="leader"))
+async def test_standby_and_observer_do_not_receive_messages():
+    async with interruption_cluster() as cluster:
+        await cluster.unmoor.stop()
+        leader = cluster.process(OperatorOptions(identity="leader"))
         leader.interruptions = None
         others = (
-            c.process(Options(identity="standby")),
-            c.process(Options(identity="observer", is_observing=True), OBSERVING),
+            cluster.process(OperatorOptions(identity="standby")),
+            cluster.process(
+                OperatorOptions(identity="observer", is_observing=True), OBSERVE_MODE_RECONCILERS
+            ),
         )
-        c.queue.receives = 0
+        cluster.queue.receives = 0
         for process in (leader, *others):
             await process.start()
-            await c.elapse(20)
-        assert c.queue.receives == 0
+            await cluster.elapse(20)
+        assert cluster.queue.receives == 0
 
         await leader.stop()
-        await c.elapse(20)
-        assert c.queue.receives > 0
+        await cluster.elapse(20)
+        assert cluster.queue.receives > 0
         await asyncio.gather(*(process.stop() for process in others))
 
 
 @in_virtual_time
 async def test_i08_polled_maintenance_is_an_ordinary_drain_without_a_deadline():
-    async with cluster(queue="", simulated=True) as c:
-        node = await c.web()
-        await c.apply(objects.budget("web", namespace="shop", app="web", minAvailable=1))
-        await c.counted("shop", "web")
-        (pod,) = await c.pods("shop")
-        await c.world.machines.announce(node, MAINTENANCE)
-        await c.elapse(400)
+    async with interruption_cluster(queue="", simulated=True) as cluster:
+        node = await cluster.deploy_web()
+        await cluster.apply(objects.pdb("web", namespace="shop", app="web", minAvailable=1))
+        await cluster.wait_for_pdb("shop", "web")
+        (pod,) = await cluster.pods("shop")
+        await cluster.env.machines.send_notice(node, MAINTENANCE)
+        await cluster.elapse(400)
 
-        assert await c.is_draining(node)
-        assert await c.is_running("shop", pod.uid)
-        assert c.metric("karpenter_interruption_actions_performed") == 1
-        assert c.metric("karpenter_interruption_received_messages") == 0
+        assert await cluster.is_draining(node)
+        assert await cluster.is_running("shop", pod.uid)
+        assert cluster.metric("karpenter_interruption_actions_performed") == 1
+        assert cluster.metric("karpenter_interruption_received_messages") == 0
 
 
-# The two minutes.
+# The two-minute spot warning.
 
 
 @pytest.mark.parametrize(
@@ -530,194 +564,208 @@ async def test_i08_polled_maintenance_is_an_ordinary_drain_without_a_deadline():
 async def test_i09_pods_run_until_the_replacement_is_ready_or_time_is_up(
     boot_s, grace_s, earliest_s, latest_s
 ):
-    async with cluster(boot_s=boot_s, simulated=True, requirements=SPOT) as c:
-        node = await c.web(grace_s=grace_s)
-        await c.configure({"batchIdleDuration": "10s", "batchMaxDuration": "30s"})
-        warned_s = c.clock.now().mono
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(110)
+    async with interruption_cluster(boot_s=boot_s, simulated=True, requirements=SPOT) as cluster:
+        node = await cluster.deploy_web(grace_s=grace_s)
+        await cluster.configure({"batchIdleDuration": "10s", "batchMaxDuration": "30s"})
+        warned_s = cluster.clock.now().mono
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(110)
 
-        (evicted_s,) = c.times(Evict, warned_s)
+        (evicted_s,) = cluster.effect_times(Evict, warned_s)
         assert earliest_s <= evicted_s <= latest_s
-        (created_s,) = c.times(Create, warned_s)
+        (created_s,) = cluster.effect_times(Create, warned_s)
         assert created_s < 1
-        assert await c.node(node) is None
+        assert await cluster.node(node) is None
 
 
 @in_virtual_time
 async def test_pods_that_fit_elsewhere_are_evicted_within_seconds():
-    async with cluster(simulated=True) as c:
-        await c.nodes_up("shop", "a", "b")
-        node = await c.web()
-        warned_s = c.clock.now().mono
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(20)
+    async with interruption_cluster(simulated=True) as cluster:
+        await cluster.create_nodes("shop", "a", "b")
+        node = await cluster.deploy_web()
+        warned_s = cluster.clock.now().mono
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(20)
 
-        (evicted_s,) = c.times(Evict, warned_s)
+        (evicted_s,) = cluster.effect_times(Evict, warned_s)
         assert evicted_s < 5
-        assert not c.times(Create, warned_s)
+        assert not cluster.effect_times(Create, warned_s)
 
 
 @in_virtual_time
 async def test_a_ready_node_without_a_machine_is_a_destination_too():
-    async with cluster(simulated=True) as c:
-        node = await c.web()
-        labels = {objects.FIELD: "shop"}
-        await c.cloud.create(LaunchRequest(token="t", cluster="other", machine="", labels=labels))
-        await c.elapse(10)
-        warned_s = c.clock.now().mono
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(20)
+    async with interruption_cluster(simulated=True) as cluster:
+        node = await cluster.deploy_web()
+        labels = {objects.POOL_LABEL: "shop"}
+        await cluster.cloud.create(
+            LaunchRequest(token="t", cluster="other", machine="", labels=labels)
+        )
+        await cluster.elapse(10)
+        warned_s = cluster.clock.now().mono
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(20)
 
-        (evicted_s,) = c.times(Evict, warned_s)
+        (evicted_s,) = cluster.effect_times(Evict, warned_s)
         assert evicted_s < 5
-        assert not c.times(Create, warned_s)
+        assert not cluster.effect_times(Create, warned_s)
 
 
 @in_virtual_time
 async def test_pods_wait_for_a_machine_that_was_already_launching():
-    async with cluster(boot_s=50, simulated=True) as c:
-        node = await c.web()
-        await c.apply(objects.machine("coming", provisioner="shop", field="shop"))
-        await c.elapse(10)
-        warned_s = c.clock.now().mono
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(60)
+    async with interruption_cluster(boot_s=50, simulated=True) as cluster:
+        node = await cluster.deploy_web()
+        await cluster.apply(objects.machine("coming", provisioner="shop", pool="shop"))
+        await cluster.elapse(10)
+        warned_s = cluster.clock.now().mono
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(60)
 
-        (evicted_s,) = c.times(Evict, warned_s)
+        (evicted_s,) = cluster.effect_times(Evict, warned_s)
         assert 40 <= evicted_s <= 45
-        assert not c.times(Create, warned_s)
+        assert not cluster.effect_times(Create, warned_s)
 
 
 @in_virtual_time
 async def test_a_restart_during_the_two_minutes_changes_nothing():
-    async with cluster(boot_s=50, simulated=True) as c:
-        node = await c.web()
-        warned_s = c.clock.now().mono
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(20)
-        await c.unmoor.kill()
-        await c.unmoor.start()
-        await c.elapse(50)
+    async with interruption_cluster(boot_s=50, simulated=True) as cluster:
+        node = await cluster.deploy_web()
+        warned_s = cluster.clock.now().mono
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(20)
+        await cluster.unmoor.kill()
+        await cluster.unmoor.start()
+        await cluster.elapse(50)
 
-        (evicted_s,) = c.times(Evict, warned_s)
+        (evicted_s,) = cluster.effect_times(Evict, warned_s)
         assert 50 <= evicted_s <= 56
-        assert len(c.times(Create, warned_s)) == 1
+        assert len(cluster.effect_times(Create, warned_s)) == 1
 
 
 @in_virtual_time
 async def test_the_load_balancer_wait_ends_in_time_for_the_grace_period():
-    async with cluster(simulated=True) as c:
-        node = await c.web()
-        await c.configure({"unmoor.loadBalancerWait": "5m"})
-        warned_s = c.clock.now().mono
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(100)
+    async with interruption_cluster(simulated=True) as cluster:
+        node = await cluster.deploy_web()
+        await cluster.configure({"unmoor.loadBalancerWait": "5m"})
+        warned_s = cluster.clock.now().mono
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(100)
 
-        (evicted_s,) = c.times(Evict, warned_s)
+        (evicted_s,) = cluster.effect_times(Evict, warned_s)
         assert 75 <= evicted_s <= 85
 
 
 @in_virtual_time
 async def test_t390_the_replacement_avoids_the_interrupted_offering():
-    async with cluster(simulated=True, requirements=SPOT) as c:
-        node = await c.web()
-        (old,) = await c.listed(kinds.MACHINES)
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(30)
+    async with interruption_cluster(simulated=True, requirements=SPOT) as cluster:
+        node = await cluster.deploy_web()
+        (old,) = await cluster.list_objects(kinds.MACHINES)
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(30)
 
-        (new,) = await c.listed(kinds.MACHINES)
+        (new,) = await cluster.list_objects(kinds.MACHINES)
         assert (new.instance_type, new.capacity_type) == (old.instance_type, names.SPOT)
         assert new.zone != old.zone
 
 
 @pytest.mark.parametrize("how", ["spot", "stop", "terminate", "maintenance"])
 @in_virtual_time
-async def test_t447_the_node_goes_and_its_pod_is_healthy_elsewhere(how):
-    async with cluster(boot_s=40, simulated=True) as c:
-        node = await c.web(grace_s=0)
-        machines = c.world.machines
+async def test_t447_node_is_deleted_and_its_pod_runs_elsewhere(how):
+    async with interruption_cluster(boot_s=40, simulated=True) as cluster:
+        node = await cluster.deploy_web(grace_s=0)
+        machines = cluster.env.machines
         await {
-            "spot": lambda: machines.announce(node, SPOT_WARNING),
-            "maintenance": lambda: machines.announce(node, MAINTENANCE),
+            "spot": lambda: machines.send_notice(node, SPOT_WARNING),
+            "maintenance": lambda: machines.send_notice(node, MAINTENANCE),
             "stop": lambda: machines.power_off(node),
             "terminate": lambda: machines.kill(node),
         }[how]()
 
-        await c.gone(kinds.NODES.ref(node), within_s=110 if how == "spot" else 60)
-        await c.elapse(120)
-        (pod,) = await c.ready("shop", "web", 1)
+        await cluster.wait_until_gone(kinds.NODES.ref(node), within_s=110 if how == "spot" else 60)
+        await cluster.elapse(120)
+        (pod,) = await cluster.wait_for_pods("shop", "web", 1)
         assert pod.node_name != node
 
 
 @in_virtual_time
-async def test_r17_pauses_budgets_and_do_not_evict_do_not_hold_an_interruption():
-    held = {names.PAUSED: "true", names.BUDGETS: '[{"nodes": "0"}]'}
-    async with cluster(simulated=True, annotations=held) as c:
-        node = await c.web(annotations={names.DO_NOT_EVICT: "true"})
-        await c.configure({"unmoor.paused": "true", "unmoor.quietAfterStart": "1h"})
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(30)
+async def test_r17_pauses_budgets_and_do_not_evict_do_not_block_an_interruption():
+    blockers = {names.PAUSED: "true", names.BUDGETS: '[{"nodes": "0"}]'}
+    async with interruption_cluster(simulated=True, annotations=blockers) as cluster:
+        node = await cluster.deploy_web(annotations={names.DO_NOT_EVICT: "true"})
+        await cluster.configure({"unmoor.paused": "true", "unmoor.quietAfterStart": "1h"})
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(30)
 
-        assert await c.node(node) is None
-        assert len(c.times(Evict, 0)) == 1
+        assert await cluster.node(node) is None
+        assert len(cluster.effect_times(Evict, 0)) == 1
 
 
 @in_virtual_time
-async def test_r17_a_pdb_holds_until_the_cloud_takes_the_instance():
-    async with cluster(simulated=True) as c:
-        node = await c.web(replicas=2)
-        await c.apply(objects.budget("web", namespace="shop", app="web", minAvailable=2))
-        await c.counted("shop", "web")
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(118)
+async def test_r17_pdb_blocks_until_the_cloud_reclaims_the_instance():
+    async with interruption_cluster(simulated=True) as cluster:
+        node = await cluster.deploy_web(replicas=2)
+        await cluster.apply(objects.pdb("web", namespace="shop", app="web", minAvailable=2))
+        await cluster.wait_for_pdb("shop", "web")
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(118)
 
-        assert await c.is_draining(node)
-        assert [pod.node_name for pod in await c.ready("shop", "web", 2)] == [node, node]
-        await c.gone(kinds.NODES.ref(node), within_s=30)
+        assert await cluster.is_draining(node)
+        assert [pod.node_name for pod in await cluster.wait_for_pods("shop", "web", 2)] == [
+            node,
+            node,
+        ]
+        await cluster.wait_until_gone(kinds.NODES.ref(node), within_s=30)
 
 
 # Running commands.
 
 
-async def _launching_command(c):
+async def _launching_command(cluster):
     """Let the node of ``web`` expire, and return it with the Machine that replaces it."""
-    node = await c.web()
-    await c.api.patch(kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 1}})
+    node = await cluster.deploy_web()
+    await cluster.api.patch(kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 1}})
 
     async def replacement():
-        machines = await c.listed(kinds.MACHINES)
-        return next((m for m in machines if m.replacement_for and m.provider_id), None)
+        machines = await cluster.list_objects(kinds.MACHINES)
+        return next(
+            (
+                candidate
+                for candidate in machines
+                if candidate.replacement_for and candidate.provider_id
+            ),
+            None,
+        )
 
-    machine = await c.eventually("a replacement is launched", replacement, 300)
-    await c.api.patch(kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 100}})
+    machine = await cluster.eventually("a replacement is launched", replacement, 300)
+    await cluster.api.patch(
+        kinds.PROVISIONERS.ref("shop"), {"spec": {"ttlSecondsUntilExpired": 100}}
+    )
     return node, machine
 
 
 @in_virtual_time
 async def test_r18_an_interrupted_replacement_cancels_its_command():
-    async with cluster(boot_s=110, simulated=True) as c:
-        node, replacement = await _launching_command(c)
-        await c.world.machines.announce(instance_id(replacement.provider_id), SPOT_WARNING)
-        await c.elapse(5)
+    async with interruption_cluster(boot_s=110, simulated=True) as cluster:
+        node, replacement = await _launching_command(cluster)
+        await cluster.env.machines.send_notice(instance_id(replacement.provider_id), SPOT_WARNING)
+        await cluster.elapse(5)
 
-        (command,) = await c.listed(kinds.DISRUPTIONS)
+        (command,) = await cluster.list_objects(kinds.DISRUPTIONS)
         assert command.phase is DisruptionPhase.CANCELLED
-        assert not (await c.node(node)).is_cordoned
-        assert not c.times(Evict, 0)
+        assert not (await cluster.node(node)).is_cordoned
+        assert not cluster.effect_times(Evict, 0)
 
 
 @in_virtual_time
 async def test_r18_an_interrupted_candidate_uses_the_replacement_of_its_command():
-    async with cluster(boot_s=110, simulated=True) as c:
-        node, replacement = await _launching_command(c)
-        await c.elapse(60)
-        await c.world.machines.announce(node, SPOT_WARNING)
-        await c.elapse(40)
-        assert not c.times(Evict, 0), "the pod runs until the replacement is ready"
-        assert await c.remaining() == [replacement.name]
-        await c.elapse(30)
+    async with interruption_cluster(boot_s=110, simulated=True) as cluster:
+        node, replacement = await _launching_command(cluster)
+        await cluster.elapse(60)
+        await cluster.env.machines.send_notice(node, SPOT_WARNING)
+        await cluster.elapse(40)
+        assert not cluster.effect_times(Evict, 0), "the pod runs until the replacement is ready"
+        assert await cluster.remaining_machines() == [replacement.name]
+        await cluster.elapse(30)
 
-        assert await c.node(node) is None
-        command = await c.find(kinds.DISRUPTIONS.ref(replacement.replacement_for))
+        assert await cluster.node(node) is None
+        command = await cluster.find(kinds.DISRUPTIONS.ref(replacement.replacement_for))
         assert command["status"]["phase"] == DisruptionPhase.SUCCEEDED

@@ -1,6 +1,6 @@
-"""What is counted and logged of a cluster's life, line by line of spec 10.1 and 10.3.
+"""The metrics and log lines that each scenario must produce.
 
-The stories are played once, by a process that is measured and logged as ``unmoor run`` is.
+Each scenario runs once, in a process instrumented like ``unmoor run``.
 """
 
 from __future__ import annotations
@@ -12,27 +12,27 @@ import pytest
 
 from tests.scenarios import objects
 from tests.scenarios.scenarios import SCENARIOS
-from tests.scenarios.stage import Stage
-from tests.scenarios.told import Line, Told, told_by
-from unmoor.app.metric_table import TABLES
+from tests.scenarios.stage import ScenarioCluster
+from tests.scenarios.told import CapturedTelemetry, LogLine, capture_telemetry
+from unmoor.app.metric_table import METRICS_BY_PREFIX
 from unmoor.model import kinds, names
 
 KARPENTER = "karpenter_"
-REPLACED = "a-dear-node-is-replaced"
-SOLD_OUT = "without-capacity-for-its-replacement-a-node-stays"
-TAKEN_BACK = "who-uncordons-gets-the-node-back-and-the-replacement-goes"
-ROLLED = "a-new-image-rolls-a-fleet"
-BOUGHT = "a-machine-for-pods-that-wait"
-LOST = "node-taken-away"
-BROKEN = "a-broken-provisioner-says-why"
-HOPELESS = "a-pod-that-fits-nowhere-is-told-why"
-ODD = "odd"
-"""Not a scenario: what no other story has."""
-STANDING = "standing"
-"""Nor is this: it ends while an observed command stands."""
+REPLACED = "oversized-node-is-replaced"
+SOLD_OUT = "node-is-kept-when-replacement-has-no-capacity"
+CANCELLED = "uncordon-cancels-replacement"
+ROLLED = "new-image-drifts-all-nodes"
+PROVISIONED = "pending-pods-get-a-machine"
+LOST = "node-force-deleted"
+BROKEN = "invalid-provisioner-reports-reason"
+UNSCHEDULABLE = "unschedulable-pod-gets-an-event"
+ANOMALIES = "odd"
+"""Not a registered scenario: it covers situations that no other has."""
+OBSERVED = "standing"
+"""Not a registered scenario: it ends while an observed command is current."""
 
-MOVED: list[tuple[str, str, dict[str, str]]] = [
-    # spec 10.1, in its order: the story, the metric, and labels of a sample that is not 0 after it
+EXPECTED_METRICS: list[tuple[str, str, dict[str, str]]] = [
+    # (scenario, metric, labels of a sample that is nonzero afterwards)
     (REPLACED, "deprovisioning_evaluation_duration_seconds_count", {"method": "all"}),
     (REPLACED, "deprovisioning_replacement_machine_initialized_seconds_count", {}),
     (
@@ -71,7 +71,7 @@ MOVED: list[tuple[str, str, dict[str, str]]] = [
         "deprovisioning_replacement_machine_launch_failure_counter",
         {"deprovisioner": "consolidation/replace"},
     ),
-    (BOUGHT, "machines_created", {"reason": "provisioning", "provisioner": "pending"}),
+    (PROVISIONED, "machines_created", {"reason": "provisioning", "provisioner": "pending"}),
     (REPLACED, "machines_created", {"reason": "consolidation/replace", "provisioner": "shrinking"}),
     ("drift", "machines_created", {"reason": "drift/replace", "provisioner": "drifting"}),
     ("expiration", "machines_created", {"reason": "expiration/replace", "provisioner": "ageing"}),
@@ -88,36 +88,40 @@ MOVED: list[tuple[str, str, dict[str, str]]] = [
     ),
     (LOST, "machines_terminated", {"reason": "liveness", "provisioner": "taken-away"}),
     (
-        TAKEN_BACK,
+        CANCELLED,
         "machines_terminated",
         {"reason": "replacement_not_needed", "provisioner": "wanted"},
     ),
-    (ODD, "machines_terminated", {"reason": "garbage_collected", "provisioner": "odd"}),
-    (BOUGHT, "machines_launched", {"provisioner": "pending"}),
-    (BOUGHT, "machines_registered", {"provisioner": "pending"}),
-    (BOUGHT, "machines_initialized", {"provisioner": "pending"}),
+    (ANOMALIES, "machines_terminated", {"reason": "garbage_collected", "provisioner": "odd"}),
+    (PROVISIONED, "machines_launched", {"provisioner": "pending"}),
+    (PROVISIONED, "machines_registered", {"provisioner": "pending"}),
+    (PROVISIONED, "machines_initialized", {"provisioner": "pending"}),
     ("emptiness", "machines_disrupted", {"type": "empty", "provisioner": "emptiness"}),
     ("expiration", "machines_disrupted", {"type": "expired", "provisioner": "ageing"}),
     ("drift", "machines_disrupted", {"type": "drifted", "provisioner": "drifting"}),
     ("drift", "machines_drifted", {"type": "ProvisionerDrifted", "provisioner": "drifting"}),
     (ROLLED, "machines_drifted", {"type": "AMIDrift", "provisioner": "rolling"}),
-    (BOUGHT, "nodes_created", {"provisioner": "pending"}),
+    (PROVISIONED, "nodes_created", {"provisioner": "pending"}),
     (REPLACED, "nodes_terminated", {"provisioner": "shrinking"}),
     (REPLACED, "nodes_termination_time_seconds_count", {"provisioner": "shrinking"}),
-    (ODD, "nodes_leases_deleted", {}),
-    (BOUGHT, "nodes_allocatable", {"resource_type": "cpu", "provisioner": "pending"}),
-    (BOUGHT, "nodes_total_pod_requests", {"resource_type": "pods", "provisioner": "pending"}),
-    (BOUGHT, "nodes_system_overhead", {"resource_type": "memory", "provisioner": "pending"}),
+    (ANOMALIES, "nodes_leases_deleted", {}),
+    (PROVISIONED, "nodes_allocatable", {"resource_type": "cpu", "provisioner": "pending"}),
+    (PROVISIONED, "nodes_total_pod_requests", {"resource_type": "pods", "provisioner": "pending"}),
+    (PROVISIONED, "nodes_system_overhead", {"resource_type": "memory", "provisioner": "pending"}),
     (BROKEN, "provisioner_limit", {"provisioner": "broken", "resource_type": "cpu"}),
     (REPLACED, "provisioner_usage", {"provisioner": "shrinking", "resource_type": "cpu"}),
-    (ODD, "provisioner_usage_pct", {"provisioner": "odd", "resource_type": "cpu"}),
-    (BOUGHT, "provisioner_scheduling_duration_seconds_count", {}),
-    (HOPELESS, "provisioner_scheduling_queue_depth", {}),
-    (BOUGHT, "pods_state", {"namespace": "pending", "provisioner": "pending", "phase": "Running"}),
-    (BOUGHT, "pods_startup_time_seconds_count", {}),
-    (ODD, "consistency_errors", {"check": "NodeShape"}),
+    (ANOMALIES, "provisioner_usage_pct", {"provisioner": "odd", "resource_type": "cpu"}),
+    (PROVISIONED, "provisioner_scheduling_duration_seconds_count", {}),
+    (UNSCHEDULABLE, "provisioner_scheduling_queue_depth", {}),
     (
-        BOUGHT,
+        PROVISIONED,
+        "pods_state",
+        {"namespace": "pending", "provisioner": "pending", "phase": "Running"},
+    ),
+    (PROVISIONED, "pods_startup_time_seconds_count", {}),
+    (ANOMALIES, "consistency_errors", {"check": "NodeShape"}),
+    (
+        PROVISIONED,
         "cloudprovider_duration_seconds_count",
         {"controller": "unmoor", "method": "Create", "provider": "sim"},
     ),
@@ -126,11 +130,11 @@ MOVED: list[tuple[str, str, dict[str, str]]] = [
         "cloudprovider_errors_total",
         {"method": "Create", "error": "insufficient-capacity"},
     ),
-    # ours
-    (STANDING, "deprovisioning_observed_commands", {"deprovisioner": "emptiness"}),
+    # unmoor's own metrics
+    (OBSERVED, "deprovisioning_observed_commands", {"deprovisioner": "emptiness"}),
 ]
 
-ELSEWHERE = {
+TESTED_ELSEWHERE = {
     "nodes_total_pod_limits": "tests/app/test_object_gauges.py",
     "nodes_total_daemon_requests": "tests/app/test_object_gauges.py",
     "nodes_total_daemon_limits": "tests/app/test_object_gauges.py",
@@ -142,21 +146,21 @@ ELSEWHERE = {
     "interruption_message_latency_time_seconds": "tests/scenarios/test_interruptions.py",
     "interruption_actions_performed": "tests/scenarios/test_interruptions.py",
 }
-"""Rows of the table that no story moves, and what holds them."""
+"""Metrics that no scenario changes, and where each is covered."""
 
-SAID: list[tuple[str, str, str, dict[str, str]]] = [
-    # spec 10.3, Info
+EXPECTED_LOGS: list[tuple[str, str, str, dict[str, str]]] = [
+    # Info
     (
         REPLACED,
         "info",
         "created disruption",
         {"why": r"consolidation/replace of \S+ by m5.large: 2 pods fit elsewhere"},
     ),
-    (BOUGHT, "info", "pods without a place", {"pods": "3"}),
-    (BOUGHT, "info", "decided", {"because": "3 pods .*: provisioner pending makes 1 machine"}),
-    (BOUGHT, "info", "created machine", {"machine": "pending-", "why": "for 3 pods"}),
+    (PROVISIONED, "info", "pods without a place", {"pods": "3"}),
+    (PROVISIONED, "info", "decided", {"because": "3 pods .*: provisioner pending makes 1 machine"}),
+    (PROVISIONED, "info", "created machine", {"machine": "pending-", "why": "for 3 pods"}),
     (
-        BOUGHT,
+        PROVISIONED,
         "info",
         "launched machine",
         {
@@ -173,21 +177,36 @@ SAID: list[tuple[str, str, str, dict[str, str]]] = [
     (REPLACED, "info", "deleted machine", {"machine": "large-1"}),
     ("expiration", "info", "deleted node", {"why": r"ttlSecondsUntilExpired \(0s\)"}),
     ("drift", "info", "deleted node", {"why": "ProvisionerDrifted: annotations: nothing -> "}),
-    (ODD, "info", "decided", {"pod": "odd/hindering", "because": "may keep consolidation from"}),
-    (ODD, "info", "decided", {"provisioner": "typeless", "because": "is skipped: "}),
+    (
+        ANOMALIES,
+        "info",
+        "decided",
+        {"pod": "odd/hindering", "because": "may keep consolidation from"},
+    ),
+    (ANOMALIES, "info", "decided", {"provisioner": "typeless", "because": "is skipped: "}),
     # Debug
-    (BOUGHT, "debug", "machine registered", {"machine": "pending-"}),
-    (BOUGHT, "debug", "machine initialized", {"machine": "pending-"}),
+    (PROVISIONED, "debug", "machine registered", {"machine": "pending-"}),
+    (PROVISIONED, "debug", "machine initialized", {"machine": "pending-"}),
     (
         "drift",
         "debug",
         "machine qualifies for a disruption",
         {"why": r"MachineDrifted is True \(ProvisionerDrifted: annotations: nothing -> "},
     ),
-    (ODD, "debug", "updated status of machine", {"why": "MachineEmpty is not there any more"}),
-    (ODD, "debug", "waiting", {"pod": "odd/preferring", "because": "without what it would prefer"}),
-    (ODD, "info", "deleted machine", {"machine": "odd-2", "why": "its instance is gone"}),
-    (ODD, "debug", "deleted lease", {"lease": "kube-node-lease/nobodys"}),
+    (
+        ANOMALIES,
+        "debug",
+        "updated status of machine",
+        {"why": "MachineEmpty is not there any more"},
+    ),
+    (
+        ANOMALIES,
+        "debug",
+        "waiting",
+        {"pod": "odd/preferring", "because": "without what it would prefer"},
+    ),
+    (ANOMALIES, "info", "deleted machine", {"machine": "odd-2", "why": "its instance is gone"}),
+    (ANOMALIES, "debug", "deleted lease", {"lease": "kube-node-lease/nobodys"}),
     (LOST, "info", "deleted machine", {"why": "its node did not come back"}),
     (
         SOLD_OUT,
@@ -202,117 +221,142 @@ SAID: list[tuple[str, str, str, dict[str, str]]] = [
         },
     ),
     # Error
-    (HOPELESS, "error", "needs attention", {"pod": "hopeless/huge", "reason": "unplaceable"}),
-    (ODD, "error", "needs attention", {"machine": "odd-1", "reason": "inconsistent"}),
+    (UNSCHEDULABLE, "error", "needs attention", {"pod": "hopeless/huge", "reason": "unplaceable"}),
+    (ANOMALIES, "error", "needs attention", {"machine": "odd-1", "reason": "inconsistent"}),
 ]
 
 
 @cache
-def of(story: str) -> Told:
-    return told_by({**SCENARIOS, ODD: _odd, STANDING: _standing}[story])
-
-
-@pytest.mark.parametrize(("story", "metric", "labels"), MOVED, ids=[m for _, m, _ in MOVED])
-def test_a_metric_moves_in_its_situation(story: str, metric: str, labels: dict[str, str]) -> None:
-    wanted = [f'{label}="{value}"' for label, value in labels.items()]
-    found = [one for one in of(story).samples if re.match(rf"{KARPENTER}{metric}[ {{]", one)]
-    moved = [one for one in found if all(one.count(each) for each in wanted)]
-
-    assert any(not one.endswith(" 0.0") for one in moved), found
-    row = next(one for one in TABLES["karpenter"] if one.name == re.sub("_count$", "", metric))
-    assert set(re.findall(r'(\w+)="', "".join(found))) <= set(row.labels)
+def telemetry_for(scenario: str) -> CapturedTelemetry:
+    return capture_telemetry(
+        {**SCENARIOS, ANOMALIES: _anomalies, OBSERVED: _observed_command}[scenario]
+    )
 
 
 @pytest.mark.parametrize(
-    ("story", "level", "message", "fields"), SAID, ids=[f"{s}-{m}" for s, _, m, _ in SAID]
+    ("scenario", "metric", "labels"), EXPECTED_METRICS, ids=[m for _, m, _ in EXPECTED_METRICS]
 )
-def test_a_line_is_written_in_its_situation(
-    story: str, level: str, message: str, fields: dict[str, str]
+def test_scenario_updates_metric(scenario: str, metric: str, labels: dict[str, str]) -> None:
+    label_pairs = [f'{label}="{value}"' for label, value in labels.items()]
+    samples = [
+        sample
+        for sample in telemetry_for(scenario).samples
+        if re.match(rf"{KARPENTER}{metric}[ {{]", sample)
+    ]
+    matching = [sample for sample in samples if all(sample.count(pair) for pair in label_pairs)]
+
+    assert any(not sample.endswith(" 0.0") for sample in matching), samples
+    spec = next(
+        candidate
+        for candidate in METRICS_BY_PREFIX["karpenter"]
+        if candidate.name == re.sub("_count$", "", metric)
+    )
+    assert set(re.findall(r'(\w+)="', "".join(samples))) <= set(spec.labels)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "level", "message", "fields"),
+    EXPECTED_LOGS,
+    ids=[f"{s}-{m}" for s, _, m, _ in EXPECTED_LOGS],
+)
+def test_scenario_writes_log_line(
+    scenario: str, level: str, message: str, fields: dict[str, str]
 ) -> None:
-    def is_it(line: Line) -> bool:
+    def matches(line: LogLine) -> bool:
         return (line["level"], line["message"]) == (level, message) and all(
-            re.search(wanted, str(line.get(name, ""))) for name, wanted in fields.items()
+            re.search(pattern, str(line.get(name, ""))) for name, pattern in fields.items()
         )
 
-    told = of(story).lines
-    assert any(map(is_it, told)), [one for one in told if one["message"] == message]
+    lines = telemetry_for(scenario).lines
+    assert any(map(matches, lines)), [line for line in lines if line["message"] == message]
 
 
-def test_every_row_of_the_table_is_moved_by_something() -> None:
-    moved = {re.sub("_count$", "", metric) for _, metric, _ in MOVED}
-    rows = {row.name for row in TABLES["karpenter"]}
+def test_every_metric_is_covered() -> None:
+    covered = {re.sub("_count$", "", metric) for _, metric, _ in EXPECTED_METRICS}
+    defined = {spec.name for spec in METRICS_BY_PREFIX["karpenter"]}
 
-    assert rows - moved == ELSEWHERE.keys()
-    assert moved <= rows
+    assert defined - covered == TESTED_ELSEWHERE.keys()
+    assert covered <= defined
 
 
-def test_each_controller_says_how_much_it_may_do_at_once() -> None:
-    told = of(REPLACED).samples
+def test_each_controller_reports_its_concurrency() -> None:
+    samples = telemetry_for(REPLACED).samples
 
     for metric, value in (("max_concurrent_reconciles", "100.0"), ("active_workers", "[01].0")):
         sample = re.compile(rf'controller_runtime_{metric}\{{controller="machine"\}} {value}')
-        assert any(map(sample.fullmatch, told)), metric
-    assert 'controller_runtime_max_concurrent_reconciles{controller="deprovisioning"} 1.0' in told
+        assert any(map(sample.fullmatch, samples)), metric
+    assert (
+        'controller_runtime_max_concurrent_reconciles{controller="deprovisioning"} 1.0' in samples
+    )
 
 
-async def _odd(stage: Stage) -> None:
-    """A cluster in which a good deal is not as it should be."""
-    field = await stage.field(
+async def _anomalies(cluster: ScenarioCluster) -> None:
+    """Run a cluster with several anomalies."""
+    pool = await cluster.create_pool(
         "odd",
-        labels={objects.FIELD: "odd"},
+        labels={objects.POOL_LABEL: "odd"},
         limits={"resources": {"cpu": "100"}},
         ttlSecondsAfterEmpty=900,
     )
-    none = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["no.such"]}]
-    await stage.apply(objects.provisioner("typeless", requirements=none))
+    no_types = [{"key": names.INSTANCE_TYPE, "operator": "In", "values": ["no.such"]}]
+    await cluster.apply(objects.provisioner("typeless", requirements=no_types))
     lease = kinds.LEASES.ref("nobodys", names.NODE_LEASES)
     meta = {"name": lease.name, "namespace": lease.namespace}
-    await stage.apply(
+    await cluster.apply(
         (lease, {"apiVersion": kinds.LEASES.api_version, "kind": "Lease", "metadata": meta})
     )
-    [first, _] = await stage.nodes_up(field, "odd-1", "odd-2")
+    [first, _] = await cluster.create_nodes(pool, "odd-1", "odd-2")
 
     async def is_empty() -> bool:
-        one = await stage.machine("odd-1")
-        return one is not None and any(c.type == "MachineEmpty" for c in one.status.conditions)
+        machine = await cluster.machine("odd-1")
+        return machine is not None and any(
+            condition.type == "MachineEmpty" for condition in machine.status.conditions
+        )
 
-    await stage.eventually("it is told to be empty", is_empty)
-    apart = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "x"}}}
-    preferred = [{"weight": 1, "podAffinityTerm": apart}]
-    there = {"key": names.ZONE, "operator": "In", "values": ["nowhere"]}
-    nowhere = [{"weight": 1, "preference": {"matchExpressions": [there]}}]
+    await cluster.eventually("it is told to be empty", is_empty)
+    term = {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "x"}}}
+    preferred = [{"weight": 1, "podAffinityTerm": term}]
+    missing_zone = {"key": names.ZONE, "operator": "In", "values": ["nowhere"]}
+    nowhere = [{"weight": 1, "preference": {"matchExpressions": [missing_zone]}}]
     key = "preferredDuringSchedulingIgnoredDuringExecution"
     huge = [{"name": "main", "image": "x", "resources": {"requests": {"cpu": "3"}}}]
     for name, affinity in (
         ("hindering", {"podAntiAffinity": {key: preferred}}),
         ("preferring", {"nodeAffinity": {key: nowhere}}),
     ):
-        await stage.apply(objects.pod(name, namespace=field, affinity=affinity, containers=huge))
-    await stage.apply(objects.pod("plain", namespace=field, nodeName=first))
+        await cluster.apply(objects.pod(name, namespace=pool, affinity=affinity, containers=huge))
+    await cluster.apply(objects.pod("plain", namespace=pool, nodeName=first))
 
     async def all_run() -> bool:
-        return all(pod.status.phase == "Running" for pod in await stage.pods(field))
+        return all(pod.status.phase == "Running" for pod in await cluster.pods(pool))
 
-    await stage.eventually("all run", all_run)
-    going = await stage.machine("odd-2")
-    assert going is not None
-    await stage.cloud.terminate(going.provider_id)
-    await stage.gone(kinds.MACHINES.ref("odd-2"))
-    await stage.api.patch(
+    await cluster.eventually("all run", all_run)
+    terminated = await cluster.machine("odd-2")
+    assert terminated is not None
+    await cluster.cloud.terminate(terminated.provider_id)
+    await cluster.wait_until_gone(kinds.MACHINES.ref("odd-2"))
+    await cluster.api.patch(
         kinds.NODES.ref(first), {"status": {"capacity": {"memory": "1Gi"}}}, subresource="status"
     )
-    await stage.unmoor.stop()
-    await stage.unmoor.start()
-    await stage.gone(lease, within_s=120.0)
-    await stage.eventually("it is told", lambda: stage.events("FailedConsistencyCheck", "odd-1"))
+    await cluster.unmoor.stop()
+    await cluster.unmoor.start()
+    await cluster.wait_until_gone(lease, within_s=120.0)
+    await cluster.eventually(
+        "it is told", lambda: cluster.events("FailedConsistencyCheck", "odd-1")
+    )
 
 
-async def _standing(stage: Stage) -> None:
-    field = await stage.field("seen", annotations={names.OBSERVE: "true"}, ttlSecondsAfterEmpty=1)
-    await stage.apply(objects.machine("seen-1", provisioner=field, field=field))
+async def _observed_command(cluster: ScenarioCluster) -> None:
+    pool = await cluster.create_pool(
+        "seen", annotations={names.OBSERVE: "true"}, ttlSecondsAfterEmpty=1
+    )
+    await cluster.apply(objects.machine("seen-1", provisioner=pool, pool=pool))
 
-    async def stands() -> bool:
-        return any(one.is_standing for one in await stage.listed(kinds.DISRUPTIONS))
+    async def is_recorded() -> bool:
+        return any(
+            command.is_active_observation
+            for command in await cluster.list_objects(kinds.DISRUPTIONS)
+        )
 
-    await stage.eventually("it is recorded", stands)
-    await stage.always("it stands", stands, for_s=4.0)
+    await cluster.eventually("it is recorded", is_recorded)
+    await cluster.consistently("it stands", is_recorded, for_s=4.0)

@@ -1,4 +1,4 @@
-"""Every scenario in virtual time. ``tests/e2e/test_scenarios.py`` plays them in real time."""
+"""Runs every scenario in virtual time. The e2e tests run them in real time."""
 
 from __future__ import annotations
 
@@ -9,38 +9,42 @@ import pytest
 
 from tests import scenarios
 from tests.scenarios import virtual
-from tests.scenarios.scenarios import SCENARIOS, Scenario, stories
+from tests.scenarios.scenarios import SCENARIOS, Scenario, find_scenarios
 from unmoor.model import kinds
 from unmoor.model.disruption import Disruption
 from unmoor.policy.methods import METHODS
 from unmoor.sim.virtual import run
 
-PLACE = scenarios.__path__
+PACKAGE_PATH = scenarios.__path__
 
 
-OF_METHODS = frozenset(row.method for row in METHODS)
+METHOD_NAMES = frozenset(spec.method for spec in METHODS)
 
 
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
 def test_scenario(name: str) -> None:
-    """It holds on the embedded cluster; in that of a method's own name the method acts."""
-    commands = run(_play(SCENARIOS[name]))
+    """The scenario passes; one named after a method must produce a command of that method."""
+    commands = run(_run_scenario(SCENARIOS[name]))
 
-    assert name not in OF_METHODS or name in {command.spec.method for command in commands}
-
-
-def test_each_method_has_a_story_of_its_own_name() -> None:
-    assert SCENARIOS.keys() >= OF_METHODS, "tests/scenarios needs a story called like each method"
+    assert name not in METHOD_NAMES or name in {command.spec.method for command in commands}
 
 
-def test_no_story_is_lost() -> None:
-    there = [import_module(f"{scenarios.__name__}.{one.name}") for one in iter_modules(PLACE)]
-    named = [name for module in there for name in stories(module)]
-
-    assert sorted(SCENARIOS) == sorted(named), "SUBJECTS lacks a module, or a name is used twice"
+def test_each_method_has_a_scenario_named_after_it() -> None:
+    assert SCENARIOS.keys() >= METHOD_NAMES, "tests/scenarios needs a story called like each method"
 
 
-async def _play(scenario: Scenario) -> list[Disruption]:
-    async with virtual.stage() as stage:
-        await scenario(stage)
-        return await stage.listed(kinds.DISRUPTIONS)
+def test_every_scenario_is_registered_once() -> None:
+    modules = [
+        import_module(f"{scenarios.__name__}.{info.name}") for info in iter_modules(PACKAGE_PATH)
+    ]
+    discovered = [name for module in modules for name in find_scenarios(module)]
+
+    assert sorted(SCENARIOS) == sorted(discovered), (
+        "SUBJECTS lacks a module, or a name is used twice"
+    )
+
+
+async def _run_scenario(scenario: Scenario) -> list[Disruption]:
+    async with virtual.scenario_cluster() as cluster:
+        await scenario(cluster)
+        return await cluster.list_objects(kinds.DISRUPTIONS)

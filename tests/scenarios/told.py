@@ -1,4 +1,4 @@
-"""What a story leaves in the metrics and in the log of the process that lived through it."""
+"""Captures the metrics and logs that unmoor emits during scenarios."""
 
 from __future__ import annotations
 
@@ -10,58 +10,64 @@ from typing import Any
 import msgspec
 
 from tests.scenarios import virtual
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.app import logs
 from unmoor.app.logs import LogObserver
 from unmoor.app.metered import MeteredCloud
 from unmoor.app.metrics import Metrics
-from unmoor.app.startups import Startups
-from unmoor.runtime.controller import Options
+from unmoor.app.startups import PodStartupObserver
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.loop import InlineExecutor
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
-Line = dict[str, Any]
+LogLine = dict[str, Any]
 
 
-class Told(msgspec.Struct, frozen=True):
-    """``samples``: the metrics as text, one a line; ``lines``: those of the log, from Debug on."""
+class CapturedTelemetry(msgspec.Struct, frozen=True):
+    """Metric samples in text format, and log lines from debug level up."""
 
     samples: tuple[str, ...]
-    lines: tuple[Line, ...]
+    lines: tuple[LogLine, ...]
 
 
-class _Telling(Process):
-    """Measured and logged, as ``unmoor run`` is."""
+class _InstrumentedProcess(ControllerProcess):
+    """A process with metrics and logging, as in ``unmoor run``."""
 
-    def __init__(self, world: World, options: Options, *, api: Api, cloud: Cloud) -> None:
-        self.metrics, self.written = Metrics(world.clock), LogObserver(world.clock)
-        cloud = MeteredCloud(cloud, self.metrics, world.clock)
-        observers = (self.written, self.metrics)
-        super().__init__(world, options, api=api, cloud=cloud, observers=observers)
+    def __init__(
+        self, env: Environment, options: OperatorOptions, *, api: Api, cloud: Cloud
+    ) -> None:
+        self.metrics, self.log_observer = Metrics(env.clock), LogObserver(env.clock)
+        cloud = MeteredCloud(cloud, self.metrics, env.clock)
+        observers = (self.log_observer, self.metrics)
+        super().__init__(env, options, api=api, cloud=cloud, observers=observers)
 
     async def start(self) -> None:
         await super().start()
         assert self.controller is not None
         store = self.controller.store
-        self.written.story, self.written.view = self.controller.story, store
-        self.metrics.view, self.metrics.at_work = store, self.controller.loop.at_work
-        store.subscribe(Startups(self.metrics, self.clock))
+        self.log_observer.trace, self.log_observer.view = self.controller.trace, store
+        self.metrics.view, self.metrics.worker_counts = store, self.controller.loop.worker_usage
+        store.subscribe(PodStartupObserver(self.metrics, self.clock))
 
 
-def told_by(*stories: Callable[[Stage], Awaitable[None]]) -> Told:
-    """Play stories one after the other on one stage, and return what is told of them."""
+def capture_telemetry(
+    *scenarios: Callable[[ScenarioCluster], Awaitable[None]],
+) -> CapturedTelemetry:
+    """Run scenarios in order on one cluster, and return their telemetry."""
     stream = io.StringIO()
-    logs.configure(level="debug", form="json", stream=stream)
+    logs.configure_logging(level="debug", log_format="json", stream=stream)
 
-    async def play() -> bytes:
-        async with virtual.stage(process=_Telling) as stage:
-            for story in stories:
-                await story(stage)
-            assert isinstance(stage.unmoor, _Telling)
-            return await stage.unmoor.metrics.scrape(InlineExecutor())
+    async def main() -> bytes:
+        async with virtual.scenario_cluster(process=_InstrumentedProcess) as cluster:
+            for scenario in scenarios:
+                await scenario(cluster)
+            assert isinstance(cluster.unmoor, _InstrumentedProcess)
+            return await cluster.unmoor.metrics.scrape(InlineExecutor())
 
-    samples = run(play()).decode().splitlines()
+    samples = run(main()).decode().splitlines()
     lines = [json.loads(line) for line in stream.getvalue().splitlines()]
-    return Told(tuple(one for one in samples if not one.startswith("#")), tuple(lines))
+    return CapturedTelemetry(
+        tuple(sample for sample in samples if not sample.startswith("#")), tuple(lines)
+    )

@@ -1,4 +1,4 @@
-"""The stage in virtual time: the embedded cluster, its whole cast, and unmoor."""
+"""The scenario cluster in virtual time: the embedded cluster and unmoor."""
 
 from __future__ import annotations
 
@@ -7,55 +7,60 @@ from contextlib import asynccontextmanager
 
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.sim.actors.kubelet import KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays
-from unmoor.sim.gate import Gate
-from unmoor.sim.world import Delays, Process, World
+from unmoor.sim.actors.machines import InstanceDelays
+from unmoor.sim.gate import ApiGate
+from unmoor.sim.world import ControllerProcess, Environment, SimDelays
 
-QUICK = Delays(
+FAST_DELAYS = SimDelays(
     kubelet=KubeletDelays(
         boot_s=(0.2, 0.5), ready_s=(0.1, 0.3), start_s=(0.1, 0.3), stop_s=(0.1, 0.5)
     ),
-    machine=MachineDelays(launch_s=(0.1, 0.3), shut_down_s=(0.2, 0.5), forget_s=(30.0, 30.0)),
+    machine=InstanceDelays(launch_s=(0.1, 0.3), shut_down_s=(0.2, 0.5), forget_s=(30.0, 30.0)),
 )
-"""How long the cast of a rehearsal takes, in virtual and in real time."""
+"""Component latencies for scenarios, in both virtual and real time."""
 NAMESPACE = "karpenter"
 OUTAGE_S = 3.0
 
 
 @asynccontextmanager
-async def stage(
-    seed: int = 0, *, process: type[Process] = Process, delays: Delays = QUICK
-) -> AsyncIterator[Stage]:
-    """A stage with unmoor running on it."""
-    types = {one.name: one for one in ec2_types()}
-    async with World(seed, cloud=SimulatedCloud, types=types, delays=delays) as world:
-        line = Gate(world.api)
-        unmoor = process(world, Options(namespace=NAMESPACE), api=line, cloud=SimulatedCloud(line))
+async def scenario_cluster(
+    seed: int = 0,
+    *,
+    process: type[ControllerProcess] = ControllerProcess,
+    delays: SimDelays = FAST_DELAYS,
+) -> AsyncIterator[ScenarioCluster]:
+    """Yield a cluster with unmoor running."""
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    async with Environment(seed, cloud=SimulatedCloud, types=types, delays=delays) as env:
+        gate = ApiGate(env.api)
+        unmoor = process(
+            env, OperatorOptions(namespace=NAMESPACE), api=gate, cloud=SimulatedCloud(gate)
+        )
 
         async def restart_server() -> None:
-            """Nobody answers for a while; then the history is gone, as after a real restart."""
-            line.shut()
-            world.server.close_watches()
-            await world.clock.sleep(OUTAGE_S)
-            world.server.compact()
-            line.is_shut = False
+            """Refuse requests for a while, then compact the history, as a real restart does."""
+            gate.close()
+            env.server.close_watches()
+            await env.clock.sleep(OUTAGE_S)
+            env.server.compact()
+            gate.is_closed = False
 
-        built = Stage(world.api, world.clock, world.cloud, unmoor, restart_server)
-        async with running(built):
-            yield built
+        cluster = ScenarioCluster(env.api, env.clock, env.cloud, unmoor, restart_server)
+        async with running_unmoor(cluster):
+            yield cluster
 
 
 @asynccontextmanager
-async def running(built: Stage) -> AsyncIterator[None]:
-    """Unmoor runs on a stage, with the settings of the scenarios, until left."""
-    await built.apply(objects.namespace(NAMESPACE), objects.settings(NAMESPACE, **SETTINGS))
-    await built.unmoor.start()
+async def running_unmoor(cluster: ScenarioCluster) -> AsyncIterator[None]:
+    """Run unmoor with the scenario settings for the duration of the context."""
+    await cluster.apply(objects.namespace(NAMESPACE), objects.settings(NAMESPACE, **SETTINGS))
+    await cluster.unmoor.start()
     try:
         yield
     finally:
-        await built.unmoor.stop()
+        await cluster.unmoor.stop()

@@ -1,68 +1,74 @@
-"""A small server on which machines are bought, under the eyes of all checkers."""
+"""A small API server with all invariant checkers attached."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
 
-from tests.sim.promising import BLIND_S, Stage, machine
+from tests.sim.promising import STALENESS_S, NominationHarness, machine_body
 from unmoor.model.base import JSON
 from unmoor.model.kinds import MACHINES, PODS, PROVISIONERS, Resource
-from unmoor.runtime.around import Call
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.checkers import Checkers
-from unmoor.sim.witness import Act, Witness
+from unmoor.runtime.around import ApiCall
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.checkers import InvariantChecker
+from unmoor.sim.witness import AuditedWrite, AuditLog
 
 
-class Market(Stage):
-    """A stage on which whatever unmoor buys is judged, besides what it promises."""
+class InvariantHarness(NominationHarness):
+    """Checks all safety invariants, in addition to nominations."""
 
-    def __init__(self, *, is_in_stock: bool = True) -> None:
-        super().__init__(is_in_stock=is_in_stock)
-        self.witness = Witness(lambda: self.time_s)
-        allowances = Allowances(unseen_s=BLIND_S, blind_s=BLIND_S)
-        self.checkers = Checkers(self.truth, self.witness, allowances)
+    def __init__(self, *, has_unlimited_capacity: bool = True) -> None:
+        super().__init__(has_unlimited_capacity=has_unlimited_capacity)
+        self.audit_log = AuditLog(lambda: self.time_s)
+        tolerances = InvariantTolerances(watch_lag_s=STALENESS_S, staleness_s=STALENESS_S)
+        self.checker = InvariantChecker(self.truth, self.audit_log, tolerances)
 
-    def note(self, _resource: Resource[Any], _entry: Entry) -> None:
-        """The checkers note it themselves."""
+    def record(self, _resource: Resource[Any], _entry: WriteRecord) -> None:
+        """Do nothing: the invariant checker records writes itself."""
 
-    def told(self, rule: str) -> list[str]:
-        """What was said of the breaches of a rule, without whose act it was."""
-        said = (one.message for one in self.checkers.breaches if one.rule == rule)
-        return [words.partition(": ")[2] for words in said]
+    def messages_for(self, invariant: str) -> list[str]:
+        """Return an invariant's violation messages, without the writer prefix."""
+        messages = (
+            violation.message
+            for violation in self.checker.violations
+            if violation.invariant == invariant
+        )
+        return [message.partition(": ")[2] for message in messages]
 
     def provisioner(self, **limits: str) -> None:
-        """The one that machines are of."""
+        """Create the default Provisioner."""
         spec = {"limits": {"resources": limits}} if limits else {}
         ref = PROVISIONERS.ref("default")
         self.server.create(ref, {"metadata": {"name": "default"}, "spec": spec})
 
-    def pending(self, name: str, cpu: str = "1", **wishes: Any) -> None:
-        """A pod of which the scheduler says that no node takes it."""
-        self.pod(name, cpu, **wishes)
-        said = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
+    def pending_pod(self, name: str, cpu: str = "1", **constraints: Any) -> None:
+        """Create a pod that the scheduler has marked Unschedulable."""
+        self.pod(name, cpu, **constraints)
+        condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}
         ref = PODS.ref(name, "default")
-        self.server.patch(ref, {"status": {"conditions": [said]}}, subresource="status")
+        self.server.patch(ref, {"status": {"conditions": [condition]}}, subresource="status")
 
-    def machine(self, name: str, *types: str, by: str = "unmoor-a") -> None:
-        """A machine that unmoor makes, not launched yet."""
+    def machine(self, name: str, *types: str, writer: str = "unmoor-a") -> None:
+        """Create an unlaunched Machine as unmoor."""
         ref = MACHINES.ref(name)
-        body = machine(name, *types)
-        self.act(by, Call("create", ref, body=body), lambda: self.server.create(ref, body))
+        body = machine_body(name, *types)
+        self.write_as(
+            writer, ApiCall("create", ref, body=body), lambda: self.server.create(ref, body)
+        )
 
-    def persons(self, name: str, *types: str) -> None:
-        """A machine that a person has written."""
-        self.server.create(MACHINES.ref(name), machine(name, *types))
+    def user_machine(self, name: str, *types: str) -> None:
+        """Create a Machine as a user."""
+        self.server.create(MACHINES.ref(name), machine_body(name, *types))
 
     def launched(self, name: str, cpu: str) -> None:
-        """The cloud has given it an instance, and unmoor writes that down."""
+        """Record a Machine's launch as unmoor."""
         ref = MACHINES.ref(name)
-        call = Call("patch", ref, "status")
-        self.act("unmoor-a", call, lambda: super(Market, self).launched(name, cpu))
+        call = ApiCall("patch", ref, "status")
+        self.write_as("unmoor-a", call, lambda: super(InvariantHarness, self).launched(name, cpu))
 
-    def act(self, who: str, call: Call, write: Callable[[], JSON | None]) -> None:
-        """One write of unmoor."""
-        self.witness.acting = Act(who, call)
+    def write_as(self, writer: str, call: ApiCall, write: Callable[[], JSON | None]) -> None:
+        """Perform one write as an unmoor process."""
+        self.audit_log.current_write = AuditedWrite(writer, call)
         write()
-        self.witness.acting = None
+        self.audit_log.current_write = None

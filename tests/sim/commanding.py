@@ -1,67 +1,71 @@
-"""Commands on a small market, written as unmoor writes them."""
+"""Steps that write disruption commands to an invariant harness, as unmoor would."""
 
 from __future__ import annotations
 
-from tests.sim.buying import Market
-from tests.sim.promising import USUAL, machine
+from tests.sim.buying import InvariantHarness
+from tests.sim.promising import DEFAULT_TYPE, machine_body
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DISRUPTIONS, INSTANCES, MACHINES, NODES
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 
 
-def command(market: Market, phase: str = "Launching", **status: JSON) -> None:
-    """A command that replaces node a by machine m."""
-    nodes = [one for one in market.truth.all("Node") if one["metadata"]["name"] == "a"]
-    named = [{"name": "a", "uid": one["metadata"]["uid"]} for one in nodes]
+def create_command(harness: InvariantHarness, phase: str = "Launching", **status: JSON) -> None:
+    """Create command c, which replaces node a with Machine m."""
+    nodes = [node for node in harness.truth.all("Node") if node["metadata"]["name"] == "a"]
+    candidates = [{"name": "a", "uid": node["metadata"]["uid"]} for node in nodes]
     ref = DISRUPTIONS.ref("c")
-    spec = {"method": "consolidation", "nodes": named, "replacements": [{"name": "m"}]}
-    market.server.create(ref, {"metadata": {"name": "c"}, "spec": spec})
-    market.server.patch(ref, {"status": {"phase": phase, **status}}, subresource="status")
+    spec = {"method": "consolidation", "nodes": candidates, "replacements": [{"name": "m"}]}
+    harness.server.create(ref, {"metadata": {"name": "c"}, "spec": spec})
+    harness.server.patch(ref, {"status": {"phase": phase, **status}}, subresource="status")
 
 
-def goes_on(market: Market, phase: str) -> None:
+def set_phase(harness: InvariantHarness, phase: str) -> None:
     ref = DISRUPTIONS.ref("c")
-    market.server.patch(ref, {"status": {"phase": phase}}, subresource="status")
+    harness.server.patch(ref, {"status": {"phase": phase}}, subresource="status")
 
 
-def comes(market: Market, name: str = "m", *types: str) -> None:
-    """Unmoor makes a replacement for command c."""
-    ref, body = MACHINES.ref(name), machine(name, *types)
+def create_replacement(harness: InvariantHarness, name: str = "m", *types: str) -> None:
+    """Create a replacement for command c as unmoor."""
+    ref, body = MACHINES.ref(name), machine_body(name, *types)
     body["metadata"]["annotations"][names.REPLACEMENT_FOR] = "c"
-    market.act("unmoor-a", Call("create", ref, body=body), lambda: market.server.create(ref, body))
+    harness.write_as(
+        "unmoor-a", ApiCall("create", ref, body=body), lambda: harness.server.create(ref, body)
+    )
 
 
-def rises(market: Market, name: str = "m") -> None:
-    """It is ready for pods, and that is written down."""
-    known = [
+def initialize_replacement(harness: InvariantHarness, name: str = "m") -> None:
+    """Mark the replacement initialized and record it in the command."""
+    conditions = [
         {"type": kind, "status": "True"} for kind in ("MachineRegistered", "MachineInitialized")
     ]
     ref = MACHINES.ref(name)
-    market.server.patch(ref, {"status": {"conditions": known}}, subresource="status")
-    uid = market.truth.get("Machine", name)["metadata"]["uid"]  # type: ignore[index]
+    harness.server.patch(ref, {"status": {"conditions": conditions}}, subresource="status")
+    uid = harness.truth.get("Machine", name)["metadata"]["uid"]  # type: ignore[index]
     status = {"status": {"launched": {name: uid}}}
-    market.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
+    harness.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
 
 
-def runs(market: Market, name: str) -> None:
-    """Its instance runs."""
+def create_instance(harness: InvariantHarness, name: str) -> None:
+    """Create a running Instance."""
     spec = {"cluster": "harbour", "zone": "z"}
-    market.server.create(INSTANCES.ref(name), {"metadata": {"name": name}, "spec": spec})
+    harness.server.create(INSTANCES.ref(name), {"metadata": {"name": name}, "spec": spec})
 
 
-def deleted(market: Market, kind: str, name: str) -> None:
+def delete_as_unmoor(harness: InvariantHarness, kind: str, name: str) -> None:
     ref = (NODES if kind == "Node" else MACHINES).ref(name)
-    market.act("unmoor-a", Call("delete", ref), lambda: market.server.delete(ref))
+    harness.write_as("unmoor-a", ApiCall("delete", ref), lambda: harness.server.delete(ref))
 
 
-def stands(market: Market, name: str = "a", kind: str = "small") -> None:
-    """A node of ours that is up, on an instance of that type."""
-    runs(market, name)
-    spec = {"instanceType": kind, "zone": "test-zone-1", "capacityType": "on-demand"}
-    market.server.patch(INSTANCES.ref(name), {"spec": spec})
-    market.node(name)
-    marks = {names.PROVISIONER_NAME: "default", names.INITIALIZED: names.TRUE}
-    market.server.patch(NODES.ref(name), {"metadata": {"labels": marks}})
-    market.persons(name, USUAL)
-    market.launched(name, cpu="4")
+def create_ready_node(
+    harness: InvariantHarness, name: str = "a", instance_type: str = "small"
+) -> None:
+    """Create a managed, initialized node on an instance of this type."""
+    create_instance(harness, name)
+    spec = {"instanceType": instance_type, "zone": "test-zone-1", "capacityType": "on-demand"}
+    harness.server.patch(INSTANCES.ref(name), {"spec": spec})
+    harness.node(name)
+    labels = {names.PROVISIONER_NAME: "default", names.INITIALIZED: names.TRUE}
+    harness.server.patch(NODES.ref(name), {"metadata": {"labels": labels}})
+    harness.user_machine(name, DEFAULT_TYPE)
+    harness.launched(name, cpu="4")

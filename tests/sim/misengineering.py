@@ -1,7 +1,4 @@
-"""The engine's planted bugs, in the engine of a whole controller.
-
-Must not: reach into unmoor, or know where the bugs are (``tests/engine/planted``).
-"""
+"""Runs the engine's planted bugs inside a complete controller."""
 
 from __future__ import annotations
 
@@ -12,8 +9,8 @@ import msgspec
 
 from tests.engine import planted
 from tests.sim import sabotage
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState
 from unmoor.engine.solving import Solver
 from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.step import Step
@@ -22,28 +19,28 @@ from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
 
-class Misengineered(sabotage.RowBug):
-    """Provisioning asks an engine with a bug."""
+class BuggyEngine(sabotage.ReconcilerBug):
+    """Provisioning uses an engine with a planted bug."""
 
-    rows_concerned: tuple[str, ...] = ("provisioning",)
+    reconciler_names: tuple[str, ...] = ("provisioning",)
 
     def __init__(self, engine: planted.Engine) -> None:
-        """``engine``: a copy of the fast one."""
-        self._solver = _Wrong(engine)
+        """``engine`` is a patched copy of the bin packer."""
+        self._solver = _BuggySolver(engine)
 
     def step(
         self, step: sabotage.StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        known = memory or provisioning.Memory()
-        wrong = msgspec.structs.replace(known, solver=self._solver)
-        return step(view, key, wrong, moment)
+        current = memory or provisioning.Memory()
+        patched = msgspec.structs.replace(current, solver=self._solver)
+        return step(view, key, patched, moment)
 
 
-class _Wrong(Solver):
+class _BuggySolver(Solver):
     def __init__(self, engine: planted.Engine) -> None:
         super().__init__()
         self._greedy = engine("bulk.greedy")
 
-    def solve(self, scene: Scene, pods: Iterable[Pod]) -> Plan:
-        plan: Plan = self._greedy.solve(scene, pods, is_improved=True)
+    def solve(self, state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+        plan: SchedulingResult = self._greedy.solve(state, pods, optimize=True)
         return plan

@@ -1,7 +1,4 @@
-"""Bugs that somebody might write in judging which nodes may go; planted like those of ``sabotage``.
-
-Must not: reach into unmoor.
-"""
+"""Planted bugs in the selection and validation of disruption candidates."""
 
 from __future__ import annotations
 
@@ -10,147 +7,149 @@ from typing import Any
 import msgspec
 
 from tests.sim.misreplacing import EffectsBug
-from tests.sim.sabotage import Blind, CloudWrapper, RowBug, StepFunction
+from tests.sim.sabotage import CloudWrapper, PatchedView, ReconcilerBug, StepFunction
 from unmoor.lifecycle.effects import AnyEffect, Patch
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import DISRUPTIONS, Resource, ref_of
+from unmoor.model.kinds import DISRUPTIONS, Resource, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.runtime.ports import Cloud
-from unmoor.sim.mischief import Meddling
+from unmoor.sim.mischief import Interceptor
 
 
-class _SightBug(RowBug):
-    """The loop sees something else."""
+class _ViewBug(ReconcilerBug):
+    """Gives the disruption controller a distorted view."""
 
-    rows_concerned: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        blind: Any = Blind(view, **self.instead(view))
-        return step(blind, key, memory, moment)
+        patched: Any = PatchedView(view, **self.overrides(view))
+        return step(patched, key, memory, moment)
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         raise NotImplementedError
 
 
-def _without(obj: Any, annotation: str) -> Any:
-    marks = {k: v for k, v in obj.metadata.annotations.items() if k != annotation}
-    metadata = msgspec.structs.replace(obj.metadata, annotations=marks)
+def _without_annotation(obj: Any, annotation: str) -> Any:
+    kept = {k: v for k, v in obj.metadata.annotations.items() if k != annotation}
+    metadata = msgspec.structs.replace(obj.metadata, annotations=kept)
     return msgspec.structs.replace(obj, metadata=metadata)
 
 
-class DoNotEvictIgnored(_SightBug):
-    """A pod that is to stay is a pod like any other."""
+class DoNotEvictIgnored(_ViewBug):
+    """Ignores the do-not-evict annotation."""
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         def pods_on(node: str) -> tuple[Pod, ...]:
-            return tuple(_without(pod, names.DO_NOT_EVICT) for pod in view.pods_on(node))
+            return tuple(_without_annotation(pod, names.DO_NOT_EVICT) for pod in view.pods_on(node))
 
         return {"pods_on": pods_on}
 
 
-class ExhaustedBudgetIgnored(_SightBug):
-    """Whether a pod may be evicted is found out when its node is gone for good."""
+class ExhaustedPdbIgnored(_ViewBug):
+    """Ignores PDBs when selecting candidates."""
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         del view
-        return {"budgets_in": lambda _namespace: (), "budgets_near": lambda _pod: ()}
+        return {"pdbs_in": lambda _namespace: (), "candidate_pdbs": lambda _pod: ()}
 
 
-class ProtectedNodeIgnored(_SightBug):
-    """Nodes that are to be left alone are not."""
+class ProtectedNodeIgnored(_ViewBug):
+    """Ignores the do-not-disrupt annotation."""
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         def node(name: str) -> Node | None:
-            found = view.node(name)
-            return None if found is None else _without(found, names.DO_NOT_DISRUPT)
+            actual = view.node(name)
+            return None if actual is None else _without_annotation(actual, names.DO_NOT_DISRUPT)
 
-        def in_order(resource: Resource[Any]) -> list[Any]:
-            found = view.sorted(resource)
+        def sorted_objects(resource: Resource[Any]) -> list[Any]:
+            actual = view.sorted(resource)
             if resource.kind != "Node":
-                return found
-            return [_without(one, names.DO_NOT_DISRUPT) for one in found]
+                return actual
+            return [_without_annotation(obj, names.DO_NOT_DISRUPT) for obj in actual]
 
-        return {"node": node, "sorted": in_order}
+        return {"node": node, "sorted": sorted_objects}
 
 
-class NodeBudgetIgnored(_SightBug):
-    """As many nodes of a Provisioner go as can."""
+class NodeBudgetIgnored(_ViewBug):
+    """Ignores disruption budgets."""
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         def provisioner(name: str) -> Any:
-            found = view.provisioner(name)
-            return None if found is None else _without(found, names.BUDGETS)
+            actual = view.provisioner(name)
+            return None if actual is None else _without_annotation(actual, names.BUDGETS)
 
         return {"provisioner": provisioner}
 
 
-class NodeBudgetSpentTwice(_SightBug):
-    """Nodes that are going already use up no budget."""
+class DisruptingNodesNotCounted(_ViewBug):
+    """Does not count already disrupting nodes against the budget."""
 
-    def instead(self, view: View) -> dict[str, Any]:
-        def in_all(resource: Resource[Any]) -> Any:
-            found = view.all(resource)
+    def overrides(self, view: View) -> dict[str, Any]:
+        def all_objects(resource: Resource[Any]) -> Any:
+            actual = view.all(resource)
             if resource.kind != "Node":
-                return found
-            return {key: _staying(one) for key, one in found.items() if not one.disruption}
+                return actual
+            return {key: _not_deleting(obj) for key, obj in actual.items() if not obj.disruption}
 
-        def machine_of(node: Node) -> Any:
-            found = view.machine_of(node)
-            return None if found is None else _staying(found)
+        def machine_for_node(node: Node) -> Any:
+            actual = view.machine_for_node(node)
+            return None if actual is None else _not_deleting(actual)
 
-        return {"all": in_all, "machine_of": machine_of}
+        return {"all": all_objects, "machine_for_node": machine_for_node}
 
 
-def _staying(obj: Any) -> Any:
+def _not_deleting(obj: Any) -> Any:
     metadata = msgspec.structs.replace(obj.metadata, deletion_timestamp=None)
     return msgspec.structs.replace(obj, metadata=metadata)
 
 
-class MovedAgain(_SightBug):
-    """Who was moved a moment ago is moved again by a replacement."""
+class CooldownIgnored(_ViewBug):
+    """Ignores the workload cooldown."""
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         settings = msgspec.structs.replace(view.settings, moved_workload_respect_s=0.0)
         return {"settings": settings}
 
 
-class PricesReversed(Meddling):
-    """The dear machines are taken for the cheap ones."""
+class PricesReversed(Interceptor):
+    """Inverts prices, so expensive types look cheap."""
 
-    def cloud(self, cloud: Cloud) -> Cloud:
-        class Confused(CloudWrapper):
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
+        class InvertedPrices(CloudWrapper):
             async def instance_types(self) -> tuple[InstanceType, ...]:
                 return tuple(map(_reversed, await super().instance_types()))
 
-        return Confused(cloud)
+        return InvertedPrices(cloud)
 
 
-def _reversed(kind: InstanceType) -> InstanceType:
-    replaced = msgspec.structs.replace
+def _reversed(instance_type: InstanceType) -> InstanceType:
+    replace = msgspec.structs.replace
     offerings = tuple(
-        replaced(one, price_usd_per_h=1.0 / one.price_usd_per_h) if one.price_usd_per_h else one
-        for one in kind.offerings
+        replace(offering, price_usd_per_h=1.0 / offering.price_usd_per_h)
+        if offering.price_usd_per_h
+        else offering
+        for offering in instance_type.offerings
     )
-    return replaced(kind, offerings=offerings)
+    return replace(instance_type, offerings=offerings)
 
 
-class ValidatedAsBefore(_SightBug):
-    """The last look at a command is a look at the same old picture of its nodes."""
+class StaleValidation(_ViewBug):
+    """Validates a command against the pods from before the cordon."""
 
     def __init__(self) -> None:
         self._seen: dict[str, tuple[Pod, ...]] = {}
 
-    def instead(self, view: View) -> dict[str, Any]:
+    def overrides(self, view: View) -> dict[str, Any]:
         def pods_on(node: str) -> tuple[Pod, ...]:
-            found = view.node(node)
-            if found is None or not found.disruption:
+            actual = view.node(node)
+            if actual is None or not actual.disruption:
                 self._seen[node] = view.pods_on(node)
             return self._seen.get(node, ())
 
@@ -158,9 +157,9 @@ class ValidatedAsBefore(_SightBug):
 
 
 class CordonLeft(EffectsBug):
-    """What a command has cordoned stays cordoned when the command comes to nothing."""
+    """Leaves nodes cordoned when a command is cancelled."""
 
-    def changed(self, view: View, effect: AnyEffect) -> AnyEffect | None:
+    def rewrite(self, view: View, effect: AnyEffect) -> AnyEffect | None:
         del view
         if not isinstance(effect, Patch) or effect.ref.kind != "Node":
             return effect
@@ -169,20 +168,24 @@ class CordonLeft(EffectsBug):
         return effect if is_cordon else msgspec.structs.replace(effect, body=body)
 
 
-class TakenForDone(RowBug):
-    """After a restart, a command that is past its last look is taken for one that is over."""
+class DeletingCommandAssumedDone(ReconcilerBug):
+    """After a restart, marks a Deleting command as Succeeded."""
 
-    rows_concerned: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        taken = step(view, key, memory, moment)
+        result = step(view, key, memory, moment)
         if memory is not None:
-            return taken
+            return result
         deleting = [
-            Patch(ref=ref_of(one), body={"status": {"phase": "Succeeded"}}, subresource="status")
-            for one in view.sorted(DISRUPTIONS)
-            if one.phase == "Deleting"
+            Patch(
+                ref=object_ref(command),
+                body={"status": {"phase": "Succeeded"}},
+                subresource="status",
+            )
+            for command in view.sorted(DISRUPTIONS)
+            if command.phase == "Deleting"
         ]
-        return msgspec.structs.replace(taken, effects=tuple(deleting)) if deleting else taken
+        return msgspec.structs.replace(result, effects=tuple(deleting)) if deleting else result

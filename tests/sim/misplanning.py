@@ -1,7 +1,4 @@
-"""Bugs in planning places for pods, planted as those in ``sabotage`` are.
-
-Must not: reach into unmoor.
-"""
+"""Planted bugs in provisioning."""
 
 from __future__ import annotations
 
@@ -11,40 +8,40 @@ from tests.sim import sabotage
 from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.snapshot import View
 
 
-class RoomForgotten(sabotage.RowBug):
-    """A pod that loses its place gets a machine, whatever room there is on other nodes."""
+class ExistingCapacityIgnored(sabotage.ReconcilerBug):
+    """Launches a Machine for a displaced pod even if other nodes have room."""
 
-    rows_concerned: tuple[str, ...] = ("provisioning",)
+    reconciler_names: tuple[str, ...] = ("provisioning",)
 
     def step(
         self, step: sabotage.StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        def without_standing(resource: Resource[Any]) -> Any:
-            found = view.all(resource)
+        def without_live_nodes(resource: Resource[Any]) -> Any:
+            actual = view.all(resource)
             if resource.kind != "Node":
-                return found
-            return {key: node for key, node in found.items() if node.is_deleting}
+                return actual
+            return {key: node for key, node in actual.items() if node.is_deleting}
 
-        blind: Any = sabotage.Blind(view, all=without_standing)
-        return step(blind, key, memory, moment)
+        patched: Any = sabotage.PatchedView(view, all=without_live_nodes)
+        return step(patched, key, memory, moment)
 
 
-class PromiseForgotten(sabotage.RowBug):
-    """For whom a machine comes up is not remembered: the largest pods come first, ever anew."""
+class NominationsForgotten(sabotage.ReconcilerBug):
+    """Forgets nominations, so each pass assigns in-flight Machines anew."""
 
-    rows_concerned: tuple[str, ...] = ("provisioning",)
+    reconciler_names: tuple[str, ...] = ("provisioning",)
 
     def step(
         self, step: sabotage.StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        def answer(asked: Asked, subject: str) -> Answer[Any] | None:
-            if asked is Asked.NOMINATION:
-                return Answer(moment, ())
-            return view.answer(asked, subject)
+        def observation(kind: QueryKind, subject: str) -> Observation[Any] | None:
+            if kind is QueryKind.NOMINATION:
+                return Observation(moment, ())
+            return view.observation(kind, subject)
 
-        blind: Any = sabotage.Blind(view, answer=answer)
-        return step(blind, key, memory, moment)
+        patched: Any = sabotage.PatchedView(view, observation=observation)
+        return step(patched, key, memory, moment)

@@ -1,6 +1,6 @@
-"""Bugs that somebody might write, each as a wrapper at a port or around a row of the table.
+"""Planted bugs, each a wrapper around a port or a reconciler.
 
-Must not: reach into unmoor. A bug that cannot be planted from outside is not planted here.
+None modifies unmoor's internals.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from unmoor.model.base import JSON, Ref
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.runtime.around import ApiAround
+from unmoor.runtime.around import ApiMiddleware
 from unmoor.runtime.ports import (
     Api,
     Cloud,
@@ -32,27 +32,33 @@ from unmoor.runtime.ports import (
     Unreachable,
 )
 from unmoor.runtime.reconciler import Reconciler
-from unmoor.sim.mischief import Meddling
+from unmoor.sim.mischief import Interceptor
 from unmoor.sim.swarm import SeedResult, run_seed
 
-TYPES = tuple(one for one in ec2_types() if one.capacity["cpu"] <= 8_000 and one.arch == "amd64")
-TYPES_BY_NAME = {one.name: one for one in TYPES}
+TYPES = tuple(
+    instance_type
+    for instance_type in ec2_types()
+    if instance_type.capacity["cpu"] <= 8_000 and instance_type.arch == "amd64"
+)
+TYPES_BY_NAME = {instance_type.name: instance_type for instance_type in TYPES}
 
 
-def cloud_of(api: Api) -> Cloud:
+def make_cloud(api: Api) -> Cloud:
     return SimulatedCloud(api, TYPES)
 
 
-def play(seed: int, hours: float = 2.0, meddling: Meddling | None = None) -> SeedResult:
-    """One seed, as ``unmoor swarm`` plays it."""
-    return run_seed(seed, hours, cloud=cloud_of, types=TYPES_BY_NAME, meddling=meddling)
+def run_swarm_seed(
+    seed: int, hours: float = 2.0, interceptor: Interceptor | None = None
+) -> SeedResult:
+    """Run one seed, as ``unmoor swarm`` does."""
+    return run_seed(seed, hours, cloud=make_cloud, types=TYPES_BY_NAME, interceptor=interceptor)
 
 
 # Wrappers at the ports.
 
 
 class CloudWrapper:
-    """The cloud port, passed on as it is."""
+    """A pass-through cloud port."""
 
     def __init__(self, cloud: Cloud) -> None:
         self._cloud = cloud
@@ -75,36 +81,38 @@ class CloudWrapper:
         return await self._cloud.instance_types()
 
 
-class Blind:
-    """A view that shows something else in one place."""
+class PatchedView:
+    """A view with some attributes overridden."""
 
-    def __init__(self, view: View, **instead: Callable[..., Any]) -> None:
+    def __init__(self, view: View, **overrides: Callable[..., Any]) -> None:
         self._view = view
-        self._instead = instead
-        if pods_on := instead.get("pods_on"):  # Both ways of asking give the same answer.
-            instead["pods_by_node"] = lambda: {one: pods_on(one) for one in view.pods_by_node()}
+        self._overrides = overrides
+        if pods_on := overrides.get("pods_on"):  # Keep both lookups consistent.
+            overrides["pods_by_node"] = lambda: {
+                node: pods_on(node) for node in view.pods_by_node()
+            }
 
     def __getattr__(self, name: str) -> Any:
-        return self._instead[name] if name in self._instead else getattr(self._view, name)
+        return self._overrides[name] if name in self._overrides else getattr(self._view, name)
 
 
 StepFunction = Callable[[View, Any, Any, Moment], Step[Any]]
 
 
-class RowBug(Meddling):
-    """A bug in the step of some rows."""
+class ReconcilerBug(Interceptor):
+    """Wraps the step function of the named reconcilers."""
 
-    rows_concerned: tuple[str, ...] = ()
+    reconciler_names: tuple[str, ...] = ()
 
-    def rows(self, rows: tuple[Reconciler, ...]) -> tuple[Reconciler, ...]:
+    def wrap_reconcilers(self, reconcilers: tuple[Reconciler, ...]) -> tuple[Reconciler, ...]:
         return tuple(
-            msgspec.structs.replace(row, step=self._wrapped(row.step))
-            if row.name in self.rows_concerned
-            else row
-            for row in rows
+            msgspec.structs.replace(reconciler, step=self._wrap(reconciler.step))
+            if reconciler.name in self.reconciler_names
+            else reconciler
+            for reconciler in reconcilers
         )
 
-    def _wrapped(self, step: StepFunction) -> StepFunction:
+    def _wrap(self, step: StepFunction) -> StepFunction:
         def wrapped(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
             return self.step(step, view, key, memory, moment)
 
@@ -119,11 +127,11 @@ class RowBug(Meddling):
 # The bugs.
 
 
-class NoUidPrecondition(Meddling):
-    """Whoever bears the name now is taken for the one that was meant."""
+class NoUidPrecondition(Interceptor):
+    """Drops UID preconditions, so a recreated object is hit instead."""
 
-    def api(self, api: Api) -> Api:
-        class Careless(ApiAround):
+    def wrap_api(self, api: Api) -> Api:
+        class WithoutPreconditions(ApiMiddleware):
             async def create(
                 self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
             ) -> JSON:
@@ -133,14 +141,14 @@ class NoUidPrecondition(Meddling):
             async def delete(self, ref: Ref, options: DeleteOptions = DeleteOptions()) -> JSON:
                 return await super().delete(ref, msgspec.structs.replace(options, uid=""))
 
-        return Careless(api)
+        return WithoutPreconditions(api)
 
 
-class BudgetNotRead(Meddling):
+class DeleteInsteadOfEvict(Interceptor):
     """Pods are deleted instead of evicted."""
 
-    def api(self, api: Api) -> Api:
-        class Hasty(ApiAround):
+    def wrap_api(self, api: Api) -> Api:
+        class Deleting(ApiMiddleware):
             async def create(
                 self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
             ) -> JSON:
@@ -148,14 +156,14 @@ class BudgetNotRead(Meddling):
                     return await super().create(ref, body, subresource=subresource, dry_run=dry_run)
                 return await self.delete(ref, DeleteOptions(uid=ref.uid))
 
-        return Hasty(api)
+        return Deleting(api)
 
 
-class MethodRenamed(Meddling):
-    """Commands are begun under a name that no checker knows."""
+class MethodRenamed(Interceptor):
+    """Creates commands with an unknown method."""
 
-    def api(self, api: Api) -> Api:
-        class Renaming(ApiAround):
+    def wrap_api(self, api: Api) -> Api:
+        class Renaming(ApiMiddleware):
             async def create(
                 self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
             ) -> JSON:
@@ -166,40 +174,40 @@ class MethodRenamed(Meddling):
         return Renaming(api)
 
 
-class FinalizerRemovedFirst(RowBug):
-    """The node is let go, and then the machine is to be told: nobody will."""
+class FinalizerRemovedFirst(ReconcilerBug):
+    """Removes the finalizer instead of terminating the instance."""
 
-    rows_concerned: tuple[str, ...] = ("termination",)
+    reconciler_names: tuple[str, ...] = ("termination",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        taken = step(view, key, memory, moment)
+        result = step(view, key, memory, moment)
         node = view.node(key)
-        if node is None or not any(isinstance(one, Terminate) for one in taken.effects):
-            return taken
+        if node is None or not any(isinstance(effect, Terminate) for effect in result.effects):
+            return result
         released = remove_finalizer(node, names.TERMINATION_FINALIZER)
-        return msgspec.structs.replace(taken, effects=(released,))
+        return msgspec.structs.replace(result, effects=(released,))
 
 
-class UnknownTakenForRefused(Meddling):
-    """A lost answer to a launch counts as a failure, so there is a second launch."""
+class LostResponseTreatedAsFailure(Interceptor):
+    """Treats a lost launch response as a failure, which causes a second launch."""
 
-    def cloud(self, cloud: Cloud) -> Cloud:
-        class Sure(CloudWrapper):
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
+        class Failing(CloudWrapper):
             async def create(self, request: LaunchRequest) -> CloudInstance:
                 try:
                     return await super().create(request)
                 except Unreachable as error:
                     raise CloudError("failed", str(error)) from error
 
-        return Sure(cloud)
+        return Failing(cloud)
 
 
-class KeepsTokenIgnored(Meddling):
+class KeepsTokenIgnored(Interceptor):
     """Every launch error counts as a definite failure, so the retry uses a new token."""
 
-    def cloud(self, cloud: Cloud) -> Cloud:
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
         class Definite(CloudWrapper):
             async def create(self, request: LaunchRequest) -> CloudInstance:
                 try:
@@ -211,23 +219,23 @@ class KeepsTokenIgnored(Meddling):
         return Definite(cloud)
 
 
-class NotFoundTrusted(RowBug):
+class NotFoundTrusted(ReconcilerBug):
     """Not-found means gone, however soon after the launch."""
 
-    rows_concerned: tuple[str, ...] = ("machine", "termination", "garbage")
+    reconciler_names: tuple[str, ...] = ("machine", "termination", "garbage")
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        cadence = msgspec.structs.replace(view.settings.cadence, instance_visibility_s=0.0)
-        settings = msgspec.structs.replace(view.settings, cadence=cadence)
-        return step(Blind(view, settings=settings), key, memory, moment)
+        timing = msgspec.structs.replace(view.settings.cadence, instance_visibility_s=0.0)
+        settings = msgspec.structs.replace(view.settings, cadence=timing)
+        return step(PatchedView(view, settings=settings), key, memory, moment)
 
 
-class TerminationSkipped(Meddling):
+class TerminationSkipped(Interceptor):
     """Terminate reports success without reaching the instance, as if not-found were success."""
 
-    def cloud(self, cloud: Cloud) -> Cloud:
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
         class Skipping(CloudWrapper):
             async def terminate(self, provider_id: str) -> None:
                 await self.get(provider_id)
@@ -235,39 +243,39 @@ class TerminationSkipped(Meddling):
         return Skipping(cloud)
 
 
-class AttemptNotWrittenDown(Meddling):
-    """The number of the attempt is kept in memory only."""
+class AttemptNotPersisted(Interceptor):
+    """Keeps the launch attempt number only in memory."""
 
-    def api(self, api: Api) -> Api:
-        class Forgetful(ApiAround):
+    def wrap_api(self, api: Api) -> Api:
+        class Dropping(ApiMiddleware):
             async def patch(
                 self,
                 ref: Ref,
                 body: Any,
                 *,
-                how: PatchType = "merge",
+                patch_type: PatchType = "merge",
                 subresource: str = "",
                 dry_run: bool = False,
             ) -> JSON:
-                marks = (body.get("metadata") or {}).get("annotations") or {}
-                if names.LAUNCH_ATTEMPT not in marks:
+                patched_annotations = (body.get("metadata") or {}).get("annotations") or {}
+                if names.LAUNCH_ATTEMPT not in patched_annotations:
                     return await super().patch(
-                        ref, body, how=how, subresource=subresource, dry_run=dry_run
+                        ref, body, patch_type=patch_type, subresource=subresource, dry_run=dry_run
                     )
-                found = await self.get(ref)
-                meta = found["metadata"]
-                known = {**(meta.get("annotations") or {}), **marks}
+                actual = await self.get(ref)
+                meta = actual["metadata"]
+                merged = {**(meta.get("annotations") or {}), **patched_annotations}
                 version = str(int(meta["resourceVersion"]) + 1)
-                made = {**meta, "annotations": known, "resourceVersion": version}
-                return {**found, "metadata": made}
+                new_meta = {**meta, "annotations": merged, "resourceVersion": version}
+                return {**actual, "metadata": new_meta}
 
-        return Forgetful(api)
+        return Dropping(api)
 
 
-class TerminatingTakenForGone(RowBug):
-    """A pod whose eviction was admitted is not waited for."""
+class TerminatingPodsIgnored(ReconcilerBug):
+    """Does not wait for evicted pods to terminate."""
 
-    rows_concerned: tuple[str, ...] = ("termination",)
+    reconciler_names: tuple[str, ...] = ("termination",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -275,114 +283,120 @@ class TerminatingTakenForGone(RowBug):
         def pods_on(node: str) -> tuple[Pod, ...]:
             return tuple(pod for pod in view.pods_on(node) if not pod.is_deleting)
 
-        blind: Any = Blind(view, pods_on=pods_on)
-        return step(blind, key, memory, moment)
+        patched: Any = PatchedView(view, pods_on=pods_on)
+        return step(patched, key, memory, moment)
 
 
-class ReferenceLeft(RowBug):
-    """What a command has marked stays marked when the command comes to nothing."""
+class AnnotationLeft(ReconcilerBug):
+    """Leaves the disruption annotation on nodes when a command is cancelled."""
 
-    rows_concerned: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        taken = step(view, key, memory, moment)
-        kept = tuple(one for one in taken.effects if not _lets_go(one))
-        return msgspec.structs.replace(taken, effects=kept)
+        result = step(view, key, memory, moment)
+        kept = tuple(effect for effect in result.effects if not _removes_annotation(effect))
+        return msgspec.structs.replace(result, effects=kept)
 
 
-def _lets_go(effect: Any) -> bool:
+def _removes_annotation(effect: Any) -> bool:
     if not isinstance(effect, Patch) or effect.ref.kind != "Node":
         return False
-    marks = (effect.body.get("metadata") or {}).get("annotations") or {}
-    return names.DISRUPTION in marks and marks[names.DISRUPTION] is None
+    patched_annotations = (effect.body.get("metadata") or {}).get("annotations") or {}
+    return names.DISRUPTION in patched_annotations and patched_annotations[names.DISRUPTION] is None
 
 
-class ClusterTagIgnored(Meddling):
-    """Everything in the cloud is taken for ours."""
+class ClusterTagIgnored(Interceptor):
+    """Treats every instance in the cloud as managed."""
 
-    def cloud(self, cloud: Cloud) -> Cloud:
-        class Greedy(CloudWrapper):
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
+        class Unfiltered(CloudWrapper):
             async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
-                found = [*await super().list(cluster), *await super().list("elsewhere")]
-                return tuple(msgspec.structs.replace(one, cluster=cluster) for one in found)
+                actual = [*await super().list(cluster), *await super().list("elsewhere")]
+                return tuple(
+                    msgspec.structs.replace(instance, cluster=cluster) for instance in actual
+                )
 
             async def get(self, provider_id: str) -> CloudInstance:
-                found = await super().get(provider_id)
-                return msgspec.structs.replace(found, cluster="swarm")
+                actual = await super().get(provider_id)
+                return msgspec.structs.replace(actual, cluster="swarm")
 
-        return Greedy(cloud)
+        return Unfiltered(cloud)
 
 
-class AnyCordonRemoved(RowBug):
-    """Whoever has cordoned the node, it is uncordoned with the mark."""
+class AnyCordonRemoved(ReconcilerBug):
+    """Uncordons a node on release, even if a user cordoned it."""
 
-    rows_concerned: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        taken = step(view, key, memory, moment)
+        result = step(view, key, memory, moment)
         effects = tuple(
-            msgspec.structs.replace(one, body={**one.body, "spec": {"unschedulable": None}})
-            if isinstance(one, Patch) and _lets_go(one)
-            else one
-            for one in taken.effects
+            msgspec.structs.replace(effect, body={**effect.body, "spec": {"unschedulable": None}})
+            if isinstance(effect, Patch) and _removes_annotation(effect)
+            else effect
+            for effect in result.effects
         )
-        return msgspec.structs.replace(taken, effects=effects)
+        return msgspec.structs.replace(result, effects=effects)
 
 
-class NotReallyEmpty(RowBug):
-    """A node that was empty once stays so, whatever has come to it since."""
+class NodesAssumedEmpty(ReconcilerBug):
+    """Sees no pods on any node."""
 
-    rows_concerned: tuple[str, ...] = ("deprovisioning", "disruption-conditions")
-
-    def step(
-        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
-    ) -> Step[Any]:
-        blind: Any = Blind(view, pods_on=lambda _node: ())
-        return step(blind, key, memory, moment)
-
-
-class RunningCommandForgotten(RowBug):
-    """Whether a command is running is known to the process alone, and not asked of the API."""
-
-    rows_concerned: tuple[str, ...] = ("deprovisioning",)
+    reconciler_names: tuple[str, ...] = ("deprovisioning", "disruption-conditions")
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        def of_memory(resource: Resource[Any]) -> list[Any]:
-            found = view.sorted(resource)
+        patched: Any = PatchedView(view, pods_on=lambda _node: ())
+        return step(patched, key, memory, moment)
+
+
+class RunningCommandForgotten(ReconcilerBug):
+    """Tracks the active command only in memory."""
+
+    reconciler_names: tuple[str, ...] = ("deprovisioning",)
+
+    def step(
+        self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
+    ) -> Step[Any]:
+        def remembered(resource: Resource[Any]) -> list[Any]:
+            actual = view.sorted(resource)
             if resource.kind != "Disruption" or (memory is not None and memory.name):
-                return found
-            return [one for one in found if one.phase.is_final]
+                return actual
+            return [command for command in actual if command.phase.is_final]
 
-        blind: Any = Blind(view, sorted=of_memory)
-        return step(blind, key, memory, moment)
+        patched: Any = PatchedView(view, sorted=remembered)
+        return step(patched, key, memory, moment)
 
 
-class BoughtForgotten(RowBug):
-    """A machine that has no node yet is no place, so its pods are given another at each look."""
+class InFlightMachinesIgnored(ReconcilerBug):
+    """Ignores in-flight Machines, so their pods get another one in each pass."""
 
-    rows_concerned: tuple[str, ...] = ("provisioning",)
+    reconciler_names: tuple[str, ...] = ("provisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
         def with_nodes(resource: Resource[Any]) -> dict[Any, Any]:
-            found = view.all(resource).items()
-            return {at: one for at, one in found if resource.kind != "Machine" or one.node_name}
+            actual = view.all(resource).items()
+            return {
+                obj_key: obj
+                for obj_key, obj in actual
+                if resource.kind != "Machine" or obj.node_name
+            }
 
-        blind: Any = Blind(view, all=with_nodes)
-        return step(blind, key, memory, moment)
+        patched: Any = PatchedView(view, all=with_nodes)
+        return step(patched, key, memory, moment)
 
 
-class BatchNeverEnds(RowBug):
-    """Pods are waited for as long as there are any."""
+class BatchNeverEnds(ReconcilerBug):
+    """Never closes the batch of pending pods."""
 
-    rows_concerned: tuple[str, ...] = ("provisioning",)
+    reconciler_names: tuple[str, ...] = ("provisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
@@ -391,49 +405,52 @@ class BatchNeverEnds(RowBug):
         return step(view, key, None, moment)
 
 
-class LimitIgnored(RowBug):
-    """A Provisioner has as many machines as pods want."""
+class LimitIgnored(ReconcilerBug):
+    """Ignores Provisioner limits."""
 
-    rows_concerned: tuple[str, ...] = ("provisioning",)
+    reconciler_names: tuple[str, ...] = ("provisioning",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
         def unlimited(resource: Resource[Any]) -> list[Any]:
-            found = view.sorted(resource)
+            actual = view.sorted(resource)
             if resource.kind != "Provisioner":
-                return found
-            return [replaced(one, spec=replaced(one.spec, limits=None)) for one in found]
+                return actual
+            return [
+                replace(provisioner, spec=replace(provisioner.spec, limits=None))
+                for provisioner in actual
+            ]
 
-        replaced = msgspec.structs.replace
-        blind: Any = Blind(view, sorted=unlimited)
-        return step(blind, key, memory, moment)
+        replace = msgspec.structs.replace
+        patched: Any = PatchedView(view, sorted=unlimited)
+        return step(patched, key, memory, moment)
 
 
-class WatchTrusted(RowBug):
-    """What the watches have not brought is not there: the server is never asked for the pods."""
+class WatchTrusted(ReconcilerBug):
+    """Trusts the cache and never lists a node's pods live."""
 
-    rows_concerned: tuple[str, ...] = ("termination", "deprovisioning")
+    reconciler_names: tuple[str, ...] = ("termination", "deprovisioning")
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
-        def answer(asked: Asked, subject: str) -> Answer[Any] | None:
-            trusted = Answer(moment, moment.mono)
-            return trusted if asked is Asked.PODS else view.answer(asked, subject)
+        def observation(kind: QueryKind, subject: str) -> Observation[Any] | None:
+            trusted = Observation(moment, moment.mono)
+            return trusted if kind is QueryKind.PODS else view.observation(kind, subject)
 
-        blind: Any = Blind(view, answer=answer)
-        return step(blind, key, memory, moment)
+        patched: Any = PatchedView(view, observation=observation)
+        return step(patched, key, memory, moment)
 
 
-class ClockTrusted(RowBug):
-    """Whether a terminating pod is stuck is read off the wall clock alone."""
+class ClockTrusted(ReconcilerBug):
+    """Decides that a terminating pod is stuck from the wall clock alone."""
 
-    rows_concerned: tuple[str, ...] = ("termination",)
+    reconciler_names: tuple[str, ...] = ("termination",)
 
     def step(
         self, step: StepFunction, view: View, key: Any, memory: Any, moment: Moment
     ) -> Step[Any]:
         long_ago = {pod.uid: -1e9 for pod in view.pods_on(key)}
-        known = memory and msgspec.structs.replace(memory, terminating=long_ago)
-        return step(view, key, known, moment)
+        patched_memory = memory and msgspec.structs.replace(memory, terminating=long_ago)
+        return step(view, key, patched_memory, moment)

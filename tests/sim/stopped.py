@@ -1,14 +1,11 @@
-"""Stories of unmoor that can be stopped at any of its writes, and told to their end by another.
+"""Runs a scenario with unmoor crashing at a chosen write.
 
-A story is played once without a stop, to count its writes (API and cloud, events included). Then it
-is played again for each of them, twice: the plug is pulled right before the write, and right after
-it, when the server has it and unmoor does not know. A second process is started, and in the end
-everything is as it would have been. On the way no rule of the rehearsals may be broken.
+A first run without a crash counts the writes to the API and the cloud. The scenario then runs twice
+per write, crashing just before it and just after it. A new process takes over, and must reach the
+same final state without violating an invariant.
 
-Of events for one reason the first will do: nothing follows from an event, so a stop at a later one
-is a stop before the write that comes next.
-
-Must not: tell a story itself.
+Only the first event of each reason is a crash point: nothing depends on an event, so crashing at a
+later one equals crashing before the next write.
 """
 
 from __future__ import annotations
@@ -21,114 +18,121 @@ import msgspec
 
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from tests.sim import sabotage
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import EVENTS
-from unmoor.runtime.around import Call
-from unmoor.runtime.controller import Options
+from unmoor.runtime.around import ApiCall
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.reconcilers import RECONCILERS
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.checkers import Checkers
-from unmoor.sim.mischief import Meddling
-from unmoor.sim.settled import unsettled
-from unmoor.sim.trap import Trap, When
-from unmoor.sim.truth import Truth
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.checkers import InvariantChecker
+from unmoor.sim.mischief import Interceptor
+from unmoor.sim.settled import check_liveness
+from unmoor.sim.trap import CrashPoint, CrashTiming
+from unmoor.sim.truth import GroundTruth
 from unmoor.sim.virtual import run
-from unmoor.sim.witness import Witness
-from unmoor.sim.world import Delays, Process, World
+from unmoor.sim.witness import AuditLog
+from unmoor.sim.world import ControllerProcess, Environment, SimDelays
 
-FIELD = "apps"
-PATIENCE_S = 300.0
-LOOK_S = 0.5
+POOL = "apps"
+TIMEOUT_S = 300.0
+POLL_INTERVAL_S = 0.5
 RESTART_AFTER_S = 2.0
-REST_S = 10.0
-"""What comes after the end of a story, comes within this time."""
-UNSEEN_S = 5.0
+SETTLE_S = 10.0
+"""How long to wait for late effects after a scenario ends."""
+WATCH_LAG_S = 5.0
 STUCK_S = 2.0
-"""``cadence.stuckTerminating`` of the stories."""
+"""The scenarios' ``cadence.stuckTerminating``."""
 
-Stop = tuple[int, When]
+CrashAt = tuple[int, CrashTiming]
 
 
-class Listing(Trap):
-    """A trap that knows which writes are worth a stop."""
+class RecordingCrashPoint(CrashPoint):
+    """A crash point that records which writes are worth crashing at."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.worth: list[int] = []
-        """Their numbers, from 1 on."""
-        self._told: set[str] = set()
+        self.candidates: list[int] = []
+        """Write numbers, starting at 1."""
+        self._seen_reasons: set[str] = set()
 
-    def before(self, call: Call) -> None:
+    def before(self, call: ApiCall) -> None:
         if call.is_write:
             number = self.writes + 1
             if call.ref.kind != EVENTS.kind:
-                self.worth.append(number)
-            elif (said := str(call.body.get("reason", call.verb))) not in self._told:
-                self._told.add(said)
-                self.worth.append(number)
+                self.candidates.append(number)
+            elif (reason := str(call.body.get("reason", call.verb))) not in self._seen_reasons:
+                self._seen_reasons.add(reason)
+                self.candidates.append(number)
         super().before(call)
 
 
-class Ground:
-    """A cluster with unmoor on it, and a trap on all ways of unmoor."""
+class CrashHarness:
+    """A cluster running unmoor, with a crash point on all its ports."""
 
     def __init__(
-        self, stop: Stop | None, meddling: Meddling | None = None, delays: Delays = QUICK
+        self,
+        crash_at: CrashAt | None,
+        interceptor: Interceptor | None = None,
+        delays: SimDelays = FAST_DELAYS,
     ) -> None:
-        bug = meddling or Meddling()
-        self.world = World(0, cloud=sabotage.cloud_of, types=sabotage.TYPES_BY_NAME, delays=delays)
-        self.trap = Listing()
-        self.broken: list[str] = []
-        """What a story itself has found to be wrong."""
-        self.was_stopped = False
-        witness = Witness(self.now_s)
-        self.truth = Truth(
-            self.world.server,
+        hooks = interceptor or Interceptor()
+        self.env = Environment(
+            0, cloud=sabotage.make_cloud, types=sabotage.TYPES_BY_NAME, delays=delays
+        )
+        self.crash_point = RecordingCrashPoint()
+        self.failures: list[str] = []
+        """Failures that the scenario itself detected."""
+        self.has_crashed = False
+        audit_log = AuditLog(self.now_s)
+        self.truth = GroundTruth(
+            self.env.server,
             objects.CLUSTER,
             self.now_s,
             tuple(sabotage.TYPES_BY_NAME.values()),
         )
-        self.checkers = Checkers(
-            self.truth, witness, Allowances(unseen_s=UNSEEN_S, stuck_s=STUCK_S)
+        self.checker = InvariantChecker(
+            self.truth, audit_log, InvariantTolerances(watch_lag_s=WATCH_LAG_S, stuck_s=STUCK_S)
         )
-        door = witness.door("unmoor", self.world.api, self.trap)
-        self.process = Process(
-            self.world,
-            Options(namespace=NAMESPACE, lease=None),
-            api=bug.api(door),
-            cloud=bug.cloud(sabotage.cloud_of(witness.door("unmoor", self.world.api, self.trap))),
-            reconcilers=bug.rows(RECONCILERS),
+        audited = audit_log.audited_api("unmoor", self.env.api, self.crash_point)
+        self.process = ControllerProcess(
+            self.env,
+            OperatorOptions(namespace=NAMESPACE, lease=None),
+            api=hooks.wrap_api(audited),
+            cloud=hooks.wrap_cloud(
+                sabotage.make_cloud(audit_log.audited_api("unmoor", self.env.api, self.crash_point))
+            ),
+            reconcilers=hooks.wrap_reconcilers(RECONCILERS),
         )
-        self._stop = stop
-        self._written_before = 0
+        self._crash_at = crash_at
+        self._writes_before = 0
 
     def now_s(self) -> float:
-        return self.world.clock.now().mono
+        return self.env.clock.now().mono
 
-    def begin(self) -> None:
-        """Count from here on, and stop where it is to be stopped."""
-        self._written_before = self.trap.writes
-        if self._stop is not None:
-            self.trap.arm(*self._stop, self.process.cut)
+    def arm(self) -> None:
+        """Count writes from here, and arm the crash point if there is one."""
+        self._writes_before = self.crash_point.writes
+        if self._crash_at is not None:
+            self.crash_point.arm(*self._crash_at, self.process.disconnect)
 
     @property
-    def stops(self) -> tuple[int, ...]:
-        """Which writes since the beginning are worth a stop."""
-        before = self._written_before
-        return tuple(number - before for number in self.trap.worth if number > before)
+    def crash_points(self) -> tuple[int, ...]:
+        """The writes since ``arm`` that are worth crashing at."""
+        before = self._writes_before
+        return tuple(number - before for number in self.crash_point.candidates if number > before)
 
     async def apply(self, *manifests: tuple[Ref, JSON]) -> None:
         for ref, body in manifests:
-            await self.world.api.create(ref, body)
+            await self.env.api.create(ref, body)
 
     def all(self, kind: str) -> list[JSON]:
         return list(self.truth.all(kind))
 
     def running(self, app: str = "") -> list[JSON]:
-        """Pods that run and nobody has asked to go."""
+        """Return the running, non-terminating pods."""
         return [
             pod
             for pod in self.all("Pod")
@@ -137,149 +141,152 @@ class Ground:
             and app in {"", pod["metadata"]["labels"]["app"]}
         ]
 
-    async def until(self, is_so: Callable[[], bool]) -> None:
-        end = self.now_s() + PATIENCE_S
-        while not is_so():
+    async def until(self, predicate: Callable[[], bool]) -> None:
+        end = self.now_s() + TIMEOUT_S
+        while not predicate():
             assert self.now_s() < end, f"not in time: {self.state()}"
-            await self.world.clock.sleep(LOOK_S)
+            await self.env.clock.sleep(POLL_INTERVAL_S)
 
-    async def rise(
-        self, *machines: tuple[Ref, JSON], ttl_s: int | None = None, **more: str
+    async def apply_machines(
+        self, *machines: tuple[Ref, JSON], ttl_s: int | None = None, **settings: str
     ) -> None:
-        """Apply these machines and all that they need; ``more`` are settings.
+        """Create these Machines and their prerequisites.
 
-        No other is bought for pods that wait: a story is about the machines that it has.
+        A zero CPU limit keeps provisioning from adding others.
         """
         spec: JSON = {"limits": {"resources": {"cpu": "0"}}}
         if ttl_s is not None:
             spec["ttlSecondsAfterEmpty"] = ttl_s
         await self.apply(
             objects.namespace(NAMESPACE),
-            objects.namespace(FIELD),
-            objects.settings(NAMESPACE, **SETTINGS | more),
+            objects.namespace(POOL),
+            objects.settings(NAMESPACE, **SETTINGS | settings),
             objects.provisioner("red", **spec),
             *machines,
         )
 
-    async def up(self, *machines: tuple[Ref, JSON], **more: str) -> None:
-        """The same, and wait until their nodes are ready for pods."""
-        await self.rise(*machines, ttl_s=None, **more)
+    async def create_nodes(self, *machines: tuple[Ref, JSON], **settings: str) -> None:
+        """Create these Machines and wait until their nodes are initialized."""
+        await self.apply_machines(*machines, ttl_s=None, **settings)
         await self.until(lambda: self._initialized() == len(machines))
 
     def _initialized(self) -> int:
         labels = [node["metadata"].get("labels") or {} for node in self.all("Node")]
-        return sum("karpenter.sh/initialized" in one for one in labels)
+        return sum("karpenter.sh/initialized" in node_labels for node_labels in labels)
 
     def state(self) -> dict[str, object]:
-        """What counts in the end, without names and times that a restart may change."""
+        """Return the final state, without the names and times that a restart can change."""
         pods = [pod for pod in self.all("Pod") if "deletionTimestamp" not in pod["metadata"]]
-        instances = [one for one in self.all("Instance") if not one["spec"].get("terminate")]
+        instances = [obj for obj in self.all("Instance") if not obj["spec"].get("terminate")]
         return {
-            "nodes": sorted(_marks_of(node) for node in self.all("Node")),
+            "nodes": sorted(_node_fingerprint(node) for node in self.all("Node")),
             "machines": len(self.all("Machine")),
             "instances": len(instances),
             "pods": Counter(str(pod["metadata"]["labels"]["app"]) for pod in pods),
-            # Nodes that would have gone together may go one after the other.
+            # Nodes of one command may instead be removed by several.
             "disruptions": sorted(
-                {str((one.get("status") or {}).get("phase")) for one in self.all("Disruption")}
+                {str((obj.get("status") or {}).get("phase")) for obj in self.all("Disruption")}
             ),
-            "provisioners": sorted(str(one["metadata"]["name"]) for one in self.all("Provisioner")),
+            "provisioners": sorted(str(obj["metadata"]["name"]) for obj in self.all("Provisioner")),
         }
 
-    def wrong(self) -> list[str]:
-        """Everything that must not have happened, or must have by now."""
-        breaches = [str(breach) for breach in self.checkers.breaches]
-        open_ends = [f"{rule}: {message}" for rule, message, _ in self.open_ends()]
-        return [*self.broken, *breaches, *open_ends]
+    def problems(self) -> list[str]:
+        """Return all scenario failures, safety violations and liveness gaps."""
+        violations = [str(violation) for violation in self.checker.violations]
+        gaps = [f"{invariant}: {message}" for invariant, message, _ in self.liveness_gaps()]
+        return [*self.failures, *violations, *gaps]
 
-    def rules_broken(self) -> set[str]:
-        """Every rule that was, or is."""
-        return {one.rule for one in self.checkers.breaches} | {one[0] for one in self.open_ends()}
+    def violated_invariants(self) -> set[str]:
+        """Return the names of the violated safety and liveness properties."""
+        return {item.invariant for item in self.checker.violations} | {
+            item[0] for item in self.liveness_gaps()
+        }
 
-    def open_ends(self) -> list[tuple[str, str, Ref]]:
-        """What is not as it finally should be."""
-        return unsettled(self.truth, self.checkers.past)
+    def liveness_gaps(self) -> list[tuple[str, str, Ref]]:
+        """Return what has not converged."""
+        return check_liveness(self.truth, self.checker.history)
 
 
 def machine(name: str) -> tuple[Ref, JSON]:
-    """One machine of the stories."""
-    return objects.machine(name, provisioner="red", field=FIELD)
+    """Build a Machine of the test Provisioner."""
+    return objects.machine(name, provisioner="red", pool=POOL)
 
 
-def _marks_of(node: JSON) -> str:
-    """All that unmoor may leave on a node."""
+def _node_fingerprint(node: JSON) -> str:
+    """Summarize everything that unmoor can leave on a node."""
     meta = node["metadata"]
-    owners = [one["kind"] for one in meta.get("ownerReferences") or ()]
-    marks = sorted(one for one in meta.get("annotations") or {} if one.startswith("unmoor.dev/"))
+    owners = [owner["kind"] for owner in meta.get("ownerReferences") or ()]
+    annotation_keys = sorted(
+        key for key in meta.get("annotations") or {} if key.startswith("unmoor.dev/")
+    )
     cordon = node["spec"].get("unschedulable", False)
-    return f"{owners} {marks} {sorted(meta['labels'])} {cordon} {meta.get('finalizers')}"
+    return f"{owners} {annotation_keys} {sorted(meta['labels'])} {cordon} {meta.get('finalizers')}"
 
 
-class Story(msgspec.Struct, frozen=True):
-    """``tell`` goes on until nothing but unmoor has to act; ``is_over`` says when it has.
+class CrashScenario(msgspec.Struct, frozen=True):
+    """``run`` does the user's part, and ``is_done`` detects that unmoor has done its own.
 
-    ``least_stops``: fewer would mean that it has stopped telling what it should.
+    Fewer crash points than ``min_crash_points`` mean that the scenario has lost coverage.
     """
 
-    tell: Callable[[Ground], Awaitable[None]]
-    is_over: Callable[[Ground], bool]
-    least_stops: int
+    run: Callable[[CrashHarness], Awaitable[None]]
+    is_done: Callable[[CrashHarness], bool]
+    min_crash_points: int
 
 
-class Ending(msgspec.Struct, frozen=True):
-    """How a story has ended, and at which writes of unmoor it may be stopped."""
+class RunResult(msgspec.Struct, frozen=True):
+    """The outcome of a run, and the writes at which it can crash."""
 
     state: dict[str, object]
-    wrong: list[str]
-    stops: tuple[int, ...]
-    was_stopped: bool
+    problems: list[str]
+    crash_points: tuple[int, ...]
+    has_crashed: bool
 
 
-def play(story: Story, stop: Stop | None = None) -> Ending:
-    """Play a story, with a stop at the n-th write after its beginning."""
-    return run(_play(story, stop))
+def run_scenario(scenario: CrashScenario, crash_at: CrashAt | None = None) -> RunResult:
+    """Run a scenario, optionally crashing at the n-th write after ``arm``."""
+    return run(_run_scenario(scenario, crash_at))
 
 
-async def _play(story: Story, stop: Stop | None) -> Ending:
-    ground = Ground(stop)
-    async with ground.world:
-        await ground.process.start()
-        nurse = asyncio.create_task(_nurse(ground))
-        await story.tell(ground)
-        await ground.until(lambda: story.is_over(ground))
-        stops = ground.stops
-        await ground.world.clock.sleep(REST_S)
-        nurse.cancel()
-        await ground.process.kill()
-    return Ending(ground.state(), ground.wrong(), stops, ground.was_stopped)
+async def _run_scenario(scenario: CrashScenario, crash_at: CrashAt | None) -> RunResult:
+    harness = CrashHarness(crash_at)
+    async with harness.env:
+        await harness.process.start()
+        supervisor = asyncio.create_task(_restart_after_crash(harness))
+        await scenario.run(harness)
+        await harness.until(lambda: scenario.is_done(harness))
+        crash_points = harness.crash_points
+        await harness.env.clock.sleep(SETTLE_S)
+        supervisor.cancel()
+        await harness.process.kill()
+    return RunResult(harness.state(), harness.problems(), crash_points, harness.has_crashed)
 
 
-async def _nurse(ground: Ground) -> None:
-    """Start a new process some time after the old one was stopped."""
+async def _restart_after_crash(harness: CrashHarness) -> None:
     while True:
-        if ground.trap.is_sprung:
-            ground.was_stopped = True
-            await ground.process.kill()
-            await ground.world.clock.sleep(RESTART_AFTER_S)
-            ground.trap.disarm()
-            await ground.process.start()
-        await ground.world.clock.sleep(LOOK_S)
+        if harness.crash_point.is_triggered:
+            harness.has_crashed = True
+            await harness.process.kill()
+            await harness.env.clock.sleep(RESTART_AFTER_S)
+            harness.crash_point.disarm()
+            await harness.process.start()
+        await harness.env.clock.sleep(POLL_INTERVAL_S)
 
 
-async def one_with_a_pod(ground: Ground, *types: str) -> None:
-    """A node of the first type, with a pod; its provisioner may have any of these."""
-    asked = {
+async def create_node_with_pod(harness: CrashHarness, *types: str) -> None:
+    """Create a node of the first type with one pod; its Provisioner allows all the types."""
+    allowed = {
         names.INSTANCE_TYPE: list(types),
         names.CAPACITY_TYPE: ["on-demand"],
         names.ZONE: ["us-east-1a"],
     }
-    terms = [{"key": key, "operator": "In", "values": values} for key, values in asked.items()]
-    await ground.apply(
+    terms = [{"key": key, "operator": "In", "values": values} for key, values in allowed.items()]
+    await harness.apply(
         objects.namespace(NAMESPACE),
-        objects.namespace(FIELD),
+        objects.namespace(POOL),
         objects.settings(NAMESPACE, **SETTINGS),
-        objects.provisioner("red", requirements=terms, labels={objects.FIELD: FIELD}),
-        objects.machine("m1", provisioner="red", field=FIELD, types=types[:1]),
-        objects.deployment("web", namespace=FIELD, replicas=1),
+        objects.provisioner("red", requirements=terms, labels={objects.POOL_LABEL: POOL}),
+        objects.machine("m1", provisioner="red", pool=POOL, types=types[:1]),
+        objects.deployment("web", namespace=POOL, replicas=1),
     )
-    await ground.until(lambda: len(ground.running()) == 1)
+    await harness.until(lambda: len(harness.running()) == 1)

@@ -1,7 +1,7 @@
-"""Nonsense in any field: all other objects go on, and somebody is told what to do about it.
+"""An invalid field in one object is reported, and does not block other objects.
 
-Where the CRD would refuse the object, the server's schema is taken off first: an older CRD, or none
-at all, may have let it in. No step of unmoor may crash for any of it.
+The server's schema is removed first, since an older CRD may have admitted the object. No step may
+crash.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ import pytest
 
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from tests.sim import sabotage
 from unmoor.model import kinds
 from unmoor.model.base import JSON, Ref
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.ports import DeleteOptions
-from unmoor.runtime.story import Record, tell
+from unmoor.runtime.story import StepRecord, format_trace
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
-FIELD = "apps"
-PATIENCE_S = 120.0
-LOOK_S = 0.5
-REST_S = 10.0
-TOLD_WITHIN_S = 70.0
+POOL = "apps"
+TIMEOUT_S = 120.0
+POLL_INTERVAL_S = 0.5
+SETTLE_S = 10.0
+REPORTED_WITHIN_S = 70.0
 
 PROVISIONERS: list[tuple[str, JSON, str]] = [
     ("ttl-negative", {"ttlSecondsAfterEmpty": -1}, "spec.ttlSecondsAfterEmpty"),
@@ -66,7 +66,7 @@ PROVISIONERS: list[tuple[str, JSON, str]] = [
     ("kubelet-pods", {"kubeletConfiguration": {"maxPods": -4}}, "spec.kubeletConfiguration"),
     ("provider-text", {"provider": "aws"}, "provider"),
 ]
-"""(name, what is wrong in the spec, the field that somebody must be told of)."""
+"""(name, invalid spec, the field that must be reported)."""
 
 MACHINES: list[tuple[str, JSON, str]] = [
     ("request", {"resources": {"requests": {"cpu": "lots"}}}, "spec.resources.requests"),
@@ -100,146 +100,146 @@ MACHINES: list[tuple[str, JSON, str]] = [
 ]
 
 
-class Ground:
+class Harness:
     """A cluster with one good machine, and unmoor on it."""
 
     def __init__(self) -> None:
-        self.world = World(0, cloud=sabotage.cloud_of, types=sabotage.TYPES_BY_NAME, delays=QUICK)
-        self.crashes: list[Record] = []
-        self.words = ""
-        self.process = Process(
-            self.world,
-            Options(namespace=NAMESPACE, lease=None),
+        self.env = Environment(
+            0, cloud=sabotage.make_cloud, types=sabotage.TYPES_BY_NAME, delays=FAST_DELAYS
+        )
+        self.crashes: list[StepRecord] = []
+        self.messages = ""
+        self.process = ControllerProcess(
+            self.env,
+            OperatorOptions(namespace=NAMESPACE, lease=None),
             observers=(lambda record: self.crashes.append(record) if record.crash else None,),
         )
 
     def all(self, kind: str) -> list[JSON]:
-        return list(self.world.server.store.tables[kind].objects.values())
+        return list(self.env.server.store.tables[kind].objects.values())
 
-    def said(self, name: str) -> str:
-        """Every event about the object, and its conditions."""
+    def messages_about(self, name: str) -> str:
+        """Return the object's event messages and conditions."""
         events = [
-            one["message"]
-            for one in self.all("Event")
-            if (one.get("involvedObject") or {}).get("name") == name
+            event["message"]
+            for event in self.all("Event")
+            if (event.get("involvedObject") or {}).get("name") == name
         ]
         conditions = [
-            f"{name}: {one['type']} {one.get('reason')} {one.get('message')}"
+            f"{name}: {condition['type']} {condition.get('reason')} {condition.get('message')}"
             for kind in ("Machine", "Provisioner")
             for obj in self.all(kind)
             if obj["metadata"]["name"] == name and isinstance(obj.get("status"), dict)
-            for one in (obj.get("status") or {}).get("conditions") or ()
+            for condition in (obj.get("status") or {}).get("conditions") or ()
         ]
         return "\n".join([*events, *conditions])
 
     async def apply(self, *manifests: tuple[Ref, JSON]) -> None:
         for ref, body in manifests:
-            await self.world.api.create(ref, body)
+            await self.env.api.create(ref, body)
 
-    async def until(self, is_so: Callable[[], bool]) -> None:
-        end = self.world.clock.now().mono + PATIENCE_S
-        while not is_so():
-            assert self.world.clock.now().mono < end, "the good machine does not go on"
-            await self.world.clock.sleep(LOOK_S)
+    async def until(self, predicate: Callable[[], bool]) -> None:
+        end = self.env.clock.now().mono + TIMEOUT_S
+        while not predicate():
+            assert self.env.clock.now().mono < end, "the good machine does not go on"
+            await self.env.clock.sleep(POLL_INTERVAL_S)
 
     def has(self, kind: str, name: str) -> bool:
-        return any(one["metadata"]["name"] == name for one in self.all(kind))
+        return any(obj["metadata"]["name"] == name for obj in self.all(kind))
 
 
-async def _play(bad: tuple[Ref, JSON], kind: str) -> Ground:
-    """The bad object comes first; then a good machine comes up, and its node goes."""
-    ground = Ground()
-    ground.world.server.store.tables[kind].schema = None
-    async with ground.world:
-        await ground.apply(
+async def _run_with(bad: tuple[Ref, JSON], kind: str) -> Harness:
+    """Create the invalid object, then let a valid Machine start and be removed as empty."""
+    harness = Harness()
+    harness.env.server.store.tables[kind].crd_schema = None
+    async with harness.env:
+        await harness.apply(
             objects.namespace(NAMESPACE),
             objects.settings(NAMESPACE, **SETTINGS),
             objects.provisioner("red", ttlSecondsAfterEmpty=5),
             bad,
         )
-        await ground.process.start()
-        await ground.apply(objects.machine("good", provisioner="red", field=FIELD))
-        await ground.until(lambda: bool(_nodes_of_good(ground)))
-        await ground.until(lambda: not ground.has("Machine", "good"))
-        await ground.world.clock.sleep(TOLD_WITHIN_S)
-        ground.words = ground.said("bad")
-        await ground.world.api.delete(kinds.KINDS[kind].ref(bad[0].name), DeleteOptions())
-        await ground.world.clock.sleep(REST_S)
-        await ground.process.stop()
-    return ground
+        await harness.process.start()
+        await harness.apply(objects.machine("good", provisioner="red", pool=POOL))
+        await harness.until(lambda: bool(_good_machine_owners(harness)))
+        await harness.until(lambda: not harness.has("Machine", "good"))
+        await harness.env.clock.sleep(REPORTED_WITHIN_S)
+        harness.messages = harness.messages_about("bad")
+        await harness.env.api.delete(kinds.KINDS[kind].ref(bad[0].name), DeleteOptions())
+        await harness.env.clock.sleep(SETTLE_S)
+        await harness.process.stop()
+    return harness
 
 
-def _nodes_of_good(ground: Ground) -> list[JSON]:
-    owners = [node["metadata"].get("ownerReferences") or [] for node in ground.all("Node")]
-    return [one for some in owners for one in some if one["name"] == "good"]
+def _good_machine_owners(harness: Harness) -> list[JSON]:
+    owners = [node["metadata"].get("ownerReferences") or [] for node in harness.all("Node")]
+    return [owner for references in owners for owner in references if owner["name"] == "good"]
 
 
-def _check(ground: Ground, field: str) -> None:
-    assert not ground.crashes, tell(ground.crashes)
-    assert field in ground.words, f"nobody was told of {field}: {ground.words!r}"
-    assert "bad" in ground.words, "which object?"
+def _check(harness: Harness, field: str) -> None:
+    assert not harness.crashes, format_trace(harness.crashes)
+    assert field in harness.messages, f"nobody was told of {field}: {harness.messages!r}"
+    assert "bad" in harness.messages, "which object?"
 
 
 @pytest.mark.parametrize(("spec", "field"), [pytest.param(s, f, id=n) for n, s, f in PROVISIONERS])
-def test_a_bad_provisioner_stops_nobody_else(spec: JSON, field: str) -> None:
+def test_invalid_provisioner_is_reported_and_blocks_nothing(spec: JSON, field: str) -> None:
     ref, body = objects.provisioner("bad", **spec)
 
-    ground = run(_play((ref, _given(body)), "Provisioner"))
+    harness = run(_run_with((ref, _without_none(body)), "Provisioner"))
 
-    _check(ground, field)
+    _check(harness, field)
 
 
 @pytest.mark.parametrize(("spec", "field"), [pytest.param(s, f, id=n) for n, s, f in MACHINES])
-def test_a_bad_machine_stops_nobody_else(spec: JSON, field: str) -> None:
-    more: Any = spec
-    ref, body = objects.machine("bad", provisioner="red", **more)
+def test_invalid_machine_is_reported_and_blocks_nothing(spec: JSON, field: str) -> None:
+    overrides: Any = spec
+    ref, body = objects.machine("bad", provisioner="red", **overrides)
 
-    ground = run(_play((ref, body), "Machine"))
+    harness = run(_run_with((ref, body), "Machine"))
 
-    _check(ground, field)
+    _check(harness, field)
 
 
-def test_a_bad_pod_holds_its_node_and_no_other() -> None:
-    """Nobody can read it where it runs; the node of another pod goes meanwhile."""
-    odd = kinds.PODS.ref("odd", FIELD)
+def test_undecodable_pod_blocks_only_its_own_node() -> None:
+    bad_pod = kinds.PODS.ref("odd", POOL)
 
-    async def play() -> Ground:
-        ground = Ground()
-        async with ground.world:
-            await ground.apply(
+    async def main() -> Harness:
+        harness = Harness()
+        async with harness.env:
+            await harness.apply(
                 objects.namespace(NAMESPACE),
-                objects.namespace(FIELD),
+                objects.namespace(POOL),
                 objects.settings(NAMESPACE, **SETTINGS),
                 objects.provisioner("red", ttlSecondsAfterEmpty=5),
             )
-            await ground.process.start()
-            await ground.apply(objects.machine("held", provisioner="red", field=FIELD))
-            await ground.until(lambda: bool(ground.all("Node")))
-            (node,) = ground.all("Node")
-            ref, body = objects.pod("odd", namespace=FIELD)
+            await harness.process.start()
+            await harness.apply(objects.machine("held", provisioner="red", pool=POOL))
+            await harness.until(lambda: bool(harness.all("Node")))
+            (node,) = harness.all("Node")
+            ref, body = objects.pod("odd", namespace=POOL)
             spec = {**body["spec"], "nodeName": node["metadata"]["name"], "hostNetwork": "yes"}
-            await ground.apply((ref, {**body, "spec": spec}))
-            await ground.apply(objects.machine("good", provisioner="red", field=FIELD))
-            await ground.until(lambda: bool(_nodes_of_good(ground)))
-            await ground.until(lambda: not ground.has("Machine", "good"))
-            await ground.world.api.delete(kinds.NODES.ref(node["metadata"]["name"]))
-            await ground.world.clock.sleep(TOLD_WITHIN_S)
-            assert ground.has("Node", node["metadata"]["name"])
-            ground.words = ground.said(node["metadata"]["name"])
-            await ground.world.api.delete(odd, DeleteOptions(grace_s=0))
-            await ground.until(lambda: not ground.all("Node"))
-            await ground.process.stop()
-        return ground
+            await harness.apply((ref, {**body, "spec": spec}))
+            await harness.apply(objects.machine("good", provisioner="red", pool=POOL))
+            await harness.until(lambda: bool(_good_machine_owners(harness)))
+            await harness.until(lambda: not harness.has("Machine", "good"))
+            await harness.env.api.delete(kinds.NODES.ref(node["metadata"]["name"]))
+            await harness.env.clock.sleep(REPORTED_WITHIN_S)
+            assert harness.has("Node", node["metadata"]["name"])
+            harness.messages = harness.messages_about(node["metadata"]["name"])
+            await harness.env.api.delete(bad_pod, DeleteOptions(grace_s=0))
+            await harness.until(lambda: not harness.all("Node"))
+            await harness.process.stop()
+        return harness
 
-    ground = run(play())
+    harness = run(main())
 
-    assert not ground.crashes, tell(ground.crashes)
-    assert "pod apps/odd cannot be read" in ground.words
-    assert '`$.spec.hostNetwork`, where "yes" stands' in ground.words
-    assert not ground.has("Machine", "held")
+    assert not harness.crashes, format_trace(harness.crashes)
+    assert "pod apps/odd cannot be read" in harness.messages
+    assert '`$.spec.hostNetwork`, where "yes" stands' in harness.messages
+    assert not harness.has("Machine", "held")
 
 
-def _given(body: JSON) -> JSON:
-    """None takes a field away."""
+def _without_none(body: JSON) -> JSON:
     spec = {key: value for key, value in body["spec"].items() if value is not None}
     return {**body, "spec": spec}

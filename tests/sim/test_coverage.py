@@ -1,4 +1,4 @@
-"""What worlds have met, and what they have not."""
+"""Swarm coverage points and their report."""
 
 from collections.abc import Iterator
 
@@ -9,41 +9,43 @@ from unmoor.sim import coverage, draws, methods
 
 
 def test_every_method_phase_and_fault_is_expected() -> None:
-    expected = coverage.expected()
+    expected = coverage.expected_points()
 
-    assert set(draws.KINDS_OF_FAULTS) < set(expected)
-    assert {one.partition("/")[0] for one in expected} >= set(methods.METHODS)
+    assert set(draws.FAULT_KINDS) < set(expected)
+    assert {point.partition("/")[0] for point in expected} >= set(methods.METHODS)
     assert "consolidation/replace Launching" in expected
     assert "emptiness/replace Launching" not in expected, "what is empty is not replaced"
 
 
-def test_what_was_never_met_is_named() -> None:
-    met = dict.fromkeys(coverage.expected(), 1)
-    assert coverage.never_met(met) == []
+def test_uncovered_points_are_listed() -> None:
+    hits = dict.fromkeys(coverage.expected_points(), 1)
+    assert coverage.uncovered_points(hits) == []
 
-    met["two instances"] = 0
-    del met["emptiness/delete Settling"]
-    assert coverage.never_met(met) == ["emptiness/delete Settling", "two instances"]
+    hits["two instances"] = 0
+    del hits["emptiness/delete Settling"]
+    assert coverage.uncovered_points(hits) == ["emptiness/delete Settling", "two instances"]
 
 
 def test_each_kind_of_command_has_a_line() -> None:
-    met = {"emptiness/delete Pending": 1200, "emptiness/delete Cancelled": 3, "kill": 2}
-    told = list(coverage.lines(met))
+    hits = {"emptiness/delete Pending": 1200, "emptiness/delete Cancelled": 3, "kill": 2}
+    lines = list(coverage.format_coverage(hits))
 
     expected = "emptiness/delete: Pending 1,200, Deleting 0, Settling 0, Succeeded 0, Cancelled 3"
-    assert expected in told
-    assert told[-1].startswith("faults: api lost_request 0, ")
-    assert "kill 2, " in told[-1]
+    assert expected in lines
+    assert lines[-1].startswith("faults: api lost_request 0, ")
+    assert "kill 2, " in lines[-1]
 
 
 @pytest.mark.slow
-def test_a_world_counts_what_it_has_met() -> None:
-    result = sabotage.play(5, 0.5)
-    begun = {what: n for what, n in _commands(result.met) if what.endswith(" Pending")}
+def test_run_reports_its_coverage() -> None:
+    result = sabotage.run_swarm_seed(5, 0.5)
+    started = {
+        point: count for point, count in _commands(result.coverage) if point.endswith(" Pending")
+    }
 
-    assert sum(begun.values()) > 0
-    assert result.met.keys() <= set(coverage.expected())
+    assert sum(started.values()) > 0
+    assert result.coverage.keys() <= set(coverage.expected_points())
 
 
-def _commands(met: dict[str, int]) -> Iterator[tuple[str, int]]:
-    yield from ((what, n) for what, n in met.items() if "/" in what)
+def _commands(hits: dict[str, int]) -> Iterator[tuple[str, int]]:
+    yield from ((point, count) for point, count in hits.items() if "/" in point)

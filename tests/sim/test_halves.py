@@ -1,49 +1,55 @@
-"""The checker of commands that are half done: what is told, and what holds."""
+"""The liveness check for partly executed commands."""
 
 from __future__ import annotations
 
-from tests.sim.buying import Market
-from tests.sim.commanding import comes, command, deleted, goes_on, stands
+from tests.sim.buying import InvariantHarness
+from tests.sim.commanding import (
+    create_command,
+    create_ready_node,
+    create_replacement,
+    delete_as_unmoor,
+    set_phase,
+)
 from unmoor.model.kinds import DISRUPTIONS, MACHINES
 from unmoor.sim import settled
 
-HALF = "no-command-is-half-done"
+INVARIANT = "no-command-is-half-done"
 
 
-def halves(market: Market) -> list[str]:
-    found = settled.unsettled(market.truth, market.checkers.past)
-    return [said for rule, said, _ in found if rule == HALF]
+def violations(harness: InvariantHarness) -> list[str]:
+    gaps = settled.check_liveness(harness.truth, harness.checker.history)
+    return [message for invariant, message, _ in gaps if invariant == INVARIANT]
 
 
-def test_one_that_has_succeeded_left_no_node() -> None:
-    market = Market()
-    stands(market)
-    command(market)
-    goes_on(market, "Succeeded")
-    assert halves(market) == ["it has succeeded, and node a is there"]
+def test_succeeded_command_must_leave_no_node() -> None:
+    harness = InvariantHarness()
+    create_ready_node(harness)
+    create_command(harness)
+    set_phase(harness, "Succeeded")
+    assert violations(harness) == ["it has succeeded, and node a is there"]
 
     status = {"status": {"leftOut": {"a": {"reason": "Unfit"}}}}
-    market.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
-    assert halves(market) == []
+    harness.server.patch(DISRUPTIONS.ref("c"), status, subresource="status")
+    assert violations(harness) == []
 
 
-def test_one_that_was_never_past_its_last_look_deletes_nothing() -> None:
-    market = Market()
-    stands(market)
-    command(market)
-    deleted(market, "Node", "a")
-    goes_on(market, "Cancelled")
+def test_unvalidated_command_must_delete_nothing() -> None:
+    harness = InvariantHarness()
+    create_ready_node(harness)
+    create_command(harness)
+    delete_as_unmoor(harness, "Node", "a")
+    set_phase(harness, "Cancelled")
 
-    assert halves(market) == ["it was never past its last look, and has deleted a"]
+    assert violations(harness) == ["it was never past its last look, and has deleted a"]
 
 
-def test_of_one_that_was_cancelled_nothing_still_comes() -> None:
-    market = Market()
-    stands(market)
-    command(market)
-    comes(market)
-    goes_on(market, "Cancelled")
-    assert halves(market) == ["it was cancelled, and m still comes"]
+def test_cancelled_command_must_leave_no_replacement_in_flight() -> None:
+    harness = InvariantHarness()
+    create_ready_node(harness)
+    create_command(harness)
+    create_replacement(harness)
+    set_phase(harness, "Cancelled")
+    assert violations(harness) == ["it was cancelled, and m still comes"]
 
-    market.server.delete(MACHINES.ref("m"))
-    assert halves(market) == []
+    harness.server.delete(MACHINES.ref("m"))
+    assert violations(harness) == []

@@ -6,31 +6,31 @@ import pytest
 from tests.sim import sabotage
 from unmoor.lifecycle.effects import Acknowledge, Evict
 from unmoor.lifecycle.step import Step
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.policy import reclaim
 from unmoor.sim.interruptions import has_interruptions
-from unmoor.sim.mischief import Meddling
+from unmoor.sim.mischief import Interceptor
 
 pytestmark = pytest.mark.slow
 SEED = 27
 
 
-class Replaced(Meddling):
+class WrappedReconciler(Interceptor):
     def __init__(self, name, wrap):
         self._name, self._wrap = name, wrap
 
-    def rows(self, rows):
+    def wrap_reconcilers(self, reconcilers):
         return tuple(
-            msgspec.structs.replace(row, step=self._wrap(row.step))
-            if row.name == self._name
-            else row
-            for row in rows
+            msgspec.structs.replace(reconciler, step=self._wrap(reconciler.step))
+            if reconciler.name == self._name
+            else reconciler
+            for reconciler in reconcilers
         )
 
 
 def acknowledges_without_acting(_step):
     def step(view, key, _memory, _moment):
-        answer = view.answer(Asked.INTERRUPTION, key)
+        answer = view.observation(QueryKind.INTERRUPTION, key)
         return Step(effects=(Acknowledge(notice=answer.result),) if answer else ())
 
     return step
@@ -38,30 +38,33 @@ def acknowledges_without_acting(_step):
 
 def never_evicts_from_warned_nodes(real):
     def step(view, key, memory, moment):
-        taken, node = real(view, key, memory, moment), view.node(key)
-        if node is None or reclaim.reclaim_at(view, node) is None:
-            return taken
-        effects = tuple(effect for effect in taken.effects if not isinstance(effect, Evict))
-        return msgspec.structs.replace(taken, effects=effects)
+        result, node = real(view, key, memory, moment), view.node(key)
+        if node is None or reclaim.get_reclaim_time(view, node) is None:
+            return result
+        effects = tuple(effect for effect in result.effects if not isinstance(effect, Evict))
+        return msgspec.structs.replace(result, effects=effects)
 
     return step
 
 
-def test_a_world_with_interruptions_holds_and_counts_them():
-    result = sabotage.play(SEED, 0.25)
+def test_run_with_interruptions_passes_and_counts_them():
+    result = sabotage.run_swarm_seed(SEED, 0.25)
 
     assert has_interruptions(SEED)
-    assert result.ok, result.story
-    assert result.met["interruptions spot warning"] > 0
-    assert result.met["interruptions drained in time"] == 1
+    assert result.ok, result.trace
+    assert result.coverage["interruptions spot warning"] > 0
+    assert result.coverage["interruptions drained in time"] == 1
 
 
 @pytest.mark.parametrize(
-    ("row", "bug", "rule"),
+    ("reconciler", "bug", "invariant"),
     [
         ("interruption", acknowledges_without_acting, "no-message-is-lost"),
         ("termination", never_evicts_from_warned_nodes, "a-warned-node-is-drained"),
     ],
 )
-def test_a_planted_bug_is_found(row, bug, rule):
-    assert sabotage.play(SEED, 0.25, Replaced(row, bug)).rule == rule
+def test_a_planted_bug_is_found(reconciler, bug, invariant):
+    assert (
+        sabotage.run_swarm_seed(SEED, 0.25, WrappedReconciler(reconciler, bug)).invariant
+        == invariant
+    )

@@ -1,49 +1,53 @@
-"""A pod is deleted past its budget at the end of a drain, also when its node has just gone."""
+"""Deleting a pod without eviction is allowed only after the drain deadline."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.sim.buying import Market
-from tests.sim.promising import BLIND_S
+from tests.sim.buying import InvariantHarness
+from tests.sim.promising import STALENESS_S
 from unmoor.model.kinds import NODES, PODS
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 
-RULE = "a-pod-leaves-by-eviction"
+INVARIANT = "a-pod-leaves-by-eviction"
 DEADLINE_S = 300.0
 
 
-def drained(market: Market, *, for_s: float, gone_for_s: float | None) -> None:
-    """A node was drained for so long; it may be gone. Then unmoor deletes a pod of it."""
-    market.checkers.allowances.deadline_s = DEADLINE_S
-    market.node("a")
-    market.pod("p", on="a")
-    market.lost("a")
-    market.time_s += for_s
+def delete_pod_after_drain(
+    harness: InvariantHarness, *, for_s: float, gone_for_s: float | None
+) -> None:
+    """Drain a node for ``for_s``, optionally remove it, then delete its pod as unmoor."""
+    harness.checker.tolerances.deadline_s = DEADLINE_S
+    harness.node("a")
+    harness.pod("p", on="a")
+    harness.start_node_deletion("a")
+    harness.time_s += for_s
     if gone_for_s is not None:
-        market.server.patch(NODES.ref("a"), {"metadata": {"finalizers": None}})
-        market.time_s += gone_for_s
+        harness.server.patch(NODES.ref("a"), {"metadata": {"finalizers": None}})
+        harness.time_s += gone_for_s
     ref = PODS.ref("p", "default")
-    market.act("unmoor-a", Call("delete", ref), lambda: market.server.delete(ref))
+    harness.write_as("unmoor-a", ApiCall("delete", ref), lambda: harness.server.delete(ref))
 
 
-@pytest.mark.parametrize("gone_for_s", [None, BLIND_S - 1.0])
-def test_after_the_deadline_it_may(gone_for_s: float | None) -> None:
-    market = Market()
-    drained(market, for_s=DEADLINE_S + 10.0, gone_for_s=gone_for_s)
+@pytest.mark.parametrize("gone_for_s", [None, STALENESS_S - 1.0])
+def test_deletion_after_the_deadline_is_allowed(gone_for_s: float | None) -> None:
+    harness = InvariantHarness()
+    delete_pod_after_drain(harness, for_s=DEADLINE_S + 10.0, gone_for_s=gone_for_s)
 
-    assert market.told(RULE) == []
+    assert harness.messages_for(INVARIANT) == []
 
 
 @pytest.mark.parametrize(
     ("for_s", "gone_for_s"),
-    [(DEADLINE_S - 10.0, None), (DEADLINE_S - 10.0, 1.0), (DEADLINE_S + 10.0, BLIND_S + 1.0)],
+    [(DEADLINE_S - 10.0, None), (DEADLINE_S - 10.0, 1.0), (DEADLINE_S + 10.0, STALENESS_S + 1.0)],
     ids=["before it", "before it, of a node that is gone", "when the node is long gone"],
 )
-def test_otherwise_it_may_not(for_s: float, gone_for_s: float | None) -> None:
-    market = Market()
-    drained(market, for_s=for_s, gone_for_s=gone_for_s)
+def test_deletion_before_the_deadline_or_long_after_the_node_is_a_violation(
+    for_s: float, gone_for_s: float | None
+) -> None:
+    harness = InvariantHarness()
+    delete_pod_after_drain(harness, for_s=for_s, gone_for_s=gone_for_s)
 
-    assert market.told(RULE) == [
+    assert harness.messages_for(INVARIANT) == [
         "the pod was removed past the Eviction API, and no deadline is over"
     ]

@@ -1,7 +1,7 @@
-"""A process that is behind: what it decided on an older state must not undo what came since.
+"""A write decided on stale state must not undo later changes.
 
-The weather of the swarm brings this about too seldom (three faults in one second), so it is staged:
-two processes without a lease, and the number of a launch that lingers on its way.
+The swarm rarely produces this, since it takes three faults within a second. Here two processes run
+without a lease, and one's launch attempt write is delayed.
 """
 
 from __future__ import annotations
@@ -10,54 +10,56 @@ from typing import Any
 
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from tests.sim import sabotage
 from tests.sim.sabotage import CloudWrapper
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.instance import CloudInstance, LaunchRequest
-from unmoor.runtime.around import ApiAround
-from unmoor.runtime.controller import Options
+from unmoor.runtime.around import ApiMiddleware
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.ports import Api, Cloud, CloudError, DeleteOptions, PatchType
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.checkers import Checkers
-from unmoor.sim.mischief import Meddling
-from unmoor.sim.settled import unsettled
-from unmoor.sim.truth import Truth
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.checkers import InvariantChecker
+from unmoor.sim.mischief import Interceptor
+from unmoor.sim.settled import check_liveness
+from unmoor.sim.truth import GroundTruth
 from unmoor.sim.virtual import VirtualClock, run
-from unmoor.sim.witness import Witness
-from unmoor.sim.world import Process, World
+from unmoor.sim.witness import AuditLog
+from unmoor.sim.world import ControllerProcess, Environment
 
-LINGERS_S = 5.0
-ANSWERED_AFTER_S = 20.0
-REST_S = 120.0
+WRITE_DELAY_S = 5.0
+RESPONSE_DELAY_S = 20.0
+RUN_S = 120.0
 
 
-class Lingering(ApiAround):
-    """Numbers of launches reach the server late."""
+class DelayedAttemptApi(ApiMiddleware):
+    """Delays writes of the launch attempt annotation."""
 
     def __init__(self, api: Api, clock: VirtualClock) -> None:
         super().__init__(api)
         self.clock = clock
-        self.numbers = 0
+        self.attempt_writes = 0
 
     async def patch(
         self,
         ref: Ref,
         body: Any,
         *,
-        how: PatchType = "merge",
+        patch_type: PatchType = "merge",
         subresource: str = "",
         dry_run: bool = False,
     ) -> JSON:
         if names.LAUNCH_ATTEMPT in ((body.get("metadata") or {}).get("annotations") or {}):
-            self.numbers += 1
-            await self.clock.sleep(LINGERS_S)
-        return await super().patch(ref, body, how=how, subresource=subresource, dry_run=dry_run)
+            self.attempt_writes += 1
+            await self.clock.sleep(WRITE_DELAY_S)
+        return await super().patch(
+            ref, body, patch_type=patch_type, subresource=subresource, dry_run=dry_run
+        )
 
 
-class Moody(CloudWrapper):
-    """The first launch is refused; the next one is made at once and answered late."""
+class FailThenSlowCloud(CloudWrapper):
+    """Fails the first launch; the second succeeds at once but responds late."""
 
     def __init__(self, cloud: Cloud, clock: VirtualClock) -> None:
         super().__init__(cloud)
@@ -68,22 +70,22 @@ class Moody(CloudWrapper):
         self.launches += 1
         if self.launches == 1:
             raise CloudError("failed", "not today")
-        made = await super().create(request)
-        await self.clock.sleep(ANSWERED_AFTER_S)
-        return made
+        instance = await super().create(request)
+        await self.clock.sleep(RESPONSE_DELAY_S)
+        return instance
 
 
-class AnyAttemptOverwritten(Meddling):
-    """The number is written over whatever number is there by now."""
+class AnyAttemptOverwritten(Interceptor):
+    """Writes the launch attempt without a resourceVersion precondition."""
 
-    def api(self, api: Api) -> Api:
-        class Careless(ApiAround):
+    def wrap_api(self, api: Api) -> Api:
+        class WithoutVersion(ApiMiddleware):
             async def patch(
                 self,
                 ref: Ref,
                 body: Any,
                 *,
-                how: PatchType = "merge",
+                patch_type: PatchType = "merge",
                 subresource: str = "",
                 dry_run: bool = False,
             ) -> JSON:
@@ -92,84 +94,92 @@ class AnyAttemptOverwritten(Meddling):
                     meta.pop("resourceVersion", None)
                     body = {**body, "metadata": meta}
                 return await super().patch(
-                    ref, body, how=how, subresource=subresource, dry_run=dry_run
+                    ref, body, patch_type=patch_type, subresource=subresource, dry_run=dry_run
                 )
 
-        return Careless(api)
+        return WithoutVersion(api)
 
 
-async def furnish(world: World, **provisioner: Any) -> None:
-    """Apply one machine, and all that it needs."""
+async def create_machine(env: Environment, **provisioner: Any) -> None:
+    """Create one Machine and its prerequisites."""
     for ref, body in (
         objects.namespace(NAMESPACE),
         objects.settings(NAMESPACE, **SETTINGS),
         objects.provisioner("red", **provisioner),
         objects.machine("m1", provisioner="red"),
     ):
-        await world.api.create(ref, body)
+        await env.api.create(ref, body)
 
 
-async def play(meddling: Meddling) -> list[str]:
-    """Two processes launch one machine; return the rules that were broken."""
-    world = World(0, cloud=sabotage.cloud_of, types=sabotage.TYPES_BY_NAME, delays=QUICK)
-    clock = world.clock
-    witness = Witness(lambda: clock.now().mono)
-    truth = Truth(world.server, objects.CLUSTER, lambda: clock.now().mono)
-    checkers = Checkers(truth, witness, Allowances(unseen_s=15.0))
-    late, prompt = witness.door("late", world.api), witness.door("prompt", world.api)
-    lingering = Lingering(meddling.api(late), clock)
-    moody = Moody(sabotage.cloud_of(prompt), clock)
-    options = Options(namespace=NAMESPACE, lease=None)
-    processes = (
-        Process(world, options, api=lingering, cloud=sabotage.cloud_of(late)),
-        Process(world, options, api=prompt, cloud=moody),
+async def race_launch(interceptor: Interceptor) -> list[str]:
+    """Let two processes launch one Machine; return the violated invariants."""
+    env = Environment(
+        0, cloud=sabotage.make_cloud, types=sabotage.TYPES_BY_NAME, delays=FAST_DELAYS
     )
-    async with world:
+    clock = env.clock
+    audit_log = AuditLog(lambda: clock.now().mono)
+    truth = GroundTruth(env.server, objects.CLUSTER, lambda: clock.now().mono)
+    checker = InvariantChecker(truth, audit_log, InvariantTolerances(watch_lag_s=15.0))
+    late, prompt = audit_log.audited_api("late", env.api), audit_log.audited_api("prompt", env.api)
+    delayed_api = DelayedAttemptApi(interceptor.wrap_api(late), clock)
+    slow_cloud = FailThenSlowCloud(sabotage.make_cloud(prompt), clock)
+    options = OperatorOptions(namespace=NAMESPACE, lease=None)
+    processes = (
+        ControllerProcess(env, options, api=delayed_api, cloud=sabotage.make_cloud(late)),
+        ControllerProcess(env, options, api=prompt, cloud=slow_cloud),
+    )
+    async with env:
         for process in processes:
             await process.start()
-        await furnish(world)
-        await clock.sleep(REST_S)
+        await create_machine(env)
+        await clock.sleep(RUN_S)
         for process in processes:
             await process.stop()
-    assert lingering.numbers
-    assert moody.launches >= 2
-    return [breach.rule for breach in checkers.breaches] + [one[0] for one in unsettled(truth)]
+    assert delayed_api.attempt_writes
+    assert slow_cloud.launches >= 2
+    return [violation.invariant for violation in checker.violations] + [
+        gap[0] for gap in check_liveness(truth)
+    ]
 
 
-class Rival(ApiAround):
-    """Right before a node's deletion reaches the server, a person writes to the node."""
+class RacingApi(ApiMiddleware):
+    """Applies a user's patch to a node just before its deletion reaches the server."""
 
-    def __init__(self, api: Api, person: Api, writes: JSON) -> None:
+    def __init__(self, api: Api, user_api: Api, user_patch: JSON) -> None:
         super().__init__(api)
-        self.person = person
-        self.writes = writes
+        self.user_api = user_api
+        self.user_patch = user_patch
         self.has_written = False
 
     async def delete(self, ref: Ref, options: DeleteOptions = DeleteOptions()) -> JSON:
         if ref.kind == "Node" and not self.has_written:
             self.has_written = True
-            await self.person.patch(ref, self.writes)
+            await self.user_api.patch(ref, self.user_patch)
         return await super().delete(ref, options)
 
 
-async def lose_race(writes: JSON) -> tuple[JSON | None, str]:
-    """Return the node that a command wanted to delete, and what became of the command."""
-    world = World(0, cloud=sabotage.cloud_of, types=sabotage.TYPES_BY_NAME, delays=QUICK)
-    rival = Rival(world.api, world.api, writes)
-    process = Process(world, Options(namespace=NAMESPACE, lease=None), api=rival)
-    async with world:
+async def lose_race(user_patch: JSON) -> tuple[JSON | None, str]:
+    """Return the node that a command tried to delete, and the command's final phase."""
+    env = Environment(
+        0, cloud=sabotage.make_cloud, types=sabotage.TYPES_BY_NAME, delays=FAST_DELAYS
+    )
+    racing_api = RacingApi(env.api, env.api, user_patch)
+    process = ControllerProcess(
+        env, OperatorOptions(namespace=NAMESPACE, lease=None), api=racing_api
+    )
+    async with env:
         await process.start()
-        await furnish(world, ttlSecondsAfterEmpty=3)
-        await world.clock.sleep(REST_S)
+        await create_machine(env, ttlSecondsAfterEmpty=3)
+        await env.clock.sleep(RUN_S)
         await process.stop()
-    assert rival.has_written
-    tables = world.server.store.tables
+    assert racing_api.has_written
+    tables = env.server.store.tables
     [command] = tables["Disruption"].objects.values()
     nodes = list(tables["Node"].objects.values())
     return nodes[0] if nodes else None, command["status"]["phase"]
 
 
-def test_a_person_who_takes_a_node_back_at_the_last_moment_is_heard() -> None:
+def test_last_moment_uncordon_cancels_the_command() -> None:
     node, phase = run(lose_race({"spec": {"unschedulable": False}}))
 
     assert node is not None
@@ -177,15 +187,15 @@ def test_a_person_who_takes_a_node_back_at_the_last_moment_is_heard() -> None:
     assert phase == "Cancelled"
 
 
-def test_whoever_writes_something_else_only_delays_it() -> None:
+def test_unrelated_node_write_only_delays_the_deletion() -> None:
     node, phase = run(lose_race({"metadata": {"labels": {"rack": "r1"}}}))
 
     assert (node, phase) == (None, "Succeeded")
 
 
-def test_a_number_that_comes_late_does_not_launch_a_second_time() -> None:
-    assert run(play(Meddling())) == []
+def test_delayed_attempt_write_does_not_launch_twice() -> None:
+    assert run(race_launch(Interceptor())) == []
 
 
-def test_and_it_would_be_seen() -> None:
-    assert "a-machine-is-launched-once" in run(play(AnyAttemptOverwritten()))
+def test_missing_precondition_is_detected_as_a_double_launch() -> None:
+    assert "a-machine-is-launched-once" in run(race_launch(AnyAttemptOverwritten()))

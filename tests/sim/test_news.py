@@ -1,4 +1,4 @@
-"""What a promise is not held against: what has changed just now, and has to do with it."""
+"""A recent change excuses an infeasible nomination only if it is relevant."""
 
 from __future__ import annotations
 
@@ -7,193 +7,196 @@ from collections.abc import Callable
 import pytest
 
 from tests.engine.scenes import required, term
-from tests.sim.promising import APART, EVEN, NEAR, Stage
+from tests.sim.promising import (
+    AFFINITY_TO_LEADER,
+    HOST_ANTI_AFFINITY,
+    HOST_SPREAD,
+    NominationHarness,
+)
 from unmoor.model import names
 from unmoor.model.kinds import NODES, PODS
-from unmoor.sim.promises import KEPT
+from unmoor.sim.promises import NOMINATION_IS_FEASIBLE
 
-Story = Callable[[Stage], None]
-
-
-def rest(stage: Stage) -> None:
-    """Nothing happens for long."""
-    stage.time_s += 100.0
+Case = Callable[[NominationHarness], None]
 
 
-def strangers(stage: Stage) -> None:
-    """Elsewhere, somebody comes whom nobody looks at."""
-    stage.pod("stranger", on="elsewhere", cpu="100m")
+def advance_time(harness: NominationHarness) -> None:
+    harness.time_s += 100.0
 
 
-def two_nodes_in_a_zone(stage: Stage) -> None:
-    stage.node("a")
-    stage.node("b")
-    here = {"metadata": {"labels": {names.ZONE: "zone-of-a"}}}
-    stage.server.patch(NODES.ref("b"), here)
+def add_unrelated_pod(harness: NominationHarness) -> None:
+    harness.pod("stranger", on="elsewhere", cpu="100m")
 
 
-def the_node_has_become_full_just_now(stage: Stage) -> None:
-    stage.node("a", cpu="1")
-    stage.pod("p")
-    stage.time_s += 100.0
-    stage.pod("q", on="a")
-    stage.promise_now(p="node/a")
+def two_nodes_in_a_zone(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.node("b")
+    patch = {"metadata": {"labels": {names.ZONE: "zone-of-a"}}}
+    harness.server.patch(NODES.ref("b"), patch)
 
 
-def a_pod_is_to_be_even_and_another_has_made_a_machine_just_now(stage: Stage) -> None:
-    """Which is one more place that is empty."""
-    stage.node("a")
-    stage.pod("q", on="a", app="web")
-    stage.pod("p", app="web", **EVEN)
-    rest(stage)
-    stage.machine("m", by="unmoor-b")
-    stage.promise_now(p="node/a")
+def node_just_became_full(harness: NominationHarness) -> None:
+    harness.node("a", cpu="1")
+    harness.pod("p")
+    harness.time_s += 100.0
+    harness.pod("q", on="a")
+    harness.nominate_now(p="node/a")
 
 
-def a_pod_is_to_be_even_and_one_of_its_like_has_come_just_now(stage: Stage) -> None:
-    stage.node("a")
-    stage.node("b")
-    stage.pod("p", app="web", **EVEN)
-    rest(stage)
-    stage.pod("q", on="a", app="web")
-    stage.promise_now(p="node/a")
+def spread_and_other_process_just_created_machine(harness: NominationHarness) -> None:
+    """The new Machine is another empty domain."""
+    harness.node("a")
+    harness.pod("q", on="a", app="web")
+    harness.pod("p", app="web", **HOST_SPREAD)
+    advance_time(harness)
+    harness.machine("m", writer="unmoor-b")
+    harness.nominate_now(p="node/a")
 
 
-def a_pod_is_to_be_even_and_a_node_has_come_just_now(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("q", on="a", app="web")
-    stage.pod("p", app="web", **EVEN)
-    rest(stage)
-    stage.node("b")
-    stage.promise_now(p="node/a")
+def spread_and_matching_pod_just_bound(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.node("b")
+    harness.pod("p", app="web", **HOST_SPREAD)
+    advance_time(harness)
+    harness.pod("q", on="a", app="web")
+    harness.nominate_now(p="node/a")
 
 
-def the_one_to_be_near_to_has_gone_just_now(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("leader", on="a")
-    stage.pod("follower", **NEAR)
-    rest(stage)
-    stage.server.delete(PODS.ref("leader", "default"))
-    stage.promise_now(follower="node/a")
+def spread_and_node_just_added(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("q", on="a", app="web")
+    harness.pod("p", app="web", **HOST_SPREAD)
+    advance_time(harness)
+    harness.node("b")
+    harness.nominate_now(p="node/a")
 
 
-def the_one_to_be_near_to_waited_and_has_gone_just_now(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("leader")
-    stage.pod("follower", **NEAR)
-    rest(stage)
-    stage.server.delete(PODS.ref("leader", "default"))
-    stage.promise_now(follower="node/a", leader="node/a")
+def affinity_target_just_deleted(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("leader", on="a")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    advance_time(harness)
+    harness.server.delete(PODS.ref("leader", "default"))
+    harness.nominate_now(follower="node/a")
 
 
-def the_one_to_be_near_to_has_lost_its_place_just_now(stage: Stage) -> None:
-    two_nodes_in_a_zone(stage)
-    stage.pod("leader", cpu="3")
-    stage.pod("follower", **NEAR)
-    rest(stage)
-    stage.pod("q", cpu="2", on="b")
-    stage.promise_now(follower="node/a", leader="node/b")
+def pending_affinity_target_just_deleted(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("leader")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    advance_time(harness)
+    harness.server.delete(PODS.ref("leader", "default"))
+    harness.nominate_now(follower="node/a", leader="node/a")
 
 
-def one_that_keeps_others_out_of_its_zone_has_come_just_now(stage: Stage) -> None:
-    two_nodes_in_a_zone(stage)
-    stage.pod("p", app="web")
-    rest(stage)
-    apart = required(term(names.ZONE))
-    stage.pod("q", on="b", app="db", affinity={"podAntiAffinity": apart})
-    stage.promise_now(p="node/a")
+def affinity_target_just_lost_its_node(harness: NominationHarness) -> None:
+    two_nodes_in_a_zone(harness)
+    harness.pod("leader", cpu="3")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    advance_time(harness)
+    harness.pod("q", cpu="2", on="b")
+    harness.nominate_now(follower="node/a", leader="node/b")
 
 
-def the_node_has_gone_just_now(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("p")
-    rest(stage)
-    stage.server.delete(NODES.ref("a"))
-    stage.promise_now(p="node/a")
+def zone_anti_affinity_pod_just_bound(harness: NominationHarness) -> None:
+    two_nodes_in_a_zone(harness)
+    harness.pod("p", app="web")
+    advance_time(harness)
+    anti_affinity = required(term(names.ZONE))
+    harness.pod("q", on="b", app="db", affinity={"podAntiAffinity": anti_affinity})
+    harness.nominate_now(p="node/a")
 
 
-def one_that_keeps_others_away_has_come_just_now(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("p", app="web")
-    rest(stage)
-    stage.pod("q", on="a", app="web", **APART)
-    stage.promise_now(p="node/a")
+def node_just_deleted(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("p")
+    advance_time(harness)
+    harness.server.delete(NODES.ref("a"))
+    harness.nominate_now(p="node/a")
+
+
+def host_anti_affinity_pod_just_bound(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("p", app="web")
+    advance_time(harness)
+    harness.pod("q", on="a", app="web", **HOST_ANTI_AFFINITY)
+    harness.nominate_now(p="node/a")
 
 
 @pytest.mark.parametrize(
-    "story",
+    "case",
     [
-        the_node_has_become_full_just_now,
-        a_pod_is_to_be_even_and_another_has_made_a_machine_just_now,
-        a_pod_is_to_be_even_and_one_of_its_like_has_come_just_now,
-        a_pod_is_to_be_even_and_a_node_has_come_just_now,
-        the_one_to_be_near_to_has_gone_just_now,
-        the_one_to_be_near_to_waited_and_has_gone_just_now,
-        the_one_to_be_near_to_has_lost_its_place_just_now,
-        one_that_keeps_others_out_of_its_zone_has_come_just_now,
-        the_node_has_gone_just_now,
-        one_that_keeps_others_away_has_come_just_now,
+        node_just_became_full,
+        spread_and_other_process_just_created_machine,
+        spread_and_matching_pod_just_bound,
+        spread_and_node_just_added,
+        affinity_target_just_deleted,
+        pending_affinity_target_just_deleted,
+        affinity_target_just_lost_its_node,
+        zone_anti_affinity_pod_just_bound,
+        node_just_deleted,
+        host_anti_affinity_pod_just_bound,
     ],
 )
-def test_what_has_changed_just_now_is_an_excuse(story: Story) -> None:
-    stage = Stage()
-    story(stage)
+def test_recent_relevant_change_excuses_the_nomination(case: Case) -> None:
+    harness = NominationHarness()
+    case(harness)
 
-    assert stage.breaches == []
-
-
-def no_room_while_much_happens_elsewhere(stage: Stage) -> None:
-    stage.node("a", cpu="500m")
-    stage.pod("p")
-    rest(stage)
-    stage.node("b", cpu="100m")
-    strangers(stage)
-    stage.machine("m", by="unmoor-b")
-    stage.promise_now(p="node/a")
+    assert harness.violations == []
 
 
-def a_crowd_while_strangers_come(stage: Stage) -> None:
-    stage.node("b")
-    stage.node("a")
-    stage.pod("q", on="a", app="web")
-    stage.pod("p", app="web", **EVEN)
-    rest(stage)
-    strangers(stage)
-    stage.promise_now(p="node/a")
+def full_node_with_unrelated_changes(harness: NominationHarness) -> None:
+    harness.node("a", cpu="500m")
+    harness.pod("p")
+    advance_time(harness)
+    harness.node("b", cpu="100m")
+    add_unrelated_pod(harness)
+    harness.machine("m", writer="unmoor-b")
+    harness.nominate_now(p="node/a")
 
 
-def a_pod_that_keeps_others_away_while_much_happens_elsewhere(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("q", on="a", app="web", **APART)
-    stage.pod("p", app="web")
-    rest(stage)
-    stage.node("b")
-    stage.pod("r", on="b", app="web", **APART)
-    stage.promise_now(p="node/a")
+def spread_violation_with_unrelated_pod(harness: NominationHarness) -> None:
+    harness.node("b")
+    harness.node("a")
+    harness.pod("q", on="a", app="web")
+    harness.pod("p", app="web", **HOST_SPREAD)
+    advance_time(harness)
+    add_unrelated_pod(harness)
+    harness.nominate_now(p="node/a")
 
 
-def no_room_long_since_and_company_just_now(stage: Stage) -> None:
-    """One reason that was known is enough: who looks for company had none here, either."""
-    stage.node("a", cpu="500m")
-    stage.pod("p", **NEAR)
-    rest(stage)
-    stage.node("b")
-    stage.promise_now(p="node/a")
+def anti_affinity_with_unrelated_changes(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("q", on="a", app="web", **HOST_ANTI_AFFINITY)
+    harness.pod("p", app="web")
+    advance_time(harness)
+    harness.node("b")
+    harness.pod("r", on="b", app="web", **HOST_ANTI_AFFINITY)
+    harness.nominate_now(p="node/a")
 
 
-TOLD: dict[Story, str] = {
-    no_room_while_much_happens_elsewhere: "resources: cpu: ",
-    a_crowd_while_strangers_come: "topology spread: ",
-    a_pod_that_keeps_others_away_while_much_happens_elsewhere: "pod anti-affinity: ",
-    no_room_long_since_and_company_just_now: "resources: cpu: ",
+def full_node_with_recent_topology_change(harness: NominationHarness) -> None:
+    """One known failure is enough, even if the affinity failure is excused."""
+    harness.node("a", cpu="500m")
+    harness.pod("p", **AFFINITY_TO_LEADER)
+    advance_time(harness)
+    harness.node("b")
+    harness.nominate_now(p="node/a")
+
+
+VIOLATIONS: dict[Case, str] = {
+    full_node_with_unrelated_changes: "resources: cpu: ",
+    spread_violation_with_unrelated_pod: "topology spread: ",
+    anti_affinity_with_unrelated_changes: "pod anti-affinity: ",
+    full_node_with_recent_topology_change: "resources: cpu: ",
 }
 
 
-@pytest.mark.parametrize("story", TOLD)
-def test_what_has_nothing_to_do_with_it_is_none(story: Story) -> None:
-    stage = Stage()
-    story(stage)
+@pytest.mark.parametrize("case", VIOLATIONS)
+def test_unrelated_change_does_not_excuse_the_nomination(case: Case) -> None:
+    harness = NominationHarness()
+    case(harness)
 
-    [(rule, said)] = stage.breaches
-    assert rule == KEPT
-    assert said.startswith(f"unmoor-a: pod p was promised node/a: {TOLD[story]}")
+    [(invariant, message)] = harness.violations
+    assert invariant == NOMINATION_IS_FEASIBLE
+    assert message.startswith(f"unmoor-a: pod p was promised node/a: {VIOLATIONS[case]}")

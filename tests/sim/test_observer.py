@@ -1,93 +1,104 @@
-"""A process that only observes, on the embedded cluster: what it writes, call by call."""
+"""The API writes of an observe-only process on the embedded cluster."""
 
 from __future__ import annotations
 
 from collections import Counter
 
 from tests.scenarios import objects, virtual
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
 from unmoor.model.machine import MACHINE_EMPTY
-from unmoor.runtime.around import Call
-from unmoor.runtime.controller import Options
-from unmoor.runtime.reconcilers import OBSERVING
-from unmoor.sim.gate import Gate
+from unmoor.runtime.around import ApiCall
+from unmoor.runtime.controller import OperatorOptions
+from unmoor.runtime.reconcilers import OBSERVE_MODE_RECONCILERS
+from unmoor.sim.gate import ApiGate
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
 READS = {"get", "list", "watch"}
-MAY_BE_WRITTEN = {"Disruption", "Event", "Lease"}
-FIELDS = {
+WRITABLE_KINDS = {"Disruption", "Event", "Lease"}
+POOLS = {
     "idle": {"ttlSecondsAfterEmpty": 5},
     "dear": {"consolidation": {"enabled": True}},
 }
 
 
-class Observer(Process):
-    """unmoor run --observe, with all that it asks of the API server, its cloud's calls included."""
+class ObservingProcess(ControllerProcess):
+    """``unmoor run --observe``, counting its API writes, including its cloud's."""
 
     calls: Counter[tuple[str, str]]
 
-    def __init__(self, world: World, options: Options) -> None:
+    def __init__(self, env: Environment, options: OperatorOptions) -> None:
         self.calls = Counter()
-        line = Gate(world.api, before=self._count)
+        gate = ApiGate(env.api, before=self._count)
         super().__init__(
-            world, options, api=line, cloud=SimulatedCloud(line), reconcilers=OBSERVING
+            env, options, api=gate, cloud=SimulatedCloud(gate), reconcilers=OBSERVE_MODE_RECONCILERS
         )
 
-    def _count(self, call: Call) -> None:
+    def _count(self, call: ApiCall) -> None:
         if call.verb not in READS:
             self.calls[call.verb, call.ref.kind] += 1
 
 
-async def _observed(stage: Stage, observer: Observer) -> list[Disruption]:
-    """An empty node, and one that is far too large for its pod, are there before anybody looks."""
+async def _observe_commands(
+    cluster: ScenarioCluster, observer: ObservingProcess
+) -> list[Disruption]:
+    """Set up an empty node and an oversized node, then let the observer record both."""
     zone = [{"key": names.ZONE, "operator": "In", "values": ["us-east-1a"]}]
-    for field in FIELDS:
-        await stage.field(field, requirements=zone, labels={objects.FIELD: field})
-    await stage.apply(objects.machine("idle-1", provisioner="idle", field="none"))
-    await stage.nodes_up("dear", "dear-1", types=("m5.4xlarge",))
-    await stage.node_of("idle-1")
-    await stage.apply(objects.deployment("web", namespace="dear", replicas=1))
-    await stage.ready("dear", "web", 1)
-    await stage.unmoor.stop()
-    for field, spec in FIELDS.items():
-        await stage.api.patch(kinds.PROVISIONERS.ref(field), {"spec": spec})
+    for pool in POOLS:
+        await cluster.create_pool(pool, requirements=zone, labels={objects.POOL_LABEL: pool})
+    await cluster.apply(objects.machine("idle-1", provisioner="idle", pool="none"))
+    await cluster.create_nodes("dear", "dear-1", types=("m5.4xlarge",))
+    await cluster.wait_for_node("idle-1")
+    await cluster.apply(objects.deployment("web", namespace="dear", replicas=1))
+    await cluster.wait_for_pods("dear", "web", 1)
+    await cluster.unmoor.stop()
+    for pool, spec in POOLS.items():
+        await cluster.api.patch(kinds.PROVISIONERS.ref(pool), {"spec": spec})
 
     await observer.start()
 
-    async def both() -> list[Disruption]:
-        found = await stage.listed(kinds.DISRUPTIONS)
-        is_all = {one.spec.method for one in found} == {"emptiness", "consolidation"}
-        return found if is_all and all(one.phase == "Observed" for one in found) else []
+    async def observed_commands() -> list[Disruption]:
+        commands = await cluster.list_objects(kinds.DISRUPTIONS)
+        has_both_methods = {command.spec.method for command in commands} == {
+            "emptiness",
+            "consolidation",
+        }
+        return (
+            commands
+            if has_both_methods and all(command.phase == "Observed" for command in commands)
+            else []
+        )
 
-    async def are_two() -> bool:
-        return len(await both()) == len(FIELDS)
+    async def has_both() -> bool:
+        return len(await observed_commands()) == len(POOLS)
 
-    await stage.eventually("both are recorded", both)
-    await stage.always("each is recorded once", are_two, for_s=60.0)
+    await cluster.eventually("both are recorded", observed_commands)
+    await cluster.consistently("each is recorded once", has_both, for_s=60.0)
     await observer.stop()
-    return await both()
+    return await observed_commands()
 
 
 def test_an_observer_writes_to_no_node_pod_or_machine() -> None:
-    async def play() -> None:
-        async with virtual.stage() as stage:
-            process = stage.unmoor
-            assert isinstance(process, Process)
-            options = Options(namespace=virtual.NAMESPACE, is_observing=True)
-            observer = Observer(process._world, options)
-            found = await _observed(stage, observer)
-            machines = await stage.listed(kinds.MACHINES)
+    async def main() -> None:
+        async with virtual.scenario_cluster() as cluster:
+            process = cluster.unmoor
+            assert isinstance(process, ControllerProcess)
+            options = OperatorOptions(namespace=virtual.NAMESPACE, is_observing=True)
+            observer = ObservingProcess(process._env, options)
+            commands = await _observe_commands(cluster, observer)
+            machines = await cluster.list_objects(kinds.MACHINES)
 
-            assert all(one.spec.is_observed for one in found)
-            assert not any(one.has(MACHINE_EMPTY) or one.is_deleting for one in machines)
-            assert sorted(one.name for one in machines) == ["dear-1", "idle-1"]
-            assert {kind for _, kind in observer.calls} == MAY_BE_WRITTEN
-            # Made, its phase written: twice; what else is said of them is said in events.
+            assert all(command.spec.is_observed for command in commands)
+            assert not any(
+                machine.has(MACHINE_EMPTY) or machine.is_deleting for machine in machines
+            )
+            assert sorted(machine.name for machine in machines) == ["dear-1", "idle-1"]
+            assert {kind for _, kind in observer.calls} == WRITABLE_KINDS
+            # One create and one phase patch per command; everything else is in events.
             assert observer.calls["create", "Disruption"] == 2
             assert observer.calls["patch", "Disruption"] == 2
 
-    run(play())
+    run(main())

@@ -1,4 +1,4 @@
-"""The checker of promises: each rule by what breaks it, and is told, and by what holds."""
+"""The nomination invariants: cases that pass and cases that violate them."""
 
 from __future__ import annotations
 
@@ -7,313 +7,362 @@ from collections.abc import Callable
 import pytest
 
 from tests.builders import moment
-from tests.sim.promising import APART, EVEN, NEAR, SMALL, Stage
+from tests.sim.promising import (
+    AFFINITY_TO_LEADER,
+    HOST_ANTI_AFFINITY,
+    HOST_SPREAD,
+    SMALL_TYPE,
+    NominationHarness,
+)
 from unmoor.lifecycle.effects import AnyEffect, Create, Nominate
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
 from unmoor.model.observation import Problem, ProblemKind
-from unmoor.runtime.story import Outcome, Record
-from unmoor.sim.promises import KEPT, ROOMY, Promised, promised_by
+from unmoor.runtime.story import EffectOutcome, StepRecord
+from unmoor.sim.promises import (
+    MACHINE_FITS_ITS_PODS,
+    NOMINATION_IS_FEASIBLE,
+    NominationBatch,
+    extract_nominations,
+)
 
-Story = Callable[[Stage], None]
-
-
-def room(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("p")
-    stage.promise(p="node/a")
-
-
-def room_on_a_machine(stage: Stage) -> None:
-    stage.machine("m")
-    stage.pod("p")
-    stage.promise("m", p="machine/m")
+Case = Callable[[NominationHarness], None]
 
 
-def room_on_the_node_that_has_come_of_a_machine(stage: Stage) -> None:
-    stage.machine("m")
-    stage.launched("m", cpu="4")
-    stage.node("m")
-    stage.pod("p")
-    stage.promise(p="machine/m")
+def fits_on_node(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-def near_each_other_whoever_is_named_first(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("follower", **NEAR)
-    stage.pod("leader")
-    stage.promise(follower="node/a", leader="node/a")
+def fits_on_machine(harness: NominationHarness) -> None:
+    harness.machine("m")
+    harness.pod("p")
+    harness.nominate("m", p="machine/m")
 
 
-def near_one_whose_machine_could_not_be_created(stage: Stage) -> None:
-    """Effects fail one by one; the plan was sound."""
-    stage.machine("m")
-    stage.pod("follower", **NEAR)
-    stage.pod("leader")
-    stage.promise("m", failed=("n",), follower="machine/m", leader="machine/n")
+def fits_on_registered_machine(harness: NominationHarness) -> None:
+    harness.machine("m")
+    harness.launched("m", cpu="4")
+    harness.node("m")
+    harness.pod("p")
+    harness.nominate(p="machine/m")
 
 
-def the_machine_is_as_large_as_its_pods_need(stage: Stage) -> None:
-    stage.machine("m")
-    stage.pod("p", cpu="3")
-    stage.promise("m", p="machine/m")
-    stage.launched("m", cpu="4")
+def affinity_in_any_nomination_order(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    harness.pod("leader")
+    harness.nominate(follower="node/a", leader="node/a")
 
 
-def the_machine_is_smaller_and_was_made_for_nobody(stage: Stage) -> None:
-    stage.machine("m")
-    stage.pod("p", cpu="3")
-    stage.promise(p="machine/m")
-    stage.launched("m", cpu="2")
+def affinity_to_pod_of_failed_machine(harness: NominationHarness) -> None:
+    """Effects fail individually; the plan itself was valid."""
+    harness.machine("m")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    harness.pod("leader")
+    harness.nominate("m", failed=("n",), follower="machine/m", leader="machine/n")
 
 
-def a_daemon_set_has_come_while_the_machine_was_made(stage: Stage) -> None:
-    """It wants some of the room, and nobody knew."""
-    stage.pod("p", cpu="1500m")
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    stage.daemon_set("d", cpu="1")
-    stage.launched("m", cpu="2")
+def launched_machine_fits_its_pods(harness: NominationHarness) -> None:
+    harness.machine("m")
+    harness.pod("p", cpu="3")
+    harness.nominate("m", p="machine/m")
+    harness.launched("m", cpu="4")
 
 
-def its_node_was_there_before_its_launch_was_known_and_others_have_come(stage: Stage) -> None:
-    stage.pod("p", cpu="1500m")
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    stage.node("m", cpu="2")
-    stage.pod("q", on="m")
-    stage.launched("m", cpu="2")
+def small_machine_was_not_created_for_the_pod(harness: NominationHarness) -> None:
+    harness.machine("m")
+    harness.pod("p", cpu="3")
+    harness.nominate(p="machine/m")
+    harness.launched("m", cpu="2")
 
 
-def cordoned_for(stage: Stage, phase: str, by: str = "unmoor-a") -> None:
-    """Node a is cordoned for a command that has come so far."""
+def daemon_set_added_during_launch(harness: NominationHarness) -> None:
+    """The DaemonSet needs capacity that unmoor could not have known about."""
+    harness.pod("p", cpu="1500m")
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    harness.daemon_set("d", cpu="1")
+    harness.launched("m", cpu="2")
+
+
+def node_got_pods_before_launch_was_recorded(harness: NominationHarness) -> None:
+    harness.pod("p", cpu="1500m")
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    harness.node("m", cpu="2")
+    harness.pod("q", on="m")
+    harness.launched("m", cpu="2")
+
+
+def cordon_for_command(harness: NominationHarness, phase: str, writer: str = "unmoor-a") -> None:
+    """Cordon node a for a command in this phase."""
     spec = {"method": "consolidation", "nodes": [{"name": "a", "uid": "u"}]}
     ref = DISRUPTIONS.ref("c")
-    stage.server.create(ref, {"metadata": {"name": "c"}, "spec": spec})
-    stage.server.patch(ref, {"status": {"phase": phase}}, subresource="status")
-    stage.who = "" if by == "a person" else by
-    marks = {"annotations": {names.DISRUPTION: "c"}}
-    stage.server.patch(NODES.ref("a"), {"metadata": marks, "spec": {"unschedulable": True}})
-    stage.who = ""
+    harness.server.create(ref, {"metadata": {"name": "c"}, "spec": spec})
+    harness.server.patch(ref, {"status": {"phase": phase}}, subresource="status")
+    harness.writer = "" if writer == "a person" else writer
+    metadata = {"annotations": {names.DISRUPTION: "c"}}
+    harness.server.patch(NODES.ref("a"), {"metadata": metadata, "spec": {"unschedulable": True}})
+    harness.writer = ""
 
 
-def a_command_lets_the_node_go_again(stage: Stage) -> None:
+def cordoned_by_unvalidated_command(harness: NominationHarness) -> None:
     """R58."""
-    stage.node("a")
-    cordoned_for(stage, "Pending")
-    stage.pod("p")
-    stage.promise(p="node/a")
+    harness.node("a")
+    cordon_for_command(harness, "Pending")
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-HELD = [
-    a_command_lets_the_node_go_again,
-    its_node_was_there_before_its_launch_was_known_and_others_have_come,
-    a_daemon_set_has_come_while_the_machine_was_made,
-    room,
-    room_on_a_machine,
-    room_on_the_node_that_has_come_of_a_machine,
-    near_each_other_whoever_is_named_first,
-    near_one_whose_machine_could_not_be_created,
-    the_machine_is_as_large_as_its_pods_need,
-    the_machine_is_smaller_and_was_made_for_nobody,
+PASSING_CASES = [
+    cordoned_by_unvalidated_command,
+    node_got_pods_before_launch_was_recorded,
+    daemon_set_added_during_launch,
+    fits_on_node,
+    fits_on_machine,
+    fits_on_registered_machine,
+    affinity_in_any_nomination_order,
+    affinity_to_pod_of_failed_machine,
+    launched_machine_fits_its_pods,
+    small_machine_was_not_created_for_the_pod,
 ]
 
 
-@pytest.mark.parametrize("story", HELD)
-def test_what_holds_is_not_told(story: Story) -> None:
-    stage = Stage()
-    story(stage)
+@pytest.mark.parametrize("case", PASSING_CASES)
+def test_feasible_nomination_is_not_reported(case: Case) -> None:
+    harness = NominationHarness()
+    case(harness)
 
-    assert stage.breaches == []
-
-
-# ------------------------------------------------------------------------------------ what breaks
+    assert harness.violations == []
 
 
-def no_room(stage: Stage) -> None:
-    stage.node("a", cpu="500m")
-    stage.pod("p")
-    stage.promise(p="node/a")
+# Violations.
 
 
-def no_room_for_both(stage: Stage) -> None:
-    stage.node("a", cpu="1500m")
-    stage.pod("p")
-    stage.pod("q", cpu="900m")
-    stage.promise(p="node/a", q="node/a")
+def insufficient_cpu(harness: NominationHarness) -> None:
+    harness.node("a", cpu="500m")
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-def no_such_place(stage: Stage) -> None:
-    stage.pod("p")
-    stage.promise(p="node/a")
+def insufficient_cpu_for_both(harness: NominationHarness) -> None:
+    harness.node("a", cpu="1500m")
+    harness.pod("p")
+    harness.pod("q", cpu="900m")
+    harness.nominate(p="node/a", q="node/a")
 
 
-def a_command_past_its_last_look(stage: Stage) -> None:
-    stage.node("a")
-    cordoned_for(stage, "Launching")
-    stage.pod("p")
-    stage.promise(p="node/a")
+def missing_target(harness: NominationHarness) -> None:
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-def a_cordon_of_a_person(stage: Stage) -> None:
-    """No command lets that go."""
-    stage.node("a")
-    cordoned_for(stage, "Pending", by="a person")
-    stage.pod("p")
-    stage.promise(p="node/a")
+def cordoned_by_validated_command(harness: NominationHarness) -> None:
+    harness.node("a")
+    cordon_for_command(harness, "Launching")
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-def a_taint(stage: Stage) -> None:
-    stage.node("a", taints=[{"key": "dedicated", "value": "db", "effect": "NoSchedule"}])
-    stage.pod("p")
-    stage.promise(p="node/a")
+def cordoned_by_user(harness: NominationHarness) -> None:
+    """No command removes a user's cordon."""
+    harness.node("a")
+    cordon_for_command(harness, "Pending", writer="a person")
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-def a_label(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("p", nodeSelector={"disk": "ssd"})
-    stage.promise(p="node/a")
+def untolerated_taint(harness: NominationHarness) -> None:
+    harness.node("a", taints=[{"key": "dedicated", "value": "db", "effect": "NoSchedule"}])
+    harness.pod("p")
+    harness.nominate(p="node/a")
 
 
-def a_port(stage: Stage) -> None:
-    stage.node("a")
+def unmatched_selector(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("p", nodeSelector={"disk": "ssd"})
+    harness.nominate(p="node/a")
+
+
+def host_port_conflict(harness: NominationHarness) -> None:
+    harness.node("a")
     ports = [{"containerPort": 80, "hostPort": 80}]
-    stage.pod("q", on="a", ports=ports)
-    stage.pod("p", ports=ports)
-    stage.promise(p="node/a")
+    harness.pod("q", on="a", ports=ports)
+    harness.pod("p", ports=ports)
+    harness.nominate(p="node/a")
 
 
-def a_pod_that_keeps_others_away(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("q", on="a", app="web", **APART)
-    stage.pod("p", app="web")
-    stage.promise(p="node/a")
+def existing_pod_anti_affinity(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("q", on="a", app="web", **HOST_ANTI_AFFINITY)
+    harness.pod("p", app="web")
+    harness.nominate(p="node/a")
 
 
-def a_crowd_to_come(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("q", on="a", app="web")
-    stage.pod("p", app="web", **EVEN)
+def add_spread_pods(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("q", on="a", app="web")
+    harness.pod("p", app="web", **HOST_SPREAD)
 
 
-def a_crowd(stage: Stage) -> None:
-    stage.node("b")
-    a_crowd_to_come(stage)
-    stage.promise(p="node/a")
+def spread_violation(harness: NominationHarness) -> None:
+    harness.node("b")
+    add_spread_pods(harness)
+    harness.nominate(p="node/a")
 
 
-def a_machine_that_may_not_be_what_it_asks_for(stage: Stage) -> None:
-    stage.machine("m", SMALL)
-    stage.pod("p", cpu="3")
-    stage.promise("m", p="machine/m")
+def machine_types_too_small(harness: NominationHarness) -> None:
+    harness.machine("m", SMALL_TYPE)
+    harness.pod("p", cpu="3")
+    harness.nominate("m", p="machine/m")
 
 
-def no_room_beside_a_daemon_set(stage: Stage) -> None:
-    """It was there long before."""
-    stage.daemon_set("d", cpu="1")
-    stage.pod("p", cpu="1500m")
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    stage.launched("m", cpu="2")
+def insufficient_cpu_with_daemon_set(harness: NominationHarness) -> None:
+    """The DaemonSet has existed for a long time."""
+    harness.daemon_set("d", cpu="1")
+    harness.pod("p", cpu="1500m")
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    harness.launched("m", cpu="2")
 
 
-def near_one_that_goes_nowhere(stage: Stage) -> None:
-    """As when machines are planned, and not made."""
-    stage.node("a")
-    stage.pod("leader")
-    stage.pod("follower", **NEAR)
-    stage.promise(follower="node/a")
+def affinity_to_unnominated_pod(harness: NominationHarness) -> None:
+    """As when a planned Machine is not created."""
+    harness.node("a")
+    harness.pod("leader")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    harness.nominate(follower="node/a")
 
 
-def near_one_whose_machine_is_elsewhere(stage: Stage) -> None:
-    """It could not be created, and would have been of no use."""
-    stage.node("a")
-    stage.pod("follower", **NEAR)
-    stage.pod("leader")
-    stage.promise(failed=("n",), follower="node/a", leader="machine/n")
+def affinity_to_failed_machine_elsewhere(harness: NominationHarness) -> None:
+    """The Machine was not created, and would not have satisfied the affinity anyway."""
+    harness.node("a")
+    harness.pod("follower", **AFFINITY_TO_LEADER)
+    harness.pod("leader")
+    harness.nominate(failed=("n",), follower="node/a", leader="machine/n")
 
 
-def no_room_on_the_machine_as_it_came(stage: Stage) -> None:
-    stage.machine("m")
-    stage.pod("p", cpu="3")
-    stage.promise("m", p="machine/m")
-    stage.launched("m", cpu="2")
+def launched_machine_too_small(harness: NominationHarness) -> None:
+    harness.machine("m")
+    harness.pod("p", cpu="3")
+    harness.nominate("m", p="machine/m")
+    harness.launched("m", cpu="2")
 
 
-BROKEN: dict[Story, tuple[str, str]] = {
-    no_room: (KEPT, "unmoor-a: pod p was promised node/a: resources: cpu: "),
-    no_room_for_both: (KEPT, "unmoor-a: pod q was promised node/a: resources: cpu: "),
-    no_such_place: (KEPT, "unmoor-a: pod p was promised node/a: it is not there"),
-    a_command_past_its_last_look: (KEPT, "unmoor-a: pod p was promised node/a: unschedulable: "),
-    a_cordon_of_a_person: (KEPT, "unmoor-a: pod p was promised node/a: unschedulable: "),
-    a_taint: (KEPT, "unmoor-a: pod p was promised node/a: taint: dedicated"),
-    a_label: (KEPT, "unmoor-a: pod p was promised node/a: node selector: disk"),
-    a_port: (KEPT, "unmoor-a: pod p was promised node/a: host port: "),
-    a_pod_that_keeps_others_away: (KEPT, "unmoor-a: pod p was promised node/a: pod anti-affinity"),
-    a_crowd: (KEPT, "unmoor-a: pod p was promised node/a: topology spread: "),
-    a_machine_that_may_not_be_what_it_asks_for: (
-        KEPT,
+VIOLATIONS: dict[Case, tuple[str, str]] = {
+    insufficient_cpu: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: resources: cpu: ",
+    ),
+    insufficient_cpu_for_both: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod q was promised node/a: resources: cpu: ",
+    ),
+    missing_target: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: it is not there",
+    ),
+    cordoned_by_validated_command: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: unschedulable: ",
+    ),
+    cordoned_by_user: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: unschedulable: ",
+    ),
+    untolerated_taint: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: taint: dedicated",
+    ),
+    unmatched_selector: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: node selector: disk",
+    ),
+    host_port_conflict: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: host port: ",
+    ),
+    existing_pod_anti_affinity: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: pod anti-affinity",
+    ),
+    spread_violation: (
+        NOMINATION_IS_FEASIBLE,
+        "unmoor-a: pod p was promised node/a: topology spread: ",
+    ),
+    machine_types_too_small: (
+        NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod p was promised machine/m: instance type: resources: ",
     ),
-    near_one_that_goes_nowhere: (
-        KEPT,
+    affinity_to_unnominated_pod: (
+        NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod follower was promised node/a: pod affinity: ",
     ),
-    near_one_whose_machine_is_elsewhere: (
-        KEPT,
+    affinity_to_failed_machine_elsewhere: (
+        NOMINATION_IS_FEASIBLE,
         "unmoor-a: pod follower was promised node/a: pod affinity: ",
     ),
-    no_room_beside_a_daemon_set: (ROOMY, "machine m was made for pod p: resources: cpu: "),
-    no_room_on_the_machine_as_it_came: (ROOMY, "machine m was made for pod p: resources: cpu: "),
+    insufficient_cpu_with_daemon_set: (
+        MACHINE_FITS_ITS_PODS,
+        "machine m was made for pod p: resources: cpu: ",
+    ),
+    launched_machine_too_small: (
+        MACHINE_FITS_ITS_PODS,
+        "machine m was made for pod p: resources: cpu: ",
+    ),
 }
 
 
-@pytest.mark.parametrize("story", BROKEN)
-def test_what_breaks_a_rule_is_told(story: Story) -> None:
-    stage = Stage()
-    story(stage)
-    rule, words = BROKEN[story]
+@pytest.mark.parametrize("case", VIOLATIONS)
+def test_infeasible_nomination_is_reported(case: Case) -> None:
+    harness = NominationHarness()
+    case(harness)
+    invariant, prefix = VIOLATIONS[case]
 
-    [(broken, said)] = stage.breaches
-    assert broken == rule
-    assert said.startswith(words)
+    [(violated, message)] = harness.violations
+    assert violated == invariant
+    assert message.startswith(prefix)
 
 
-# ------------------------------------------------------------------------------ read off a record
+# Extracting nominations from a step record.
 
-MADE = Create(ref=MACHINES.ref("m"), body={"metadata": {"name": "m"}})
-PLANNED = Nominate(places={"machine/m": (("default", "p"),)})
-LOST = Problem(ProblemKind.UNKNOWN, "no answer")
+CREATE = Create(ref=MACHINES.ref("m"), body={"metadata": {"name": "m"}})
+NOMINATE = Nominate(nominations={"machine/m": (("default", "p"),)})
+LOST_RESPONSE = Problem(ProblemKind.UNKNOWN, "no answer")
 
 
 @pytest.mark.parametrize(
-    ("outcomes", "made", "failed"),
+    ("outcomes", "created", "failed"),
     [
-        pytest.param([(MADE, None), (PLANNED, None)], {"m"}, {}, id="made"),
-        pytest.param([(PLANNED, None), (MADE, LOST)], set(), {"m": MADE.body}, id="lost"),
-        pytest.param([(PLANNED, None)], set(), {}, id="nothing was to be made"),
+        pytest.param([(CREATE, None), (NOMINATE, None)], {"m"}, {}, id="made"),
+        pytest.param(
+            [(NOMINATE, None), (CREATE, LOST_RESPONSE)], set(), {"m": CREATE.body}, id="lost"
+        ),
+        pytest.param([(NOMINATE, None)], set(), {}, id="nothing was to be made"),
     ],
 )
-def test_what_a_step_has_promised(
-    outcomes: list[tuple[AnyEffect, Problem | None]], made: set[str], failed: dict[str, JSON]
+def test_nominations_are_extracted_from_a_step(
+    outcomes: list[tuple[AnyEffect, Problem | None]], created: set[str], failed: dict[str, JSON]
 ) -> None:
-    assert promised_by("unmoor-a", record(outcomes)) == Promised(
-        "unmoor-a", moment().mono, PLANNED.places, frozenset(made), failed
+    assert extract_nominations("unmoor-a", record(outcomes)) == NominationBatch(
+        "unmoor-a", moment().mono, NOMINATE.nominations, frozenset(created), failed
     )
 
 
-def test_a_step_that_names_no_place_has_promised_nothing() -> None:
-    assert promised_by("unmoor-a", record([(MADE, None)])) is None
+def test_step_without_nominate_effect_has_no_nominations() -> None:
+    assert extract_nominations("unmoor-a", record([(CREATE, None)])) is None
 
 
-def record(outcomes: list[tuple[AnyEffect, Problem | None]]) -> Record:
-    return Record(
+def record(outcomes: list[tuple[AnyEffect, Problem | None]]) -> StepRecord:
+    return StepRecord(
         reconciler="provisioning",
         key="all",
         moment=moment(),
         version=1,
         step=Step(),
-        outcomes=tuple(Outcome(effect, problem) for effect, problem in outcomes),
+        outcomes=tuple(EffectOutcome(effect, problem) for effect, problem in outcomes),
     )

@@ -1,4 +1,4 @@
-"""The checkers of purchases: each rule by what breaks it, and is told, and by what holds."""
+"""The provisioning invariants: cases that pass and cases that violate them."""
 
 from __future__ import annotations
 
@@ -8,338 +8,341 @@ from typing import Any
 import pytest
 
 from tests.engine.scenes import spread
-from tests.sim.buying import Market
-from tests.sim.promising import BLIND_S, SMALL, USUAL
+from tests.sim.buying import InvariantHarness
+from tests.sim.promising import DEFAULT_TYPE, SMALL_TYPE, STALENESS_S
 from unmoor.model import names
 from unmoor.model.kinds import MACHINES, NODES, PODS
 
 LIMITS = "limits-hold"
 
-Story = Callable[[Market], None]
+Case = Callable[[InvariantHarness], None]
 
 
-# -------------------------------------------------------------------------------- limits
+# Limits.
 
 
-def as_much_as_allowed(market: Market) -> None:
-    market.provisioner(cpu="6")
-    market.machine("m", USUAL)
-    market.machine("n", SMALL)
+def exactly_at_limit(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="6")
+    harness.machine("m", DEFAULT_TYPE)
+    harness.machine("n", SMALL_TYPE)
 
 
-def the_first_is_known_to_be_small(market: Market) -> None:
-    market.provisioner(cpu="6")
-    market.machine("m", SMALL, USUAL)
-    market.launched("m", cpu="2")
-    market.machine("n", USUAL)
+def first_launched_small(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="6")
+    harness.machine("m", SMALL_TYPE, DEFAULT_TYPE)
+    harness.launched("m", cpu="2")
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def each_becomes_the_largest_that_it_may(market: Market) -> None:
-    market.provisioner(cpu="8")
-    market.machine("m", SMALL, USUAL)
-    market.machine("n", USUAL)
-    market.launched("m", cpu="4")
-    market.launched("n", cpu="4")
+def each_launches_as_largest_type(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="8")
+    harness.machine("m", SMALL_TYPE, DEFAULT_TYPE)
+    harness.machine("n", DEFAULT_TYPE)
+    harness.launched("m", cpu="4")
+    harness.launched("n", cpu="4")
 
 
-def the_first_goes(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL)
-    market.server.delete(MACHINES.ref("m"))
-    market.machine("n", USUAL)
+def first_machine_deleted(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE)
+    harness.server.delete(MACHINES.ref("m"))
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def the_node_of_the_first_goes(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL)
-    market.launched("m", cpu="4")
-    market.node("m")
-    held = {"metadata": {"finalizers": ["example.org/hold"]}}
-    market.server.patch(NODES.ref("m"), held)
-    market.server.delete(NODES.ref("m"))
-    market.machine("n", USUAL)
+def first_node_deleted(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE)
+    harness.launched("m", cpu="4")
+    harness.node("m")
+    patch = {"metadata": {"finalizers": ["example.org/hold"]}}
+    harness.server.patch(NODES.ref("m"), patch)
+    harness.server.delete(NODES.ref("m"))
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def another_process_has_made_the_first_just_now(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL, by="unmoor-b")
-    market.machine("n", USUAL)
-    market.launched("m", cpu="4")
-    market.launched("n", cpu="4")
+def first_just_created_by_other_process(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE, writer="unmoor-b")
+    harness.machine("n", DEFAULT_TYPE)
+    harness.launched("m", cpu="4")
+    harness.launched("n", cpu="4")
 
 
-def a_person_has_written_one_that_is_not_launched(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.persons("m", USUAL)
-    market.time_s += 100.0
-    market.machine("n", USUAL)
+def unlaunched_user_machine(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.user_machine("m", DEFAULT_TYPE)
+    harness.time_s += 100.0
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def a_person_writes_another_afterwards(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL)
-    market.persons("n", USUAL)
-    market.launched("n", cpu="4")
-    market.launched("m", cpu="4")
+def user_machine_created_later(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE)
+    harness.user_machine("n", DEFAULT_TYPE)
+    harness.launched("n", cpu="4")
+    harness.launched("m", cpu="4")
 
 
-def a_node_without_machine(market: Market) -> None:
-    """That of a machine which somebody has taken away by force."""
-    market.machine("m", USUAL)
-    market.launched("m", cpu="4")
-    market.node("m")
+def create_node_without_machine(harness: InvariantHarness) -> None:
+    """Its Machine was force deleted."""
+    harness.machine("m", DEFAULT_TYPE)
+    harness.launched("m", cpu="4")
+    harness.node("m")
     labels = {"metadata": {"labels": {names.PROVISIONER_NAME: "default"}}}
-    market.server.patch(NODES.ref("m"), labels)
-    market.server.delete(MACHINES.ref("m"))
+    harness.server.patch(NODES.ref("m"), labels)
+    harness.server.delete(MACHINES.ref("m"))
 
 
-def a_node_is_without_machine_since_just_now(market: Market) -> None:
-    market.provisioner(cpu="4")
-    a_node_without_machine(market)
-    market.machine("n", USUAL)
+def node_just_lost_its_machine(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    create_node_without_machine(harness)
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def a_node_without_machine_goes(market: Market) -> None:
-    market.provisioner(cpu="4")
-    a_node_without_machine(market)
-    market.time_s += BLIND_S + 1.0
-    market.lost("m")
-    market.machine("n", USUAL)
+def node_without_machine_is_deleting(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    create_node_without_machine(harness)
+    harness.time_s += STALENESS_S + 1.0
+    harness.start_node_deletion("m")
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def nothing_is_limited(market: Market) -> None:
-    market.provisioner()
-    market.machine("m", USUAL)
-    market.launched("m", cpu="400")
+def no_limits(harness: InvariantHarness) -> None:
+    harness.provisioner()
+    harness.machine("m", DEFAULT_TYPE)
+    harness.launched("m", cpu="400")
 
 
 @pytest.mark.parametrize(
-    "story",
+    "case",
     [
-        as_much_as_allowed,
-        the_first_is_known_to_be_small,
-        each_becomes_the_largest_that_it_may,
-        the_first_goes,
-        the_node_of_the_first_goes,
-        another_process_has_made_the_first_just_now,
-        a_person_has_written_one_that_is_not_launched,
-        a_person_writes_another_afterwards,
-        a_node_is_without_machine_since_just_now,
-        a_node_without_machine_goes,
-        nothing_is_limited,
+        exactly_at_limit,
+        first_launched_small,
+        each_launches_as_largest_type,
+        first_machine_deleted,
+        first_node_deleted,
+        first_just_created_by_other_process,
+        unlaunched_user_machine,
+        user_machine_created_later,
+        node_just_lost_its_machine,
+        node_without_machine_is_deleting,
+        no_limits,
     ],
 )
-def test_within_its_limits_a_provisioner_is_not_told_of(story: Story) -> None:
-    market = Market()
-    story(market)
+def test_provisioner_within_limits_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(LIMITS) == []
-
-
-def it_may_become_too_large(market: Market) -> None:
-    """Its pods would do with less, but the cloud chooses."""
-    market.provisioner(cpu="2")
-    market.machine("m", SMALL, USUAL)
+    assert harness.messages_for(LIMITS) == []
 
 
-def the_first_may_yet_become_too_large(market: Market) -> None:
-    market.provisioner(cpu="6")
-    market.machine("m", SMALL, USUAL)
-    market.machine("n", USUAL)
+def largest_type_exceeds_limit(harness: InvariantHarness) -> None:
+    """A smaller type would do, but the cloud chooses."""
+    harness.provisioner(cpu="2")
+    harness.machine("m", SMALL_TYPE, DEFAULT_TYPE)
 
 
-def it_becomes_more_than_it_was_to_be(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL)
-    market.launched("m", cpu="16")
+def unlaunched_first_may_exceed_limit(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="6")
+    harness.machine("m", SMALL_TYPE, DEFAULT_TYPE)
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def the_first_becomes_more_than_it_was_to_be(market: Market) -> None:
-    market.provisioner(cpu="6")
-    market.machine("m", SMALL)
-    market.machine("n", USUAL)
-    market.launched("n", cpu="4")
-    market.launched("m", cpu="4")
+def launches_larger_than_expected(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE)
+    harness.launched("m", cpu="16")
 
 
-def another_process_has_made_the_first_long_ago(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL, by="unmoor-b")
-    market.time_s += BLIND_S + 1.0
-    market.machine("n", USUAL)
+def first_launches_larger_than_expected(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="6")
+    harness.machine("m", SMALL_TYPE)
+    harness.machine("n", DEFAULT_TYPE)
+    harness.launched("n", cpu="4")
+    harness.launched("m", cpu="4")
 
 
-def it_has_made_the_first_itself_just_now(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.machine("m", USUAL)
-    market.machine("n", USUAL)
+def first_created_long_ago_by_other_process(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE, writer="unmoor-b")
+    harness.time_s += STALENESS_S + 1.0
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def a_person_has_one_that_runs(market: Market) -> None:
-    market.provisioner(cpu="4")
-    market.persons("m", USUAL)
-    market.launched("m", cpu="4")
-    market.time_s += 100.0
-    market.machine("n", SMALL)
+def first_just_created_by_same_process(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.machine("m", DEFAULT_TYPE)
+    harness.machine("n", DEFAULT_TYPE)
 
 
-def a_node_stays_whose_machine_is_gone(market: Market) -> None:
-    market.provisioner(cpu="4")
-    a_node_without_machine(market)
-    market.time_s += BLIND_S + 1.0
-    market.machine("n", SMALL)
+def launched_user_machine(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    harness.user_machine("m", DEFAULT_TYPE)
+    harness.launched("m", cpu="4")
+    harness.time_s += 100.0
+    harness.machine("n", SMALL_TYPE)
 
 
-BEYOND: dict[Story, str] = {
-    it_may_become_too_large: "4 of cpu, and its limit is 2",
-    the_first_may_yet_become_too_large: "8 of cpu, and its limit is 6",
-    it_becomes_more_than_it_was_to_be: "16 of cpu, and its limit is 4",
-    the_first_becomes_more_than_it_was_to_be: "8 of cpu, and its limit is 6",
-    another_process_has_made_the_first_long_ago: "8 of cpu, and its limit is 4",
-    it_has_made_the_first_itself_just_now: "8 of cpu, and its limit is 4",
-    a_node_stays_whose_machine_is_gone: "6 of cpu, and its limit is 4",
-    a_person_has_one_that_runs: "6 of cpu, and its limit is 4",
+def node_without_machine_remains(harness: InvariantHarness) -> None:
+    harness.provisioner(cpu="4")
+    create_node_without_machine(harness)
+    harness.time_s += STALENESS_S + 1.0
+    harness.machine("n", SMALL_TYPE)
+
+
+LIMIT_VIOLATIONS: dict[Case, str] = {
+    largest_type_exceeds_limit: "4 of cpu, and its limit is 2",
+    unlaunched_first_may_exceed_limit: "8 of cpu, and its limit is 6",
+    launches_larger_than_expected: "16 of cpu, and its limit is 4",
+    first_launches_larger_than_expected: "8 of cpu, and its limit is 6",
+    first_created_long_ago_by_other_process: "8 of cpu, and its limit is 4",
+    first_just_created_by_same_process: "8 of cpu, and its limit is 4",
+    node_without_machine_remains: "6 of cpu, and its limit is 4",
+    launched_user_machine: "6 of cpu, and its limit is 4",
 }
 
 
-@pytest.mark.parametrize("story", BEYOND)
-def test_beyond_its_limits_a_provisioner_is_told_of(story: Story) -> None:
-    market = Market()
-    story(market)
+@pytest.mark.parametrize("case", LIMIT_VIOLATIONS)
+def test_provisioner_over_limits_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(LIMITS) == [f"Provisioner default would have {BEYOND[story]}"]
+    assert harness.messages_for(LIMITS) == [
+        f"Provisioner default would have {LIMIT_VIOLATIONS[case]}"
+    ]
 
 
-# -------------------------------------------------------------------------------- need
+# Need.
 
 
 NEED = "a-machine-is-made-for-a-pod"
-CHOOSY: dict[str, Any] = {"nodeSelector": {names.ZONE: "test-zone-1"}}
+ZONE_SELECTOR: dict[str, Any] = {"nodeSelector": {names.ZONE: "test-zone-1"}}
 
 
-def two_for_two(market: Market) -> None:
-    market.pending("p")
-    market.pending("q")
-    market.machine("m")
-    market.machine("n")
+def two_machines_for_two_pods(harness: InvariantHarness) -> None:
+    harness.pending_pod("p")
+    harness.pending_pod("q")
+    harness.machine("m")
+    harness.machine("n")
 
 
-def coming(market: Market, *pods: str, by: str = "unmoor-a", **wishes: Any) -> None:
-    """A machine is on its way for these pods."""
+def create_in_flight_machine(
+    harness: InvariantHarness, *pods: str, writer: str = "unmoor-a", **constraints: Any
+) -> None:
     for name in pods:
-        market.pending(name, **wishes)
-    market.machine("m", by=by)
-    places: dict[str, Any] = dict.fromkeys(pods, "machine/m")
-    market.promise_now("m", by=by, **places)
+        harness.pending_pod(name, **constraints)
+    harness.machine("m", writer=writer)
+    targets: dict[str, Any] = dict.fromkeys(pods, "machine/m")
+    harness.nominate_now("m", writer=writer, **targets)
 
 
-def another_for_a_pod_that_has_come(market: Market) -> None:
-    coming(market, "p", "q")
-    market.pending("r")
-    market.machine("n")
+def second_for_new_pod(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", "q")
+    harness.pending_pod("r")
+    harness.machine("n")
 
 
-def another_when_the_first_goes(market: Market) -> None:
-    coming(market, "p")
-    market.server.delete(MACHINES.ref("m"))
-    market.machine("n")
+def second_after_first_is_deleted(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p")
+    harness.server.delete(MACHINES.ref("m"))
+    harness.machine("n")
 
 
-def another_when_the_first_is_too_small(market: Market) -> None:
-    coming(market, "p", "q")
-    market.launched("m", cpu="1500m")
-    market.machine("n")
+def second_when_first_is_too_small(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", "q")
+    harness.launched("m", cpu="1500m")
+    harness.machine("n")
 
 
-def another_beside_a_process_that_was_faster(market: Market) -> None:
-    coming(market, "p", by="unmoor-b")
-    market.machine("n")
+def second_while_other_process_is_unseen(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", writer="unmoor-b")
+    harness.machine("n")
 
 
-def another_for_a_choosy_pod(market: Market) -> None:
-    coming(market, "p", "q", **CHOOSY)
-    market.machine("n")
+def second_for_constrained_pod(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", "q", **ZONE_SELECTOR)
+    harness.machine("n")
 
 
-def another_for_a_pod_that_is_spread_over_zones(market: Market) -> None:
-    coming(market, "p", topologySpreadConstraints=[spread(names.ZONE)])
-    market.machine("n")
+def second_for_zone_spread_pod(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", topologySpreadConstraints=[spread(names.ZONE)])
+    harness.machine("n")
 
 
-def one_for_a_pod_that_has_gone_just_now(market: Market) -> None:
-    market.pending("p")
-    market.server.delete(PODS.ref("p", "default"))
-    market.machine("m")
+def machine_for_just_deleted_pod(harness: InvariantHarness) -> None:
+    harness.pending_pod("p")
+    harness.server.delete(PODS.ref("p", "default"))
+    harness.machine("m")
 
 
 @pytest.mark.parametrize(
-    "story",
+    "case",
     [
-        two_for_two,
-        another_for_a_pod_that_has_come,
-        another_when_the_first_goes,
-        another_when_the_first_is_too_small,
-        another_beside_a_process_that_was_faster,
-        another_for_a_choosy_pod,
-        another_for_a_pod_that_is_spread_over_zones,
-        one_for_a_pod_that_has_gone_just_now,
+        two_machines_for_two_pods,
+        second_for_new_pod,
+        second_after_first_is_deleted,
+        second_when_first_is_too_small,
+        second_while_other_process_is_unseen,
+        second_for_constrained_pod,
+        second_for_zone_spread_pod,
+        machine_for_just_deleted_pod,
     ],
 )
-def test_a_machine_that_is_needed_is_not_told_of(story: Story) -> None:
-    market = Market()
-    story(market)
+def test_needed_machine_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(NEED) == []
-
-
-def for_nobody(market: Market) -> None:
-    market.machine("m")
+    assert harness.messages_for(NEED) == []
 
 
-def for_a_pod_that_has_gone_long_ago(market: Market) -> None:
-    market.pending("p")
-    market.server.delete(PODS.ref("p", "default"))
-    market.time_s += BLIND_S + 1.0
-    market.machine("m")
+def machine_without_pods(harness: InvariantHarness) -> None:
+    harness.machine("m")
 
 
-def two_for_one(market: Market) -> None:
-    market.pending("p")
-    market.machine("m")
-    market.machine("n")
+def machine_for_long_deleted_pod(harness: InvariantHarness) -> None:
+    harness.pending_pod("p")
+    harness.server.delete(PODS.ref("p", "default"))
+    harness.time_s += STALENESS_S + 1.0
+    harness.machine("m")
 
 
-def another_for_those_that_have_one(market: Market) -> None:
-    """There are more pods than machines, and all of them have a place to go to."""
-    coming(market, "p", "q", "r")
-    market.machine("n")
+def two_machines_for_one_pod(harness: InvariantHarness) -> None:
+    harness.pending_pod("p")
+    harness.machine("m")
+    harness.machine("n")
 
 
-def another_although_the_process_that_was_faster_is_known(market: Market) -> None:
-    coming(market, "p", by="unmoor-b")
-    market.time_s += BLIND_S + 1.0
-    market.machine("n")
+def second_for_covered_pods(harness: InvariantHarness) -> None:
+    """There are more pods than Machines, but all of them are covered."""
+    create_in_flight_machine(harness, "p", "q", "r")
+    harness.machine("n")
 
 
-def as_many_as_there_are_choosy_pods_and_one_more(market: Market) -> None:
-    coming(market, "p", **CHOOSY)
-    market.machine("n")
+def second_after_other_process_is_seen(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", writer="unmoor-b")
+    harness.time_s += STALENESS_S + 1.0
+    harness.machine("n")
 
 
-NEEDLESS: dict[Story, str] = {
-    for_nobody: "none, for 0 of them; made with it: 0",
-    for_a_pod_that_has_gone_long_ago: "none, for 0 of them; made with it: 0",
-    two_for_one: "none, for 0 of them; made with it: 1",
-    another_for_those_that_have_one: "m, for 3 of them; made with it: 0",
-    another_although_the_process_that_was_faster_is_known: "m, for 1 of them; made with it: 0",
-    as_many_as_there_are_choosy_pods_and_one_more: "m, for 1 of them; made with it: 0",
+def more_machines_than_constrained_pods(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, "p", **ZONE_SELECTOR)
+    harness.machine("n")
+
+
+NEED_VIOLATIONS: dict[Case, str] = {
+    machine_without_pods: "none, for 0 of them; made with it: 0",
+    machine_for_long_deleted_pod: "none, for 0 of them; made with it: 0",
+    two_machines_for_one_pod: "none, for 0 of them; made with it: 1",
+    second_for_covered_pods: "m, for 3 of them; made with it: 0",
+    second_after_other_process_is_seen: "m, for 1 of them; made with it: 0",
+    more_machines_than_constrained_pods: "m, for 1 of them; made with it: 0",
 }
 
 
-@pytest.mark.parametrize("story", NEEDLESS)
-def test_a_machine_that_nobody_needs_is_told_of(story: Story) -> None:
-    market = Market()
-    story(market)
+@pytest.mark.parametrize("case", NEED_VIOLATIONS)
+def test_unneeded_machine_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    [said] = market.told(NEED)
-    assert said.endswith(f"machines on their way: {NEEDLESS[story]}")
+    [message] = harness.messages_for(NEED)
+    assert message.endswith(f"machines on their way: {NEED_VIOLATIONS[case]}")

@@ -1,6 +1,6 @@
-"""A cluster in which something stays wrong, and nobody mends it: the log says so once.
+"""A persistent problem is logged only once.
 
-The whole process runs, at the log level of production, for an hour of virtual time.
+The whole process runs at the production log level for an hour of virtual time.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from typing import Any
 import pytest
 
 from tests.scenarios import objects
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from tests.sim import sabotage
 from unmoor.app import logs
 from unmoor.app.logs import LogObserver
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
 HOUR_S = 3600.0
-LINES_MOST = 1
+MAX_REPEATS = 1
 
-WRONG: dict[str, tuple[Ref, JSON]] = {
+INVALID_OBJECTS: dict[str, tuple[Ref, JSON]] = {
     "linked-nonsense": objects.machine(
         "bad", provisioner="red", annotations={names.LINKED: "nonsense"}
     ),
@@ -47,41 +47,45 @@ WRONG: dict[str, tuple[Ref, JSON]] = {
 
 @pytest.fixture
 def stream() -> io.StringIO:
-    written = io.StringIO()
-    logs.configure(level="info", form="json", stream=written)
-    return written
+    buffer = io.StringIO()
+    logs.configure_logging(level="info", log_format="json", stream=buffer)
+    return buffer
 
 
-async def _hour(*wrong: tuple[Ref, JSON]) -> None:
-    world = World(0, cloud=sabotage.cloud_of, types=sabotage.TYPES_BY_NAME, delays=QUICK)
-    written = LogObserver(world.clock)
-    process = Process(world, Options(namespace=NAMESPACE, lease=None), observers=(written,))
-    for ref, _ in wrong:
-        world.server.store.tables[ref.kind].schema = None  # an older definition may let it in
-    async with world:
-        given = (objects.namespace(NAMESPACE), objects.settings(NAMESPACE))
-        for ref, body in (*given, objects.provisioner("red"), *wrong):
-            await world.api.create(ref, body)
+async def _run_for_an_hour(*invalid: tuple[Ref, JSON]) -> None:
+    env = Environment(
+        0, cloud=sabotage.make_cloud, types=sabotage.TYPES_BY_NAME, delays=FAST_DELAYS
+    )
+    log_observer = LogObserver(env.clock)
+    process = ControllerProcess(
+        env, OperatorOptions(namespace=NAMESPACE, lease=None), observers=(log_observer,)
+    )
+    for ref, _ in invalid:
+        env.server.store.tables[ref.kind].crd_schema = None  # an older CRD may have admitted it
+    async with env:
+        base = (objects.namespace(NAMESPACE), objects.settings(NAMESPACE))
+        for ref, body in (*base, objects.provisioner("red"), *invalid):
+            await env.api.create(ref, body)
         await process.start()
-        await world.clock.sleep(HOUR_S)
+        await env.clock.sleep(HOUR_S)
         await process.stop()
 
 
-def lines_of(stream: io.StringIO) -> Counter[str]:
-    """How often each thing was written, whenever that was."""
-    found: list[dict[str, Any]] = [json.loads(line) for line in stream.getvalue().splitlines()]
+def count_lines(stream: io.StringIO) -> Counter[str]:
+    """Count each distinct log line, ignoring its timestamp."""
+    lines: list[dict[str, Any]] = [json.loads(line) for line in stream.getvalue().splitlines()]
     return Counter(
         json.dumps({key: value for key, value in line.items() if key != "time"}, sort_keys=True)
-        for line in found
+        for line in lines
     )
 
 
-@pytest.mark.parametrize("name", WRONG)
-def test_what_stays_wrong_is_said_once(name: str, stream: io.StringIO) -> None:
-    run(_hour(WRONG[name]))
-    counts = lines_of(stream)
-    about = [line for line in counts if '"bad"' in line or "nonsense" in line or "i-1" in line]
+@pytest.mark.parametrize("name", INVALID_OBJECTS)
+def test_persistent_problem_is_logged_once(name: str, stream: io.StringIO) -> None:
+    run(_run_for_an_hour(INVALID_OBJECTS[name]))
+    counts = count_lines(stream)
+    relevant = [line for line in counts if '"bad"' in line or "nonsense" in line or "i-1" in line]
 
-    assert about, "nobody was told"
-    assert {line: n for line, n in counts.items() if n > LINES_MOST} == {}
-    assert len(about) <= 6, about
+    assert relevant, "nobody was told"
+    assert {line: count for line, count in counts.items() if count > MAX_REPEATS} == {}
+    assert len(relevant) <= 6, relevant

@@ -1,4 +1,4 @@
-"""The checker of machines that come for a command: what is told, and what holds."""
+"""The invariants for replacement Machines."""
 
 from __future__ import annotations
 
@@ -6,9 +6,16 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.sim.buying import Market
-from tests.sim.commanding import comes, command, deleted, goes_on, rises, runs
-from tests.sim.promising import BLIND_S, USUAL
+from tests.sim.buying import InvariantHarness
+from tests.sim.commanding import (
+    create_command,
+    create_instance,
+    create_replacement,
+    delete_as_unmoor,
+    initialize_replacement,
+    set_phase,
+)
+from tests.sim.promising import DEFAULT_TYPE, STALENESS_S
 from unmoor.model.kinds import DISRUPTIONS, MACHINES
 from unmoor.sim import settled
 
@@ -17,189 +24,190 @@ NODE = "a-node-goes-for-a-reason"
 MACHINE = "a-machine-goes-for-a-reason"
 LIMITS = "limits-hold"
 
-Story = Callable[[Market], None]
+Case = Callable[[InvariantHarness], None]
 
 
-# -------------------------------------------------------------------------------- it comes
+# Creating a replacement.
 
 
-def as_its_command_asks(market: Market) -> None:
-    command(market)
-    comes(market)
+def requested_by_command(harness: InvariantHarness) -> None:
+    create_command(harness)
+    create_replacement(harness)
 
 
-def its_command_has_ended_just_now(market: Market) -> None:
-    command(market)
-    goes_on(market, "Cancelled")
-    comes(market)
+def command_just_ended(harness: InvariantHarness) -> None:
+    create_command(harness)
+    set_phase(harness, "Cancelled")
+    create_replacement(harness)
 
 
-@pytest.mark.parametrize("story", [as_its_command_asks, its_command_has_ended_just_now])
-def test_one_that_is_asked_for_may_come(story: Story) -> None:
-    market = Market()
-    story(market)
+@pytest.mark.parametrize("case", [requested_by_command, command_just_ended])
+def test_requested_replacement_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(NEED) == []
-
-
-def nobody_asks(market: Market) -> None:
-    comes(market)
+    assert harness.messages_for(NEED) == []
 
 
-def its_command_is_over(market: Market) -> None:
-    command(market)
-    goes_on(market, "Cancelled")
-    market.time_s += BLIND_S + 1.0
-    comes(market)
+def no_command(harness: InvariantHarness) -> None:
+    create_replacement(harness)
 
 
-def its_command_has_asked_for_another(market: Market) -> None:
-    command(market)
-    comes(market, "n")
+def command_ended_long_ago(harness: InvariantHarness) -> None:
+    create_command(harness)
+    set_phase(harness, "Cancelled")
+    harness.time_s += STALENESS_S + 1.0
+    create_replacement(harness)
 
 
-def it_is_too_early(market: Market) -> None:
-    command(market, "Pending")
-    comes(market)
+def not_listed_in_command(harness: InvariantHarness) -> None:
+    create_command(harness)
+    create_replacement(harness, "n")
 
 
-def it_has_been_there(market: Market) -> None:
-    command(market, launched={"m": "uid"})
-    comes(market)
+def command_still_pending(harness: InvariantHarness) -> None:
+    create_command(harness, "Pending")
+    create_replacement(harness)
 
 
-UNASKED: dict[Story, str] = {
-    nobody_asks: "there is no command c under way",
-    its_command_is_over: "there is no command c under way",
-    its_command_has_asked_for_another: "command c has not asked for it",
-    it_is_too_early: "command c is Pending",
-    it_has_been_there: "command c has had it already",
+def already_launched(harness: InvariantHarness) -> None:
+    create_command(harness, launched={"m": "uid"})
+    create_replacement(harness)
+
+
+VIOLATIONS: dict[Case, str] = {
+    no_command: "there is no command c under way",
+    command_ended_long_ago: "there is no command c under way",
+    not_listed_in_command: "command c has not asked for it",
+    command_still_pending: "command c is Pending",
+    already_launched: "command c has had it already",
 }
 
 
-@pytest.mark.parametrize("story", UNASKED)
-def test_one_that_is_not_asked_for_is_told_of(story: Story) -> None:
-    market = Market()
-    story(market)
+@pytest.mark.parametrize("case", VIOLATIONS)
+def test_unrequested_replacement_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(NEED) == [UNASKED[story]]
-
-
-def test_r41_limits_count_without_what_makes_way_for_it() -> None:
-    market = Market()
-    market.provisioner(cpu="4")
-    market.persons("a", USUAL)
-    market.launched("a", cpu="4")
-    market.node("a")
-    command(market)
-    market.time_s += 100.0
-    comes(market, "m", USUAL)
-
-    assert market.told(LIMITS) == []
+    assert harness.messages_for(NEED) == [VIOLATIONS[case]]
 
 
-# -------------------------------------------------------------------------------- the node goes
+def test_r41_limits_exclude_the_replaced_node() -> None:
+    harness = InvariantHarness()
+    harness.provisioner(cpu="4")
+    harness.user_machine("a", DEFAULT_TYPE)
+    harness.launched("a", cpu="4")
+    harness.node("a")
+    create_command(harness)
+    harness.time_s += 100.0
+    create_replacement(harness, "m", DEFAULT_TYPE)
+
+    assert harness.messages_for(LIMITS) == []
 
 
-def replaced(market: Market) -> None:
-    market.node("a")
-    market.persons("a", USUAL)
-    market.launched("a", cpu="4")
-    runs(market, "a")
-    command(market)
-    comes(market)
+# Deleting the replaced node.
 
 
-def test_a_node_may_go_when_its_replacement_was_up() -> None:
-    market = Market()
-    replaced(market)
-    rises(market)
-    deleted(market, "Node", "a")
-
-    assert market.told(NODE) == []
-
-
-def test_a_node_that_goes_before_its_replacement_is_up_is_told_of() -> None:
-    market = Market()
-    replaced(market)
-    deleted(market, "Node", "a")
-
-    assert market.told(NODE) == ["its replacement m was never ready for pods"]
+def start_replacement(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.user_machine("a", DEFAULT_TYPE)
+    harness.launched("a", cpu="4")
+    create_instance(harness, "a")
+    create_command(harness)
+    create_replacement(harness)
 
 
-def begun_anew(market: Market) -> None:
-    """A person has taken a command away just now, before its replacement came up."""
-    replaced(market)
-    market.server.delete(DISRUPTIONS.ref("c"))
-    market.server.delete(MACHINES.ref("m"))
-    command(market)
-    comes(market)
+def test_node_may_be_deleted_after_its_replacement_initialized() -> None:
+    harness = InvariantHarness()
+    start_replacement(harness)
+    initialize_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
+
+    assert harness.messages_for(NODE) == []
 
 
-def test_a_command_that_was_taken_away_does_not_count_when_another_has_its_replacement_up() -> None:
-    market = Market()
-    begun_anew(market)
-    rises(market)
-    deleted(market, "Node", "a")
+def test_node_deleted_before_its_replacement_initialized_is_reported() -> None:
+    harness = InvariantHarness()
+    start_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
 
-    assert market.told(NODE) == []
-
-
-def test_of_two_commands_one_must_have_its_replacement_up() -> None:
-    market = Market()
-    begun_anew(market)
-    deleted(market, "Node", "a")
-
-    assert market.told(NODE) == ["its replacement m was never ready for pods"]
+    assert harness.messages_for(NODE) == ["its replacement m was never ready for pods"]
 
 
-# -------------------------------------------------------------------------------- it goes again
+def restart_replacement(harness: InvariantHarness) -> None:
+    """A user has just deleted a command before its replacement initialized."""
+    start_replacement(harness)
+    harness.server.delete(DISRUPTIONS.ref("c"))
+    harness.server.delete(MACHINES.ref("m"))
+    create_command(harness)
+    create_replacement(harness)
 
 
-def came(market: Market) -> None:
-    """Its node is there, and its instance runs."""
-    command(market)
-    comes(market)
-    market.launched("m", cpu="4")
-    market.node("m")
-    runs(market, "m")
-    rises(market)
+def test_deleted_command_is_ignored_when_another_has_a_ready_replacement() -> None:
+    harness = InvariantHarness()
+    restart_replacement(harness)
+    initialize_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
+
+    assert harness.messages_for(NODE) == []
 
 
-def test_one_that_came_for_nothing_may_go() -> None:
-    market = Market()
-    came(market)
-    goes_on(market, "Cancelled")
-    deleted(market, "Machine", "m")
+def test_one_of_two_commands_must_have_a_ready_replacement() -> None:
+    harness = InvariantHarness()
+    restart_replacement(harness)
+    delete_as_unmoor(harness, "Node", "a")
 
-    assert market.told(MACHINE) == []
-
-
-def test_one_whose_command_goes_on_may_not() -> None:
-    market = Market()
-    came(market)
-    deleted(market, "Machine", "m")
-
-    assert market.told(MACHINE) == ["its node stays and its instance runs"]
+    assert harness.messages_for(NODE) == ["its replacement m was never ready for pods"]
 
 
-def test_nor_one_that_serves_a_pod() -> None:
-    market = Market()
-    came(market)
-    market.pod("p", on="m")
-    market.time_s += 100.0
-    goes_on(market, "Cancelled")
-    deleted(market, "Machine", "m")
-
-    assert market.told(MACHINE) == ["pod p is on its node"]
+# Deleting the replacement.
 
 
-def test_one_that_bears_a_name_in_the_end_is_not_settled() -> None:
-    market = Market()
-    came(market)
-    rule = "no-machine-waits-for-a-command"
-    assert [one for one in settled.unsettled(market.truth) if one[0] == rule] == []
+def create_ready_replacement(harness: InvariantHarness) -> None:
+    create_command(harness)
+    create_replacement(harness)
+    harness.launched("m", cpu="4")
+    harness.node("m")
+    create_instance(harness, "m")
+    initialize_replacement(harness)
 
-    goes_on(market, "Cancelled")
-    [(_, said, _)] = [one for one in settled.unsettled(market.truth) if one[0] == rule]
-    assert said == "machine m still bears the name of c"
+
+def test_replacement_of_cancelled_command_may_be_deleted() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    set_phase(harness, "Cancelled")
+    delete_as_unmoor(harness, "Machine", "m")
+
+    assert harness.messages_for(MACHINE) == []
+
+
+def test_deleting_replacement_of_active_command_is_reported() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    delete_as_unmoor(harness, "Machine", "m")
+
+    assert harness.messages_for(MACHINE) == ["its node stays and its instance runs"]
+
+
+def test_deleting_replacement_with_a_pod_is_reported() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    harness.pod("p", on="m")
+    harness.time_s += 100.0
+    set_phase(harness, "Cancelled")
+    delete_as_unmoor(harness, "Machine", "m")
+
+    assert harness.messages_for(MACHINE) == ["pod p is on its node"]
+
+
+def test_leftover_replacement_annotation_is_a_liveness_gap() -> None:
+    harness = InvariantHarness()
+    create_ready_replacement(harness)
+    invariant = "no-machine-waits-for-a-command"
+    assert [gap for gap in settled.check_liveness(harness.truth) if gap[0] == invariant] == []
+
+    set_phase(harness, "Cancelled")
+    [(_, message, _)] = [
+        gap for gap in settled.check_liveness(harness.truth) if gap[0] == invariant
+    ]
+    assert message == "machine m still bears the name of c"

@@ -1,30 +1,33 @@
-"""A whole fleet drifts: with the simulated scheduler, each pod is moved once."""
+"""When all nodes drift, each pod is moved only once."""
 
 from tests.scenarios import objects
-from tests.sim.stopped import FIELD, Ground, one_with_a_pod
+from tests.sim.stopped import POOL, CrashHarness, create_node_with_pod
 from unmoor.model import kinds
-from unmoor.sim.past import phase_of
+from unmoor.sim.past import command_phase
 from unmoor.sim.virtual import run
 
 
-async def rolled() -> list[tuple[str, int]]:
-    ground = Ground(None)
-    async with ground.world:
-        await ground.process.start()
-        await one_with_a_pod(ground, "m5.large")
+async def drift_all_nodes() -> list[tuple[str, int]]:
+    harness = CrashHarness(None)
+    async with harness.env:
+        await harness.process.start()
+        await create_node_with_pod(harness, "m5.large")
         for name in ("m2", "m3"):
-            await ground.apply(
-                objects.machine(name, provisioner="red", field=FIELD, types=("m5.large",))
+            await harness.apply(
+                objects.machine(name, provisioner="red", pool=POOL, types=("m5.large",))
             )
-        await ground.world.clock.sleep(30)
-        await ground.world.api.patch(kinds.DEPLOYMENTS.ref("web", FIELD), {"spec": {"replicas": 3}})
-        await ground.world.clock.sleep(30)
+        await harness.env.clock.sleep(30)
+        await harness.env.api.patch(kinds.DEPLOYMENTS.ref("web", POOL), {"spec": {"replicas": 3}})
+        await harness.env.clock.sleep(30)
         edit = {"spec": {"annotations": {"edition": "2"}}}
-        await ground.world.api.patch(kinds.PROVISIONERS.ref("red"), edit)
-        await ground.world.clock.sleep(120)
-        await ground.process.stop()
-        return [(phase_of(one), one["spec"]["movedPods"]) for one in ground.all("Disruption")]
+        await harness.env.api.patch(kinds.PROVISIONERS.ref("red"), edit)
+        await harness.env.clock.sleep(120)
+        await harness.process.stop()
+        return [
+            (command_phase(command), command["spec"]["movedPods"])
+            for command in harness.all("Disruption")
+        ]
 
 
-def test_each_pod_of_a_drifted_fleet_moves_once() -> None:
-    assert run(rolled()) == [("Succeeded", 1)] * 3
+def test_each_pod_moves_once_when_all_nodes_drift() -> None:
+    assert run(drift_all_nodes()) == [("Succeeded", 1)] * 3

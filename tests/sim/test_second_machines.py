@@ -1,6 +1,6 @@
-"""A pod gets one machine: who gets a second one is told, unless the first could not be known to do.
+"""A second Machine for a pod is a violation if the first was known to fit it.
 
-Each excuse has a story in which it holds, and one in which the same is no excuse.
+Each exemption has a case in which it applies and a similar one in which it does not.
 """
 
 from __future__ import annotations
@@ -11,274 +11,274 @@ from typing import Any
 import pytest
 
 from tests.engine.scenes import spread
-from tests.sim.promising import SMALL, USUAL, Stage
+from tests.sim.promising import DEFAULT_TYPE, SMALL_TYPE, NominationHarness
 from unmoor.model import names
 from unmoor.model.kinds import MACHINES
-from unmoor.sim.promises import ONCE
+from unmoor.sim.promises import ONE_MACHINE_PER_POD
 
 SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
 
-Story = Callable[[Stage], None]
+Case = Callable[[NominationHarness], None]
 
 
-def twice(
-    stage: Stage,
+def nominate_twice(
+    harness: NominationHarness,
     *,
     between: Callable[[], object] = lambda: None,
-    is_made: bool = True,
-    first_is_up: bool = False,
-    **wishes: Any,
+    is_created: bool = True,
+    first_is_ready: bool = False,
+    **constraints: Any,
 ) -> None:
-    """Two machines are made for one pod; or one, and another is there."""
-    stage.pod("p", **wishes)
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    if first_is_up:
-        stage.launched("m", cpu="4")
-        stage.node("m")
-    rest(stage)
+    """Nominate one pod to a new Machine, then to a second one."""
+    harness.pod("p", **constraints)
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    if first_is_ready:
+        harness.launched("m", cpu="4")
+        harness.node("m")
+    advance_time(harness)
     between()
-    if is_made:
-        stage.machine("n")
-    stage.promise_now(*(["n"] if is_made else []), p="machine/n")
+    if is_created:
+        harness.machine("n")
+    harness.nominate_now(*(["n"] if is_created else []), p="machine/n")
 
 
-def rest(stage: Stage) -> None:
-    """Nothing happens for long."""
-    stage.time_s += 100.0
+def advance_time(harness: NominationHarness) -> None:
+    harness.time_s += 100.0
 
 
-def fill(stage: Stage) -> None:
-    """Somebody has come to the first."""
-    stage.pod("q", cpu="3500m", on="m")
-    rest(stage)
+def fill_first_node(harness: NominationHarness) -> None:
+    harness.pod("q", cpu="3500m", on="m")
+    advance_time(harness)
 
 
-def another_machine_when_the_first_is_gone(stage: Stage) -> None:
-    twice(stage, between=lambda: stage.server.delete(MACHINES.ref("m")))
+def first_is_deleted(harness: NominationHarness) -> None:
+    nominate_twice(harness, between=lambda: harness.server.delete(MACHINES.ref("m")))
 
 
-def another_machine_when_the_first_was_replaced_by_one_of_its_name(stage: Stage) -> None:
-    stage.pod("p")
-    stage.pod("q")
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    stage.server.delete(MACHINES.ref("m"))
-    stage.machine("m")
-    stage.machine("n")
-    stage.promise("m", "n", q="machine/m", p="machine/n")
+def first_is_recreated_with_same_name(harness: NominationHarness) -> None:
+    harness.pod("p")
+    harness.pod("q")
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    harness.server.delete(MACHINES.ref("m"))
+    harness.machine("m")
+    harness.machine("n")
+    harness.nominate("m", "n", q="machine/m", p="machine/n")
 
 
-def another_machine_when_somebody_has_come_to_the_first_just_now(stage: Stage) -> None:
-    twice(stage, between=lambda: stage.pod("q", on="m"), first_is_up=True)
+def pod_just_bound_to_first(harness: NominationHarness) -> None:
+    nominate_twice(harness, between=lambda: harness.pod("q", on="m"), first_is_ready=True)
 
 
-def another_machine_when_the_first_is_full(stage: Stage) -> None:
-    twice(stage, between=lambda: fill(stage), first_is_up=True)
+def first_is_full(harness: NominationHarness) -> None:
+    nominate_twice(harness, between=lambda: fill_first_node(harness), first_is_ready=True)
 
 
-def up_and_wanted(stage: Stage, by: str) -> None:
-    """The first is ready for pods, and another pod, of that size, is to run on it from now on."""
+def nominate_other_pod_to_first(harness: NominationHarness, cpu: str) -> None:
+    """Initialize the first Machine and nominate another pod of this size to it."""
 
-    def rise() -> None:
-        known = [{"type": "MachineInitialized", "status": "True"}]
+    def initialize() -> None:
+        conditions = [{"type": "MachineInitialized", "status": "True"}]
         ref = MACHINES.ref("m")
-        stage.server.patch(ref, {"status": {"conditions": known}}, subresource="status")
-        rest(stage)
+        harness.server.patch(ref, {"status": {"conditions": conditions}}, subresource="status")
+        advance_time(harness)
 
-    stage.pod("p")
-    stage.pod("q", cpu=by)
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    stage.launched("m", cpu="4")
-    stage.node("m")
-    rise()
-    stage.machine("n")
-    stage.promise_now("n", q="node/m", p="machine/n")
-
-
-def another_machine_when_the_first_is_up_and_others_come_first_now(stage: Stage) -> None:
-    up_and_wanted(stage, by="3500m")
+    harness.pod("p")
+    harness.pod("q", cpu=cpu)
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    harness.launched("m", cpu="4")
+    harness.node("m")
+    initialize()
+    harness.machine("n")
+    harness.nominate_now("n", q="node/m", p="machine/n")
 
 
-def another_machine_when_a_daemon_set_has_come_just_now(stage: Stage) -> None:
-    twice(stage, between=lambda: stage.daemon_set("d"))
+def initialized_first_is_taken_by_others(harness: NominationHarness) -> None:
+    nominate_other_pod_to_first(harness, cpu="3500m")
 
 
-def another_machine_when_another_process_has_made_the_first_just_now(stage: Stage) -> None:
-    stage.pod("p")
-    stage.time_s += 100.0
-    stage.machine("m", by="unmoor-b")
-    stage.promise_now("m", p="machine/m", by="unmoor-b")
-    stage.machine("n")
-    stage.promise_now("n", p="machine/n")
+def daemon_set_just_added(harness: NominationHarness) -> None:
+    nominate_twice(harness, between=lambda: harness.daemon_set("d"))
 
 
-def another_machine_for_a_choosy_pod_when_anything_has_changed_just_now(stage: Stage) -> None:
-    twice(stage, between=lambda: stage.node("a", cpu="500m"), **SPREAD)
+def first_just_created_by_other_process(harness: NominationHarness) -> None:
+    harness.pod("p")
+    harness.time_s += 100.0
+    harness.machine("m", writer="unmoor-b")
+    harness.nominate_now("m", p="machine/m", writer="unmoor-b")
+    harness.machine("n")
+    harness.nominate_now("n", p="machine/n")
 
 
-def another_machine_for_whom_it_was_not_made_when_its_own_pods_need_it(stage: Stage) -> None:
-    """They come first, however small they are."""
-    stage.pod("q")
-    stage.pod("p", cpu="2")
-    stage.machine("m")
-    stage.promise("m", q="machine/m")
-    stage.promise(q="machine/m", p="machine/m")
-    stage.launched("m", cpu="2500m")
-    rest(stage)
-    stage.machine("n")
-    stage.promise("n", q="machine/m", p="machine/n")
+def constrained_pod_and_node_just_added(harness: NominationHarness) -> None:
+    nominate_twice(harness, between=lambda: harness.node("a", cpu="500m"), **SPREAD)
 
 
-def another_machine_when_its_node_goes_on_which_it_ran_meanwhile(stage: Stage) -> None:
-    """The first was left to others when the pod found a place without it."""
-    stage.node("a", cpu="2")
-    stage.pod("p")
-    stage.machine("m")
-    stage.promise("m", p="machine/m")
-    rest(stage)
-    stage.bind("p", "a")
-    rest(stage)
-    stage.lost("a")
-    rest(stage)
-    stage.machine("n")
-    stage.promise_now("n", p="machine/n")
+def first_is_needed_by_its_intended_pods(harness: NominationHarness) -> None:
+    """The intended pods have priority, however small they are."""
+    harness.pod("q")
+    harness.pod("p", cpu="2")
+    harness.machine("m")
+    harness.nominate("m", q="machine/m")
+    harness.nominate(q="machine/m", p="machine/m")
+    harness.launched("m", cpu="2500m")
+    advance_time(harness)
+    harness.machine("n")
+    harness.nominate("n", q="machine/m", p="machine/n")
 
 
-def another_machine_for_a_choosy_pod_when_one_of_its_like_has_come_just_now(stage: Stage) -> None:
-    stage.node("a")
-    twice(stage, between=lambda: stage.pod("q", on="a", app="web"), **SPREAD)
+def pod_ran_elsewhere_in_between(harness: NominationHarness) -> None:
+    """The pod gave up its nomination when it was bound to another node."""
+    harness.node("a", cpu="2")
+    harness.pod("p")
+    harness.machine("m")
+    harness.nominate("m", p="machine/m")
+    advance_time(harness)
+    harness.bind("p", "a")
+    advance_time(harness)
+    harness.start_node_deletion("a")
+    advance_time(harness)
+    harness.machine("n")
+    harness.nominate_now("n", p="machine/n")
 
 
-def a_machine_after_a_node(stage: Stage) -> None:
-    stage.node("a")
-    stage.pod("p")
-    stage.promise(p="node/a")
-    stage.machine("n")
-    stage.promise("n", p="machine/n")
+def constrained_pod_and_matching_pod_just_bound(harness: NominationHarness) -> None:
+    harness.node("a")
+    nominate_twice(harness, between=lambda: harness.pod("q", on="a", app="web"), **SPREAD)
 
 
-def another_machine_that_was_there(stage: Stage) -> None:
-    stage.machine("n")
-    twice(stage, is_made=False)
+def first_target_was_a_node(harness: NominationHarness) -> None:
+    harness.node("a")
+    harness.pod("p")
+    harness.nominate(p="node/a")
+    harness.machine("n")
+    harness.nominate("n", p="machine/n")
 
 
-def a_machine_after_one_that_nobody_knows_to_be_there(stage: Stage) -> None:
-    stage.pod("p")
-    stage.machine("m")
-    stage.promise(failed=("m",), p="machine/m")
-    stage.machine("n")
-    stage.promise("n", p="machine/n")
+def second_machine_already_existed(harness: NominationHarness) -> None:
+    harness.machine("n")
+    nominate_twice(harness, is_created=False)
 
 
-HELD = [
-    another_machine_when_the_first_is_gone,
-    another_machine_when_the_first_was_replaced_by_one_of_its_name,
-    another_machine_when_somebody_has_come_to_the_first_just_now,
-    another_machine_when_the_first_is_full,
-    another_machine_when_the_first_is_up_and_others_come_first_now,
-    another_machine_when_a_daemon_set_has_come_just_now,
-    another_machine_when_another_process_has_made_the_first_just_now,
-    another_machine_for_a_choosy_pod_when_anything_has_changed_just_now,
-    another_machine_for_whom_it_was_not_made_when_its_own_pods_need_it,
-    another_machine_when_its_node_goes_on_which_it_ran_meanwhile,
-    another_machine_for_a_choosy_pod_when_one_of_its_like_has_come_just_now,
-    a_machine_after_a_node,
-    another_machine_that_was_there,
-    a_machine_after_one_that_nobody_knows_to_be_there,
+def first_creation_is_unconfirmed(harness: NominationHarness) -> None:
+    harness.pod("p")
+    harness.machine("m")
+    harness.nominate(failed=("m",), p="machine/m")
+    harness.machine("n")
+    harness.nominate("n", p="machine/n")
+
+
+EXEMPT_CASES = [
+    first_is_deleted,
+    first_is_recreated_with_same_name,
+    pod_just_bound_to_first,
+    first_is_full,
+    initialized_first_is_taken_by_others,
+    daemon_set_just_added,
+    first_just_created_by_other_process,
+    constrained_pod_and_node_just_added,
+    first_is_needed_by_its_intended_pods,
+    pod_ran_elsewhere_in_between,
+    constrained_pod_and_matching_pod_just_bound,
+    first_target_was_a_node,
+    second_machine_already_existed,
+    first_creation_is_unconfirmed,
 ]
 
 
-@pytest.mark.parametrize("story", HELD)
-def test_whom_the_first_may_not_take_gets_a_second_one(story: Story) -> None:
-    stage = Stage()
-    story(stage)
+@pytest.mark.parametrize("case", EXEMPT_CASES)
+def test_second_machine_is_allowed_if_the_first_may_not_fit(case: Case) -> None:
+    harness = NominationHarness()
+    case(harness)
 
-    assert stage.breaches == []
-
-
-def twice_while_pods_and_nodes_elsewhere_come_and_go(stage: Stage) -> None:
-    stage.node("a", cpu="500m")
-    stage.pod("q", cpu="100m")
-    twice(stage, between=lambda: stage.pod("r", on="a", cpu="100m"))
+    assert harness.violations == []
 
 
-def twice_although_the_first_is_up(stage: Stage) -> None:
-    twice(stage, first_is_up=True)
+def twice_with_unrelated_changes(harness: NominationHarness) -> None:
+    harness.node("a", cpu="500m")
+    harness.pod("q", cpu="100m")
+    nominate_twice(harness, between=lambda: harness.pod("r", on="a", cpu="100m"))
 
 
-def twice_although_the_first_is_up_and_has_room_for_others_too(stage: Stage) -> None:
-    up_and_wanted(stage, by="1")
+def twice_with_first_ready(harness: NominationHarness) -> None:
+    nominate_twice(harness, first_is_ready=True)
 
 
-def twice_for_a_choosy_pod(stage: Stage) -> None:
-    twice(stage, **SPREAD)
+def twice_with_room_for_both_on_first(harness: NominationHarness) -> None:
+    nominate_other_pod_to_first(harness, cpu="1")
 
 
-def twice_for_a_choosy_pod_while_strangers_come(stage: Stage) -> None:
-    stage.node("a", cpu="500m")
-    twice(stage, between=lambda: stage.pod("q", on="a", cpu="100m"), **SPREAD)
+def twice_for_constrained_pod(harness: NominationHarness) -> None:
+    nominate_twice(harness, **SPREAD)
 
 
-def twice_as_a_larger_pod_takes_the_room(stage: Stage) -> None:
-    """Both were to go there, and then the cloud chose a smaller type than they had hoped for."""
-    stage.pod("p")
-    stage.machine("m", USUAL, SMALL)
-    stage.promise("m", p="machine/m")
-    stage.pod("q", cpu="1500m")
-    stage.promise(p="machine/m", q="machine/m")
-    stage.launched("m", cpu="2")
-    rest(stage)
-    stage.machine("n")
-    stage.promise("n", p="machine/n", q="machine/m")
+def twice_for_constrained_pod_with_unrelated_pod(harness: NominationHarness) -> None:
+    harness.node("a", cpu="500m")
+    nominate_twice(harness, between=lambda: harness.pod("q", on="a", cpu="100m"), **SPREAD)
 
 
-def twice_beside_another_process(stage: Stage) -> None:
-    """It has made a machine just now, for somebody else."""
-    stage.pod("q")
-    twice(stage, between=lambda: stage.machine("o", by="unmoor-b"))
+def twice_after_larger_pod_displaces_it(harness: NominationHarness) -> None:
+    """Both pods were nominated to it, and then the cloud chose the smaller type."""
+    harness.pod("p")
+    harness.machine("m", DEFAULT_TYPE, SMALL_TYPE)
+    harness.nominate("m", p="machine/m")
+    harness.pod("q", cpu="1500m")
+    harness.nominate(p="machine/m", q="machine/m")
+    harness.launched("m", cpu="2")
+    advance_time(harness)
+    harness.machine("n")
+    harness.nominate("n", p="machine/n", q="machine/m")
 
 
-TWO = "unmoor-a: pod p had machine/m coming up and got machine/n"
-TOLD = [
-    twice,
-    twice_while_pods_and_nodes_elsewhere_come_and_go,
-    twice_although_the_first_is_up,
-    twice_although_the_first_is_up_and_has_room_for_others_too,
-    twice_for_a_choosy_pod,
-    twice_for_a_choosy_pod_while_strangers_come,
-    twice_as_a_larger_pod_takes_the_room,
-    twice_beside_another_process,
+def twice_with_unrelated_machine_of_other_process(harness: NominationHarness) -> None:
+    """Another process has just created a Machine for a different pod."""
+    harness.pod("q")
+    nominate_twice(harness, between=lambda: harness.machine("o", writer="unmoor-b"))
+
+
+MESSAGE = "unmoor-a: pod p had machine/m coming up and got machine/n"
+VIOLATING_CASES = [
+    nominate_twice,
+    twice_with_unrelated_changes,
+    twice_with_first_ready,
+    twice_with_room_for_both_on_first,
+    twice_for_constrained_pod,
+    twice_for_constrained_pod_with_unrelated_pod,
+    twice_after_larger_pod_displaces_it,
+    twice_with_unrelated_machine_of_other_process,
 ]
 
 
-@pytest.mark.parametrize("story", TOLD)
-def test_whom_the_first_takes_gets_no_second_one(story: Story) -> None:
-    stage = Stage()
-    story(stage)
+@pytest.mark.parametrize("case", VIOLATING_CASES)
+def test_second_machine_is_reported_if_the_first_fits(case: Case) -> None:
+    harness = NominationHarness()
+    case(harness)
 
-    assert stage.breaches == [(ONCE, TWO)]
-
-
-def test_where_the_cloud_may_be_out_of_something_a_choosy_pod_may_get_a_second_machine() -> None:
-    """Before the first is launched: it may be kept from the only zone that the pod could go to."""
-    stage = Stage(is_in_stock=False)
-    twice(stage, **SPREAD)
-
-    assert stage.breaches == []
+    assert harness.violations == [(ONE_MACHINE_PER_POD, MESSAGE)]
 
 
-@pytest.mark.parametrize("wishes", [{}, SPREAD], ids=["any pod", "a choosy pod"])
-def test_nor_is_there_a_second_machine_when_the_first_is_launched(wishes: dict[str, Any]) -> None:
-    stage = Stage(is_in_stock=False)
-    twice(stage, first_is_up=True, **wishes)
+def test_limited_capacity_excuses_second_machine_for_constrained_pod() -> None:
+    """Before its launch, the first Machine may be unable to get the zone that the pod needs."""
+    harness = NominationHarness(has_unlimited_capacity=False)
+    nominate_twice(harness, **SPREAD)
 
-    assert stage.breaches == [(ONCE, TWO)]
+    assert harness.violations == []
 
 
-def test_where_the_cloud_may_be_out_of_something_any_other_pod_gets_one_machine() -> None:
-    stage = Stage(is_in_stock=False)
-    twice(stage)
+@pytest.mark.parametrize("constraints", [{}, SPREAD], ids=["any pod", "a choosy pod"])
+def test_limited_capacity_is_no_excuse_once_the_first_is_launched(
+    constraints: dict[str, Any],
+) -> None:
+    harness = NominationHarness(has_unlimited_capacity=False)
+    nominate_twice(harness, first_is_ready=True, **constraints)
 
-    assert stage.breaches == [(ONCE, TWO)]
+    assert harness.violations == [(ONE_MACHINE_PER_POD, MESSAGE)]
+
+
+def test_limited_capacity_is_no_excuse_for_unconstrained_pod() -> None:
+    harness = NominationHarness(has_unlimited_capacity=False)
+    nominate_twice(harness)
+
+    assert harness.violations == [(ONE_MACHINE_PER_POD, MESSAGE)]

@@ -1,45 +1,44 @@
-"""Nodes that should have gone in time: who is told of, and after what nobody is."""
+"""The liveness checks for overdue nodes and the soft taint."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.sim.buying import Market
-from tests.sim.commanding import stands
+from tests.sim.buying import InvariantHarness
+from tests.sim.commanding import create_ready_node
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DISRUPTIONS, NODES, PROVISIONERS
 from unmoor.sim import settled
 
-LATE = "nodes-go-in-time"
+OVERDUE = "nodes-go-in-time"
 FAILED = "ReplacementFailed"
 
 
-def market() -> Market:
-    """A node that is empty for too long."""
-    found = Market()
-    found.provisioner()
+def harness_with_overdue_node() -> InvariantHarness:
+    harness = InvariantHarness()
+    harness.provisioner()
     spec = {"spec": {"ttlSecondsAfterEmpty": 30}}
-    found.server.patch(PROVISIONERS.ref("default"), spec)
-    stands(found)
-    found.time_s += 1_000.0
-    return found
+    harness.server.patch(PROVISIONERS.ref("default"), spec)
+    create_ready_node(harness)
+    harness.time_s += 1_000.0
+    return harness
 
 
-def ended(found: Market, number: int, phase: str, reason: str) -> None:
-    """A command is over."""
+def add_command(harness: InvariantHarness, number: int, phase: str, reason: str) -> None:
+    """Add a command with this phase and left-out reason."""
     ref = DISRUPTIONS.ref(f"c{number}")
     spec: JSON = {"method": "drift", "nodes": []}
-    found.server.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
+    harness.server.create(ref, {"metadata": {"name": ref.name}, "spec": spec})
     status: JSON = {"phase": phase, "finishedAt": f"2026-01-05T10:00:{number:02}Z"}
     if reason:
         status["leftOut"] = {"b": {"reason": reason, "message": "so"}}
-    found.server.patch(ref, {"status": status}, subresource="status")
-    found.time_s += 1.0
+    harness.server.patch(ref, {"status": status}, subresource="status")
+    harness.time_s += 1.0
 
 
 @pytest.mark.parametrize(
-    ("commands", "is_told"),
+    ("commands", "is_reported"),
     [
         pytest.param([], True, id="none"),
         pytest.param([("Cancelled", FAILED)] * 5, False, id="five failed: a person looks first"),
@@ -54,30 +53,38 @@ def ended(found: Market, number: int, phase: str, reason: str) -> None:
         pytest.param([("Succeeded", FAILED)] * 5, True, id="only some of their nodes stayed"),
     ],
 )
-def test_nodes_are_late_unless_a_person_is_to_look(
-    commands: list[tuple[str, str]], *, is_told: bool
+def test_overdue_node_is_reported_unless_the_circuit_breaker_is_open(
+    commands: list[tuple[str, str]], *, is_reported: bool
 ) -> None:
-    found = market()
+    harness = harness_with_overdue_node()
     for number, (phase, reason) in enumerate(commands):
-        ended(found, number, phase, reason)
-    told = [said for rule, said, _ in settled.unsettled(found.truth) if rule == LATE]
+        add_command(harness, number, phase, reason)
+    messages = [
+        message
+        for invariant, message, _ in settled.check_liveness(harness.truth)
+        if invariant == OVERDUE
+    ]
 
-    assert told == (
-        ["node a should have gone by emptiness: it is empty for longer than 30 s"] * is_told
+    assert messages == (
+        ["node a should have gone by emptiness: it is empty for longer than 30 s"] * is_reported
     )
 
 
 @pytest.mark.parametrize("value", ["true", "by hand"])
-def test_our_taint_is_gone_when_no_command_runs(value: str) -> None:
-    """One with another value is a person's."""
-    found = market()
-    taint = {"key": names.GOING_SOON, "value": value, "effect": "PreferNoSchedule"}
-    found.server.patch(NODES.ref("a"), {"spec": {"taints": [taint]}})
+def test_soft_taint_must_be_gone_when_no_command_is_active(value: str) -> None:
+    """A taint with another value belongs to a user."""
+    harness = harness_with_overdue_node()
+    taint = {"key": names.SOFT_TAINT, "value": value, "effect": "PreferNoSchedule"}
+    harness.server.patch(NODES.ref("a"), {"spec": {"taints": [taint]}})
 
-    def told() -> list[str]:
-        rule = "no-node-is-steered-away-from"
-        return [said for one, said, _ in settled.unsettled(found.truth) if one == rule]
+    def messages() -> list[str]:
+        invariant = "no-node-is-steered-away-from"
+        return [
+            message
+            for name, message, _ in settled.check_liveness(harness.truth)
+            if name == invariant
+        ]
 
-    assert told() == ["node a is still tainted as if it went soon"] * (value == "true")
-    ended(found, 1, "Deleting", "")
-    assert told() == []
+    assert messages() == ["node a is still tainted as if it went soon"] * (value == "true")
+    add_command(harness, 1, "Deleting", "")
+    assert messages() == []

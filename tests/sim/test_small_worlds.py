@@ -1,7 +1,6 @@
-"""Bugs that somebody might write, each found in a small fixed world in which it shows.
+"""Planted bugs that the swarm rarely triggers, each with a small targeted scenario.
 
-Worlds of the swarm seldom come to where these do harm. Here it takes a minute of virtual time. With
-the bug the rule is broken, without it nothing is wrong.
+With the bug an invariant is violated; without it the scenario passes.
 """
 
 from __future__ import annotations
@@ -13,214 +12,223 @@ import msgspec
 import pytest
 
 from tests.scenarios import objects
-from tests.scenarios.virtual import QUICK
+from tests.scenarios.virtual import FAST_DELAYS
 from tests.sim import misjudging, misreplacing, sabotage
-from tests.sim.stopped import FIELD, Ground, machine, one_with_a_pod
+from tests.sim.stopped import POOL, CrashHarness, create_node_with_pod, machine
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.actors.kubelet import STOP_SECONDS
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.mischief import Meddling
-from unmoor.sim.past import phase_of
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.mischief import Interceptor
+from unmoor.sim.past import command_phase
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Delays
+from unmoor.sim.world import SimDelays
 
-ANYTHING = [{"operator": "Exists"}]
+TOLERATE_ALL = [{"operator": "Exists"}]
 RED = kinds.PROVISIONERS.ref("red")
 LARGE, SMALL = "m5.2xlarge", "m5.large"
-REST_S = 10.0
-"""Longer than a process may take to know of what has changed."""
+PROPAGATION_S = 10.0
+"""Longer than a process can take to see a change."""
 END_S = 60.0
-UNHURRIED = Delays(
-    kubelet=msgspec.structs.replace(QUICK.kubelet, boot_s=(5.0, 8.0)), machine=QUICK.machine
+SLOW_BOOT = SimDelays(
+    kubelet=msgspec.structs.replace(FAST_DELAYS.kubelet, boot_s=(5.0, 8.0)),
+    machine=FAST_DELAYS.machine,
 )
-"""Machines that take longer to come up than unmoor takes to act."""
+"""Machines take longer to boot than unmoor takes to act."""
 SLOW: dict[str, Any] = {"terminationGracePeriodSeconds": 60, "annotations": {STOP_SECONDS: "40"}}
-"""A pod that takes its time to go."""
+"""A pod that terminates slowly."""
 
-World = Callable[[Ground], Awaitable[None]]
-
-
-async def specify(ground: Ground, **fields: object) -> None:
-    await ground.world.api.patch(RED, {"spec": fields})
+Scenario = Callable[[CrashHarness], Awaitable[None]]
 
 
-async def annotate(ground: Ground, ref: Ref, mark: str, value: str) -> None:
-    await ground.world.api.patch(ref, {"metadata": {"annotations": {mark: value}}})
+async def patch_provisioner(harness: CrashHarness, **fields: object) -> None:
+    await harness.env.api.patch(RED, {"spec": fields})
 
 
-async def delete(ground: Ground, ref: Ref) -> None:
-    await ground.world.api.delete(ref, DeleteOptions())
+async def annotate(harness: CrashHarness, ref: Ref, key: str, value: str) -> None:
+    await harness.env.api.patch(ref, {"metadata": {"annotations": {key: value}}})
 
 
-def node_of(ground: Ground, app: str) -> Ref:
-    [pod] = ground.running(app)
+async def delete(harness: CrashHarness, ref: Ref) -> None:
+    await harness.env.api.delete(ref, DeleteOptions())
+
+
+def node_ref(harness: CrashHarness, app: str) -> Ref:
+    [pod] = harness.running(app)
     return kinds.NODES.ref(str(pod["spec"]["nodeName"]))
 
 
-async def consolidated(ground: Ground, *, is_on: bool = True) -> None:
-    await specify(ground, consolidation={"enabled": is_on})
+async def set_consolidation(harness: CrashHarness, *, is_on: bool = True) -> None:
+    await patch_provisioner(harness, consolidation={"enabled": is_on})
 
 
-def commands(ground: Ground, phase: str) -> list[JSON]:
-    return [one for one in ground.all("Disruption") if phase_of(one) == phase]
+def commands(harness: CrashHarness, phase: str) -> list[JSON]:
+    return [command for command in harness.all("Disruption") if command_phase(command) == phase]
 
 
-# -------------------------------------------------------------------------------------- the worlds
+# Scenarios.
 
 
-async def a_node_is_replaced(ground: Ground) -> None:
-    await one_with_a_pod(ground, LARGE, SMALL)
-    await consolidated(ground)
+async def node_is_replaced(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, LARGE, SMALL)
+    await set_consolidation(harness)
 
 
-async def a_budget_allows_nothing(ground: Ground) -> None:
-    await one_with_a_pod(ground, LARGE, SMALL)
-    await ground.apply(objects.budget("web", namespace=FIELD, app="web", maxUnavailable=0))
-    await ground.world.clock.sleep(REST_S)
-    await consolidated(ground)
+async def pdb_is_exhausted(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, LARGE, SMALL)
+    await harness.apply(objects.pdb("web", namespace=POOL, app="web", maxUnavailable=0))
+    await harness.env.clock.sleep(PROPAGATION_S)
+    await set_consolidation(harness)
 
 
-async def a_pod_is_protected(ground: Ground) -> None:
-    await one_with_a_pod(ground, LARGE, SMALL)
-    [pod] = ground.running("web")
-    where = kinds.PODS.ref(pod["metadata"]["name"], FIELD)
-    await annotate(ground, where, names.DO_NOT_EVICT, names.TRUE)
-    await ground.world.clock.sleep(REST_S)
-    await consolidated(ground)
+async def pod_is_protected(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, LARGE, SMALL)
+    [pod] = harness.running("web")
+    pod_ref = kinds.PODS.ref(pod["metadata"]["name"], POOL)
+    await annotate(harness, pod_ref, names.DO_NOT_EVICT, names.TRUE)
+    await harness.env.clock.sleep(PROPAGATION_S)
+    await set_consolidation(harness)
 
 
-async def a_node_is_protected(ground: Ground) -> None:
-    await one_with_a_pod(ground, LARGE, SMALL)
-    await annotate(ground, node_of(ground, "web"), names.DO_NOT_DISRUPT, names.TRUE)
-    await ground.world.clock.sleep(REST_S)
-    await consolidated(ground)
+async def node_is_protected(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, LARGE, SMALL)
+    await annotate(harness, node_ref(harness, "web"), names.DO_NOT_DISRUPT, names.TRUE)
+    await harness.env.clock.sleep(PROPAGATION_S)
+    await set_consolidation(harness)
 
 
-async def a_node_is_just_right(ground: Ground) -> None:
-    await one_with_a_pod(ground, SMALL, LARGE)
-    await consolidated(ground)
+async def node_is_right_sized(harness: CrashHarness) -> None:
+    await create_node_with_pod(harness, SMALL, LARGE)
+    await set_consolidation(harness)
 
 
-async def people_think_again(ground: Ground) -> None:
-    """Consolidation is switched off while the replacement comes."""
-    await one_with_a_pod(ground, LARGE, SMALL)
-    await consolidated(ground)
-    await ground.until(lambda: bool(commands(ground, "Launching")))
-    await consolidated(ground, is_on=False)
+async def consolidation_is_disabled_mid_command(harness: CrashHarness) -> None:
+    """Consolidation is disabled while the replacement is launching."""
+    await create_node_with_pod(harness, LARGE, SMALL)
+    await set_consolidation(harness)
+    await harness.until(lambda: bool(commands(harness, "Launching")))
+    await set_consolidation(harness, is_on=False)
 
 
-async def another_goes_slowly(ground: Ground) -> None:
-    """One node of a Provisioner may go at a time; a person has deleted one, and one is empty."""
-    await ground.up(machine("m1"), machine("m2"))
-    await ground.apply(objects.pod("slow", namespace=FIELD, **SLOW))
-    await ground.until(lambda: len(ground.running("slow")) == 1)
-    await annotate(ground, RED, names.BUDGETS, '[{"nodes": "1"}]')
-    await delete(ground, node_of(ground, "slow"))
-    await ground.world.clock.sleep(REST_S)
-    await specify(ground, ttlSecondsAfterEmpty=1)
+async def budget_is_used_by_slow_drain(harness: CrashHarness) -> None:
+    """The budget allows one node; a user has deleted one, and another is empty."""
+    await harness.create_nodes(machine("m1"), machine("m2"))
+    await harness.apply(objects.pod("slow", namespace=POOL, **SLOW))
+    await harness.until(lambda: len(harness.running("slow")) == 1)
+    await annotate(harness, RED, names.BUDGETS, '[{"nodes": "1"}]')
+    await delete(harness, node_ref(harness, "slow"))
+    await harness.env.clock.sleep(PROPAGATION_S)
+    await patch_provisioner(harness, ttlSecondsAfterEmpty=1)
 
 
-async def a_pod_comes_before_the_last_look(ground: Ground) -> None:
-    """The node was empty and is cordoned; a pod that puts up with that is bound to it."""
-    await ground.up(machine("m1"), cadence__cordonQuiet="20s")
-    await consolidated(ground)
-    await ground.until(lambda: bool(commands(ground, "Pending")))
-    stays = {names.DO_NOT_EVICT: names.TRUE}
-    late = objects.pod("late", namespace=FIELD, annotations=stays, tolerations=ANYTHING)
-    await ground.apply(late)
+async def pod_arrives_before_validation(harness: CrashHarness) -> None:
+    """A pod that tolerates the cordon is bound to an empty candidate."""
+    await harness.create_nodes(machine("m1"), cadence__cordonQuiet="20s")
+    await set_consolidation(harness)
+    await harness.until(lambda: bool(commands(harness, "Pending")))
+    do_not_evict = {names.DO_NOT_EVICT: names.TRUE}
+    late = objects.pod("late", namespace=POOL, annotations=do_not_evict, tolerations=TOLERATE_ALL)
+    await harness.apply(late)
 
 
-async def a_person_has_cordoned_it(ground: Ground) -> None:
-    """The node is empty and is to go; then a pod comes that puts up with cordons, and it stays."""
-    await ground.up(machine("m1"), cadence__cordonQuiet="20s")
-    [node] = ground.all("Node")
+async def user_cordoned_candidate(harness: CrashHarness) -> None:
+    """A command for a user-cordoned empty node is cancelled when a pod arrives."""
+    await harness.create_nodes(machine("m1"), cadence__cordonQuiet="20s")
+    [node] = harness.all("Node")
     cordon = {"spec": {"unschedulable": True}}
-    await ground.world.api.patch(kinds.NODES.ref(node["metadata"]["name"]), cordon)
-    await specify(ground, ttlSecondsAfterEmpty=1)
-    await ground.until(lambda: bool(commands(ground, "Pending")))
-    await ground.apply(objects.pod("late", namespace=FIELD, tolerations=ANYTHING))
+    await harness.env.api.patch(kinds.NODES.ref(node["metadata"]["name"]), cordon)
+    await patch_provisioner(harness, ttlSecondsAfterEmpty=1)
+    await harness.until(lambda: bool(commands(harness, "Pending")))
+    await harness.apply(objects.pod("late", namespace=POOL, tolerations=TOLERATE_ALL))
 
 
-async def a_restart_after_the_last_look(ground: Ground) -> None:
-    """The process ends when the command is past its last look; consolidation is off by then."""
-    await one_with_a_pod(ground, LARGE, SMALL)
+async def restart_after_validation(harness: CrashHarness) -> None:
+    """The process is killed after validation, and consolidation is then disabled."""
+    await create_node_with_pod(harness, LARGE, SMALL)
 
-    def cut(_resource: object, entry: Entry) -> None:
-        if entry.obj["kind"] == "Disruption" and phase_of(entry.obj) == "Deleting":
-            ground.process.cut()
+    def disconnect(_resource: object, entry: WriteRecord) -> None:
+        if entry.obj["kind"] == "Disruption" and command_phase(entry.obj) == "Deleting":
+            harness.process.disconnect()
 
-    ground.world.server.observers.append(cut)
-    await consolidated(ground)
-    await ground.until(lambda: bool(commands(ground, "Deleting")))
-    await ground.process.kill()
-    ground.world.server.observers.remove(cut)
-    await consolidated(ground, is_on=False)
-    await ground.process.start()
-
-
-async def a_clock_jumps_while_a_pod_ends(ground: Ground) -> None:
-    await ground.up(machine("m1"))
-    await ground.apply(objects.pod("slow", namespace=FIELD, **SLOW))
-    await ground.until(lambda: len(ground.running("slow")) == 1)
-    await delete(ground, node_of(ground, "slow"))
-    await ground.world.clock.sleep(REST_S)
-    ground.process.clock.skew_s = 3600.0
+    harness.env.server.observers.append(disconnect)
+    await set_consolidation(harness)
+    await harness.until(lambda: bool(commands(harness, "Deleting")))
+    await harness.process.kill()
+    harness.env.server.observers.remove(disconnect)
+    await set_consolidation(harness, is_on=False)
+    await harness.process.start()
 
 
-async def a_machine_is_deleted(ground: Ground) -> None:
-    await ground.up(machine("m1"))
-    await delete(ground, kinds.MACHINES.ref("m1"))
+async def clock_jumps_during_termination(harness: CrashHarness) -> None:
+    await harness.create_nodes(machine("m1"))
+    await harness.apply(objects.pod("slow", namespace=POOL, **SLOW))
+    await harness.until(lambda: len(harness.running("slow")) == 1)
+    await delete(harness, node_ref(harness, "slow"))
+    await harness.env.clock.sleep(PROPAGATION_S)
+    harness.process.clock.skew_s = 3600.0
 
 
-BUGS: list[tuple[type[Meddling], World, str]] = [
-    (misreplacing.ReplacementNotAwaited, a_node_is_replaced, "a-node-goes-for-a-reason"),
-    (misreplacing.ReplacementLeft, people_think_again, "no-machine-waits-for-a-command"),
-    (sabotage.ReferenceLeft, people_think_again, "nothing-of-ours-is-left"),
-    (sabotage.AnyCordonRemoved, a_person_has_cordoned_it, "a-cordon-of-a-person-stays"),
-    (misjudging.CordonLeft, people_think_again, "nothing-of-ours-is-left"),
-    (misjudging.PricesReversed, a_node_is_just_right, "no-bill-rises"),
-    (misjudging.ExhaustedBudgetIgnored, a_budget_allows_nothing, "what-is-protected-stays"),
-    (misjudging.DoNotEvictIgnored, a_pod_is_protected, "what-is-protected-stays"),
-    (misjudging.ProtectedNodeIgnored, a_node_is_protected, "what-is-protected-stays"),
-    (misjudging.NodeBudgetSpentTwice, another_goes_slowly, "budgets-of-nodes-hold"),
+async def machine_is_deleted(harness: CrashHarness) -> None:
+    await harness.create_nodes(machine("m1"))
+    await delete(harness, kinds.MACHINES.ref("m1"))
+
+
+BUGS: list[tuple[type[Interceptor], Scenario, str]] = [
+    (misreplacing.ReplacementNotAwaited, node_is_replaced, "a-node-goes-for-a-reason"),
     (
-        misjudging.ValidatedAsBefore,
-        a_pod_comes_before_the_last_look,
+        misreplacing.ReplacementNotReleased,
+        consolidation_is_disabled_mid_command,
+        "no-machine-waits-for-a-command",
+    ),
+    (sabotage.AnnotationLeft, consolidation_is_disabled_mid_command, "nothing-of-ours-is-left"),
+    (sabotage.AnyCordonRemoved, user_cordoned_candidate, "a-cordon-of-a-person-stays"),
+    (misjudging.CordonLeft, consolidation_is_disabled_mid_command, "nothing-of-ours-is-left"),
+    (misjudging.PricesReversed, node_is_right_sized, "no-bill-rises"),
+    (misjudging.ExhaustedPdbIgnored, pdb_is_exhausted, "what-is-protected-stays"),
+    (misjudging.DoNotEvictIgnored, pod_is_protected, "what-is-protected-stays"),
+    (misjudging.ProtectedNodeIgnored, node_is_protected, "what-is-protected-stays"),
+    (misjudging.DisruptingNodesNotCounted, budget_is_used_by_slow_drain, "budgets-of-nodes-hold"),
+    (
+        misjudging.StaleValidation,
+        pod_arrives_before_validation,
         "what-is-protected-stays",
     ),
-    (misjudging.TakenForDone, a_restart_after_the_last_look, "no-command-is-half-done"),
-    (sabotage.ClockTrusted, a_clock_jumps_while_a_pod_ends, "no-machine-ended-under-a-pod"),
-    (sabotage.TerminationSkipped, a_machine_is_deleted, "no-instance-is-leaked"),
+    (misjudging.DeletingCommandAssumedDone, restart_after_validation, "no-command-is-half-done"),
+    (sabotage.ClockTrusted, clock_jumps_during_termination, "no-machine-ended-under-a-pod"),
+    (sabotage.TerminationSkipped, machine_is_deleted, "no-instance-is-leaked"),
 ]
-"""(the bug, where it shows, the rule that it breaks)."""
+"""(bug, scenario, violated invariant)."""
 
 
 @pytest.mark.parametrize(
-    ("bug", "world", "rule"), [pytest.param(b, w, r, id=b.__name__) for b, w, r in BUGS]
+    ("bug", "scenario", "invariant"), [pytest.param(b, w, r, id=b.__name__) for b, w, r in BUGS]
 )
-def test_a_planted_bug_is_found(bug: type[Meddling], world: World, rule: str) -> None:
-    assert rule in played(world, bug())[0]
+def test_a_planted_bug_is_found(bug: type[Interceptor], scenario: Scenario, invariant: str) -> None:
+    assert invariant in run_scenario(scenario, bug())[0]
 
 
 @pytest.mark.parametrize(
-    "world", [pytest.param(one, id=one.__name__) for one in dict.fromkeys(w for _, w, _ in BUGS)]
+    "scenario",
+    [
+        pytest.param(scenario, id=scenario.__name__)
+        for scenario in dict.fromkeys(w for _, w, _ in BUGS)
+    ],
 )
-def test_without_a_bug_nothing_is_wrong(world: World) -> None:
-    assert played(world) == (set(), [])
+def test_scenario_passes_without_a_bug(scenario: Scenario) -> None:
+    assert run_scenario(scenario) == (set(), [])
 
 
-def played(world: World, bug: Meddling | None = None) -> tuple[set[str], list[str]]:
-    """Every rule that was broken, and all that is wrong, in words."""
-    return run(_played(world, bug))
+def run_scenario(scenario: Scenario, bug: Interceptor | None = None) -> tuple[set[str], list[str]]:
+    """Return the violated invariants and all problem messages."""
+    return run(_run_scenario(scenario, bug))
 
 
-async def _played(world: World, bug: Meddling | None) -> tuple[set[str], list[str]]:
-    ground = Ground(None, bug, UNHURRIED)
-    async with ground.world:
-        await ground.process.start()
-        await world(ground)
-        await ground.world.clock.sleep(END_S)
-        await ground.process.kill()
-    return ground.rules_broken(), ground.wrong()
+async def _run_scenario(scenario: Scenario, bug: Interceptor | None) -> tuple[set[str], list[str]]:
+    harness = CrashHarness(None, bug, SLOW_BOOT)
+    async with harness.env:
+        await harness.process.start()
+        await scenario(harness)
+        await harness.env.clock.sleep(END_S)
+        await harness.process.kill()
+    return harness.violated_invariants(), harness.problems()

@@ -1,4 +1,4 @@
-"""A cloud that is out of everything for an hour: no storm of machines, and people are told."""
+"""An hour without any cloud capacity causes events, but no flood of Machines."""
 
 from __future__ import annotations
 
@@ -7,21 +7,25 @@ from collections import Counter
 import pytest
 
 from tests.scenarios import objects
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.model.cluster import SIMULATED_SHELF, UNAVAILABLE
-from unmoor.runtime.controller import Options
-from unmoor.sim.apiserver.storage import Entry
+from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG, UNAVAILABLE
+from unmoor.runtime.controller import OperatorOptions
+from unmoor.sim.apiserver.storage import WriteRecord
 from unmoor.sim.virtual import run
-from unmoor.sim.world import Process, World
+from unmoor.sim.world import ControllerProcess, Environment
 
 PODS = 8
 HOUR_S = 3_600.0
-SHELVES = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": SIMULATED_SHELF.name}}
-APART = {
+CLOUD_CONFIG_MAP = {
+    "apiVersion": "v1",
+    "kind": "ConfigMap",
+    "metadata": {"name": SIMULATED_CLOUD_CONFIG.name},
+}
+ONE_PER_NODE = {
     "podAntiAffinity": {
         "requiredDuringSchedulingIgnoredDuringExecution": [
             {"topologyKey": names.HOSTNAME, "labelSelector": {"matchLabels": {"app": "web"}}}
@@ -30,58 +34,62 @@ APART = {
 }
 
 
-class SoldOut:
-    """Pods that each need a machine of their own, while there is none to be had."""
+class CapacityOutage:
+    """Pods that each need their own Machine, while the cloud has no capacity."""
 
     def __init__(self) -> None:
         self.writes: Counter[tuple[str, str]] = Counter()
-        self.told: list[JSON] = []
-        self.ran = 0
+        self.events: list[JSON] = []
+        self.running_pods = 0
 
-    def _observe(self, _: object, entry: Entry) -> None:
+    def _observe(self, _: object, entry: WriteRecord) -> None:
         self.writes[entry.obj["kind"], entry.type] += 1
 
-    async def play(self) -> None:
-        types = {one.name: one for one in ec2_types()}
-        async with World(0, cloud=SimulatedCloud, types=types, delays=QUICK) as world:
-            unmoor = Process(
-                world,
-                Options(namespace=NAMESPACE),
-                api=world.api,
-                cloud=SimulatedCloud(world.api),
+    async def run(self) -> None:
+        types = {instance_type.name: instance_type for instance_type in ec2_types()}
+        async with Environment(0, cloud=SimulatedCloud, types=types, delays=FAST_DELAYS) as env:
+            unmoor = ControllerProcess(
+                env,
+                OperatorOptions(namespace=NAMESPACE),
+                api=env.api,
+                cloud=SimulatedCloud(env.api),
             )
             for ref, body in (
                 objects.namespace(NAMESPACE),
                 objects.settings(NAMESPACE),
-                objects.provisioner("red", labels={objects.FIELD: "apps"}),
+                objects.provisioner("red", labels={objects.POOL_LABEL: "apps"}),
                 objects.namespace("apps"),
-                (SIMULATED_SHELF, {**SHELVES, "data": {UNAVAILABLE: "* * *"}}),
-                objects.deployment("web", namespace="apps", replicas=PODS, affinity=APART),
+                (SIMULATED_CLOUD_CONFIG, {**CLOUD_CONFIG_MAP, "data": {UNAVAILABLE: "* * *"}}),
+                objects.deployment("web", namespace="apps", replicas=PODS, affinity=ONE_PER_NODE),
             ):
-                await world.api.create(ref, body)
-            world.server.observers.append(self._observe)
+                await env.api.create(ref, body)
+            env.server.observers.append(self._observe)
             await unmoor.start()
-            await world.clock.sleep(HOUR_S)
-            tables = world.server.store.tables
-            self.told = list(tables["Event"].objects.values())
-            world.server.observers.remove(self._observe)
-            await world.api.patch(SIMULATED_SHELF, {"data": {UNAVAILABLE: ""}})
-            await world.clock.sleep(HOUR_S / 3)
+            await env.clock.sleep(HOUR_S)
+            tables = env.server.store.tables
+            self.events = list(tables["Event"].objects.values())
+            env.server.observers.remove(self._observe)
+            await env.api.patch(SIMULATED_CLOUD_CONFIG, {"data": {UNAVAILABLE: ""}})
+            await env.clock.sleep(HOUR_S / 3)
             pods = tables["Pod"].objects.values()
-            self.ran = sum(pod["status"].get("phase") == "Running" for pod in pods)
+            self.running_pods = sum(pod["status"].get("phase") == "Running" for pod in pods)
             await unmoor.stop()
 
 
 @pytest.mark.slow
-def test_an_hour_without_stock_is_no_storm_and_ends_when_there_is_some() -> None:
-    story = SoldOut()
-    run(story.play())
-    failures = [one["message"] for one in story.told if one["reason"] == "FailedScheduling"]
+def test_capacity_outage_causes_no_launch_storm_and_recovers() -> None:
+    outage = CapacityOutage()
+    run(outage.run())
+    failures = [
+        event["message"] for event in outage.events if event["reason"] == "FailedScheduling"
+    ]
 
-    # One each; then one at a time, as long as there are types that were not asked for a while.
-    assert PODS < story.writes["Machine", "ADDED"] <= PODS + 25
-    assert story.writes["Machine", "DELETED"] == story.writes["Machine", "ADDED"]
-    assert story.writes["Event", "ADDED"] + story.writes["Event", "MODIFIED"] < 250
-    assert any("provisioner on hold: red: the cloud had no capacity" in one for one in failures)
-    assert any("none is to be had now" in one for one in failures)
-    assert story.ran == PODS
+    # One per pod at first; then one at a time, while some types have not been tried lately.
+    assert PODS < outage.writes["Machine", "ADDED"] <= PODS + 25
+    assert outage.writes["Machine", "DELETED"] == outage.writes["Machine", "ADDED"]
+    assert outage.writes["Event", "ADDED"] + outage.writes["Event", "MODIFIED"] < 250
+    assert any(
+        "provisioner on hold: red: the cloud had no capacity" in message for message in failures
+    )
+    assert any("none is to be had now" in message for message in failures)
+    assert outage.running_pods == PODS

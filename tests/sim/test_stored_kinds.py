@@ -1,4 +1,4 @@
-"""Kinds that are only stored belong to owners and to namespaces like all others."""
+"""Kinds that are only stored are still garbage collected with owners and namespaces."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import pytest
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model.base import JSON
 from unmoor.model.kinds import KINDS, NAMESPACES, STORAGE_CLASSES
-from unmoor.runtime.controller import WATCHED
+from unmoor.runtime.controller import WATCHED_KINDS
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import virtual
-from unmoor.sim.apiserver import EASY, ROOMY, Server
-from unmoor.sim.stored import SERVED, STORED
-from unmoor.sim.world import World
+from unmoor.sim.apiserver import LENIENT, LENIENT_ALL_KINDS, ApiServer
+from unmoor.sim.stored import PASSIVE_KINDS, SERVED_KINDS
+from unmoor.sim.world import Environment
 
 OWNER = STORAGE_CLASSES.ref("owner")
 NAMED: JSON = {"metadata": {"name": "a"}}
@@ -23,20 +23,20 @@ NOW = datetime(2026, 1, 1, tzinfo=UTC)
 SETTLED_S = 30.0
 
 
-def lived(scene: Any) -> None:
-    async def live() -> None:
-        async with World(1, cloud=SimulatedCloud, types={}, manners=ROOMY) as world:
-            await scene(world)
+def run_in_environment(scenario: Any) -> None:
+    async def main() -> None:
+        async with Environment(1, cloud=SimulatedCloud, types={}, manners=LENIENT_ALL_KINDS) as env:
+            await scenario(env)
 
-    virtual.run(live())
+    virtual.run(main())
 
 
-@pytest.mark.parametrize("kind", STORED)
-def test_they_go_with_their_owner(kind: str) -> None:
-    ref = STORED[kind].ref("a", "default" if STORED[kind].is_namespaced else "")
+@pytest.mark.parametrize("kind", PASSIVE_KINDS)
+def test_deleted_with_their_owner(kind: str) -> None:
+    ref = PASSIVE_KINDS[kind].ref("a", "default" if PASSIVE_KINDS[kind].is_namespaced else "")
 
-    async def scene(world: World) -> None:
-        owner = await world.api.create(OWNER, {"metadata": {"name": "owner"}, "provisioner": "a.b"})
+    async def scenario(env: Environment) -> None:
+        owner = await env.api.create(OWNER, {"metadata": {"name": "owner"}, "provisioner": "a.b"})
         reference = {
             "apiVersion": STORAGE_CLASSES.api_version,
             "kind": OWNER.kind,
@@ -44,36 +44,38 @@ def test_they_go_with_their_owner(kind: str) -> None:
             "uid": owner["metadata"]["uid"],
         }
         meta = {"name": "a", "ownerReferences": [reference]}
-        await world.api.create(ref, {"metadata": meta})
-        await world.clock.sleep(SETTLED_S)
-        assert world.server.has(ref)
-        await world.api.delete(OWNER)
-        await world.clock.sleep(SETTLED_S)
-        assert not world.server.has(ref)
+        await env.api.create(ref, {"metadata": meta})
+        await env.clock.sleep(SETTLED_S)
+        assert env.server.has(ref)
+        await env.api.delete(OWNER)
+        await env.clock.sleep(SETTLED_S)
+        assert not env.server.has(ref)
 
-    lived(scene)
-
-
-def test_they_go_with_their_namespace() -> None:
-    inside = [one for one in STORED.values() if one.is_namespaced]
-
-    async def scene(world: World) -> None:
-        await world.api.create(NAMESPACES.ref("shop"), {"metadata": {"name": "shop"}})
-        for one in inside:
-            await world.api.create(one.ref("a", "shop"), NAMED)
-        await world.api.delete(NAMESPACES.ref("shop"))
-        await world.clock.sleep(SETTLED_S)
-        assert not world.server.has(NAMESPACES.ref("shop"))
-        assert [one.kind for one in inside if world.server.has(one.ref("a", "shop"))] == []
-
-    lived(scene)
+    run_in_environment(scenario)
 
 
-def test_worlds_that_do_without_have_none_and_unmoor_never_looks() -> None:
-    server = Server(lambda: NOW, manners=EASY)
+def test_deleted_with_their_namespace() -> None:
+    namespaced = [resource for resource in PASSIVE_KINDS.values() if resource.is_namespaced]
+
+    async def scenario(env: Environment) -> None:
+        await env.api.create(NAMESPACES.ref("shop"), {"metadata": {"name": "shop"}})
+        for resource in namespaced:
+            await env.api.create(resource.ref("a", "shop"), NAMED)
+        await env.api.delete(NAMESPACES.ref("shop"))
+        await env.clock.sleep(SETTLED_S)
+        assert not env.server.has(NAMESPACES.ref("shop"))
+        assert [
+            resource.kind for resource in namespaced if env.server.has(resource.ref("a", "shop"))
+        ] == []
+
+    run_in_environment(scenario)
+
+
+def test_not_served_by_default_and_never_watched_by_unmoor() -> None:
+    server = ApiServer(lambda: NOW, features=LENIENT)
 
     with pytest.raises(ApiError):
-        server.has(STORED["Service"].ref("a", "default"))
-    assert not STORED.keys() & KINDS.keys()
-    assert SERVED.keys() == STORED.keys() | KINDS.keys()
-    assert not {one.kind for one in WATCHED} & STORED.keys()
+        server.has(PASSIVE_KINDS["Service"].ref("a", "default"))
+    assert not PASSIVE_KINDS.keys() & KINDS.keys()
+    assert SERVED_KINDS.keys() == PASSIVE_KINDS.keys() | KINDS.keys()
+    assert not {resource.kind for resource in WATCHED_KINDS} & PASSIVE_KINDS.keys()

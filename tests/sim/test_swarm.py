@@ -1,4 +1,4 @@
-"""Twenty worlds in every test run; ``unmoor swarm`` lives through as many as one likes."""
+"""Twenty swarm seeds in every test run; ``unmoor swarm`` runs any number."""
 
 from __future__ import annotations
 
@@ -12,145 +12,167 @@ import pytest
 from tests.sim import sabotage
 from unmoor.policy.methods import METHODS
 from unmoor.sim import methods
-from unmoor.sim.acts import ACTS
-from unmoor.sim.demands import BOOTS, GREEN, LOGS, SHORTAGES, WISHES, Demands
+from unmoor.sim.acts import ACTION_HANDLERS
+from unmoor.sim.demands import (
+    BOOT_TIMES_S,
+    GREEN,
+    LOGS,
+    POD_SPEC_MUTATORS,
+    SHORTAGE_PATTERNS,
+    ProvisioningScenario,
+)
 from unmoor.sim.draws import (
     API_FAULTS,
+    CHAOS_EVENTS,
     CLOUD_FAULTS,
     CONSISTENCY_FAULTS,
-    FAULTS_LEAST,
-    HABITS,
-    MISCHIEF,
-    draw,
+    MIN_FAULTS,
+    USER_ACTIONS,
+    generate_scenario,
 )
-from unmoor.sim.mischief import HAPPENS
+from unmoor.sim.mischief import CHAOS_HANDLERS
 from unmoor.sim.swarm import SeedResult
 
 SEEDS = range(1, 21)
 METHOD_SEEDS = range(1, 49)
-"""Searched until the method acts; few worlds have a command by drift."""
+"""Searched until the method acts; few seeds have a drift command."""
 SEED_COMPARED = 11
-TRACE = """
+TRACE_SCRIPT = """
 from tests.sim import sabotage
-print(sabotage.play({seed}, 1.0).trace_hash)
+print(sabotage.run_swarm_seed({seed}, 1.0).trace_hash)
 """
 
 
 @cache
-def lived(seed: int) -> SeedResult:
-    """An hour of a world."""
-    return sabotage.play(seed, hours=1.0)
+def run_one_hour(seed: int) -> SeedResult:
+    return sabotage.run_swarm_seed(seed, hours=1.0)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.slow
-def test_no_rule_is_broken_and_all_settles(seed: int) -> None:
-    result = lived(seed)
+def test_invariants_hold_and_the_cluster_converges(seed: int) -> None:
+    result = run_one_hour(seed)
 
-    assert result.ok, f"{result.summary}\n{result.story}"
+    assert result.ok, f"{result.summary}\n{result.trace}"
 
 
 @pytest.mark.slow
-def test_the_same_seed_is_the_same_story_whatever_the_hash_seed() -> None:
-    first, second = (_trace(seed) for seed in ("1", "4242"))
+def test_trace_does_not_depend_on_the_hash_seed() -> None:
+    first, second = (_trace_hash(seed) for seed in ("1", "4242"))
 
     assert first == second
     assert len(first) == 64
 
 
-def _trace(hash_seed: str) -> str:
+def _trace_hash(hash_seed: str) -> str:
     env = {**os.environ, "PYTHONHASHSEED": hash_seed}
-    code = TRACE.format(seed=SEED_COMPARED)
-    done = subprocess.run(
+    code = TRACE_SCRIPT.format(seed=SEED_COMPARED)
+    process = subprocess.run(
         [sys.executable, "-c", code], env=env, capture_output=True, text=True, check=True
     )
-    return done.stdout.split()[-1]  # what was logged stands before it, with the time of day
+    return process.stdout.split()[-1]  # log lines with real timestamps come before it
 
 
-def test_different_seeds_are_different_worlds() -> None:
-    draws = [draw(seed, sorted(sabotage.TYPES_BY_NAME)) for seed in range(1, 201)]
+def test_different_seeds_give_different_scenarios() -> None:
+    scenarios = [generate_scenario(seed, sorted(sabotage.TYPES_BY_NAME)) for seed in range(1, 201)]
 
-    assert len({tuple(list(one.lines())[1:]) for one in draws}) == len(draws)
+    assert len({tuple(list(scenario.describe())[1:]) for scenario in scenarios}) == len(scenarios)
 
 
-def test_every_world_is_as_big_and_as_hard_as_promised() -> None:
+def test_every_scenario_has_the_documented_size_and_fault_count() -> None:
     for seed in range(1, 201):
-        drawn = draw(seed, sorted(sabotage.TYPES_BY_NAME))
+        scenario = generate_scenario(seed, sorted(sabotage.TYPES_BY_NAME))
 
-        assert 5 <= len(drawn.machines) <= 9
-        assert drawn.foreign >= 1
-        assert len(drawn.faults) >= FAULTS_LEAST
+        assert 5 <= len(scenario.machines) <= 9
+        assert scenario.foreign_nodes >= 1
+        assert len(scenario.faults) >= MIN_FAULTS
 
 
-def test_every_fault_and_every_habit_is_drawn_by_some_seed() -> None:
-    draws = [draw(seed, sorted(sabotage.TYPES_BY_NAME)) for seed in range(1, 201)]
+def test_every_fault_and_user_action_is_drawn_by_some_seed() -> None:
+    scenarios = [generate_scenario(seed, sorted(sabotage.TYPES_BY_NAME)) for seed in range(1, 201)]
 
-    faults = {fault for one in draws for fault in one.faults}
-    habits = {habit for one in draws for habit, _ in one.habits}
+    faults = {fault for scenario in scenarios for fault in scenario.faults}
+    actions = {action for scenario in scenarios for action, _ in scenario.action_weights}
 
     assert faults == {
         *(f"api {name}" for name in API_FAULTS),
         *(f"cloud {name}" for name in CLOUD_FAULTS),
         *CONSISTENCY_FAULTS,
-        *MISCHIEF,
+        *CHAOS_EVENTS,
     }
-    assert habits == set(HABITS)
+    assert actions == set(USER_ACTIONS)
 
 
-def test_a_third_of_the_worlds_is_about_provisioning_and_has_all_of_it() -> None:
-    draws = [draw(seed, sorted(sabotage.TYPES_BY_NAME)) for seed in range(1, 201)]
+def test_a_third_of_seeds_cover_every_provisioning_variant() -> None:
+    scenarios = [generate_scenario(seed, sorted(sabotage.TYPES_BY_NAME)) for seed in range(1, 201)]
 
-    hard = [one for one in draws if one.demands != Demands()]
-    wishes = {wish for one in hard for some in one.demands.wishes.values() for wish in some}
-    short = {shortage.what for one in hard for shortage in one.demands.shortages}
-    apps = {ref.name for one in hard for ref, _ in one.apps}
-    owners = {ref.name for one in hard for ref, _ in one.provisioners}
+    provisioning = [
+        scenario for scenario in scenarios if scenario.provisioning != ProvisioningScenario()
+    ]
+    constraints = {
+        constraint
+        for scenario in provisioning
+        for app_constraints in scenario.provisioning.constraints.values()
+        for constraint in app_constraints
+    }
+    patterns = {
+        shortage.pattern
+        for scenario in provisioning
+        for shortage in scenario.provisioning.shortages
+    }
+    apps = {ref.name for scenario in provisioning for ref, _ in scenario.apps}
+    owners = {ref.name for scenario in provisioning for ref, _ in scenario.provisioners}
 
-    assert 50 <= len(hard) <= 85
-    assert wishes == set(WISHES)
-    assert short == set(SHORTAGES)
-    assert {one.demands.boot_s for one in hard} == set(BOOTS)
+    assert 50 <= len(provisioning) <= 85
+    assert constraints == set(POD_SPEC_MUTATORS)
+    assert patterns == set(SHORTAGE_PATTERNS)
+    assert {scenario.provisioning.boot_s for scenario in provisioning} == set(BOOT_TIMES_S)
     assert LOGS in apps
     assert GREEN in owners
 
 
-def test_all_that_can_be_drawn_can_be_done() -> None:
-    assert set(ACTS) == set(HABITS)
-    assert set(HAPPENS) == set(MISCHIEF)
+def test_every_action_and_chaos_event_has_a_handler() -> None:
+    assert set(ACTION_HANDLERS) == set(USER_ACTIONS)
+    assert set(CHAOS_HANDLERS) == set(CHAOS_EVENTS)
 
 
-def test_the_checkers_know_every_method() -> None:
-    rows = [row.method for row in METHODS]
+def test_every_method_has_a_contract() -> None:
+    method_names = [spec.method for spec in METHODS]
 
-    assert sorted(methods.METHODS) == sorted(rows), "each method has a row in sim/methods.py"
+    assert sorted(methods.METHODS) == sorted(method_names), (
+        "each method has a row in sim/methods.py"
+    )
 
 
-@pytest.mark.parametrize("method", [row.method for row in METHODS])
+@pytest.mark.parametrize("method", [spec.method for spec in METHODS])
 @pytest.mark.slow
 def test_every_method_is_drawn_and_acts(method: str) -> None:
-    asks = methods.METHODS[method].asks
-    drawn = [
+    is_enabled = methods.METHODS[method].is_enabled
+    seeds = [
         seed
         for seed in METHOD_SEEDS
-        if any(asks(body) for _, body in draw(seed, sorted(sabotage.TYPES_BY_NAME)).provisioners)
+        if any(
+            is_enabled(body)
+            for _, body in generate_scenario(seed, sorted(sabotage.TYPES_BY_NAME)).provisioners
+        )
     ]
 
-    assert drawn, f"sim/draws.py draws no Provisioner whose nodes go by {method}"
-    assert any(method in lived(seed).methods for seed in drawn), f"no node goes by {method}"
+    assert seeds, f"sim/draws.py draws no Provisioner whose nodes go by {method}"
+    assert any(method in run_one_hour(seed).methods for seed in seeds), f"no node goes by {method}"
 
 
-def test_a_method_that_nobody_knows_is_a_breach() -> None:
-    result = sabotage.play(1, 1.0, sabotage.MethodRenamed())
+def test_unknown_method_is_a_violation() -> None:
+    result = sabotage.run_swarm_seed(1, 1.0, sabotage.MethodRenamed())
 
-    assert result.rule == "a-command-is-asked-for"
+    assert result.invariant == "a-command-is-asked-for"
     assert "sim/methods.py" in result.summary
 
 
-def test_a_broken_rule_tells_its_story() -> None:
-    result = sabotage.play(1, 0.2, sabotage.FinalizerRemovedFirst())
+def test_violation_includes_a_trace() -> None:
+    result = sabotage.run_swarm_seed(1, 0.2, sabotage.FinalizerRemovedFirst())
 
     assert not result.ok
     assert "the-finalizer-holds" in result.summary
-    assert "--- unmoor-a" in result.story
-    assert "termination" in result.story
-    assert "faults:" in result.story
+    assert "--- unmoor-a" in result.trace
+    assert "termination" in result.trace
+    assert "faults:" in result.trace

@@ -1,4 +1,4 @@
-"""Faults by name: every one happens, is told, and leaves a cluster that comes to rest."""
+"""Every named fault can be selected, occurs and is reported."""
 
 from __future__ import annotations
 
@@ -11,84 +11,95 @@ from unmoor.app import loading, manifests
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model.kinds import NODES
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.sim import manifests as manifest
 from unmoor.sim import trouble, virtual
-from unmoor.sim.trouble import ABOUT, CHANCES, MISHAPS, Trouble, chosen
-from unmoor.sim.world import Process, World
+from unmoor.sim.trouble import (
+    CALL_FAULTS,
+    FAULT_DESCRIPTIONS,
+    PERIODIC_FAULTS,
+    FaultInjector,
+    resolve_faults,
+)
+from unmoor.sim.world import ControllerProcess, Environment
 
 BOOT_S = 120.0
 LONG_S = 3 * 3600.0
 LAUNCHES = 12
-OFTEN = 6
+MIN_OCCURRENCES = 6
 
 
-def test_groups_stand_for_their_faults_in_the_order_of_the_list() -> None:
-    assert chosen(["node-dies"]) == ("node-dies",)
-    assert chosen(["server", "node"]) == ("node-dies", "node-silent", "server-restart")
-    assert chosen(["all"]) == tuple(ABOUT)
-    assert chosen([]) == ()
+def test_groups_expand_to_their_faults_in_catalog_order() -> None:
+    assert resolve_faults(["node-dies"]) == ("node-dies",)
+    assert resolve_faults(["server", "node"]) == ("node-dies", "node-silent", "server-restart")
+    assert resolve_faults(["all"]) == tuple(FAULT_DESCRIPTIONS)
+    assert resolve_faults([]) == ()
     with pytest.raises(KeyError, match="nodes"):
-        chosen(["api", "nodes"])
+        resolve_faults(["api", "nodes"])
 
 
-def test_what_befalls_unmoor_is_known() -> None:
-    outside = [name for name in ABOUT if not trouble.needs_unmoor(name)]
+def test_faults_that_target_the_controller_are_identified() -> None:
+    outside = [name for name in FAULT_DESCRIPTIONS if not trouble.targets_controller(name)]
 
     assert outside == ["node-dies", "node-silent", "server-restart"]
 
 
-def lived(names: tuple[str, ...], seconds: float) -> tuple[dict[str, int], list[str]]:
-    """How often each fault happened, and what was told."""
-    told: list[str] = []
+def run_with_faults(names: tuple[str, ...], seconds: float) -> tuple[dict[str, int], list[str]]:
+    """Return the fault counts and the reported messages."""
+    messages: list[str] = []
 
-    async def live() -> dict[str, int]:
-        types = {one.name: one for one in ec2_types()}
-        world = World(1, cloud=SimulatedCloud, types=types)
-        await loading.load(
-            world.server, manifests.read(manifests.shipped("three-zones")), cluster="sim"
+    async def main() -> dict[str, int]:
+        types = {instance_type.name: instance_type for instance_type in ec2_types()}
+        env = Environment(1, cloud=SimulatedCloud, types=types)
+        await loading.seed_cluster(
+            env.server,
+            manifests.read_manifests(manifests.find_example("three-zones")),
+            cluster="sim",
         )
-        made = Trouble(names, world, Random(1), told.append)
-        process = made.process = Process(
-            world, Options(), api=made.api(world.api), cloud=made.cloud(world.cloud)
+        injector = FaultInjector(names, env, Random(1), messages.append)
+        process = injector.process = ControllerProcess(
+            env,
+            OperatorOptions(),
+            api=injector.wrap_api(env.api),
+            cloud=injector.wrap_cloud(env.cloud),
         )
-        async with world:
+        async with env:
             await process.start()
-            await world.clock.sleep(BOOT_S)
-            assert made.counts() == {}, "nothing happens before it runs"
-            happening = asyncio.create_task(made.run())
-            await world.clock.sleep(2 * trouble.FIRST_AFTER_S)
+            await env.clock.sleep(BOOT_S)
+            assert injector.counts() == {}, "nothing happens before it runs"
+            task = asyncio.create_task(injector.run())
+            await env.clock.sleep(2 * trouble.WARM_UP_S)
             for number in range(LAUNCHES):
                 ref, body = manifest.machine(
                     f"late-{number}", "general", cluster="sim", types=("m5.large",)
                 )
-                await world.api.create(ref, body)
-            await world.clock.sleep(seconds / 2)
-            for node in world.server.list(NODES).items:
-                await world.api.delete(NODES.ref(node["metadata"]["name"]))
-            await world.clock.sleep(seconds / 2)
-            assert not happening.done()
-            happening.cancel()
+                await env.api.create(ref, body)
+            await env.clock.sleep(seconds / 2)
+            for node in env.server.list(NODES).items:
+                await env.api.delete(NODES.ref(node["metadata"]["name"]))
+            await env.clock.sleep(seconds / 2)
+            assert not task.done()
+            task.cancel()
             await process.kill()
-        return made.counts()
+        return injector.counts()
 
-    return virtual.run(live()), told
+    return virtual.run(main()), messages
 
 
-@pytest.mark.parametrize("name", sorted(MISHAPS))
+@pytest.mark.parametrize("name", sorted(PERIODIC_FAULTS))
 @pytest.mark.slow
-def test_a_mishap_happens_again_and_again_and_is_told(name: str) -> None:
-    counts, told = lived((name,), LONG_S)
+def test_periodic_fault_repeats_and_is_reported(name: str) -> None:
+    counts, messages = run_with_faults((name,), LONG_S)
 
-    assert counts == {name: len(told)}
-    assert len(told) >= OFTEN
+    assert counts == {name: len(messages)}
+    assert len(messages) >= MIN_OCCURRENCES
 
 
 @pytest.mark.parametrize("group", ["api", "cloud"])
 @pytest.mark.slow
-def test_calls_meet_the_chosen_faults_and_no_others(group: str) -> None:
-    counts, told = lived(chosen([group, "unmoor-crash"]), LONG_S)
+def test_calls_get_only_the_selected_faults(group: str) -> None:
+    counts, messages = run_with_faults(resolve_faults([group, "unmoor-crash"]), LONG_S)
 
-    expected = {name for name in CHANCES if name.startswith(f"{group}-")}
+    expected = {name for name in CALL_FAULTS if name.startswith(f"{group}-")}
     assert set(counts) - {"unmoor-crash"} == expected
-    assert told
+    assert messages

@@ -1,4 +1,4 @@
-"""Two processes at once: without a lease they do no harm, with one only one of them acts."""
+"""Two processes are safe without a lease, and only one acts with a lease."""
 
 from __future__ import annotations
 
@@ -6,163 +6,165 @@ import pytest
 
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.virtual import NAMESPACE, QUICK
+from tests.scenarios.virtual import FAST_DELAYS, NAMESPACE
 from tests.sim import sabotage
 from unmoor.model import kinds
 from unmoor.model.base import JSON
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.leader import LeaseTimes
 from unmoor.runtime.ports import DeleteOptions
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.checkers import Checkers
-from unmoor.sim.settled import unsettled
-from unmoor.sim.truth import Truth
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.checkers import InvariantChecker
+from unmoor.sim.settled import check_liveness
+from unmoor.sim.truth import GroundTruth
 from unmoor.sim.virtual import run
-from unmoor.sim.witness import Act, Witness
-from unmoor.sim.world import Process, World
+from unmoor.sim.witness import AuditedWrite, AuditLog
+from unmoor.sim.world import ControllerProcess, Environment
 
-FIELD = "apps"
-PATIENCE_S = 600.0
+POOL = "apps"
+TIMEOUT_S = 600.0
 LEASE = LeaseTimes()
-LOOK_S = 0.5
+POLL_INTERVAL_S = 0.5
 START_S = 5.0
-REST_S = 60.0
-"""What a second process would still do wrong, it does within this time."""
+SETTLE_S = 60.0
+"""Any harm by a second process shows within this time."""
 
 
 class Pair:
-    """Two processes in one cluster, each with a witness of its own name on all its ways."""
+    """Two processes in one cluster, each audited under its own identity."""
 
     def __init__(self, seed: int, lease: LeaseTimes | None) -> None:
-        self.world = World(
-            seed, cloud=sabotage.cloud_of, types=sabotage.TYPES_BY_NAME, delays=QUICK
+        self.env = Environment(
+            seed, cloud=sabotage.make_cloud, types=sabotage.TYPES_BY_NAME, delays=FAST_DELAYS
         )
-        self.witness = Witness(self.now_s)
-        self.truth = Truth(
-            self.world.server,
+        self.audit_log = AuditLog(self.now_s)
+        self.truth = GroundTruth(
+            self.env.server,
             objects.CLUSTER,
             self.now_s,
             tuple(sabotage.TYPES_BY_NAME.values()),
         )
-        self.checkers = Checkers(self.truth, self.witness, Allowances(unseen_s=15.0, blind_s=1.0))
-        self.acts: list[tuple[float, Act]] = []
-        self.witness.listen(lambda act: self.acts.append((self.now_s(), act)))
+        self.checker = InvariantChecker(
+            self.truth, self.audit_log, InvariantTolerances(watch_lag_s=15.0, staleness_s=1.0)
+        )
+        self.writes: list[tuple[float, AuditedWrite]] = []
+        self.audit_log.add_listener(lambda write: self.writes.append((self.now_s(), write)))
         self.first = self._process("first", lease)
         self.second = self._process("second", lease)
 
     def now_s(self) -> float:
-        return self.world.clock.now().mono
+        return self.env.clock.now().mono
 
-    def _process(self, who: str, lease: LeaseTimes | None) -> Process:
-        door = self.witness.door(who, self.world.api)
-        return Process(
-            self.world,
-            Options(identity=who, namespace=NAMESPACE, lease=lease),
-            api=door,
-            cloud=sabotage.cloud_of(self.witness.door(who, self.world.api)),
+    def _process(self, identity: str, lease: LeaseTimes | None) -> ControllerProcess:
+        audited = self.audit_log.audited_api(identity, self.env.api)
+        return ControllerProcess(
+            self.env,
+            OperatorOptions(identity=identity, namespace=NAMESPACE, lease=lease),
+            api=audited,
+            cloud=sabotage.make_cloud(self.audit_log.audited_api(identity, self.env.api)),
         )
 
     def all(self, kind: str) -> list[JSON]:
         return list(self.truth.all(kind))
 
     async def until_nodes(self, count: int) -> None:
-        end = self.now_s() + PATIENCE_S
+        end = self.now_s() + TIMEOUT_S
         while self.now_s() < end:
             labels = [node["metadata"].get("labels") or {} for node in self.all("Node")]
-            if sum("karpenter.sh/initialized" in one for one in labels) == count:
+            if sum("karpenter.sh/initialized" in node_labels for node_labels in labels) == count:
                 return
-            await self.world.clock.sleep(LOOK_S)
+            await self.env.clock.sleep(POLL_INTERVAL_S)
         raise AssertionError(f"not {count} nodes in time")
 
-    async def play(self) -> None:
-        """Three machines come up; one node is deleted, one machine, and the third is empty."""
+    async def run_scenario(self) -> None:
+        """Start three Machines, delete one node, then let the others become empty."""
         await self.apply_cluster()
         await self.until_nodes(3)
         for ref, body in (
-            objects.deployment("web", namespace=FIELD, replicas=4),
-            objects.budget("web", namespace=FIELD, app="web", maxUnavailable=1),
+            objects.deployment("web", namespace=POOL, replicas=4),
+            objects.pdb("web", namespace=POOL, app="web", maxUnavailable=1),
         ):
-            await self.world.api.create(ref, body)
-        await self.world.clock.sleep(START_S)
+            await self.env.api.create(ref, body)
+        await self.env.clock.sleep(START_S)
         node = self.all("Node")[0]["metadata"]["name"]
-        await self.world.api.delete(kinds.NODES.ref(node), DeleteOptions())
+        await self.env.api.delete(kinds.NODES.ref(node), DeleteOptions())
         await self.until_nodes(2)
-        await self.world.api.delete(kinds.DEPLOYMENTS.ref("web", FIELD), DeleteOptions())
+        await self.env.api.delete(kinds.DEPLOYMENTS.ref("web", POOL), DeleteOptions())
         await self.until_nodes(0)
-        await self.world.clock.sleep(REST_S)
+        await self.env.clock.sleep(SETTLE_S)
 
     async def apply_cluster(self) -> None:
-        """Three machines of a Provisioner that lets empty nodes go."""
+        """Create three Machines of a Provisioner with an emptiness TTL."""
         for ref, body in (
             objects.namespace(NAMESPACE),
-            objects.namespace(FIELD),
+            objects.namespace(POOL),
             objects.settings(NAMESPACE, **SETTINGS),
             objects.provisioner("red", ttlSecondsAfterEmpty=30),
-            *(objects.machine(f"m{i}", provisioner="red", field=FIELD) for i in range(3)),
+            *(objects.machine(f"m{i}", provisioner="red", pool=POOL) for i in range(3)),
         ):
-            await self.world.api.create(ref, body)
+            await self.env.api.create(ref, body)
 
-    def effects_of(self, who: str) -> list[tuple[float, Act]]:
+    def effects_by(self, identity: str) -> list[tuple[float, AuditedWrite]]:
         return [
-            (at, act)
-            for at, act in self.acts
-            if act.who == who and act.call.ref.kind not in {"Lease", "Event"}
+            (at, write)
+            for at, write in self.writes
+            if write.writer == identity and write.call.ref.kind not in {"Lease", "Event"}
         ]
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_two_without_a_lease_do_no_harm(seed: int) -> None:
-    pair = run(_both(seed, None))
+def test_two_processes_without_a_lease_violate_nothing(seed: int) -> None:
+    pair = run(_run_both(seed, None))
 
-    assert pair.effects_of("first")
-    assert pair.effects_of("second")
-    assert pair.checkers.breaches == []
-    assert unsettled(pair.truth) == []
-    launched = {act.call.ref for _, act in pair.acts if act.call.ref.kind == "Instance"}
+    assert pair.effects_by("first")
+    assert pair.effects_by("second")
+    assert pair.checker.violations == []
+    assert check_liveness(pair.truth) == []
+    launched = {write.call.ref for _, write in pair.writes if write.call.ref.kind == "Instance"}
     assert len(launched) == 3
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_with_a_lease_only_one_acts(seed: int) -> None:
-    pair = run(_both(seed, LEASE))
+    pair = run(_run_both(seed, LEASE))
 
-    who = {act.who for _, act in pair.acts if act.call.ref.kind != "Lease"}
-    assert len(who) == 1
-    assert pair.checkers.breaches == []
+    writers = {write.writer for _, write in pair.writes if write.call.ref.kind != "Lease"}
+    assert len(writers) == 1
+    assert pair.checker.violations == []
 
 
-async def _both(seed: int, lease: LeaseTimes | None) -> Pair:
+async def _run_both(seed: int, lease: LeaseTimes | None) -> Pair:
     pair = Pair(seed, lease)
-    async with pair.world:
+    async with pair.env:
         await pair.first.start()
         await pair.second.start()
-        await pair.play()
+        await pair.run_scenario()
         await pair.first.stop()
         await pair.second.stop()
     return pair
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
-def test_the_other_takes_over_and_they_never_act_at_the_same_time(end: str) -> None:
-    pair = run(_handed_over(end))
+def test_standby_takes_over_without_overlap(end: str) -> None:
+    pair = run(_run_failover(end))
 
-    first, second = pair.effects_of("first"), pair.effects_of("second")
+    first, second = pair.effects_by("first"), pair.effects_by("second")
     assert first
     assert second
     assert max(at for at, _ in first) < min(at for at, _ in second)
-    assert pair.checkers.breaches == []
-    assert unsettled(pair.truth) == []
+    assert pair.checker.violations == []
+    assert check_liveness(pair.truth) == []
 
 
-async def _handed_over(end: str) -> Pair:
+async def _run_failover(end: str) -> Pair:
     pair = Pair(0, LEASE)
-    async with pair.world:
+    async with pair.env:
         await pair.apply_cluster()
         await pair.first.start()
         await pair.until_nodes(3)
         await pair.second.start()
         await (pair.first.kill() if end == "kill" else pair.first.stop())
         await pair.until_nodes(0)
-        await pair.world.clock.sleep(REST_S)
+        await pair.env.clock.sleep(SETTLE_S)
         await pair.second.stop()
     return pair

@@ -1,4 +1,4 @@
-"""The checker of room that was there already: what excuses a machine, and what does not."""
+"""The spare capacity invariant: what excuses a new Machine and what does not."""
 
 from __future__ import annotations
 
@@ -8,221 +8,222 @@ from typing import Any
 import pytest
 
 from tests.engine.scenes import spread
-from tests.sim.buying import Market
-from tests.sim.promising import BLIND_S, SMALL, USUAL
+from tests.sim.buying import InvariantHarness
+from tests.sim.promising import DEFAULT_TYPE, SMALL_TYPE, STALENESS_S
 from unmoor.model import names
 from unmoor.model.kinds import NODES, PODS
 from unmoor.runtime.ports import DeleteOptions
 
-ROOM = "a-machine-is-made-for-want-of-room"
-OVER_NODES: dict[str, Any] = {"topologySpreadConstraints": [spread(names.HOSTNAME)]}
-OVER_ZONES: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
+INVARIANT = "a-machine-is-made-for-want-of-room"
+HOST_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.HOSTNAME)]}
+ZONE_SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
 
-Story = Callable[[Market], None]
-
-
-def rest(market: Market) -> None:
-    """Nothing happens for long."""
-    market.time_s += 100.0
+Case = Callable[[InvariantHarness], None]
 
 
-def no_room(market: Market) -> None:
-    market.node("a", cpu="500m")
-    rest(market)
-    market.pending("p")
-    market.machine("m")
+def advance_time(harness: InvariantHarness) -> None:
+    harness.time_s += 100.0
 
 
-def its_room_is_new(market: Market) -> None:
-    market.node("a")
-    market.pending("p")
-    market.machine("m")
+def no_spare_capacity(harness: InvariantHarness) -> None:
+    harness.node("a", cpu="500m")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.machine("m")
 
 
-def somebody_has_left_just_now(market: Market) -> None:
-    market.node("a")
-    market.pod("q", "3500m", on="a")
-    rest(market)
-    market.pending("p")
-    market.server.delete(PODS.ref("q", "default"))
-    market.machine("m")
+def node_just_added(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.pending_pod("p")
+    harness.machine("m")
 
 
-def another_process_has_just_made_one(market: Market) -> None:
-    market.pending("p")
-    market.machine("m", by="unmoor-b")
-    market.machine("n")
+def pod_just_deleted(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.pod("q", "3500m", on="a")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.server.delete(PODS.ref("q", "default"))
+    harness.machine("m")
 
 
-def the_first_of_the_plan_is_for_others(market: Market) -> None:
-    market.pending("p", "500m")
-    market.pending("q", "500m")
-    market.machine("m")
-    market.machine("n")
+def machine_just_created_by_other_process(harness: InvariantHarness) -> None:
+    harness.pending_pod("p")
+    harness.machine("m", writer="unmoor-b")
+    harness.machine("n")
 
 
-def it_may_be_too_small_where_the_cloud_is_out_of_something(market: Market) -> None:
-    market.truth.is_in_stock = False
-    coming(market, SMALL, USUAL)
-    market.pending("p", "1500m")
-    market.machine("n")
+def earlier_machine_of_same_batch(harness: InvariantHarness) -> None:
+    harness.pending_pod("p", "500m")
+    harness.pending_pod("q", "500m")
+    harness.machine("m")
+    harness.machine("n")
 
 
-def the_room_is_kept_for_others(market: Market) -> None:
-    coming(market, USUAL)
-    market.pending("p", "3")
-    market.machine("n")
+def in_flight_machine_may_launch_small(harness: InvariantHarness) -> None:
+    harness.truth.has_unlimited_capacity = False
+    create_in_flight_machine(harness, SMALL_TYPE, DEFAULT_TYPE)
+    harness.pending_pod("p", "1500m")
+    harness.machine("n")
 
 
-def what_was_promised_is_forgotten(market: Market) -> None:
-    """Who puts up with a cordon was to go to such a node; planned anew it takes the open one."""
-    market.node("a", cpu="1", unschedulable=True)
-    marks = {names.PROVISIONER_NAME: "default"}
-    market.server.patch(NODES.ref("a"), {"metadata": {"labels": marks}})
-    market.node("b", cpu="1")
-    rest(market)
-    market.pending("p", tolerations=[{"operator": "Exists"}])
-    market.promise(p="node/a")
-    market.pending("q")
-    market.machine("m")
+def capacity_is_nominated_to_others(harness: InvariantHarness) -> None:
+    create_in_flight_machine(harness, DEFAULT_TYPE)
+    harness.pending_pod("p", "3")
+    harness.machine("n")
 
 
-def who_has_come_after_a_pod_of_the_same_name_stays(market: Market) -> None:
-    market.node("a")
-    market.node("b", cpu="2")
-    market.node("c")
-    market.pod("s", "2", on="c")
-    market.lost("c")
-    rest(market)
-    market.pending("p", "3")
-    market.server.delete(PODS.ref("s", "default"), DeleteOptions(grace_s=0))
-    market.pod("s", "2", on="a")
-    market.machine("m")
+def nominations_were_forgotten(harness: InvariantHarness) -> None:
+    """A pod that tolerates cordons was nominated to one; a fresh solve takes the other node."""
+    harness.node("a", cpu="1", unschedulable=True)
+    labels = {names.PROVISIONER_NAME: "default"}
+    harness.server.patch(NODES.ref("a"), {"metadata": {"labels": labels}})
+    harness.node("b", cpu="1")
+    advance_time(harness)
+    harness.pending_pod("p", tolerations=[{"operator": "Exists"}])
+    harness.nominate(p="node/a")
+    harness.pending_pod("q")
+    harness.machine("m")
 
 
-def a_choosy_pod_and_anything_has_happened(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.node("b", cpu="100m")
-    market.pending("p", **OVER_NODES)
-    market.machine("m")
+def recreated_pod_keeps_its_node(harness: InvariantHarness) -> None:
+    harness.node("a")
+    harness.node("b", cpu="2")
+    harness.node("c")
+    harness.pod("s", "2", on="c")
+    harness.start_node_deletion("c")
+    advance_time(harness)
+    harness.pending_pod("p", "3")
+    harness.server.delete(PODS.ref("s", "default"), DeleteOptions(grace_s=0))
+    harness.pod("s", "2", on="a")
+    harness.machine("m")
 
 
-def a_choosy_pod_and_another_has_gone(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.pending("p", **OVER_NODES)
-    market.pending("q", **OVER_NODES)
-    market.server.delete(PODS.ref("q", "default"))
-    market.machine("m")
+def constrained_pod_and_recent_change(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.node("b", cpu="100m")
+    harness.pending_pod("p", **HOST_SPREAD)
+    harness.machine("m")
 
 
-def a_pod_that_must_be_spread_over_zones(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.pending("p", **OVER_ZONES)
-    market.machine("m")
+def constrained_pod_and_pending_pod_deleted(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p", **HOST_SPREAD)
+    harness.pending_pod("q", **HOST_SPREAD)
+    harness.server.delete(PODS.ref("q", "default"))
+    harness.machine("m")
 
 
-def coming(market: Market, *types: str) -> None:
-    """A machine comes up, for a pod that waits for it."""
-    market.pending("w")
-    market.machine("m", *types)
-    market.promise("m", w="machine/m")
-    rest(market)
+def zone_spread_pod(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p", **ZONE_SPREAD)
+    harness.machine("m")
+
+
+def create_in_flight_machine(harness: InvariantHarness, *types: str) -> None:
+    """Create an in-flight Machine with a nominated pod."""
+    harness.pending_pod("w")
+    harness.machine("m", *types)
+    harness.nominate("m", w="machine/m")
+    advance_time(harness)
 
 
 @pytest.mark.parametrize(
-    "story",
+    "case",
     [
-        no_room,
-        its_room_is_new,
-        somebody_has_left_just_now,
-        another_process_has_just_made_one,
-        the_first_of_the_plan_is_for_others,
-        it_may_be_too_small_where_the_cloud_is_out_of_something,
-        the_room_is_kept_for_others,
-        what_was_promised_is_forgotten,
-        who_has_come_after_a_pod_of_the_same_name_stays,
-        a_choosy_pod_and_anything_has_happened,
-        a_choosy_pod_and_another_has_gone,
-        a_pod_that_must_be_spread_over_zones,
+        no_spare_capacity,
+        node_just_added,
+        pod_just_deleted,
+        machine_just_created_by_other_process,
+        earlier_machine_of_same_batch,
+        in_flight_machine_may_launch_small,
+        capacity_is_nominated_to_others,
+        nominations_were_forgotten,
+        recreated_pod_keeps_its_node,
+        constrained_pod_and_recent_change,
+        constrained_pod_and_pending_pod_deleted,
+        zone_spread_pod,
     ],
 )
-def test_a_machine_for_want_of_room_is_not_told(story: Story) -> None:
-    market = Market()
-    story(market)
+def test_machine_without_certain_spare_capacity_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(ROOM) == []
-
-
-def room(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.pending("p")
-    market.machine("m")
+    assert harness.messages_for(INVARIANT) == []
 
 
-def room_while_there_is_more_elsewhere(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.node("b")
-    market.pending("p")
-    market.machine("m")
+def fits_on_node(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.machine("m")
 
 
-def room_while_another_process_makes_machines(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.pending("p")
-    market.machine("m", by="unmoor-b")
-    market.time_s += BLIND_S / 2
-    market.machine("n")
+def fits_despite_new_node(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.node("b")
+    harness.pending_pod("p")
+    harness.machine("m")
 
 
-def room_on_a_machine_of_the_plan_before(market: Market) -> None:
-    market.pending("w")
-    market.machine("m")
-    market.promise("m", w="machine/m")
-    market.pending("p")
-    market.machine("n")
+def fits_despite_other_process(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p")
+    harness.machine("m", writer="unmoor-b")
+    harness.time_s += STALENESS_S / 2
+    harness.machine("n")
 
 
-def room_whatever_it_becomes(market: Market) -> None:
-    market.truth.is_in_stock = False
-    coming(market, SMALL, USUAL)
-    market.pending("p", "500m")
-    market.machine("n")
+def fits_on_machine_of_previous_batch(harness: InvariantHarness) -> None:
+    harness.pending_pod("w")
+    harness.machine("m")
+    harness.nominate("m", w="machine/m")
+    harness.pending_pod("p")
+    harness.machine("n")
 
 
-def room_on_one_that_can_become_one_type_only(market: Market) -> None:
-    market.truth.is_in_stock = False
-    coming(market, USUAL)
-    market.pending("p", "500m")
-    market.machine("n")
+def fits_on_smallest_type(harness: InvariantHarness) -> None:
+    harness.truth.has_unlimited_capacity = False
+    create_in_flight_machine(harness, SMALL_TYPE, DEFAULT_TYPE)
+    harness.pending_pod("p", "500m")
+    harness.machine("n")
 
 
-def room_for_a_choosy_pod(market: Market) -> None:
-    market.node("a")
-    rest(market)
-    market.pending("p", **OVER_NODES)
-    market.machine("m")
+def fits_on_only_type(harness: InvariantHarness) -> None:
+    harness.truth.has_unlimited_capacity = False
+    create_in_flight_machine(harness, DEFAULT_TYPE)
+    harness.pending_pod("p", "500m")
+    harness.machine("n")
 
 
-FOUND: dict[Story, str] = {
-    room: "p on a",
-    room_while_there_is_more_elsewhere: "p on a",
-    room_while_another_process_makes_machines: "p on a",
-    room_on_a_machine_of_the_plan_before: "p on m, w on m",
-    room_whatever_it_becomes: "p on m, w on m",
-    room_on_one_that_can_become_one_type_only: "p on m, w on m",
-    room_for_a_choosy_pod: "p on a",
+def constrained_pod_fits(harness: InvariantHarness) -> None:
+    harness.node("a")
+    advance_time(harness)
+    harness.pending_pod("p", **HOST_SPREAD)
+    harness.machine("m")
+
+
+VIOLATIONS: dict[Case, str] = {
+    fits_on_node: "p on a",
+    fits_despite_new_node: "p on a",
+    fits_despite_other_process: "p on a",
+    fits_on_machine_of_previous_batch: "p on m, w on m",
+    fits_on_smallest_type: "p on m, w on m",
+    fits_on_only_type: "p on m, w on m",
+    constrained_pod_fits: "p on a",
 }
 
 
-@pytest.mark.parametrize("story", FOUND)
-def test_a_machine_in_spite_of_room_is_told(story: Story) -> None:
-    market = Market()
-    story(market)
+@pytest.mark.parametrize("case", VIOLATIONS)
+def test_machine_despite_spare_capacity_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    case(harness)
 
-    assert market.told(ROOM)[-1:] == [f"there was room without it: {FOUND[story]}"]
+    assert harness.messages_for(INVARIANT)[-1:] == [
+        f"there was room without it: {VIOLATIONS[case]}"
+    ]

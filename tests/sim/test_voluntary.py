@@ -1,4 +1,4 @@
-"""The checkers of what commands may do to pods, budgets and bills: what is told, and what holds."""
+"""The disruption invariants: protection, budgets, workload cooldown and cost."""
 
 from __future__ import annotations
 
@@ -7,217 +7,228 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.sim.buying import Market
-from tests.sim.commanding import comes, command, deleted, rises, runs, stands
-from tests.sim.promising import BLIND_S, SMALL, USUAL
+from tests.sim.buying import InvariantHarness
+from tests.sim.commanding import (
+    create_command,
+    create_instance,
+    create_ready_node,
+    create_replacement,
+    delete_as_unmoor,
+    initialize_replacement,
+)
+from tests.sim.promising import DEFAULT_TYPE, SMALL_TYPE, STALENESS_S
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.model.kinds import BUDGETS, DISRUPTIONS, INSTANCES, NODES, PODS, PROVISIONERS
-from unmoor.runtime.around import Call
+from unmoor.model.kinds import DISRUPTIONS, INSTANCES, NODES, PDBS, PODS, PROVISIONERS
+from unmoor.runtime.around import ApiCall
 
 PROTECTED = "what-is-protected-stays"
-SPENT = "budgets-of-nodes-hold"
-RESPECTED = "a-workload-is-moved-once"
-PRICED = "no-bill-rises"
-LONG_S = 10 * BLIND_S
+BUDGET = "budgets-of-nodes-hold"
+COOLDOWN = "a-workload-is-moved-once"
+COST = "no-bill-rises"
+LONG_S = 10 * STALENESS_S
 OWNER: JSON = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "web-uid"}
 
-Story = Callable[[Market], None]
+Case = Callable[[InvariantHarness], None]
 
 
-def pod(market: Market, name: str = "p", on: str = "a", **marks: str) -> None:
-    """A ready pod of the workload."""
-    market.pod(name, on=on, app="web")
-    meta = {"annotations": marks, "ownerReferences": [{**OWNER, "controller": True}]}
+def add_pod(
+    harness: InvariantHarness, name: str = "p", on: str = "a", **pod_annotations: str
+) -> None:
+    """Create a ready pod of the workload."""
+    harness.pod(name, on=on, app="web")
+    meta = {"annotations": pod_annotations, "ownerReferences": [{**OWNER, "controller": True}]}
     ref = PODS.ref(name, "default")
-    market.server.patch(ref, {"metadata": meta})
+    harness.server.patch(ref, {"metadata": meta})
     ready = {"conditions": [{"type": "Ready", "status": "True"}]}
-    market.server.patch(ref, {"status": ready}, subresource="status")
+    harness.server.patch(ref, {"status": ready}, subresource="status")
 
 
-def budget(market: Market, name: str, allowed: int) -> None:
-    """A disruption budget over the workload."""
+def add_pdb(harness: InvariantHarness, name: str, allowed: int) -> None:
+    """Create a PDB for the workload."""
     spec = {"selector": {"matchLabels": {"app": "web"}}, "maxUnavailable": 1}
-    ref = BUDGETS.ref(name, "default")
-    market.server.create(ref, {"metadata": {"name": name}, "spec": spec})
+    ref = PDBS.ref(name, "default")
+    harness.server.create(ref, {"metadata": {"name": name}, "spec": spec})
     status = {"status": {"disruptionsAllowed": allowed}}
-    market.server.patch(ref, status, subresource="status")
+    harness.server.patch(ref, status, subresource="status")
 
 
-def waits(market: Market) -> None:
-    market.time_s += LONG_S
+def advance_time(harness: InvariantHarness) -> None:
+    harness.time_s += LONG_S
 
 
-# -------------------------------------------------------------------------------- protected
+# Protection.
 
 
-def goes(market: Market) -> None:
-    """The command is past its last look, and its node goes."""
-    command(market, "Deleting")
-    deleted(market, "Node", "a")
+def delete_for_command(harness: InvariantHarness) -> None:
+    """Delete node a for a validated command."""
+    create_command(harness, "Deleting")
+    delete_as_unmoor(harness, "Node", "a")
 
 
-def do_not_evict(market: Market) -> None:
-    pod(market, **{names.DO_NOT_EVICT: names.TRUE})
-    waits(market)
+def do_not_evict(harness: InvariantHarness) -> None:
+    add_pod(harness, **{names.DO_NOT_EVICT: names.TRUE})
+    advance_time(harness)
 
 
-def nothing_is_allowed(market: Market) -> None:
-    pod(market)
-    budget(market, "b", 0)
-    waits(market)
+def exhausted_pdb(harness: InvariantHarness) -> None:
+    add_pod(harness)
+    add_pdb(harness, "b", 0)
+    advance_time(harness)
 
 
-def two_budgets(market: Market) -> None:
-    pod(market)
-    budget(market, "b", 1)
-    budget(market, "c", 1)
-    waits(market)
+def two_pdbs(harness: InvariantHarness) -> None:
+    add_pod(harness)
+    add_pdb(harness, "b", 1)
+    add_pdb(harness, "c", 1)
+    advance_time(harness)
 
 
-def do_not_disrupt(market: Market) -> None:
-    marks = {"annotations": {names.DO_NOT_DISRUPT: names.TRUE}}
-    market.server.patch(NODES.ref("a"), {"metadata": marks})
-    waits(market)
+def do_not_disrupt(harness: InvariantHarness) -> None:
+    metadata = {"annotations": {names.DO_NOT_DISRUPT: names.TRUE}}
+    harness.server.patch(NODES.ref("a"), {"metadata": metadata})
+    advance_time(harness)
 
 
-MUST_STAY: dict[Story, str] = {
+PROTECTED_CASES: dict[Case, str] = {
     do_not_evict: f'pod default/p carries the annotation "{names.DO_NOT_EVICT}"',
-    nothing_is_allowed: "disruption budget b over pod default/p allows nothing",
-    two_budgets: "pod default/p is under 2 disruption budgets",
+    exhausted_pdb: "disruption budget b over pod default/p allows nothing",
+    two_pdbs: "pod default/p is under 2 disruption budgets",
     do_not_disrupt: f'it carries the annotation "{names.DO_NOT_DISRUPT}"',
 }
 
 
-@pytest.mark.parametrize("story", MUST_STAY)
-def test_what_is_protected_must_stay(story: Story) -> None:
-    market = Market()
-    stands(market)
-    story(market)
-    goes(market)
+@pytest.mark.parametrize("case", PROTECTED_CASES)
+def test_disrupting_a_protected_object_is_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    create_ready_node(harness)
+    case(harness)
+    delete_for_command(harness)
 
-    assert market.told(PROTECTED) == [MUST_STAY[story]]
-
-
-def not_at_all(market: Market) -> None:
-    pod(market)
-    budget(market, "b", 1)
-    waits(market)
+    assert harness.messages_for(PROTECTED) == [PROTECTED_CASES[case]]
 
 
-def too_late_to_know(market: Market) -> None:
-    pod(market)
-    waits(market)
-    budget(market, "b", 0)
+def pdb_allows_disruption(harness: InvariantHarness) -> None:
+    add_pod(harness)
+    add_pdb(harness, "b", 1)
+    advance_time(harness)
 
 
-def pod_came_too_late(market: Market) -> None:
-    pod(market, **{names.DO_NOT_EVICT: names.TRUE})
+def pdb_just_created(harness: InvariantHarness) -> None:
+    add_pod(harness)
+    advance_time(harness)
+    add_pdb(harness, "b", 0)
 
 
-def not_ready_under_a_budget(market: Market) -> None:
-    nothing_is_allowed(market)
+def pod_just_bound(harness: InvariantHarness) -> None:
+    add_pod(harness, **{names.DO_NOT_EVICT: names.TRUE})
+
+
+def unready_pod_with_exhausted_pdb(harness: InvariantHarness) -> None:
+    exhausted_pdb(harness)
     ready = {"conditions": [{"type": "Ready", "status": "False"}]}
     ref = PODS.ref("p", "default")
-    market.server.patch(ref, {"status": ready}, subresource="status")
+    harness.server.patch(ref, {"status": ready}, subresource="status")
 
 
-def any_value_of_the_annotation(market: Market) -> None:
-    pod(market, **{names.DO_NOT_EVICT: "no"})
-    waits(market)
+def annotation_is_not_true(harness: InvariantHarness) -> None:
+    add_pod(harness, **{names.DO_NOT_EVICT: "no"})
+    advance_time(harness)
 
 
-def nothing_was_heard_for_long(market: Market) -> None:
-    nothing_is_allowed(market)
-    market.checkers.hung_s = lambda who: 2 * LONG_S if who == "unmoor-a" else 0.0
+def watch_is_stalled(harness: InvariantHarness) -> None:
+    exhausted_pdb(harness)
+    harness.checker.watch_stall_s = lambda writer: 2 * LONG_S if writer == "unmoor-a" else 0.0
 
 
-MAY_GO = [
-    not_at_all,
-    too_late_to_know,
-    pod_came_too_late,
-    not_ready_under_a_budget,
-    any_value_of_the_annotation,
-    nothing_was_heard_for_long,
+UNPROTECTED_CASES = [
+    pdb_allows_disruption,
+    pdb_just_created,
+    pod_just_bound,
+    unready_pod_with_exhausted_pdb,
+    annotation_is_not_true,
+    watch_is_stalled,
 ]
 
 
-@pytest.mark.parametrize("story", MAY_GO)
-def test_what_is_not_protected_may_go(story: Story) -> None:
-    market = Market()
-    stands(market)
-    story(market)
-    goes(market)
+@pytest.mark.parametrize("case", UNPROTECTED_CASES)
+def test_disrupting_an_unprotected_object_is_not_reported(case: Case) -> None:
+    harness = InvariantHarness()
+    create_ready_node(harness)
+    case(harness)
+    delete_for_command(harness)
 
-    assert market.told(PROTECTED) == []
-
-
-def test_a_persons_deletion_is_nobodys_business() -> None:
-    market = Market()
-    stands(market)
-    do_not_evict(market)
-    market.server.delete(NODES.ref("a"))
-
-    assert market.told(PROTECTED) == []
+    assert harness.messages_for(PROTECTED) == []
 
 
-# -------------------------------------------------------------------------------- budgets of nodes
+def test_user_deletion_is_not_checked() -> None:
+    harness = InvariantHarness()
+    create_ready_node(harness)
+    do_not_evict(harness)
+    harness.server.delete(NODES.ref("a"))
+
+    assert harness.messages_for(PROTECTED) == []
 
 
-def allows(market: Market, *budgets: JSON) -> None:
-    market.provisioner()
-    marks = {"annotations": {names.BUDGETS: json.dumps(budgets)}}
-    market.server.patch(PROVISIONERS.ref("default"), {"metadata": marks})
+# Disruption budgets.
+
+
+def set_budgets(harness: InvariantHarness, *budgets: JSON) -> None:
+    harness.provisioner()
+    metadata = {"annotations": {names.BUDGETS: json.dumps(budgets)}}
+    harness.server.patch(PROVISIONERS.ref("default"), {"metadata": metadata})
     for name in "abcd":
-        stands(market, name)
+        create_ready_node(harness, name)
 
 
-def takes(market: Market, *nodes: str, method: str = "emptiness") -> None:
-    """A command is written down."""
-    waits(market)
-    found = {one["metadata"]["name"]: one["metadata"]["uid"] for one in market.truth.all("Node")}
-    named = [{"name": name, "uid": found[name]} for name in nodes]
+def disrupt(harness: InvariantHarness, *nodes: str, method: str = "emptiness") -> None:
+    """Create a command for these nodes."""
+    advance_time(harness)
+    uids = {node["metadata"]["name"]: node["metadata"]["uid"] for node in harness.truth.all("Node")}
+    candidates = [{"name": name, "uid": uids[name]} for name in nodes]
     ref = DISRUPTIONS.ref("c")
-    body = {"metadata": {"name": "c"}, "spec": {"method": method, "nodes": named}}
-    market.act("unmoor-a", Call("create", ref, body=body), lambda: market.server.create(ref, body))
+    body = {"metadata": {"name": "c"}, "spec": {"method": method, "nodes": candidates}}
+    harness.write_as(
+        "unmoor-a", ApiCall("create", ref, body=body), lambda: harness.server.create(ref, body)
+    )
 
 
-def marked(market: Market, name: str) -> None:
-    marks = {"annotations": {names.DISRUPTION: "another"}}
-    market.server.patch(NODES.ref(name), {"metadata": marks})
+def annotate_for_other_command(harness: InvariantHarness, name: str) -> None:
+    metadata = {"annotations": {names.DISRUPTION: "another"}}
+    harness.server.patch(NODES.ref(name), {"metadata": metadata})
 
 
 HALF_AN_HOUR: JSON = {"nodes": "0", "schedule": "0 * * * *", "duration": "30m"}
 
 
-def test_a_command_takes_no_more_nodes_than_may_go() -> None:
-    market = Market()
-    allows(market, {"nodes": "1"})
-    takes(market, "a", "b")
+def test_command_over_budget_is_reported() -> None:
+    harness = InvariantHarness()
+    set_budgets(harness, {"nodes": "1"})
+    disrupt(harness, "a", "b")
 
-    assert market.told(SPENT) == [
+    assert harness.messages_for(BUDGET) == [
         "it takes 2 nodes of default for Empty, 0 are going, and 1 may",
     ]
 
 
-def test_nodes_that_are_going_use_it_up() -> None:
-    market = Market()
-    allows(market, {"nodes": "50%"})
-    marked(market, "b")
-    market.lost("c")
-    takes(market, "a", method="consolidation")
+def test_disrupting_nodes_count_against_the_budget() -> None:
+    harness = InvariantHarness()
+    set_budgets(harness, {"nodes": "50%"})
+    annotate_for_other_command(harness, "b")
+    harness.start_node_deletion("c")
+    disrupt(harness, "a", method="consolidation")
 
-    assert market.told(SPENT) == [
+    assert harness.messages_for(BUDGET) == [
         "it takes 1 nodes of default for Empty, 2 are going, and 2 may",
     ]
 
 
-def test_a_window_that_is_open_counts() -> None:
-    market = Market()
-    allows(market, HALF_AN_HOUR)
-    takes(market, "a")
+def test_active_scheduled_budget_applies() -> None:
+    harness = InvariantHarness()
+    set_budgets(harness, HALF_AN_HOUR)
+    disrupt(harness, "a")
 
-    assert market.told(SPENT) == [
+    assert harness.messages_for(BUDGET) == [
         "it takes 1 nodes of default for Empty, 0 are going, and 0 may",
     ]
 
@@ -232,152 +243,152 @@ def test_a_window_that_is_open_counts() -> None:
         {**HALF_AN_HOUR, "duration": "2m"},
     ],
 )
-def test_within_its_budgets_a_command_may_take_nodes(budget: JSON) -> None:
-    market = Market()
-    allows(market, budget)
-    takes(market, "a")
+def test_command_within_budget_is_not_reported(budget: JSON) -> None:
+    harness = InvariantHarness()
+    set_budgets(harness, budget)
+    disrupt(harness, "a")
 
-    assert market.told(SPENT) == []
+    assert harness.messages_for(BUDGET) == []
 
 
-def test_what_is_news_to_the_process_does_not_count() -> None:
-    market = Market()
-    allows(market, {"nodes": "1"})
-    waits(market)
-    market.time_s -= LONG_S - 1.0
-    marked(market, "b")
-    market.time_s -= LONG_S
-    takes(market, "a")
+def test_disruption_unknown_to_the_process_does_not_count() -> None:
+    harness = InvariantHarness()
+    set_budgets(harness, {"nodes": "1"})
+    advance_time(harness)
+    harness.time_s -= LONG_S - 1.0
+    annotate_for_other_command(harness, "b")
+    harness.time_s -= LONG_S
+    disrupt(harness, "a")
 
-    assert market.told(SPENT) == []
+    assert harness.messages_for(BUDGET) == []
 
 
 @pytest.mark.parametrize(
-    ("nodes", "ago_s", "is_told"),
+    ("nodes", "ago_s", "is_reported"),
     [
         pytest.param("ab", 1.0, False, id="it came just now"),
         pytest.param("ab", LONG_S, False, id="everybody knows that it is there"),
         pytest.param("", LONG_S, True, id="there was none"),
     ],
 )
-def test_as_what_a_node_goes_nobody_can_tell_when_its_pod_is_new(
-    nodes: str, ago_s: float, *, is_told: bool
+def test_budget_reason_is_ambiguous_when_a_pod_just_arrived(
+    nodes: str, ago_s: float, *, is_reported: bool
 ) -> None:
-    market = Market()
-    allows(market, {"nodes": "1", "reasons": ["Empty"]})
+    harness = InvariantHarness()
+    set_budgets(harness, {"nodes": "1", "reasons": ["Empty"]})
     for name in nodes:
-        pod(market, f"on-{name}", on=name)
-    market.time_s -= LONG_S - ago_s
-    takes(market, "a", "b", method="consolidation")
+        add_pod(harness, f"on-{name}", on=name)
+    harness.time_s -= LONG_S - ago_s
+    disrupt(harness, "a", "b", method="consolidation")
 
-    said = ["it takes 2 nodes of default for Empty, 0 are going, and 1 may"]
-    assert market.told(SPENT) == said * is_told
-
-
-# -------------------------------------------------------------------------------- moved twice
+    expected = ["it takes 2 nodes of default for Empty, 0 are going, and 1 may"]
+    assert harness.messages_for(BUDGET) == expected * is_reported
 
 
-def moved(market: Market, by: str, phase: str = "Deleting") -> None:
-    """A pod of the workload has left node b, of an earlier command that had come so far."""
-    stands(market, "b")
-    pod(market, "q", on="b")
-    node = market.truth.get("Node", "b")
+# Workload cooldown.
+
+
+def evict_workload_pod(harness: InvariantHarness, method: str, phase: str = "Deleting") -> None:
+    """Evict a pod of the workload from node b, for an earlier command in this phase."""
+    create_ready_node(harness, "b")
+    add_pod(harness, "q", on="b")
+    node = harness.truth.get("Node", "b")
     assert node is not None
-    named = [{"name": "b", "uid": node["metadata"]["uid"]}]
-    spec = {"method": by, "nodes": named}
-    market.server.create(DISRUPTIONS.ref("b"), {"metadata": {"name": "b"}, "spec": spec})
-    market.server.patch(NODES.ref("b"), {"metadata": {"annotations": {names.DISRUPTION: "b"}}})
-    reached = {"status": {"phase": phase}}
-    market.server.patch(DISRUPTIONS.ref("b"), reached, subresource="status")
+    candidates = [{"name": "b", "uid": node["metadata"]["uid"]}]
+    spec = {"method": method, "nodes": candidates}
+    harness.server.create(DISRUPTIONS.ref("b"), {"metadata": {"name": "b"}, "spec": spec})
+    harness.server.patch(NODES.ref("b"), {"metadata": {"annotations": {names.DISRUPTION: "b"}}})
+    patch = {"status": {"phase": phase}}
+    harness.server.patch(DISRUPTIONS.ref("b"), patch, subresource="status")
     ref = PODS.ref("q", "default")
-    call = Call("create", ref, "eviction")
-    market.act("unmoor-a", call, lambda: market.server.delete(ref))
+    call = ApiCall("create", ref, "eviction")
+    harness.write_as("unmoor-a", call, lambda: harness.server.delete(ref))
     done = {"status": {"phase": "Succeeded"}}
-    market.server.patch(DISRUPTIONS.ref("b"), done, subresource="status")
+    harness.server.patch(DISRUPTIONS.ref("b"), done, subresource="status")
 
 
-def is_replaced(market: Market) -> None:
-    """Node a is replaced, and a pod of the workload is on it."""
-    stands(market)
-    pod(market)
-    waits(market)
-    goes(market)
+def replace_node(harness: InvariantHarness) -> None:
+    """Replace node a, which has a pod of the workload."""
+    create_ready_node(harness)
+    add_pod(harness)
+    advance_time(harness)
+    delete_for_command(harness)
 
 
-def test_a_replacement_moves_nobody_who_was_moved_lately() -> None:
-    market = Market()
-    moved(market, "emptiness")
-    is_replaced(market)
+def test_replacement_within_cooldown_is_reported() -> None:
+    harness = InvariantHarness()
+    evict_workload_pod(harness, "emptiness")
+    replace_node(harness)
 
-    assert market.told(RESPECTED) == ["pod p is of a workload that was moved at t=0s"]
-
-
-def test_who_left_a_node_that_a_person_deleted_was_moved_by_no_command() -> None:
-    market = Market()
-    moved(market, "consolidation", phase="Launching")
-    is_replaced(market)
-
-    assert market.told(RESPECTED) == []
+    assert harness.messages_for(COOLDOWN) == ["pod p is of a workload that was moved at t=0s"]
 
 
-def test_who_was_moved_long_ago_may_be_moved_again() -> None:
-    market = Market()
-    moved(market, "consolidation")
-    market.time_s += 1800.0
-    is_replaced(market)
+def test_eviction_after_user_deletion_starts_no_cooldown() -> None:
+    harness = InvariantHarness()
+    evict_workload_pod(harness, "consolidation", phase="Launching")
+    replace_node(harness)
 
-    assert market.told(RESPECTED) == []
-
-
-def test_a_record_that_a_person_has_taken_away_binds_nobody() -> None:
-    market = Market()
-    moved(market, "consolidation")
-    market.server.delete(DISRUPTIONS.ref("b"))
-    is_replaced(market)
-
-    assert market.told(RESPECTED) == []
+    assert harness.messages_for(COOLDOWN) == []
 
 
-# -------------------------------------------------------------------------------- the bill
+def test_workload_may_move_again_after_the_cooldown() -> None:
+    harness = InvariantHarness()
+    evict_workload_pod(harness, "consolidation")
+    harness.time_s += 1800.0
+    replace_node(harness)
+
+    assert harness.messages_for(COOLDOWN) == []
 
 
-def turns(market: Market, goes_for: str, comes_for: str) -> None:
-    """A node of one type is replaced by one of another, up to the last look."""
-    stands(market, kind=goes_for)
-    command(market)
-    comes(market)
-    market.launched("m", cpu="4")
-    runs(market, "m")
-    spec = {"instanceType": comes_for, "zone": "test-zone-1", "capacityType": "on-demand"}
-    market.server.patch(INSTANCES.ref("m"), {"spec": spec})
-    rises(market)
+def test_deleting_the_disruption_clears_its_cooldown() -> None:
+    harness = InvariantHarness()
+    evict_workload_pod(harness, "consolidation")
+    harness.server.delete(DISRUPTIONS.ref("b"))
+    replace_node(harness)
+
+    assert harness.messages_for(COOLDOWN) == []
+
+
+# Cost.
+
+
+def replace_type(harness: InvariantHarness, old_type: str, new_type: str) -> None:
+    """Replace a node of one type with another, up to validation."""
+    create_ready_node(harness, instance_type=old_type)
+    create_command(harness)
+    create_replacement(harness)
+    harness.launched("m", cpu="4")
+    create_instance(harness, "m")
+    spec = {"instanceType": new_type, "zone": "test-zone-1", "capacityType": "on-demand"}
+    harness.server.patch(INSTANCES.ref("m"), {"spec": spec})
+    initialize_replacement(harness)
     ref = DISRUPTIONS.ref("c")
     phase = {"status": {"phase": "Deleting"}}
-    market.act(
+    harness.write_as(
         "unmoor-a",
-        Call("patch", ref, "status"),
-        lambda: market.server.patch(ref, phase, subresource="status"),
+        ApiCall("patch", ref, "status"),
+        lambda: harness.server.patch(ref, phase, subresource="status"),
     )
 
 
-def test_what_comes_costs_less() -> None:
-    market = Market()
-    turns(market, USUAL, SMALL)
+def test_cheaper_replacement_is_not_reported() -> None:
+    harness = InvariantHarness()
+    replace_type(harness, DEFAULT_TYPE, SMALL_TYPE)
 
-    assert market.told(PRICED) == []
-
-
-@pytest.mark.parametrize("kind", [SMALL, USUAL])
-def test_what_costs_as_much_or_more_is_told_of(kind: str) -> None:
-    market = Market()
-    turns(market, SMALL, kind)
-
-    [said] = market.told(PRICED)
-    assert said.startswith("what goes costs ")
+    assert harness.messages_for(COST) == []
 
 
-def test_what_nobody_knows_the_price_of_is_told_of() -> None:
-    market = Market()
-    turns(market, USUAL, "no-such-type")
+@pytest.mark.parametrize("instance_type", [SMALL_TYPE, DEFAULT_TYPE])
+def test_replacement_that_is_not_cheaper_is_reported(instance_type: str) -> None:
+    harness = InvariantHarness()
+    replace_type(harness, SMALL_TYPE, instance_type)
 
-    assert market.told(PRICED) == ["nobody knows what it costs"]
+    [message] = harness.messages_for(COST)
+    assert message.startswith("what goes costs ")
+
+
+def test_unknown_price_is_reported() -> None:
+    harness = InvariantHarness()
+    replace_type(harness, DEFAULT_TYPE, "no-such-type")
+
+    assert harness.messages_for(COST) == ["nobody knows what it costs"]

@@ -1,4 +1,4 @@
-"""The checker of why nodes go: a command that a person took away a moment ago was a reason."""
+"""A command that a user has only just deleted still justifies a node deletion."""
 
 from __future__ import annotations
 
@@ -6,94 +6,92 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.sim.buying import Market
-from tests.sim.promising import BLIND_S, USUAL
+from tests.sim.buying import InvariantHarness
+from tests.sim.promising import DEFAULT_TYPE, STALENESS_S
 from unmoor.model.kinds import DISRUPTIONS, INSTANCES, NODES
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 
-RULE = "a-node-goes-for-a-reason"
+INVARIANT = "a-node-goes-for-a-reason"
 NODE, COMMAND = NODES.ref("m"), DISRUPTIONS.ref("emptiness-1")
 
 
 @pytest.fixture
-def market() -> Market:
-    """A node of ours on its machine, whose instance runs."""
-    market = Market()
-    market.machine("m", USUAL)
-    market.launched("m", cpu="4")
-    market.node("m")
-    spec = {"cluster": "harbour", "token": "m-1", "instanceType": USUAL}
-    market.server.create(INSTANCES.ref("m"), {"metadata": {"name": "m"}, "spec": spec})
-    market.time_s += 100.0
-    return market
+def harness() -> InvariantHarness:
+    """A managed node with its Machine and a running instance."""
+    harness = InvariantHarness()
+    harness.machine("m", DEFAULT_TYPE)
+    harness.launched("m", cpu="4")
+    harness.node("m")
+    spec = {"cluster": "harbour", "token": "m-1", "instanceType": DEFAULT_TYPE}
+    harness.server.create(INSTANCES.ref("m"), {"metadata": {"name": "m"}, "spec": spec})
+    harness.time_s += 100.0
+    return harness
 
 
-def command(market: Market) -> None:
-    """One that takes the node."""
-    node = market.truth.get("Node", "m")
+def create_command(harness: InvariantHarness) -> None:
+    """Create a command for the node."""
+    node = harness.truth.get("Node", "m")
     assert node is not None
     nodes = [{"name": "m", "uid": node["metadata"]["uid"]}]
     body = {"metadata": {"name": COMMAND.name}, "spec": {"method": "emptiness", "nodes": nodes}}
-    create = Call("create", COMMAND, body=body)
-    market.act("unmoor-a", create, lambda: market.server.create(COMMAND, body))
+    create = ApiCall("create", COMMAND, body=body)
+    harness.write_as("unmoor-a", create, lambda: harness.server.create(COMMAND, body))
 
 
-def delete_node(market: Market) -> None:
-    """Unmoor does."""
-    market.act("unmoor-a", Call("delete", NODE), lambda: market.server.delete(NODE))
+def delete_node(harness: InvariantHarness) -> None:
+    """Delete the node as unmoor."""
+    harness.write_as("unmoor-a", ApiCall("delete", NODE), lambda: harness.server.delete(NODE))
 
 
-def stands(market: Market) -> None:
-    command(market)
+def command_exists(harness: InvariantHarness) -> None:
+    create_command(harness)
 
 
-def was_taken_away_a_moment_ago(market: Market) -> None:
-    command(market)
-    market.server.delete(COMMAND)
-    market.time_s += BLIND_S - 1
+def command_just_deleted(harness: InvariantHarness) -> None:
+    create_command(harness)
+    harness.server.delete(COMMAND)
+    harness.time_s += STALENESS_S - 1
 
 
-def was_taken_away_long_ago(market: Market) -> None:
-    command(market)
-    market.server.delete(COMMAND)
-    market.time_s += BLIND_S + 1
+def command_deleted_long_ago(harness: InvariantHarness) -> None:
+    create_command(harness)
+    harness.server.delete(COMMAND)
+    harness.time_s += STALENESS_S + 1
 
 
-def was_taken_away_by_unmoor(market: Market) -> None:
-    command(market)
-    market.act("unmoor-a", Call("delete", COMMAND), lambda: market.server.delete(COMMAND))
+def command_deleted_by_unmoor(harness: InvariantHarness) -> None:
+    create_command(harness)
+    harness.write_as("unmoor-a", ApiCall("delete", COMMAND), lambda: harness.server.delete(COMMAND))
 
 
-def was_never_there(market: Market) -> None:
+def no_command(harness: InvariantHarness) -> None:
     pass
 
 
-@pytest.mark.parametrize("story", [stands, was_taken_away_a_moment_ago])
-def test_a_node_goes_for_a_command_that_may_be_known(
-    market: Market, story: Callable[[Market], None]
+@pytest.mark.parametrize("case", [command_exists, command_just_deleted])
+def test_deletion_for_a_possibly_known_command_is_allowed(
+    harness: InvariantHarness, case: Callable[[InvariantHarness], None]
 ) -> None:
-    story(market)
-    delete_node(market)
+    case(harness)
+    delete_node(harness)
 
-    assert market.told(RULE) == []
+    assert harness.messages_for(INVARIANT) == []
 
 
-@pytest.mark.parametrize(
-    "story", [was_taken_away_long_ago, was_taken_away_by_unmoor, was_never_there]
-)
-def test_a_node_that_goes_for_no_command_is_told_of(
-    market: Market, story: Callable[[Market], None]
+@pytest.mark.parametrize("case", [command_deleted_long_ago, command_deleted_by_unmoor, no_command])
+def test_deletion_without_a_command_is_reported(
+    harness: InvariantHarness, case: Callable[[InvariantHarness], None]
 ) -> None:
-    story(market)
-    delete_node(market)
+    case(harness)
+    delete_node(harness)
 
-    assert market.told(RULE) == ["nobody has asked for the node's deletion"]
+    assert harness.messages_for(INVARIANT) == ["nobody has asked for the node's deletion"]
 
 
-def test_what_was_taken_away_wants_its_node_empty_all_the_same(market: Market) -> None:
-    market.pod("app", on="m")
-    market.time_s += BLIND_S + 1
-    was_taken_away_a_moment_ago(market)
-    delete_node(market)
+def test_deleted_emptiness_command_still_requires_an_empty_node(harness: InvariantHarness) -> None:
+    harness.pod("app", on="m")
+    harness.time_s += STALENESS_S + 1
+    command_just_deleted(harness)
+    delete_node(harness)
 
-    assert market.told(RULE) == ["it is not empty: pod default/app"]
+    assert harness.messages_for(INVARIANT) == ["it is not empty: pod default/app"]

@@ -1,4 +1,4 @@
-"""Who crashes in a world is heard: at once by whoever waits for it, at the end by everybody."""
+"""Crashes of components and of unmoor are propagated."""
 
 from __future__ import annotations
 
@@ -10,68 +10,70 @@ import pytest
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
-from unmoor.runtime.controller import Options
-from unmoor.runtime.ports import Page
+from unmoor.runtime.controller import OperatorOptions
+from unmoor.runtime.ports import ListPage
 from unmoor.sim import virtual
-from unmoor.sim.actors.actor import Actor, Key
-from unmoor.sim.gate import Gate
-from unmoor.sim.world import Process, World
+from unmoor.sim.actors.actor import Key, SimController
+from unmoor.sim.gate import ApiGate
+from unmoor.sim.world import ControllerProcess, Environment
 
 SHORT_S = 10.0
 
 
-class Clumsy(Actor):
-    """Trips over the first node."""
+class CrashingController(SimController):
+    """Crashes on the first node."""
 
     kinds: ClassVar[tuple[str, ...]] = (NODES.kind,)
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
         del old, new
-        self.mark((kind,))
+        self.enqueue((kind,))
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
+    async def sync(self, key: Key, moment: Moment) -> float | None:
         del moment
         raise ZeroDivisionError(f"tripped over {key[0]}")
 
 
-class ClumsyWorld(World):
-    def cast(self) -> Sequence[Actor]:
-        return (Clumsy(self.stage),)
+class CrashingEnvironment(Environment):
+    def cast(self) -> Sequence[SimController]:
+        return (CrashingController(self.stage),)
 
 
-class Broken(Gate):
-    """Lists in a way that nobody expects."""
+class CrashingApi(ApiGate):
+    """Raises an unexpected error from list."""
 
-    async def list(self, *_: Any, **__: Any) -> Page[Any]:
+    async def list(self, *_: Any, **__: Any) -> ListPage[Any]:
         raise ZeroDivisionError("listed")
 
 
-def test_a_cast_that_crashes_is_heard_at_once() -> None:
-    async def live() -> None:
-        async with ClumsyWorld(1, cloud=SimulatedCloud, types={}) as world:
-            await world.api.create(NODES.ref("a"), {"metadata": {"name": "a"}})
-            await world.last()
+def test_component_crash_is_raised_immediately() -> None:
+    async def main() -> None:
+        async with CrashingEnvironment(1, cloud=SimulatedCloud, types={}) as env:
+            await env.api.create(NODES.ref("a"), {"metadata": {"name": "a"}})
+            await env.last()
 
     with pytest.raises(ExceptionGroup) as caught:
-        virtual.run(live())
+        virtual.run(main())
 
     assert caught.group_contains(ZeroDivisionError, match="tripped over Node")
 
 
-def test_an_unmoor_that_crashes_is_heard_when_asked() -> None:
-    async def live() -> None:
-        async with World(1, cloud=SimulatedCloud, types={}) as world:
-            sound = Process(world, Options())
-            await sound.start()
-            broken = Process(world, Options(identity="other"), api=Broken(world.api))
+def test_controller_crash_is_raised_when_checked() -> None:
+    async def main() -> None:
+        async with Environment(1, cloud=SimulatedCloud, types={}) as env:
+            healthy = ControllerProcess(env, OperatorOptions())
+            await healthy.start()
+            broken = ControllerProcess(
+                env, OperatorOptions(identity="other"), api=CrashingApi(env.api)
+            )
             await broken.start()
-            await world.clock.sleep(SHORT_S)
-            sound.check()
-            await sound.stop()
-            sound.check()
-            broken.check()
+            await env.clock.sleep(SHORT_S)
+            healthy.raise_if_crashed()
+            await healthy.stop()
+            healthy.raise_if_crashed()
+            broken.raise_if_crashed()
 
     with pytest.raises(ExceptionGroup) as caught:
-        virtual.run(live())
+        virtual.run(main())
 
     assert caught.group_contains(ZeroDivisionError, match="listed")

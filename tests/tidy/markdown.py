@@ -1,4 +1,4 @@
-"""Links of a Markdown page, and whether they lead anywhere."""
+"""Finds broken links in Markdown pages."""
 
 import re
 from collections.abc import Iterator
@@ -9,22 +9,22 @@ REFERENCE = re.compile(r"^\[[^\]]+\]:\s*<?(\S+?)>?\s*$", re.MULTILINE)
 FENCE = re.compile(r"^ *(```|~~~).*?^ *\1 *$", re.MULTILINE | re.DOTALL)
 CODE = re.compile(r"`[^`\n]*`")
 HEADING = re.compile(r"^#{1,6}\s+(.+?)\s*#*$", re.MULTILINE)
-ELSEWHERE = ("http://", "https://", "mailto:")
+EXTERNAL_SCHEMES = ("http://", "https://", "mailto:")
 
 
 def broken_links(page: Path, root: Path) -> Iterator[str]:
     """Targets on this page that are neither a file of this repository nor a heading in one."""
     prose = CODE.sub("", FENCE.sub("", page.read_text()))
     for target in LINK.findall(prose) + REFERENCE.findall(prose):
-        if target.startswith(ELSEWHERE):
+        if target.startswith(EXTERNAL_SCHEMES):
             continue
-        where, _, heading = target.partition("#")
-        path = (page.parent / where).resolve() if where else page
-        if not (path.is_relative_to(root) and path.exists() and _has(path, heading)):
+        file_part, _, heading = target.partition("#")
+        path = (page.parent / file_part).resolve() if file_part else page
+        if not (path.is_relative_to(root) and path.exists() and _has_heading(path, heading)):
             yield target
 
 
-def _has(page: Path, heading: str) -> bool:
+def _has_heading(page: Path, heading: str) -> bool:
     return not heading or page.suffix != ".md" or heading in _anchors(page)
 
 

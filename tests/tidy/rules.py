@@ -1,6 +1,6 @@
-"""The rules of the house that no ready-made tool holds; each answers with what breaks it.
+"""Repository rules that no off-the-shelf linter checks.
 
-A rule is a function from one source to findings, so that a test can hand it a bad one.
+Each rule is a function from one source to findings, so it can be tested on bad input.
 """
 
 import ast
@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from tests.tidy.tree import Function, Source
 
-FUNCTION_LINES = 60
-PARAMETERS = 6
+MAX_FUNCTION_LINES = 60
+MAX_PARAMETERS = 6
 
-NAMES_THAT_SAY_NOTHING = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
-"""A package or module answers a question; none of these is the answer to one."""
+VAGUE_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
+"""These names do not describe what a package or module does."""
 
 MOCKS = {"mock", "pytest_mock", "unittest.mock"}
 
@@ -37,7 +37,7 @@ REGISTRIES = tuple(
 
 
 class Measure(NamedTuple):
-    """How big something is, under the key it has in exceptions.toml."""
+    """A size, with its key in exceptions.toml."""
 
     key: str
     size: int
@@ -101,16 +101,16 @@ def _at(source: Source, node: ast.stmt | ast.expr | ast.arg) -> str:
     return f"{source.path}:{node.lineno}"
 
 
-def empty_names(path: str) -> Iterator[str]:
-    """Parts of a path that answer no question."""
+def vague_names(path: str) -> Iterator[str]:
+    """Yield the path if a part of it is a vague name."""
     for part in PurePosixPath(path).parts:
-        if part.partition(".")[0].lower() in NAMES_THAT_SAY_NOTHING:
+        if part.partition(".")[0].lower() in VAGUE_NAMES:
             yield path
 
 
-def mentions(path: str, text: str, words: tuple[str, ...]) -> Iterator[str]:
+def mentions(path: str, text: str, needles: tuple[str, ...]) -> Iterator[str]:
     """Lines that hold one of these words."""
-    if any(word in text for word in words):
+    if any(word in text for word in needles):
         for number, line in enumerate(text.splitlines(), start=1):
-            if any(word in line for word in words):
+            if any(word in line for word in needles):
                 yield f"{path}:{number}: {line.strip()}"

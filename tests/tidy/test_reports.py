@@ -1,4 +1,4 @@
-"""Public bug reports, and what may fail (spec 4.2): each names a test that names it, or why not."""
+"""Each public bug report and failure mode has a test that cites it, or a reason for having none."""
 
 from __future__ import annotations
 
@@ -26,65 +26,67 @@ NUMBERS = {
     "R": (1, 3, 5),
 }
 """Consolidation, windows, evictions, drift, new machines, interruption, termination, shutdown,
-storage and rehearsals. What is missing was not usable as a case, or another report says the same.
+storage and simulations. Missing numbers were unusable or duplicates.
 """
-MENDED = 0.9
-"""At least this share of those about what is built is a test."""
+MIN_TESTED_SHARE = 0.9
+"""The minimum share of reports about implemented features that have a test."""
 
 
-def source_of(test: str) -> str:
-    """The source of a test, with its rows, "" when there is none."""
+def get_test_source(test: str) -> str:
+    """Return a test's source with its decorators, or "" if it does not exist."""
     path, _, name = test.partition("::")
     source = (ROOT / path).read_text()
     kinds = (ast.FunctionDef, ast.AsyncFunctionDef)
-    for one in ast.parse(source).body:
-        if isinstance(one, kinds) and one.name == name:
-            first = min([one.lineno, *(row.lineno for row in one.decorator_list)])
-            return "\n".join(source.splitlines()[first - 1 : one.end_lineno])
+    for node in ast.parse(source).body:
+        if isinstance(node, kinds) and node.name == name:
+            first = min([node.lineno, *(decorator.lineno for decorator in node.decorator_list)])
+            return "\n".join(source.splitlines()[first - 1 : node.end_lineno])
     return ""
 
 
-def test_every_report_is_there_once_and_in_order() -> None:
-    wanted = [f"{letter}{number:02}" for letter, those in NUMBERS.items() for number in those]
+def test_reports_are_complete_and_ordered() -> None:
+    expected = [f"{letter}{number:02}" for letter, numbers in NUMBERS.items() for number in numbers]
 
-    assert [one["id"] for one in REPORTS] == wanted
+    assert [entry["id"] for entry in REPORTS] == expected
 
 
 def test_every_named_test_exists_and_names_its_report() -> None:
     named = {
-        one["id"]: source_of(one["status"].removeprefix("test:"))
-        for one in REPORTS
-        if one["status"].startswith("test:")
+        entry["id"]: get_test_source(entry["status"].removeprefix("test:"))
+        for entry in REPORTS
+        if entry["status"].startswith("test:")
     }
 
-    silent = [report for report, source in named.items() if report.lower() not in source.lower()]
-    assert silent == []
+    uncited = [report for report, source in named.items() if report.lower() not in source.lower()]
+    assert uncited == []
 
 
-def test_what_is_no_test_is_overridden_by_a_ruling_or_says_why_not() -> None:
-    others = [one["status"] for one in REPORTS if not one["status"].startswith("test:")]
-    rulings = [found[1] for one in others if (found := OVERRIDDEN.fullmatch(one))]
+def test_untested_reports_have_a_ruling_or_reason() -> None:
+    others = [entry["status"] for entry in REPORTS if not entry["status"].startswith("test:")]
+    rulings = [match[1] for entry in others if (match := OVERRIDDEN.fullmatch(entry))]
 
-    assert [one for one in rulings if f"| {one} |" not in RULINGS] == []
-    assert [one for one in others if not (OVERRIDDEN.fullmatch(one) or NOT_YET.match(one))] == []
-
-
-def test_most_of_what_is_built_is_tested() -> None:
-    built = [one for one in REPORTS if not one["status"].startswith("not-yet:")]
-    tested = [one for one in built if one["status"].startswith("test:")]
-
-    assert len(tested) >= MENDED * len(built)
+    assert [entry for entry in rulings if f"| {entry} |" not in RULINGS] == []
+    assert [
+        entry for entry in others if not (OVERRIDDEN.fullmatch(entry) or NOT_YET.match(entry))
+    ] == []
 
 
-def test_every_report_says_where_it_is_and_what_is_right() -> None:
-    for one in REPORTS:
-        assert one["where"], one["id"]
-        assert len(one["summary"].split()) > 2, one["id"]
+def test_most_implemented_reports_are_tested() -> None:
+    built = [entry for entry in REPORTS if not entry["status"].startswith("not-yet:")]
+    tested = [entry for entry in built if entry["status"].startswith("test:")]
+
+    assert len(tested) >= MIN_TESTED_SHARE * len(built)
 
 
-def test_every_row_of_what_fails_has_a_test_that_names_it() -> None:
-    assert [one["at"] for one in FAILURES] == [f"4.2.{row}" for row in range(1, 11)]
+def test_every_report_has_source_and_summary() -> None:
+    for entry in REPORTS:
+        assert entry["where"], entry["id"]
+        assert len(entry["summary"].split()) > 2, entry["id"]
 
-    for one in FAILURES:
-        source = source_of(one["status"].removeprefix("test:"))
-        assert re.search(rf"\b{re.escape(one['at'])}\b(?!\d)", source), one["at"]
+
+def test_every_failure_mode_has_a_test_that_cites_it() -> None:
+    assert [entry["at"] for entry in FAILURES] == [f"4.2.{row}" for row in range(1, 11)]
+
+    for entry in FAILURES:
+        source = get_test_source(entry["status"].removeprefix("test:"))
+        assert re.search(rf"\b{re.escape(entry['at'])}\b(?!\d)", source), entry["at"]

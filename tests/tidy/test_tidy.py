@@ -1,4 +1,4 @@
-"""The house is tidy: sizes, names, bans, links; every exception has a reason and is needed."""
+"""Repository hygiene: sizes, names, bans and links. Every exception is justified and needed."""
 
 import ast
 import tomllib
@@ -21,18 +21,18 @@ REASON_WORDS = 3
 Rule = Callable[[Source], Iterator[Measure]]
 
 LIMITS: dict[str, tuple[Rule, int]] = {
-    "function_lines": (rules.function_lines, rules.FUNCTION_LINES),
-    "parameters": (rules.parameters, rules.PARAMETERS),
+    "function_lines": (rules.function_lines, rules.MAX_FUNCTION_LINES),
+    "parameters": (rules.parameters, rules.MAX_PARAMETERS),
 }
 
 
-def measured(rule: str) -> dict[str, int]:
+def find_oversized(rule: str) -> dict[str, int]:
     """Everything over the limit, in the whole tree."""
     measure, limit = LIMITS[rule]
     return {key: size for source in tree.sources() for key, size in measure(source) if size > limit}
 
 
-def sleeping() -> set[str]:
+def find_sleeping_tests() -> set[str]:
     return {
         key
         for source in tree.sources()
@@ -41,28 +41,28 @@ def sleeping() -> set[str]:
     }
 
 
-# ------------------------------------------------------------------------------- the tree as it is
+# The repository
 
 
 @pytest.mark.parametrize("rule", LIMITS)
-def test_nothing_is_too_big_without_a_reason(rule: str) -> None:
+def test_size_limits_hold_except_where_listed(rule: str) -> None:
     allowed = {key: entry["at_most"] for key, entry in EXCEPTIONS[rule].items()}
 
-    over = {k: size for k, size in measured(rule).items() if size > allowed.get(k, 0)}
+    over = {k: size for k, size in find_oversized(rule).items() if size > allowed.get(k, 0)}
     assert over == {}, f"at most {LIMITS[rule][1]}: split it, or add a line with a reason to {LIST}"
 
 
 @pytest.mark.parametrize("rule", LIMITS)
 def test_every_exception_is_still_needed(rule: str) -> None:
-    unneeded = sorted(EXCEPTIONS[rule].keys() - measured(rule).keys())
+    unneeded = sorted(EXCEPTIONS[rule].keys() - find_oversized(rule).keys())
     assert unneeded == [], f"not over {LIMITS[rule][1]} any more: remove them from {LIST}"
 
 
 def test_every_exception_has_a_reason() -> None:
     entries = [(key, entry) for rule in EXCEPTIONS.values() for key, entry in rule.items()]
 
-    silent = [key for key, entry in entries if len(entry.get("reason", "").split()) < REASON_WORDS]
-    assert silent == [], f"say why, in {REASON_WORDS} words or more, in {LIST}"
+    missing = [key for key, entry in entries if len(entry.get("reason", "").split()) < REASON_WORDS]
+    assert missing == [], f"say why, in {REASON_WORDS} words or more, in {LIST}"
 
 
 def test_exceptions_name_known_rules() -> None:
@@ -72,54 +72,56 @@ def test_exceptions_name_known_rules() -> None:
 def test_no_test_sleeps_without_a_reason() -> None:
     listed = EXCEPTIONS["sleeps"].keys()
     remedy = "wait for what happens, or run in virtual time; else give a reason in"
-    assert sorted(sleeping() - listed) == [], f"no fixed sleeps: {remedy} {LIST}"
-    assert sorted(listed - sleeping()) == [], f"they do not sleep: remove them from {LIST}"
+    assert sorted(find_sleeping_tests() - listed) == [], f"no fixed sleeps: {remedy} {LIST}"
+    assert sorted(listed - find_sleeping_tests()) == [], (
+        f"they do not sleep: remove them from {LIST}"
+    )
 
 
-def test_every_name_answers_a_question() -> None:
-    found = [path for f in tree.files() for path in rules.empty_names(tree.relative(f))]
-    assert found == [], "name it after the question that it answers"
+def test_no_path_has_a_vague_name() -> None:
+    violations = [path for f in tree.files() for path in rules.vague_names(tree.relative(f))]
+    assert violations == [], "name it after the question that it answers"
 
 
-def test_every_module_opens_with_what_it_answers() -> None:
-    silent = [
+def test_every_source_module_has_a_docstring() -> None:
+    missing = [
         source.path
         for source in tree.sources()
         if source.path.startswith("src/") and not ast.get_docstring(source.module)
     ]
 
-    assert silent == [], "begin with a docstring: what it answers, and what it must not do"
+    assert missing == [], "begin with a docstring: what it answers, and what it must not do"
 
 
 @pytest.mark.parametrize(
-    ("home", "values"),
+    ("module", "values"),
     [("policy/verdict.py", Reason), ("model/disruption.py", DisruptionPhase)],
 )
-def test_every_word_of_a_closed_list_is_used(home: str, values: type[StrEnum]) -> None:
+def test_every_enum_member_is_used(module: str, values: type[StrEnum]) -> None:
     text = "\n".join(
         source.text
         for source in tree.sources()
-        if source.path.startswith("src/") and not source.path.endswith(home)
+        if source.path.startswith("src/") and not source.path.endswith(module)
     )
 
-    unused = [one.name for one in values if f"{values.__name__}.{one.name}" not in text]
-    assert unused == [], f"nobody gives them: use them, or remove them from {home}"
+    unused = [member.name for member in values if f"{values.__name__}.{member.name}" not in text]
+    assert unused == [], f"nobody gives them: use them, or remove them from {module}"
 
 
 def test_nothing_is_mocked() -> None:
-    found = [place for source in tree.sources() for place in rules.mocks(source)]
-    assert found == [], "a double is a server, or a class that fulfils the port"
+    violations = [location for source in tree.sources() for location in rules.mocks(source)]
+    assert violations == [], "a double is a server, or a class that fulfils the port"
 
 
 @pytest.mark.parametrize(
-    "words", [rules.WORKPLACE, rules.REGISTRIES], ids=["workplace", "registry"]
+    "needles", [rules.WORKPLACE, rules.REGISTRIES], ids=["workplace", "registry"]
 )
-def test_nothing_points_outside(words: tuple[str, ...]) -> None:
-    found = [line for text in tree.texts() for line in rules.mentions(*text, words)]
-    assert found == [], "the project speaks of itself alone: remove these words"
+def test_no_references_to_workspace_or_registries(needles: tuple[str, ...]) -> None:
+    violations = [line for text in tree.texts() for line in rules.mentions(*text, needles)]
+    assert violations == [], "the project speaks of itself alone: remove these words"
 
 
-def test_links_lead_somewhere() -> None:
+def test_links_resolve() -> None:
     broken = [
         f"{tree.relative(page)}: {target}"
         for page in tree.files()
@@ -130,7 +132,7 @@ def test_links_lead_somewhere() -> None:
     assert broken == [], "neither a file of this repository nor a heading in one"
 
 
-# ----------------------------------------------------------------------- the rules find what is bad
+# The rules detect violations
 
 
 def source(text: str) -> Source:
@@ -138,7 +140,7 @@ def source(text: str) -> Source:
 
 
 def test_sizes_are_measured() -> None:
-    body = "    pass\n" * rules.FUNCTION_LINES
+    body = "    pass\n" * rules.MAX_FUNCTION_LINES
     bad = source(f"class A:\n  def f(self, a, /, b, *c, d, e, f, **g):\n{body}")
 
     assert list(rules.function_lines(bad)) == [Measure("tests/bad.py::A.f", 61)]
@@ -146,7 +148,7 @@ def test_sizes_are_measured() -> None:
 
 
 @pytest.mark.parametrize(
-    ("call", "found"),
+    ("call", "is_found"),
     [
         ("time.sleep(1)", True),
         ("asyncio.sleep(0.1)", True),
@@ -155,10 +157,10 @@ def test_sizes_are_measured() -> None:
         ("asyncio.sleep(until - now)", False),
     ],
 )
-def test_fixed_sleeps_are_found(call: str, *, found: bool) -> None:
+def test_fixed_sleeps_are_found(call: str, *, is_found: bool) -> None:
     bad = source(f"async def f():\n    {call}\n")
 
-    assert list(rules.sleeps(bad)) == (["tests/bad.py::f"] if found else [])
+    assert list(rules.sleeps(bad)) == (["tests/bad.py::f"] if is_found else [])
 
 
 @pytest.mark.parametrize(
@@ -177,7 +179,7 @@ def test_mocks_are_found(line: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("path", "found"),
+    ("path", "is_found"),
     [
         ("src/unmoor/utils/a.py", True),
         ("tests/helpers.py", True),
@@ -185,8 +187,8 @@ def test_mocks_are_found(line: str) -> None:
         ("src/unmoor/model/commonality.py", False),
     ],
 )
-def test_empty_names_are_found(path: str, *, found: bool) -> None:
-    assert list(rules.empty_names(path)) == ([path] if found else [])
+def test_vague_names_are_found(path: str, *, is_found: bool) -> None:
+    assert list(rules.vague_names(path)) == ([path] if is_found else [])
 
 
 def test_mentions_are_found_with_their_line() -> None:
@@ -199,9 +201,9 @@ def test_broken_links_are_found(tmp_path: Path) -> None:
     (tmp_path / "there.md").write_text("# A `b`, c\n\n# Twice\n\n# Twice\n")
     page = tmp_path / "page.md"
     page.write_text(
-        "[a](there.md) [b](there.md#a-b-c) [c](there.md#twice-1) [d](#here) [e](https://example.org)\n"
-        "[f](gone.md) [g](there.md#gone) ![h](gone.png) `[i](code.md)` [j](../outside.md)\n"
-        "# Here\n```\n[k](fenced.md)\n```\n[l]: gone.txt\n"
+        "[a](there.md) [b](there.md#a-b-c) [c](there.md#twice-1) [d](#here) "
+        "[e](https://example.org)\n[f](gone.md) [g](there.md#gone) ![h](gone.png) `[i](code.md)` "
+        "[j](../outside.md)\n# Here\n```\n[k](fenced.md)\n```\n[l]: gone.txt\n"
     )
 
     assert sorted(markdown.broken_links(page, tmp_path)) == [

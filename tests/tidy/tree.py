@@ -1,7 +1,6 @@
-"""What the tidy rules read: the files of the repository, each parsed once.
+"""The repository's files, each parsed once, for the tidy rules.
 
-The tree is walked instead of asked of git, so that the rules hold in an unpacked archive and for a
-file not yet added.
+The tree is walked without git, so the rules also cover unpacked archives and untracked files.
 """
 
 import ast
@@ -12,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-SHOWN = {".ci", ".github"}
-BUILT = {"__pycache__", "build", "dist", "node_modules"}
+INCLUDED_DOT_DIRS = {".ci", ".github"}
+BUILD_DIRS = {"__pycache__", "build", "dist", "node_modules"}
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -36,7 +35,7 @@ class Source:
 
 
 def _functions(parent: ast.AST, prefix: str) -> Iterator[tuple[str, Function]]:
-    """No expression holds one, and most of a tree is expressions."""
+    """Skip expressions, which contain no definitions and make up most of the tree."""
     for child in ast.iter_child_nodes(parent):
         match child:
             case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name):
@@ -52,16 +51,18 @@ def _functions(parent: ast.AST, prefix: str) -> Iterator[tuple[str, Function]]:
 
 @functools.cache
 def files() -> tuple[Path, ...]:
-    """Every file of the repository that a person wrote or locked."""
-    found = []
+    """Every source or lock file of the repository."""
+    paths = []
     for directory, names, leaves in os.walk(ROOT):
-        names[:] = sorted(name for name in names if _is_ours(name))
-        found += [Path(directory, leaf) for leaf in sorted(leaves) if leaf != ".git"]
-    return tuple(path for path in found if path.is_file() and not path.is_symlink())
+        names[:] = sorted(name for name in names if _is_source_dir(name))
+        paths += [Path(directory, leaf) for leaf in sorted(leaves) if leaf != ".git"]
+    return tuple(path for path in paths if path.is_file() and not path.is_symlink())
 
 
-def _is_ours(directory: str) -> bool:
-    return directory not in BUILT and (directory in SHOWN or not directory.startswith("."))
+def _is_source_dir(directory: str) -> bool:
+    return directory not in BUILD_DIRS and (
+        directory in INCLUDED_DOT_DIRS or not directory.startswith(".")
+    )
 
 
 @functools.cache
@@ -75,13 +76,13 @@ def sources() -> tuple[Source, ...]:
 @functools.cache
 def texts() -> tuple[tuple[str, str], ...]:
     """Every file that is text, with its content."""
-    found = []
+    contents = []
     for path in files():
         try:
-            found.append((relative(path), path.read_text()))
+            contents.append((relative(path), path.read_text()))
         except UnicodeDecodeError:
             continue
-    return tuple(found)
+    return tuple(contents)
 
 
 def relative(path: Path) -> str:

@@ -1,7 +1,4 @@
-"""What does a person run?
+"""Entry points: the command line, wiring of ports to the controller, probes and metrics.
 
-The command line, settings, wiring of ports to the loop, probes and metrics.
-
-May import: every package.
-Must not: decide; a rule found here belongs in policy.
+This package may import every other. Decision logic belongs in ``policy``.
 """

@@ -1,9 +1,7 @@
-"""Does the API server answer? Told once when it ceases to, and once when it does again.
+"""An API client wrapper that reports when the API server goes down and comes back.
 
-An API port around another. A watch that is cut after a while says nothing: servers and what stands
-before them do that, and the next one goes on. One that cannot be opened does.
-
-Must not: change an answer or an error.
+A long-running watch that is closed is not an outage: servers and load balancers do that routinely.
+A watch that cannot be opened is one.
 """
 
 from __future__ import annotations
@@ -12,64 +10,65 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from unmoor.model.kinds import Resource
-from unmoor.runtime.around import ApiAround, Call
-from unmoor.runtime.informer import GOOD_WATCH_S
+from unmoor.runtime.around import ApiCall, ApiMiddleware
+from unmoor.runtime.informer import HEALTHY_WATCH_S
 from unmoor.runtime.ports import ALL, Api, ApiError, Clock, Query, Unreachable, WatchEvent
 
 T = TypeVar("T")
 
 
-class Answering(ApiAround):
-    """Passes every call on. ``problem``: why nobody answers now, "" when somebody does.
+class ApiAvailabilityMonitor(ApiMiddleware):
+    """Forwards every call unchanged and tracks whether the API server is reachable.
 
-    ``last``: the words of the last error that was no answer.
+    ``problem`` describes the current outage, or is "". ``last_error`` is the latest connection
+    error.
     """
 
-    def __init__(self, api: Api, clock: Clock, tell: Callable[[str], None]) -> None:
-        """``tell`` hears when ``problem`` comes and goes."""
+    def __init__(self, api: Api, clock: Clock, on_change: Callable[[str], None]) -> None:
+        """``on_change`` is called with a message when an outage starts or ends."""
         self.problem = ""
-        self.last = ""
+        self.last_error = ""
         super().__init__(api)
-        self._clock, self._tell = clock, tell
+        self._clock, self._on_change = clock, on_change
 
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Changes after version ``since``."""
+        """Yield the changes after resource version ``since``."""
         opened_at = self._clock.now().mono
         try:
             async for event in self._api.watch(resource, query, since=since):
-                self._heard()
+                self._mark_reachable()
                 yield event
         except Unreachable as error:
-            self.last = str(error)
-            if self._clock.now().mono < opened_at + GOOD_WATCH_S:
-                self._unheard()
+            self.last_error = str(error)
+            if self._clock.now().mono < opened_at + HEALTHY_WATCH_S:
+                self._mark_unreachable()
             raise
 
-    async def _through(self, _call: Call, ask: Callable[[], Awaitable[T]]) -> T:
+    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
         try:
-            answer = await ask()
+            response = await send()
         except ApiError:
-            self._heard()
+            self._mark_reachable()
             raise
         except Unreachable as error:
-            self.last = str(error)
-            self._unheard()
+            self.last_error = str(error)
+            self._mark_unreachable()
             raise
-        self._heard()
-        return answer
+        self._mark_reachable()
+        return response
 
-    def _heard(self) -> None:
+    def _mark_reachable(self) -> None:
         if self.problem:
             self.problem = ""
-            self._tell("the cluster answers again")
+            self._on_change("the cluster answers again")
 
-    def _unheard(self) -> None:
+    def _mark_unreachable(self) -> None:
         is_new = not self.problem
-        self.problem = f"the cluster cannot be reached: {self.last}"
+        self.problem = f"the cluster cannot be reached: {self.last_error}"
         if is_new:
-            self._tell(
+            self._on_change(
                 f"{self.problem}; it is tried again until it can. Ctrl-C ends that and leaves the "
                 "node as it is"
             )

@@ -1,46 +1,45 @@
-"""What do the machines of a rehearsal cost? Sums, and how they are told.
+"""Tracks and reports the cost of the instances in a simulation.
 
-A machine whose price nobody knows is in no sum and never free: a sum says how many it is without.
-
-Must not: know where a price comes from.
+An instance with an unknown price is never treated as free: it is excluded from the sums and counted
+separately.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-from unmoor.model.money import UNKNOWN, rounded_usd, usd
-from unmoor.model.wording import NAMED_MAX, counted
+from unmoor.model.money import UNKNOWN, format_usd, round_usd
+from unmoor.model.wording import MAX_LISTED_NAMES, pluralize
 
 SECONDS_PER_HOUR = 3600.0
-NAMES_KEPT = 1_000
-"""Machines without a price are all counted, and the first of them named."""
+MAX_UNPRICED_NAMES = 1_000
+"""All unpriced machines are counted, but only this many are named."""
 
 
-class Sum(msgspec.Struct, frozen=True):
-    """What some machines cost together: ``usd``, and those ``unpriced`` of whom nobody knows."""
+class CostSum(msgspec.Struct, frozen=True):
+    """A total in ``usd``, and the number of ``unpriced`` machines that it excludes."""
 
     usd: float = 0.0
     unpriced: int = 0
 
     @property
     def known_usd(self) -> float | None:
-        """At least this; None when no price is known."""
-        return None if self.unpriced and not self.usd else rounded_usd(self.usd)
+        """A lower bound on the total; None if no price is known."""
+        return None if self.unpriced and not self.usd else round_usd(self.usd)
 
-    def said(self, unit: str) -> str:
-        """Say it, and how many machines it is without."""
+    def describe(self, unit: str) -> str:
+        """Format the total, with the number of unpriced machines."""
         if not self.unpriced:
-            return f"{usd(self.usd)} {unit}"
-        least = f"at least {usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} sum"
-        return f"{least} ({counted(self.unpriced, 'machine')} without a price)"
+            return f"{format_usd(self.usd)} {unit}"
+        amount = f"at least {format_usd(self.usd)} {unit}" if self.usd else f"an {UNKNOWN} sum"
+        return f"{amount} ({pluralize(self.unpriced, 'machine')} without a price)"
 
 
-class Cost(msgspec.Struct, frozen=True, kw_only=True):
-    """What it came to, at the prices of the book ``prices``.
+class CostReport(msgspec.Struct, frozen=True, kw_only=True):
+    """Cost before, after and in total, according to the price book ``prices``.
 
-    Each sum is that of the machines whose price is known: None when it is known of none. How many
-    it is without is beside it; ``unpriced`` names the first of them.
+    Each sum covers the machines with a known price and is None if there are none. The
+    ``unpriced_*`` fields count the other machines, and ``unpriced`` names the first of them.
     """
 
     prices: str
@@ -52,65 +51,68 @@ class Cost(msgspec.Struct, frozen=True, kw_only=True):
     unpriced_spent: int
     unpriced: tuple[str, ...]
 
-    def lines(self, since: str, spender: str) -> tuple[str, ...]:
-        """Tell it. ``since``: when it cost what it did before; ``spender``: who spent the rest."""
-        before = Sum(self.usd_per_h_before or 0.0, self.unpriced_before).said("USD/h")
-        after = Sum(self.usd_per_h_after or 0.0, self.unpriced_after).said("USD/h")
-        spent = Sum(self.spent_usd or 0.0, self.unpriced_spent).said("USD")
-        told = f"the fleet costs {after}, and {since} it cost {before}; {spender} {spent} "
-        told += f"(prices: {self.prices})"
-        return (told, f"without a price: {self._unpriced}") if self.unpriced else (told,)
+    def format_lines(self, baseline_label: str, spent_label: str) -> tuple[str, ...]:
+        """Format the report. The labels introduce the baseline cost and the total spent."""
+        before = CostSum(self.usd_per_h_before or 0.0, self.unpriced_before).describe("USD/h")
+        after = CostSum(self.usd_per_h_after or 0.0, self.unpriced_after).describe("USD/h")
+        spent = CostSum(self.spent_usd or 0.0, self.unpriced_spent).describe("USD")
+        text = (
+            f"the fleet costs {after}, and {baseline_label} it cost {before}; {spent_label} "
+            f"{spent} "
+        )
+        text += f"(prices: {self.prices})"
+        return (text, f"without a price: {self._unpriced_names}") if self.unpriced else (text,)
 
     @property
-    def _unpriced(self) -> str:
-        names = self.unpriced[:NAMED_MAX]
-        more = self.unpriced_spent - len(names)
-        return ", ".join(names) + (f" and {more:,} more" if more else "")
+    def _unpriced_names(self) -> str:
+        names = self.unpriced[:MAX_LISTED_NAMES]
+        omitted = self.unpriced_spent - len(names)
+        return ", ".join(names) + (f" and {omitted:,} more" if omitted else "")
 
 
-class Bill:
-    """Machines that run, and what was spent."""
+class CostTracker:
+    """Accumulates the cost of running machines."""
 
     def __init__(self) -> None:
-        """Begin with none."""
-        self.started: dict[str, tuple[float, float | None]] = {}
-        """Since when each machine runs, and its price."""
+        """Start with no machines."""
+        self.running: dict[str, tuple[float, float | None]] = {}
+        """The start time and hourly price of each running machine."""
         self._spent_usd = 0.0
         self._unpriced: list[str] = []
         self._unpriced_spent = 0
 
     def start(self, machine: str, at_s: float, usd_per_h: float | None) -> None:
-        """A machine runs from now on."""
-        if machine in self.started:
+        """Start billing a machine."""
+        if machine in self.running:
             return
-        self.started[machine] = (at_s, usd_per_h)
+        self.running[machine] = (at_s, usd_per_h)
         if usd_per_h is None:
-            self._leave_out(machine)
+            self._record_unpriced(machine)
 
     def stop(self, machine: str, at_s: float) -> None:
-        """A machine was told to go."""
-        since, usd_per_h = self.started.pop(machine, (at_s, None))
+        """Stop billing a machine."""
+        since, usd_per_h = self.running.pop(machine, (at_s, None))
         self._spent_usd += (at_s - since) * (usd_per_h or 0.0) / SECONDS_PER_HOUR
 
-    def begin_anew(self, at_s: float) -> None:
-        """What was spent until now does not count."""
-        running, self.started = self.started, {}
+    def reset(self, at_s: float) -> None:
+        """Discard the cost accumulated so far."""
+        running, self.running = self.running, {}
         self._spent_usd, self._unpriced, self._unpriced_spent = 0.0, [], 0
         for machine, (_, usd_per_h) in running.items():
             self.start(machine, at_s, usd_per_h)
 
-    def fleet(self) -> Sum:
-        """What all running machines cost in an hour."""
-        prices = [price for _, price in self.started.values()]
-        known = [price for price in prices if price is not None]
-        return Sum(sum(known), len(prices) - len(known))
+    def hourly_cost(self) -> CostSum:
+        """Return the hourly cost of all running machines."""
+        prices = [price for _, price in self.running.values()]
+        known_prices = [price for price in prices if price is not None]
+        return CostSum(sum(known_prices), len(prices) - len(known_prices))
 
-    def cost(self, prices: str, before: Sum, at_s: float) -> Cost:
-        """Draw it up. ``before``: what the fleet cost when there was nothing to save yet."""
-        after = self.fleet()
-        running = sum((at_s - since) * (price or 0.0) for since, price in self.started.values())
-        spent = Sum(self._spent_usd + running / SECONDS_PER_HOUR, self._unpriced_spent)
-        return Cost(
+    def report(self, prices: str, before: CostSum, at_s: float) -> CostReport:
+        """Build the report. ``before`` is the hourly cost before any node was removed."""
+        after = self.hourly_cost()
+        running = sum((at_s - since) * (price or 0.0) for since, price in self.running.values())
+        spent = CostSum(self._spent_usd + running / SECONDS_PER_HOUR, self._unpriced_spent)
+        return CostReport(
             prices=prices,
             usd_per_h_before=before.known_usd,
             unpriced_before=before.unpriced,
@@ -121,7 +123,7 @@ class Bill:
             unpriced=tuple(self._unpriced),
         )
 
-    def _leave_out(self, machine: str) -> None:
+    def _record_unpriced(self, machine: str) -> None:
         self._unpriced_spent += 1
-        if len(self._unpriced) < NAMES_KEPT:
+        if len(self._unpriced) < MAX_UNPRICED_NAMES:
             self._unpriced.append(machine)

@@ -1,8 +1,6 @@
-"""For whom was each machine ordered, and did anybody use it? A machine that nobody uses is told.
+"""Tracks the pods that each machine was created for, to find machines that go unused.
 
-What is gone is forgotten, but for the names of machines that nobody ever used.
-
-Must not: say anything itself.
+Deleted objects are dropped, except for the names of machines that never ran a pod.
 """
 
 from __future__ import annotations
@@ -12,103 +10,104 @@ from collections.abc import Iterable, Mapping, Sized
 from unmoor.model.base import Key
 from unmoor.model.kinds import MACHINES
 
-WASTED_MAX = 1_000
-"""So many machines that are gone are remembered, because nobody used them."""
+MAX_DELETED_UNUSED = 1_000
 
 
-class Bookings:
-    """Follows the machines that unmoor orders, from the order to their first pod."""
+class UnusedMachineTracker:
+    """Follows each machine that unmoor creates until it runs its first pod."""
 
     def __init__(self) -> None:
-        """Nothing is ordered."""
+        """Start with no machines."""
         self._expected: dict[str, set[Key]] = {}
-        """By machine, the pods that are still to come. Machines that are used are not in it."""
-        self._node_of: dict[str, str] = {}
-        self._wasted: dict[str, None] = {}
-        """Machines that are gone, and that nobody used; the latest of them."""
-        self._used: set[str] = set()
-        self._promised: set[Key] = set()
+        """The pods still expected on each machine that has not run a pod yet."""
+        self._node_by_machine: dict[str, str] = {}
+        self._deleted_unused: dict[str, None] = {}
+        """The most recently deleted machines that never ran a pod."""
+        self._used_nodes: set[str] = set()
+        self._nominated: set[Key] = set()
         self._bound: set[Key] = set()
 
-    def order(self, machine: str) -> None:
-        """A machine is ordered."""
+    def machine_created(self, machine: str) -> None:
+        """Start tracking a machine."""
         self._expected.setdefault(machine, set())
 
-    def is_ordered(self, machine: str) -> bool:
-        """True for a machine that was ordered and has no pod yet."""
+    def is_awaiting_pods(self, machine: str) -> bool:
+        """Return True if the machine is tracked and has not run a pod yet."""
         return machine in self._expected
 
-    def promise(self, places: Mapping[str, Iterable[Key]]) -> None:
-        """Pods are planned onto these places (``machine/general-a``), and no others are."""
-        self._promised = {pod for pods in places.values() for pod in pods}
-        for place, pods in places.items():
-            kind, _, name = place.partition("/")
+    def set_nominations(self, nominations: Mapping[str, Iterable[Key]]) -> None:
+        """Replace all nominations. Keys have the form ``machine/general-a``."""
+        self._nominated = {pod for pods in nominations.values() for pod in pods}
+        for target, pods in nominations.items():
+            kind, _, name = target.partition("/")
             if kind == MACHINES.kind.lower() and name in self._expected:
-                # A pod that goes with its node does not come itself; its successor will.
+                # A bound pod will not move itself; its replacement pod will come instead.
                 self._expected[name].update(set(pods) - self._bound)
 
-    def is_promised(self, pod: Key) -> bool:
-        """True when a place is on its way for a pod that waits."""
-        return pod in self._promised
+    def is_nominated(self, pod: Key) -> bool:
+        """Return True if the pending pod is nominated to a node or machine."""
+        return pod in self._nominated
 
-    def refuse(self, pod: Key) -> None:
-        """No place is on its way for it any more."""
-        self._promised.discard(pod)
+    def clear_nomination(self, pod: Key) -> None:
+        """Drop the pod's nomination."""
+        self._nominated.discard(pod)
 
-    def join(self, machine: str, node: str) -> None:
-        """The machine has become a node."""
-        self._node_of[machine] = node
-        if node in self._used:
+    def machine_registered(self, machine: str, node: str) -> None:
+        """Record that the machine has registered as this node."""
+        self._node_by_machine[machine] = node
+        if node in self._used_nodes:
             self._expected.pop(machine, None)
 
-    def use(self, pod: Key, node: str) -> list[str]:
-        """A pod is on a node; return the machines to which nobody is to come any more."""
+    def pod_bound(self, pod: Key, node: str) -> list[str]:
+        """Record a binding; return the machines that no longer expect any pod."""
         self._bound.add(pod)
-        if node not in self._used:
-            self._used.add(node)
-            for machine in [one for one, joined in self._node_of.items() if joined == node]:
+        if node not in self._used_nodes:
+            self._used_nodes.add(node)
+            for machine in [
+                name for name, node_name in self._node_by_machine.items() if node_name == node
+            ]:
                 self._expected.pop(machine, None)
-        return self._settle(pod)
+        return self._stop_expecting(pod)
 
-    def leave(self, pod: Key) -> list[str]:
-        """A pod is gone; return the machines to which nobody is to come any more."""
+    def pod_deleted(self, pod: Key) -> list[str]:
+        """Record a pod deletion; return the machines that no longer expect any pod."""
         self._bound.discard(pod)
-        self._promised.discard(pod)
-        return self._settle(pod)
+        self._nominated.discard(pod)
+        return self._stop_expecting(pod)
 
-    def end(self, machine: str) -> None:
-        """The machine is gone."""
+    def machine_deleted(self, machine: str) -> None:
+        """Record a machine deletion."""
         is_expected = self._expected.pop(machine, None) is not None
-        if self._node_of.pop(machine, None) is not None and is_expected:
-            self._wasted[machine] = None
-            if len(self._wasted) > WASTED_MAX:
-                del self._wasted[next(iter(self._wasted))]
+        if self._node_by_machine.pop(machine, None) is not None and is_expected:
+            self._deleted_unused[machine] = None
+            if len(self._deleted_unused) > MAX_DELETED_UNUSED:
+                del self._deleted_unused[next(iter(self._deleted_unused))]
 
-    def remove(self, node: str) -> None:
-        """The node is gone."""
-        self._used.discard(node)
+    def node_deleted(self, node: str) -> None:
+        """Record a node deletion."""
+        self._used_nodes.discard(node)
 
     @property
-    def known(self) -> int:
-        """How many things are remembered, whatever they are."""
-        kept: list[Sized] = [self._expected, self._node_of, self._wasted]
-        kept += [self._used, self._promised, self._bound]
-        return sum(len(one) for one in kept)
+    def size(self) -> int:
+        """The total number of tracked entries."""
+        tables: list[Sized] = [self._expected, self._node_by_machine, self._deleted_unused]
+        tables += [self._used_nodes, self._nominated, self._bound]
+        return sum(len(table) for table in tables)
 
     def is_used(self, node: str) -> bool:
-        """True when a pod was ever on it, as long as the node is there."""
-        return node in self._used
+        """Return True if the node still exists and has ever run a pod."""
+        return node in self._used_nodes
 
-    def _settle(self, pod: Key) -> list[str]:
-        left = []
+    def _stop_expecting(self, pod: Key) -> list[str]:
+        unneeded = []
         for machine, pods in self._expected.items():
             if pod in pods:
                 pods.discard(pod)
                 if not pods:
-                    left.append(machine)
-        return left
+                    unneeded.append(machine)
+        return unneeded
 
-    def unused(self) -> list[str]:
-        """Return the machines that were ordered, have become nodes, and never had a pod."""
-        there = (machine for machine in self._expected if machine in self._node_of)
-        return sorted({*there, *self._wasted})
+    def list_unused(self) -> list[str]:
+        """Return the machines that registered as nodes but never ran a pod."""
+        registered = (machine for machine in self._expected if machine in self._node_by_machine)
+        return sorted({*registered, *self._deleted_unused})

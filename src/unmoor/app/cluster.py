@@ -1,7 +1,4 @@
-"""Which cluster do we speak to, and does it know our kinds?
-
-Must not: decide what a command does there.
-"""
+"""Connects to a cluster and checks that the required CRDs are installed."""
 
 from __future__ import annotations
 
@@ -14,35 +11,35 @@ from typing import Any
 
 from unmoor.app.cli.command import Failure
 from unmoor.kube import config
-from unmoor.kube.client import KubeApi, NoCredentials
+from unmoor.kube.client import CredentialsUnavailable, KubeApi
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, Unreachable
 
 
 @asynccontextmanager
-async def connected(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[KubeApi]:
-    """A client for the cluster that a person means. Raises ConfigError."""
-    chosen = config.load(path=kubeconfig, context=context)
-    async with KubeApi(chosen, clock=clock, random=Random()) as api:
+async def connect(kubeconfig: str, context: str, clock: Clock) -> AsyncIterator[KubeApi]:
+    """Open a client for the selected kubeconfig context. Raises ConfigError."""
+    rest_config = config.load(path=kubeconfig, context=context)
+    async with KubeApi(rest_config, clock=clock, random=Random()) as api:
         try:
             yield api
-        except NoCredentials as error:
-            raise Failure(str(error)) from None  # it says itself where and what to do
+        except CredentialsUnavailable as error:
+            raise Failure(str(error)) from None  # the error already names the source and the remedy
         except Unreachable as error:
             raise Failure(
-                f"{chosen.server}: {error}; check the server's address in {chosen.origin}"
+                f"{rest_config.server}: {error}; check the server's address in {rest_config.origin}"
             ) from None
 
 
 async def check_served(api: Api, resources: Iterable[Resource[Any]]) -> None:
-    """Fail with a remedy when the API server does not know some of these kinds."""
-    asked = sorted(resources, key=lambda resource: resource.plural)
-    served = await asyncio.gather(*(_is_served(api, resource) for resource in asked))
-    missing = [r for r, is_served in zip(asked, served, strict=True) if not is_served]
+    """Raise Failure, with a remedy, if the API server does not serve one of these kinds."""
+    required = sorted(resources, key=lambda resource: resource.plural)
+    served = await asyncio.gather(*(_is_served(api, resource) for resource in required))
+    missing = [r for r, is_served in zip(required, served, strict=True) if not is_served]
     if missing:
-        named = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
+        missing_names = ", ".join(f"{r.plural}.{r.group}/{r.version}" for r in missing)
         raise Failure(
-            f"the API server does not serve {named}: apply the definitions with "
+            f"the API server does not serve {missing_names}: apply the definitions with "
             "`unmoor crds | kubectl apply -f -`"
         )
 

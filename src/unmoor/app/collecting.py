@@ -1,9 +1,12 @@
-"""When does Python look for cycles? Not while a cluster is first listed, nor in what was listed.
+"""Keeps Python's cyclic garbage collector from stalling the controller.
 
-Hundreds of thousands of objects are made then and none is garbage; a collector that goes through
-them again and again takes more time than to make them.
+The initial list creates hundreds of thousands of live objects, and scanning them repeatedly costs
+more than creating them, so the collector is off until then. Do not use that in a process that runs
+many clusters.
 
-Must not: be used where many clusters live in one process, as rehearsals do.
+A full collection stops all threads for most of a second and finds almost nothing. So during a pass
+only the young generations are collected, and the survivors are frozen afterwards (``gc.freeze``).
+To bound memory, a full collection runs whenever the heap has doubled since the last one.
 """
 
 from __future__ import annotations
@@ -14,16 +17,16 @@ from contextlib import suppress
 
 from unmoor.runtime.informer import Informer
 
-FIRST_LISTS_S = 120.0
-"""A server that does not let us list is no reason to do without the collector for longer."""
+INITIAL_SYNC_TIMEOUT_S = 120.0
+"""The collector is re-enabled after this long even if the lists keep failing."""
 
 
-async def settle(informer: Informer) -> None:
-    """Wait until every kind was listed, without looking for cycles; then leave that alone."""
+async def pause_gc_until_synced(informer: Informer) -> None:
+    """Disable the collector until the informer has synced, then freeze the listed objects."""
     gc.disable()
     try:
         with suppress(TimeoutError):
-            async with asyncio.timeout(FIRST_LISTS_S):
+            async with asyncio.timeout(INITIAL_SYNC_TIMEOUT_S):
                 await informer.wait_synced()
         gc.freeze()
     finally:

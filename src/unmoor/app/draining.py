@@ -1,11 +1,8 @@
-"""How does ``unmoor drain`` take a person's node out? The shared step, on a view of that node only.
+"""Runs ``unmoor drain``: the controller's drain step on a view of a single node.
 
-One node at a time: its own watch (the node, its pods, all budgets), its own store and loop, and an
-observer that turns records into changes a person can follow. Nothing is labelled, deleted or ended;
-a node that is not drained stays cordoned, because half of its pods may have moved already and only
-its owner knows which way to go on.
-
-Must not: decide whose turn it is (``lifecycle.drain``), or print.
+Each node gets its own watches (the node, its pods, all PDBs), store and loop. Nothing is labelled,
+deleted or terminated. A node that is not fully drained stays cordoned: some pods may have moved
+already, and the user must decide how to continue.
 """
 
 from __future__ import annotations
@@ -19,43 +16,43 @@ from typing import Any
 
 import msgspec
 
-from unmoor.app.answering import Answering
+from unmoor.app.answering import ApiAvailabilityMonitor
 from unmoor.app.cli.command import Failure
-from unmoor.app.told import Told
+from unmoor.app.told import Deduplicator
 from unmoor.lifecycle import drain
-from unmoor.lifecycle.drain_report import about_stuck
+from unmoor.lifecycle.drain_report import describe_stuck_pod
 from unmoor.lifecycle.effects import Patch
 from unmoor.lifecycle.eviction import Memory
 from unmoor.lifecycle.explaining import outage
 from unmoor.lifecycle.step import Step
-from unmoor.model.kinds import BUDGETS, NODES, PODS, Resource
+from unmoor.model.kinds import NODES, PDBS, PODS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.observation import ProblemKind
 from unmoor.model.snapshot import View
 from unmoor.policy import caveats
 from unmoor.policy import pods as standing
-from unmoor.policy.caveats import Caveat
-from unmoor.policy.drain import Deadline
+from unmoor.policy.caveats import DrainWarning
+from unmoor.policy.drain import DrainDeadline
 from unmoor.policy.verdict import Reason, Verdict
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.interpreter import Interpreter
-from unmoor.runtime.loop import InlineExecutor, Loop
+from unmoor.runtime.loop import InlineExecutor, ReconcileLoop
 from unmoor.runtime.ports import Api, Clock, Query, Recorder
-from unmoor.runtime.reconciler import Reconciler, Wake
+from unmoor.runtime.reconciler import Reconciler, WatchSpec
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Record, Story, tell
+from unmoor.runtime.story import StepRecord, Trace, format_trace
 
-HOPELESS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
-"""A cordon that failed like this fails the next time, too."""
-HELD = frozenset(
-    {Reason.BUDGET, Reason.TWO_BUDGETS, Reason.EVICTION_REFUSED, Reason.UNREADABLE_POD}
+PERMANENT_ERRORS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID})
+"""Errors that a retry of the patch cannot fix."""
+BLOCKING_REASONS = frozenset(
+    {Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS, Reason.EVICTION_REFUSED, Reason.UNREADABLE_POD}
 )
-ROUTINE = frozenset({Reason.PODS_LEFT, Reason.DRAINED, Reason.STUCK_POD}) | HELD
-"""What is shown pod by pod, or at the end, and not as a note about the node."""
+ROUTINE_REASONS = frozenset({Reason.PODS_LEFT, Reason.DRAINED, Reason.STUCK_POD}) | BLOCKING_REASONS
+"""Reasons that are shown per pod or at the end, not as a note on the node."""
 
 
-class Change(msgspec.Struct, frozen=True, kw_only=True):
-    """One thing that happened. ``pod`` "" means the node itself."""
+class DrainEvent(msgspec.Struct, frozen=True, kw_only=True):
+    """One progress event. An empty ``pod`` means the node itself."""
 
     at: datetime
     node: str
@@ -64,265 +61,270 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
 
 
-class Drained(msgspec.Struct, frozen=True, kw_only=True):
-    """How one node's drain ended."""
+class DrainResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of one node's drain."""
 
     node: str
     is_drained: bool
     is_cordoned: bool | None
-    """None: nobody knows."""
+    """None if unknown."""
     moved: int
-    left: tuple[str, ...] | None = ()
-    """Pods that were waited for and are still there. None: nobody had looked."""
-    given_up: tuple[str, ...] = ()
-    """Pods that are still there and were not waited for any longer."""
+    remaining: tuple[str, ...] | None = msgspec.field(default=(), name="left")
+    """Pods that the drain was still waiting for; None if pods were never listed."""
+    abandoned: tuple[str, ...] = msgspec.field(default=(), name="given_up")
+    """Pods that are still on the node and that the drain stopped waiting for."""
     blockers: tuple[str, ...] = ()
-    """Why, in sentences."""
-    caveats: dict[Caveat, tuple[str, ...]] = {}
-    """Pods (namespace/name) at the beginning that go though a person may mind, by what it is."""
-    took_s: float
+    """Messages that explain why the node is not drained."""
+    warnings: dict[DrainWarning, tuple[str, ...]] = msgspec.field(default={}, name="caveats")
+    """Pods (namespace/name) whose eviction may surprise the user, by kind of warning."""
+    duration_s: float = msgspec.field(name="took_s")
 
 
-class Ports(msgspec.Struct, frozen=True):
-    """What a drain needs of the outside."""
+class DrainPorts(msgspec.Struct, frozen=True):
+    """The external dependencies of a drain."""
 
     api: Api
     clock: Clock
     recorder: Recorder
 
 
-class Draining:
-    """One node's drain. ``run`` it once; ``states`` is what is known while it runs."""
+class NodeDrainer:
+    """Drains one node. Call ``run`` once; ``states`` holds the progress meanwhile."""
 
     def __init__(
         self,
-        ports: Ports,
+        ports: DrainPorts,
         node: str,
-        show: Callable[[Change], None],
-        objection: Callable[[View, Moment], str] = lambda _view, _moment: "",
+        on_event: Callable[[DrainEvent], None],
+        abort_reason: Callable[[View, Moment], str] = lambda _view, _moment: "",
     ) -> None:
-        """``show`` hears every change. ``objection``: why to stop, asked before every step."""
+        """``on_event`` receives every event. A non-empty ``abort_reason`` stops the drain."""
         self.node = node
         self.states: dict[str, str] = {}
-        """State of each pod that is waited for, by namespace/name."""
+        """The state of each remaining pod, by namespace/name."""
         self.is_cordoned: bool | None = None
-        """None: not known yet."""
+        """None until the node has been read."""
         self.may_have_written = False
         self.moved = 0
         self._ports = ports
-        self._show = show
-        self._objection = objection
+        self._on_event = on_event
+        self._abort_reason = abort_reason
         self._store = Store()
-        self._story = Story()
-        self._told = Told()
-        self._caveats: dict[Caveat, tuple[str, ...]] = {}
-        self._why: tuple[str, ...] = ()
-        """What holds it now, in sentences."""
-        self._cluster = Answering(ports.api, ports.clock, lambda text: self._tell("note", text))
-        self._begun = ports.clock.now()
-        self._end: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
+        self._trace = Trace()
+        self._deduplicator = Deduplicator()
+        self._warnings: dict[DrainWarning, tuple[str, ...]] = {}
+        self._blocking_reasons: tuple[str, ...] = ()
+        self._monitored_api = ApiAvailabilityMonitor(
+            ports.api, ports.clock, lambda text: self._emit("note", text)
+        )
+        self._started = ports.clock.now()
+        self._finished: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
 
-    async def run(self, *, deadline_s: float | None, timeout_s: float | None) -> Drained:
-        """Drain; return when it is over, one way or the other."""
-        self._begun = self._ports.clock.now()
-        at = None if deadline_s is None else self._begun.plus(deadline_s)
-        work = asyncio.create_task(self._work(Deadline(at=at, length_s=deadline_s)))
+    async def run(self, *, deadline_s: float | None, timeout_s: float | None) -> DrainResult:
+        """Drain the node; return when it is drained, has failed or has timed out."""
+        self._started = self._ports.clock.now()
+        at = None if deadline_s is None else self._started.plus(deadline_s)
+        loop_task = asyncio.create_task(self._run_loop(DrainDeadline(at=at, length_s=deadline_s)))
         try:
-            either: set[asyncio.Future[Any]] = {work, self._end}
-            await asyncio.wait(either, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-            if work.done():
-                await work
-            is_drained = self._end.result() if self._end.done() else False
+            futures: set[asyncio.Future[Any]] = {loop_task, self._finished}
+            await asyncio.wait(futures, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            if loop_task.done():
+                await loop_task
+            is_drained = self._finished.result() if self._finished.done() else False
         finally:
-            work.cancel()
-        await asyncio.wait({work})
-        return self.so_far(is_drained=is_drained)
+            loop_task.cancel()
+        await asyncio.wait({loop_task})
+        return self.current_result(is_drained=is_drained)
 
-    def so_far(self, *, is_drained: bool = False) -> Drained:
-        """Where it stands, at the end or in the middle."""
+    def current_result(self, *, is_drained: bool = False) -> DrainResult:
+        """Return the result so far; also valid while the drain is running."""
         pods = sorted(self.states)
-        # Whoever is there when it is drained keeps coming back, or is stuck.
-        given_up = [pod for pod in pods if is_drained or self.states[pod] == "stuck"]
-        left = tuple(pod for pod in pods if pod not in given_up)
-        return Drained(
+        # A pod still present on a drained node is either stuck or keeps being recreated.
+        abandoned = [pod for pod in pods if is_drained or self.states[pod] == "stuck"]
+        remaining = tuple(pod for pod in pods if pod not in abandoned)
+        return DrainResult(
             node=self.node,
             is_drained=is_drained,
             is_cordoned=self.is_cordoned,
             moved=self.moved,
-            left=None if self.is_cordoned is None else left,
-            given_up=tuple(given_up),
-            blockers=() if is_drained else self._blockers(),
-            caveats=self._caveats,
-            took_s=round(self._ports.clock.now().mono - self._begun.mono, 1),
+            remaining=None if self.is_cordoned is None else remaining,
+            abandoned=tuple(abandoned),
+            blockers=() if is_drained else self._list_blockers(),
+            warnings=self._warnings,
+            duration_s=round(self._ports.clock.now().mono - self._started.mono, 1),
         )
 
-    async def _work(self, deadline: Deadline) -> None:
-        api, clock = self._cluster, self._ports.clock
-        informer = Informer(api, self._store, clock, jitter=Random().random, report=self._report)
-        loop = Loop(
+    async def _run_loop(self, deadline: DrainDeadline) -> None:
+        api, clock = self._monitored_api, self._ports.clock
+        informer = Informer(
+            api, self._store, clock, jitter=Random().random, report=self._on_watch_error
+        )
+        loop = ReconcileLoop(
             self._store,
             Interpreter(api, self._store, clock, cloud=None, recorder=self._ports.recorder),
             clock,
             executor=InlineExecutor(),
-            observers=(self._story, self._observe),
+            observers=(self._trace, self._on_step),
         )
         queries = {
             NODES.kind: Query(fields=f"metadata.name={self.node}"),
             PODS.kind: Query(fields=f"spec.nodeName={self.node}"),
         }
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(informer.run((NODES, PODS, BUDGETS), queries))
+            tasks.create_task(informer.run((NODES, PODS, PDBS), queries))
             await informer.wait_synced()
-            self._note_caveats()
+            self._report_warnings()
             self.may_have_written = True
-            await loop.run((self._row(deadline),))
+            await loop.run((self._build_reconciler(deadline),))
 
-    def _row(self, deadline: Deadline) -> Reconciler:
+    def _build_reconciler(self, deadline: DrainDeadline) -> Reconciler:
         wakes = tuple(
-            Wake(resource.kind, lambda _view, _old, _new: (self.node,))
-            for resource in (NODES, PODS, BUDGETS)
+            WatchSpec(resource.kind, lambda _view, _old, _new: (self.node,))
+            for resource in (NODES, PODS, PDBS)
         )
-        advance = drain.by_person(deadline)
+        reconcile = drain.manual_drain_step(deadline)
 
         def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-            if why := self._objection(view, moment):
-                self._fail(why)
+            if reason := self._abort_reason(view, moment):
+                self._fail(reason)
                 return Step()
-            return advance(view, key, memory, moment)
+            return reconcile(view, key, memory, moment)
 
-        return Reconciler(name="drain", step=step, wakes=wakes)
+        return Reconciler(name="drain", step=step, watches=wakes)
 
-    def _report(self, resource: Resource[Any], problem: str) -> None:
-        if problem != self._cluster.last:  # that no answer came is told once for all kinds
-            self._note(resource.kind, f"{resource.plural} cannot be followed: {problem}")
+    def _on_watch_error(self, resource: Resource[Any], problem: str) -> None:
+        if (
+            problem != self._monitored_api.last_error
+        ):  # an unreachable server is reported once, not per kind
+            self._emit_note_once(resource.kind, f"{resource.plural} cannot be followed: {problem}")
 
-    # ---------------------------------------------------------------------------- what happened
+    # Progress reporting.
 
-    def _observe(self, record: Record) -> None:
+    def _on_step(self, record: StepRecord) -> None:
         if record.crash:
-            self._fail(f"this is a bug of unmoor, please report it:\n{self._past(record)}")
+            self._fail(f"this is a bug of unmoor, please report it:\n{self._format_trace(record)}")
             return
         node = self._store.node(self.node)
         if node is None:
-            self._tell("gone", "somebody deleted the node while it was being drained")
-            self._finish(is_drained=False, why="the node does not exist any more")
+            self._emit("gone", "somebody deleted the node while it was being drained")
+            self._finish(is_drained=False, reason="the node does not exist any more")
             return
-        self._note_cordon(record, is_cordoned=node.is_cordoned)
-        self._note_pods(record)
+        self._report_cordon(record, is_cordoned=node.is_cordoned)
+        self._update_pod_states(record)
         verdicts = record.step.verdicts
-        self._why = tuple(
+        self._blocking_reasons = tuple(
             verdict.message
             for verdict in verdicts
-            if verdict.reason in HELD or verdict.reason not in ROUTINE
+            if verdict.reason in BLOCKING_REASONS or verdict.reason not in ROUTINE_REASONS
         )
         for verdict in verdicts:
-            self._note_verdict(verdict)
+            self._handle_verdict(verdict)
 
-    def _note_caveats(self) -> None:
-        patience = standing.patience_of(self._store)
+    def _report_warnings(self) -> None:
+        timeouts = standing.get_stuck_timeouts(self._store)
         on_node = self._store.pods_on(self.node)
-        self._caveats = caveats.by_caveat(on_node, self._ports.clock.now(), patience)
-        if self._caveats:
-            self._tell("note", caveats.about(self._caveats))
-        for note in outage.about_drain(self._store.node(self.node)):
-            self._tell("note", note)
+        self._warnings = caveats.group_by_warning(on_node, self._ports.clock.now(), timeouts)
+        if self._warnings:
+            self._emit("note", caveats.describe_warnings(self._warnings))
+        for note in outage.get_drain_notes(self._store.node(self.node)):
+            self._emit("note", note)
 
-    def _note_cordon(self, record: Record, *, is_cordoned: bool) -> None:
+    def _report_cordon(self, record: StepRecord, *, is_cordoned: bool) -> None:
         for outcome in record.outcomes:
             if isinstance(outcome.effect, Patch) and outcome.problem is not None:
                 problem = outcome.problem
-                if problem.kind in HOPELESS:
+                if problem.kind in PERMANENT_ERRORS:
                     self._fail(f"node/{self.node} cannot be cordoned: {problem.message}")
         was_cordoned, self.is_cordoned = self.is_cordoned, is_cordoned
         if is_cordoned and not was_cordoned:
-            was_ours = any(isinstance(outcome.effect, Patch) for outcome in record.outcomes)
-            self._tell("cordoned", "" if was_ours else "it was cordoned before")
+            was_patched = any(isinstance(outcome.effect, Patch) for outcome in record.outcomes)
+            self._emit("cordoned", "" if was_patched else "it was cordoned before")
 
-    def _note_pods(self, record: Record) -> None:
-        held = {
+    def _update_pod_states(self, record: StepRecord) -> None:
+        blocked = {
             str(verdict.evidence.get("pod")): verdict.message
             for verdict in record.step.verdicts
-            if verdict.reason in HELD
+            if verdict.reason in BLOCKING_REASONS
         }
-        known = record.step.memory
-        seen = known.terminating if isinstance(known, Memory) else {}
-        patience = standing.patience_of(self._store, seen)
+        memory = record.step.memory
+        seen = memory.terminating if isinstance(memory, Memory) else {}
+        timeouts = standing.get_stuck_timeouts(self._store, seen)
         on_node = self._store.pods_on(self.node)
-        states = dict.fromkeys(held, "held")
-        for pod in standing.waited_for(on_node, record.moment, patience):
+        states = dict.fromkeys(blocked, "held")
+        for pod in standing.filter_awaited(on_node, record.moment, timeouts):
             name = "/".join(pod.key)
             if pod.is_deleting:
                 states[name] = "terminating"
             else:
-                # An answer is awaited for whom the budget held until now: no news for a person.
-                is_held = name in held or self.states.get(name) == "held"
-                states[name] = "held" if is_held else "waiting"
-        words = {name: message for name, message in held.items() if states[name] == "held"}
-        for pod in standing.stuck(on_node, record.moment, patience):
+                # A blocked pod stays blocked while its retry is in flight, to avoid flapping.
+                is_blocked = name in blocked or self.states.get(name) == "held"
+                states[name] = "held" if is_blocked else "waiting"
+        messages = {name: message for name, message in blocked.items() if states[name] == "held"}
+        for pod in standing.filter_stuck(on_node, record.moment, timeouts):
             name = "/".join(pod.key)
-            states[name], words[name] = "stuck", about_stuck(pod)
-        self._show_pods(states, words)
+            states[name], messages[name] = "stuck", describe_stuck_pod(pod)
+        self._report_pod_changes(states, messages)
 
-    def _show_pods(self, states: dict[str, str], words: dict[str, str]) -> None:
+    def _report_pod_changes(self, states: dict[str, str], messages: dict[str, str]) -> None:
         for pod in sorted(self.states.keys() - states.keys()):
             self.moved += 1
-            self._tell(*self._end_of(pod), pod=pod)
+            self._emit(*self._final_state(pod), pod=pod)
         for pod, state in states.items():
             if self.states.get(pod) != state:
-                self._tell(state, words.get(pod, ""), pod=pod)
+                self._emit(state, messages.get(pod, ""), pod=pod)
         self.states = states
 
-    def _end_of(self, pod: str) -> tuple[str, str]:
-        """State and message of a pod that is not waited for any longer."""
+    def _final_state(self, pod: str) -> tuple[str, str]:
+        """Return the state and message of a pod that the drain no longer waits for."""
         namespace, _, name = pod.partition("/")
-        there = self._store.get(PODS, name, namespace)
-        if there is None or not there.is_terminal:
+        stored = self._store.get(PODS, name, namespace)
+        if stored is None or not stored.is_terminal:
             return "gone", ""
-        finalizers = ", ".join(there.metadata.finalizers)
-        if not there.is_deleting:
+        finalizers = ", ".join(stored.metadata.finalizers)
+        if not stored.is_deleting:
             return "finished", ""
         return ("finished", f"its finalizers keep it: {finalizers}") if finalizers else ("gone", "")
 
-    def _note_verdict(self, verdict: Verdict) -> None:
-        is_about_us = verdict.subject.kind == NODES.kind
-        if is_about_us and verdict.reason is Reason.DRAINED:
+    def _handle_verdict(self, verdict: Verdict) -> None:
+        is_about_node = verdict.subject.kind == NODES.kind
+        if is_about_node and verdict.reason is Reason.DRAINED:
             self._finish(is_drained=True)
-        elif is_about_us and verdict.reason is Reason.CUT_OFF:
+        elif is_about_node and verdict.reason is Reason.CUT_OFF:
             self._finish(is_drained=False)
-        elif verdict.reason not in ROUTINE:
+        elif verdict.reason not in ROUTINE_REASONS:
             owner = verdict.evidence.get("owner", "")
-            self._note((verdict.subject, verdict.reason, owner), verdict.message)
+            self._emit_note_once((verdict.subject, verdict.reason, owner), verdict.message)
 
-    def _note(self, about: Hashable, message: str) -> None:
+    def _emit_note_once(self, key: Hashable, message: str) -> None:
         now_s = self._ports.clock.now().mono
-        for new in self._told.news(about, (message,), now_s=now_s, again_s=inf):
-            self._tell("note", new)
+        for text in self._deduplicator.filter_new(key, (message,), now_s=now_s, repeat_s=inf):
+            self._emit("note", text)
 
-    def _finish(self, *, is_drained: bool, why: str = "") -> None:
-        if why:
-            self._why = (why,)
-        if not self._end.done():
-            self._end.set_result(is_drained)
+    def _finish(self, *, is_drained: bool, reason: str = "") -> None:
+        if reason:
+            self._blocking_reasons = (reason,)
+        if not self._finished.done():
+            self._finished.set_result(is_drained)
 
-    def _fail(self, why: str) -> None:
-        self._why = (why,)
-        if not self._end.done():
-            self._end.set_exception(Failure(why))
+    def _fail(self, reason: str) -> None:
+        self._blocking_reasons = (reason,)
+        if not self._finished.done():
+            self._finished.set_exception(Failure(reason))
 
-    def _tell(self, state: str, message: str = "", *, pod: str = "") -> None:
+    def _emit(self, state: str, message: str = "", *, pod: str = "") -> None:
         at = self._ports.clock.now().wall
-        self._show(Change(at=at, node=self.node, pod=pod, state=state, message=message))
+        self._on_event(DrainEvent(at=at, node=self.node, pod=pod, state=state, message=message))
 
-    def _blockers(self) -> tuple[str, ...]:
-        reasons = [*self._why]
+    def _list_blockers(self) -> tuple[str, ...]:
+        reasons = [*self._blocking_reasons]
         if self.is_cordoned is None:
             reasons.append("nobody had looked yet which pods are on it")
-        if self._cluster.problem:
-            reasons.append(self._cluster.problem)
+        if self._monitored_api.problem:
+            reasons.append(self._monitored_api.problem)
         terminating = [pod for pod, state in sorted(self.states.items()) if state == "terminating"]
         if terminating:
             reasons.append(f"still terminating: {', '.join(terminating)}")
         return tuple(reasons)
 
-    def _past(self, record: Record) -> str:
-        return tell(self._story.of(record.reconciler, record.key))
+    def _format_trace(self, record: StepRecord) -> str:
+        return format_trace(self._trace.for_key(record.reconciler, record.key))

@@ -1,8 +1,8 @@
-"""The evening of a rehearsal: workloads shrink, and what consolidation makes of it.
+"""Helpers for the demo's stages: scale-down, workload readiness and image rollout.
 
-A Deployment says in the annotation ``sim.unmoor.dev/evening-replicas`` how many pods it needs then.
-
-Must not: wait, or print.
+The annotation ``sim.unmoor.dev/evening-replicas`` gives a Deployment's size after the scale-down.
+``sim.unmoor.dev/evening-image`` gives the image that is later published for an AWSNodeTemplate's
+family.
 """
 
 from __future__ import annotations
@@ -13,50 +13,59 @@ from unmoor.app import manifests
 from unmoor.model.base import Ref
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.money import rounded_usd, usd_per_h
+from unmoor.model.money import format_usd_per_h, round_usd
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import methods
 
-REPLICAS = "sim.unmoor.dev/evening-replicas"
+REPLICAS_ANNOTATION = "sim.unmoor.dev/evening-replicas"
 
 
-class Saved(msgspec.Struct, frozen=True, kw_only=True):
-    """What consolidation has done: commands that ended as they were meant, and what they moved."""
+class ConsolidationSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Totals over the consolidation commands that succeeded."""
 
     commands: int = 0
     usd_per_h: float = 0.0
     moved_pods: int = 0
 
     def __str__(self) -> str:
-        """``consolidation: 2 commands save 0.5 USD/h and moved 6 pods``."""
+        """Format the summary as one line."""
         verb = "saves" if self.commands == 1 else "save"
-        what = f"{verb} {usd_per_h(self.usd_per_h)} and moved {counted(self.moved_pods, 'pod')}"
-        return f"consolidation: {counted(self.commands, 'command')} {what}"
+        effect = (
+            f"{verb} {format_usd_per_h(self.usd_per_h)} and moved "
+            f"{pluralize(self.moved_pods, 'pod')}"
+        )
+        return f"consolidation: {pluralize(self.commands, 'command')} {effect}"
 
 
-def wanted(objects: manifests.Objects, key: str = REPLICAS) -> tuple[tuple[Ref, int], ...]:
-    """Return which workloads shrink or grow, and to how many pods; what is no number is nothing."""
-    found = []
+def find_scale_targets(
+    objects: manifests.ManifestList, key: str = REPLICAS_ANNOTATION
+) -> tuple[tuple[Ref, int], ...]:
+    """Return the annotated Deployments with their target replicas, ignoring non-numbers."""
+    targets = []
     for ref, body in objects:
-        given = str((body["metadata"].get("annotations") or {}).get(key, ""))
-        if ref.kind == "Deployment" and given.isdecimal():
-            found.append((ref, int(given)))
-    return tuple(found)
+        value = str((body["metadata"].get("annotations") or {}).get(key, ""))
+        if ref.kind == "Deployment" and value.isdecimal():
+            targets.append((ref, int(value)))
+    return tuple(targets)
 
 
-def is_to_save(command: Disruption) -> bool:
-    """True for a command that was decided on for what it saves."""
-    row = methods.row_of(command)
-    return row is not None and row.is_for_price and bool(command.spec.saving_per_hour)
+def is_cost_saving(command: Disruption) -> bool:
+    """Return True if the command was chosen to reduce cost."""
+    spec = methods.get_method_spec(command)
+    return spec is not None and spec.is_cost_driven and bool(command.spec.saving_per_hour)
 
 
-def saved(view: View) -> Saved:
-    """Return what those have done that succeeded."""
-    over = [one for one in view.sorted(DISRUPTIONS) if one.phase is DisruptionPhase.SUCCEEDED]
-    done = [one for one in over if is_to_save(one)]
-    return Saved(
-        commands=len(done),
-        usd_per_h=rounded_usd(sum(float(one.spec.saving_per_hour) for one in done)),
-        moved_pods=sum(one.spec.moved_pods for one in done),
+def summarize_consolidation(view: View) -> ConsolidationSummary:
+    """Sum up the cost-saving commands that succeeded."""
+    succeeded = [
+        command
+        for command in view.sorted(DISRUPTIONS)
+        if command.phase is DisruptionPhase.SUCCEEDED
+    ]
+    commands = [command for command in succeeded if is_cost_saving(command)]
+    return ConsolidationSummary(
+        commands=len(commands),
+        usd_per_h=round_usd(sum(float(command.spec.saving_per_hour) for command in commands)),
+        moved_pods=sum(command.spec.moved_pods for command in commands),
     )

@@ -1,11 +1,8 @@
-"""What would a drain of this node do, pod by pod? Nothing is written.
+"""``unmoor drain --dry-run``: predicts a drain pod by pod, without writing.
 
-Each pod's standing and its budgets come from the same policy as the drain itself; then the server
-is asked with a dry-run eviction, which it judges by budgets and rights as it would a real one. (To
-reckon only by ourselves was rejected: admission webhooks and rights would be found out too late.)
-A dry run does not use a budget up, so each answer is about this pod alone.
-
-Must not: evict, cordon, or print.
+Pods are classified by the same policy as in a real drain, then checked with a dry-run eviction,
+which also covers admission webhooks and RBAC. A dry run does not consume a PDB, so each result
+applies to that pod alone.
 """
 
 from __future__ import annotations
@@ -20,120 +17,126 @@ from unmoor.app.cli.command import Failure
 from unmoor.lifecycle.explaining import outage
 from unmoor.model.base import JSON
 from unmoor.model.disruption_budget import PodDisruptionBudget
-from unmoor.model.kinds import BUDGETS, NODES, PODS, Resource
+from unmoor.model.kinds import NODES, PDBS, PODS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import caveats, drain, pods
-from unmoor.runtime.ports import Api, ApiError, Broken, Query
+from unmoor.runtime.ports import Api, ApiError, Query, Undecodable
 
 T = TypeVar("T")
 
 TOO_MANY_REQUESTS = 429
-CONCURRENT_MAX = 20
-"""Dry-run evictions in flight at once."""
+MAX_CONCURRENT_EVICTIONS = 20
 PAGE_SIZE = 500
 
 
-class Forecast(msgspec.Struct, frozen=True, kw_only=True):
-    """One pod. ``what``: evicted, held, awaited or stays."""
+class PodDryRun(msgspec.Struct, frozen=True, kw_only=True):
+    """The prediction for one pod. ``action`` is evicted, held, awaited or stays."""
 
     pod: str
-    what: str
-    why: str
+    action: str = msgspec.field(name="what")
+    reason: str = msgspec.field(name="why")
 
 
-class Outlook(msgspec.Struct, frozen=True, kw_only=True):
-    """One node."""
+class NodeDryRun(msgspec.Struct, frozen=True, kw_only=True):
+    """The prediction for one node."""
 
     node: str
     is_cordoned: bool
-    pods: tuple[Forecast, ...]
+    pods: tuple[PodDryRun, ...]
     notes: tuple[str, ...] = ()
 
     @property
-    def is_clear(self) -> bool:
-        """No pod would be held as things stand."""
-        return all(one.what != "held" for one in self.pods)
+    def is_drainable(self) -> bool:
+        """Whether no pod's eviction is currently blocked."""
+        return all(pod.action != "held" for pod in self.pods)
 
 
-async def look_ahead(api: Api, name: str, moment: Moment) -> Outlook:
-    """Look at one node and ask the server. Raises Failure when there is no such node."""
-    node = await find_node(api, name)
-    on_node, broken = await _all(api, PODS, Query(fields=f"spec.nodeName={name}"))
-    budgets, _ = await _all(api, BUDGETS, Query())
-    view = View.of(node, *on_node, *budgets)
-    permits = asyncio.Semaphore(CONCURRENT_MAX)
+async def dry_run_drain(api: Api, name: str, moment: Moment) -> NodeDryRun:
+    """Predict the drain of one node. Raises Failure if it does not exist."""
+    node = await get_node(api, name)
+    on_node, broken = await _list_all(api, PODS, Query(fields=f"spec.nodeName={name}"))
+    pdbs, _ = await _list_all(api, PDBS, Query())
+    view = View.from_objects(node, *on_node, *pdbs)
+    semaphore = asyncio.Semaphore(MAX_CONCURRENT_EVICTIONS)
 
-    async def one(pod: Pod) -> Forecast:
-        async with permits:
-            return await _forecast(api, view, pod, moment)
+    async def predict(pod: Pod) -> PodDryRun:
+        async with semaphore:
+            return await _dry_run_pod(api, view, pod, moment)
 
-    forecasts = await asyncio.gather(*(one(pod) for pod in view.pods_on(name)))
+    predictions = await asyncio.gather(*(predict(pod) for pod in view.pods_on(name)))
     unreadable = [
-        Forecast(
-            pod=f"{found.ref.namespace}/{found.ref.name}",
-            what="held",
-            why=pods.about_unreadable(found.ref.key, found.problem),
+        PodDryRun(
+            pod=f"{entry.ref.namespace}/{entry.ref.name}",
+            action="held",
+            reason=pods.describe_unreadable(entry.ref.key, entry.problem),
         )
-        for found in broken
+        for entry in broken
     ]
-    return Outlook(
+    return NodeDryRun(
         node=name,
         is_cordoned=node.is_cordoned,
-        pods=(*forecasts, *unreadable),
-        notes=outage.about_drain(node) + _shared_budgets(view, view.pods_on(name), moment),
+        pods=(*predictions, *unreadable),
+        notes=outage.get_drain_notes(node)
+        + _describe_limiting_pdbs(view, view.pods_on(name), moment),
     )
 
 
-async def find_node(api: Api, name: str) -> Node:
-    """Read one node. Raises Failure when there is none."""
+async def get_node(api: Api, name: str) -> Node:
+    """Read one node. Raises Failure if it does not exist."""
     ref = NODES.ref(name)
     try:
         body = await api.get(ref)
     except ApiError as error:
-        if not error.is_absence_of(ref):
+        if not error.is_not_found(ref):
             raise
         raise Failure(f"node/{name}: no such node; `kubectl get nodes` lists them") from None
     return msgspec.convert(body, Node, strict=False)
 
 
-async def _all(api: Api, resource: Resource[T], query: Query) -> tuple[list[T], list[Broken]]:
-    found: list[T] = []
-    broken: list[Broken] = []
-    after = ""
+async def _list_all(
+    api: Api, resource: Resource[T], query: Query
+) -> tuple[list[T], list[Undecodable]]:
+    items: list[T] = []
+    broken: list[Undecodable] = []
+    continue_token = ""
     while True:
-        page = await api.list(resource, query, limit=PAGE_SIZE, after=after)
-        found += page.items
-        broken += page.broken
-        after = page.next
-        if not after:
-            return found, broken
+        page = await api.list(resource, query, limit=PAGE_SIZE, continue_token=continue_token)
+        items += page.items
+        broken += page.undecodable
+        continue_token = page.next
+        if not continue_token:
+            return items, broken
 
 
-async def _forecast(api: Api, view: View, pod: Pod, moment: Moment) -> Forecast:
+async def _dry_run_pod(api: Api, view: View, pod: Pod, moment: Moment) -> PodDryRun:
     name = f"{pod.namespace}/{pod.name}"
-    place = pods.standing_of(pod, moment, pods.patience_of(view))
-    if not place.is_evicted:
-        return Forecast(pod=name, what="awaited" if place.is_waited_for else "stays", why=place.why)
-    budgets = drain.budgets_over(view, pod)
-    problem = await _refusal(api, pod)
+    drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
+    if not drain_class.is_evicted:
+        return PodDryRun(
+            pod=name,
+            action="awaited" if drain_class.is_waited_for else "stays",
+            reason=drain_class.description,
+        )
+    pdbs = drain.get_pdbs(view, pod)
+    problem = await _try_eviction(api, pod)
     if problem is None:
-        return Forecast(pod=name, what="evicted", why=_manner(pod, budgets))
-    if budgets and (len(budgets) > 1 or problem.code == TOO_MANY_REQUESTS):
-        why = drain.about_budgets(pod, budgets)
+        return PodDryRun(pod=name, action="evicted", reason=_describe_eviction(pod, pdbs))
+    if pdbs and (len(pdbs) > 1 or problem.code == TOO_MANY_REQUESTS):
+        reason = drain.describe_pdb_block(pod, pdbs)
     else:
-        why = f"the server refuses: {problem.message}"
-    return Forecast(pod=name, what="held", why="; ".join((why, *_known(pod))))
+        reason = f"the server refuses: {problem.message}"
+    return PodDryRun(pod=name, action="held", reason="; ".join((reason, *_describe_warnings(pod))))
 
 
-def _known(pod: Pod) -> list[str]:
-    return [caveats.ABOUT_ONE[caveat] for caveat in caveats.caveats_of(pod)]
+def _describe_warnings(pod: Pod) -> list[str]:
+    return [caveats.SINGLE_POD_MESSAGES[caveat] for caveat in caveats.get_warnings(pod)]
 
 
-async def _refusal(api: Api, pod: Pod) -> ApiError | None:
+async def _try_eviction(api: Api, pod: Pod) -> ApiError | None:
     body: JSON = {
         "apiVersion": "policy/v1",
         "kind": "Eviction",
@@ -144,32 +147,32 @@ async def _refusal(api: Api, pod: Pod) -> ApiError | None:
     try:
         await api.create(ref, body, subresource="eviction", dry_run=True)
     except ApiError as error:
-        return None if error.is_absence_of(ref) else error
+        return None if error.is_not_found(ref) else error
     return None
 
 
-def _manner(pod: Pod, budgets: tuple[PodDisruptionBudget, ...]) -> str:
+def _describe_eviction(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
     parts = [f"grace {pod.grace_s} s"]
-    if tier := drain.TIERS[drain.tier_of(pod)]:
+    if tier := drain.TIERS[drain.get_tier(pod)]:
         parts.append(f"after the others ({tier})")
-    parts += _known(pod)
-    parts += [f"budget {budget.namespace}/{budget.name}" for budget in budgets]
+    parts += _describe_warnings(pod)
+    parts += [f"budget {pdb.namespace}/{pdb.name}" for pdb in pdbs]
     return ", ".join(parts)
 
 
-def _shared_budgets(view: View, on_node: Iterable[Pod], moment: Moment) -> tuple[str, ...]:
-    """Budgets that let fewer pods go at once than this node has under them."""
-    under: dict[tuple[str, str], int] = {}
+def _describe_limiting_pdbs(view: View, on_node: Iterable[Pod], moment: Moment) -> tuple[str, ...]:
+    """Describe the PDBs that allow fewer disruptions than they have pods on this node."""
+    pod_counts: dict[tuple[str, str], int] = {}
     allowed: dict[tuple[str, str], int] = {}
     for pod in on_node:
-        if not pods.standing_of(pod, moment, pods.patience_of(view)).is_evicted:
+        if not pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view)).is_evicted:
             continue
-        for budget in drain.budgets_over(view, pod):
-            under[budget.key] = under.get(budget.key, 0) + 1
-            allowed[budget.key] = budget.status.disruptions_allowed
+        for pdb in drain.get_pdbs(view, pod):
+            pod_counts[pdb.key] = pod_counts.get(pdb.key, 0) + 1
+            allowed[pdb.key] = pdb.status.disruptions_allowed
     return tuple(
-        f"budget {namespace}/{name} lets {counted(allowed[namespace, name], 'pod')} go at once, "
+        f"budget {namespace}/{name} lets {pluralize(allowed[namespace, name], 'pod')} go at once, "
         f"and this node has {count} under it"
-        for (namespace, name), count in sorted(under.items())
+        for (namespace, name), count in sorted(pod_counts.items())
         if count > allowed[namespace, name]
     )

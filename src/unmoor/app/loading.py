@@ -1,10 +1,8 @@
-"""What does a simulated cluster begin with? Manifests are created, what a server had is put back.
+"""Seeds a simulated cluster from manifests or a dump.
 
-An object with a uid comes from another server's storage. It keeps its uid, times, owners and
-status, so that pods stay on their nodes and with their owners. Anything else is created as by
-``kubectl apply``. Nodes that no simulated machine carries are marked for the hollow kubelets.
-
-Must not: read files, or let anybody act before everything is there.
+An object with a UID came from another API server and is restored with its UID, timestamps, owners
+and status, so that pods keep their nodes and owners. Other objects are created as by ``kubectl
+apply``. Nodes without a simulated Instance are labelled for the hollow kubelets.
 """
 
 from __future__ import annotations
@@ -14,92 +12,104 @@ from collections.abc import Iterator
 
 from unmoor.app import manifests
 from unmoor.app.cli.command import Failure
-from unmoor.app.manifests import Objects
+from unmoor.app.manifests import ManifestList
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.actors.kubelet import HOLLOW
-from unmoor.sim.apiserver import Server, definitions
-from unmoor.sim.apiserver.terms import Terms
-from unmoor.sim.manifests import make, settings
-from unmoor.sim.stored import SERVED
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL
+from unmoor.sim.apiserver import ApiServer, definitions
+from unmoor.sim.apiserver.terms import RequestOptions
+from unmoor.sim.manifests import manifest, settings_config_map
+from unmoor.sim.stored import SERVED_KINDS
 
-FIRST = (*manifests.FIRST, "Machine", "Node")
-"""Kinds that make up the cluster; the others run on it."""
-DEFINITIONS = definitions.DEFINITIONS.kind
-MANAGER = "unmoor-sim"
+INFRASTRUCTURE_KINDS = (*manifests.CREATED_FIRST, "Machine", "Node")
+"""These are loaded before the workloads."""
+DEFINITIONS = definitions.CRD_RESOURCE.kind
+FIELD_MANAGER = "unmoor-sim"
 CONFLICT = 409
-OBJECTS_AT_ONCE = 100
-OWNER_OF = {"Machine": "Provisioner", "ReplicaSet": "Deployment"}
-"""Whose objects of a kind mostly are."""
+BATCH_SIZE = 100
+USUAL_OWNER_KINDS = {"Machine": "Provisioner", "ReplicaSet": "Deployment"}
 
 
-async def load(
-    server: Server, objects: Objects, *, cluster: str, notes: manifests.Notes | None = None
+async def seed_cluster(
+    server: ApiServer,
+    objects: ManifestList,
+    *,
+    cluster: str,
+    report: manifests.ManifestReport | None = None,
 ) -> None:
-    """Store all objects; ``cluster`` is the name in the settings, unless the objects bring some.
+    """Store all objects. ``cluster`` goes into the settings, unless the objects have some.
 
-    Raises Failure for the first that cannot be stored, with its kind, name, and file in ``notes``.
+    Raises Failure for the first object that is rejected, with its source file from ``report``.
     """
-    notes = notes or manifests.Notes()
-    _hold_owners(objects)
-    played = {ref.name for ref, _ in objects if ref.kind == kinds.INSTANCES.kind}
-    everything = [*namespaces_of(objects), *objects]
-    for number, (ref, body) in enumerate(
-        sorted(everything, key=lambda one: one[0].kind not in FIRST)
+    report = report or manifests.ManifestReport()
+    _check_owners_present(objects)
+    instance_names = {ref.name for ref, _ in objects if ref.kind == kinds.INSTANCES.kind}
+    all_objects = [*missing_namespaces(objects), *objects]
+    for index, (ref, body) in enumerate(
+        sorted(all_objects, key=lambda item: item[0].kind not in INFRASTRUCTURE_KINDS)
     ):
-        if number % OBJECTS_AT_ONCE == 0:
-            await asyncio.sleep(0)  # whoever wants to stop is heard
-        is_lonely = ref.kind == kinds.NODES.kind and ref.name not in played
-        _store(server, ref, _hollow(body) if is_lonely else body, notes)
-    ours = settings(CONFIG_MAP_NAME, NAMESPACE, {"aws.clusterName": cluster})
-    for ref, body in (make(kinds.NAMESPACES, NAMESPACE), ours):
+        if index % BATCH_SIZE == 0:
+            await asyncio.sleep(0)  # let a cancellation through
+        lacks_instance = ref.kind == kinds.NODES.kind and ref.name not in instance_names
+        _store_object(server, ref, _label_hollow(body) if lacks_instance else body, report)
+    default_settings = settings_config_map(CONFIG_MAP_NAME, NAMESPACE, {"aws.clusterName": cluster})
+    for ref, body in (manifest(kinds.NAMESPACES, NAMESPACE), default_settings):
         if not server.has(ref):
-            _store(server, ref, body, notes)
+            _store_object(server, ref, body, report)
 
 
-def namespaces_of(objects: Objects) -> Iterator[tuple[Ref, JSON]]:
-    """Namespaces that the objects are in and do not bring along."""
+def missing_namespaces(objects: ManifestList) -> Iterator[tuple[Ref, JSON]]:
+    """Yield the Namespaces that the objects use but do not include."""
     present = {ref.name for ref, _ in objects if ref.kind == kinds.NAMESPACES.kind}
     for name in sorted({ref.namespace for ref, _ in objects if ref.namespace} - present):
-        yield make(kinds.NAMESPACES, name)
+        yield manifest(kinds.NAMESPACES, name)
 
 
-def _store(server: Server, ref: Ref, body: JSON, notes: manifests.Notes) -> None:
+def _store_object(
+    server: ApiServer, ref: Ref, body: JSON, report: manifests.ManifestReport
+) -> None:
     meta = body["metadata"]
     try:
         if meta.get("uid") and ref.kind != DEFINITIONS:
             server.restore(ref, body)
             return
         meta = {name: value for name, value in meta.items() if name != "resourceVersion"}
-        server.create(ref, {**body, "metadata": meta}, terms=Terms(manager=MANAGER))
+        server.create(
+            ref, {**body, "metadata": meta}, options=RequestOptions(manager=FIELD_MANAGER)
+        )
     except ApiError as error:
-        is_there = error.code == CONFLICT and ref.kind in {"Namespace", DEFINITIONS}
-        if not is_there:
-            raise Failure(f"{notes.named(ref)} cannot be loaded: {error.message}") from None
+        already_exists = error.code == CONFLICT and ref.kind in {"Namespace", DEFINITIONS}
+        if not already_exists:
+            raise Failure(f"{report.describe(ref)} cannot be loaded: {error.message}") from None
 
 
-def _hollow(body: JSON) -> JSON:
+def _label_hollow(body: JSON) -> JSON:
     meta = body["metadata"]
-    labels = {**(meta.get("labels") or {}), HOLLOW: names.TRUE}
+    labels = {**(meta.get("labels") or {}), HOLLOW_LABEL: names.TRUE}
     return {**body, "metadata": {**meta, "labels": labels}}
 
 
-def _hold_owners(objects: Objects) -> None:
-    """Refuse a dump that the garbage collector would eat: owners must come along, all of them."""
-    there = {body["metadata"].get("uid") for _, body in objects}
+def _check_owners_present(objects: ManifestList) -> None:
+    """Reject a dump with missing owners, whose objects the garbage collector would delete."""
+    uids = {body["metadata"].get("uid") for _, body in objects}
     missing: dict[str, str] = {}
     for ref, body in objects:
         owners = body["metadata"].get("ownerReferences") or ()
         for owner in owners if body["metadata"].get("uid") else ():
             kind = owner.get("kind")
-            if kind in SERVED and owner.get("uid") not in there:
+            if kind in SERVED_KINDS and owner.get("uid") not in uids:
                 missing.setdefault(kind, f"{ref} belongs to {kind.lower()}/{owner.get('name')}")
     if missing:
-        # An owner that is not there does not say whose it is.
-        wanted = dict.fromkeys(kind for one in missing for kind in (one, OWNER_OF.get(one)) if kind)
-        plurals = ",".join(SERVED[kind].plural for kind in wanted)
+        # A missing owner cannot name its own owner, so suggest the usual kind.
+        needed_kinds = dict.fromkeys(
+            kind
+            for owner_kind in missing
+            for kind in (owner_kind, USUAL_OWNER_KINDS.get(owner_kind))
+            if kind
+        )
+        plurals = ",".join(SERVED_KINDS[kind].plural for kind in needed_kinds)
         raise Failure(
             f"{', '.join(missing.values())}, which {'is' if len(missing) == 1 else 'are'} not "
             f"loaded: dump all of these kinds too, with `kubectl get {plurals} -A -o json`"

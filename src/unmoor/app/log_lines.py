@@ -1,10 +1,7 @@
-"""What a log line says: of an effect, of its failure, and of a verdict (spec 10.3).
+"""Maps effects, their failures and verdicts to log lines.
 
-A line is a constant message and fields. What was done is told at Info, what is waited for at Debug,
-what failed at Warning or Error.
-
-Must not: decide whether a line is news, or tell a secret: effects carry none, and object bodies are
-not told.
+A line is a constant message plus fields. Actions are logged at info, waits at debug, and failures
+at warning or error. Object bodies are never logged, and effects carry no secrets.
 """
 
 from __future__ import annotations
@@ -30,13 +27,13 @@ from unmoor.lifecycle.effects import (
 from unmoor.model import names
 from unmoor.model.kinds import LEASES
 from unmoor.model.machine import Machine
-from unmoor.model.observation import Asked, ProblemKind
+from unmoor.model.observation import ProblemKind, QueryKind
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 from unmoor.policy.verdict import Reason, Verdict
-from unmoor.runtime.story import Outcome, Record, describe
+from unmoor.runtime.story import EffectOutcome, StepRecord, describe_effect
 
-ERRORS = frozenset(
+ERROR_REASONS = frozenset(
     (
         Reason.UNPLACEABLE,
         Reason.CREATION_REFUSED,
@@ -45,28 +42,27 @@ ERRORS = frozenset(
         Reason.INCONSISTENT,
     )
 )
-"""Warnings that are told as errors: a pod cannot be scheduled, the cloud has no capacity, a check
-of consistency has failed (spec 6.1, 6.3, 10.3)."""
+"""Warning verdicts that are logged at error level."""
 
 QUEUE_DEPTH = "provisioner_scheduling_queue_depth"
-"""What a look for pods without a place counts."""
+"""The metric in which a provisioning pass reports its pending pods."""
 
 Fields = dict[str, Any]
-Line = tuple[str, str, Fields]
+LogLine = tuple[str, str, Fields]
 """Level, message, fields."""
 
 
-def said_by(verdict: Verdict) -> Line:
-    """The line of a verdict: waiting is for Debug, decisions are for everybody, warnings louder."""
+def format_verdict(verdict: Verdict) -> LogLine:
+    """Return a verdict's line: debug for a wait, info for a decision, higher for a warning."""
     if not verdict.is_refusal:
         level, message = "info", "decided"
     elif verdict.is_warning:
-        level = "error" if verdict.reason in ERRORS else "warning"
+        level = "error" if verdict.reason in ERROR_REASONS else "warning"
         message = "needs attention"
     else:
         level, message = "debug", "waiting"
     fields = {
-        verdict.subject.kind.lower(): _name(verdict.subject),
+        verdict.subject.kind.lower(): _qualified_name(verdict.subject),
         "method": str(verdict.method),
         "reason": str(verdict.reason),
         "because": verdict.message,
@@ -74,43 +70,53 @@ def said_by(verdict: Verdict) -> Line:
     return level, message, fields
 
 
-def lines_of(outcome: Outcome, view: View | None = None) -> Iterator[Line]:
-    """The lines of an effect, none for what is not worth one."""
-    line = _failed(outcome) if outcome.problem is not None else _done(outcome.effect, view)
+def format_outcome(outcome: EffectOutcome, view: View | None = None) -> Iterator[LogLine]:
+    """Yield the lines for an executed effect; some effects have none."""
+    line = (
+        _format_failure(outcome)
+        if outcome.problem is not None
+        else _format_success(outcome.effect, view)
+    )
     if line is not None:
         yield line
     if outcome.problem is None:
         return
-    for name in outcome.problem.sold_out:
+    for offering in outcome.problem.unavailable_offerings:
         fields = {
             "reason": str(outcome.problem.kind),
-            "instance-type": name.instance_type,
-            "zone": name.zone,
-            "capacity-type": name.capacity_type,
-            "ttl_s": stock.left_alone_s(view, str(name)) if view is not None else None,
+            "instance-type": offering.instance_type,
+            "zone": offering.zone,
+            "capacity-type": offering.capacity_type,
+            "ttl_s": stock.get_unavailable_duration_s(view, str(offering))
+            if view is not None
+            else None,
         }
         yield "debug", "offering marked unavailable", fields
 
 
-def waiting_pods(record: Record) -> Line | None:
-    """The line of a look that has found pods without a place, None for any other."""
-    for fact in record.step.facts:
-        if fact.name == QUEUE_DEPTH and fact.value:
-            return "info", "pods without a place", {"pods": int(fact.value)}
+def format_pending_pods(record: StepRecord) -> LogLine | None:
+    """Return a line if the step found pending pods, else None."""
+    for sample in record.step.metrics:
+        if sample.name == QUEUE_DEPTH and sample.value:
+            return "info", "pods without a place", {"pods": int(sample.value)}
     return None
 
 
-def _done(effect: AnyEffect, view: View | None) -> Line | None:
+def _format_success(effect: AnyEffect, view: View | None) -> LogLine | None:
     match effect:
         case Patch():
-            return _patched(effect, view)
+            return _format_patch(effect, view)
         case Create() | Delete():
-            level, verb = ("info", "created") if isinstance(effect, Create) else _deleted(effect)
-            return level, f"{verb} {effect.ref.kind.lower()}", _about(effect, effect.ref)
+            level, verb = (
+                ("info", "created")
+                if isinstance(effect, Create)
+                else _deletion_level_and_verb(effect)
+            )
+            return level, f"{verb} {effect.ref.kind.lower()}", _object_fields(effect, effect.ref)
         case Evict():
-            return "info", "evicted pod", _about(effect, effect.ref)
+            return "info", "evicted pod", _object_fields(effect, effect.ref)
         case Launch():
-            fields = {"token": effect.request.token, **_about(effect, effect.machine)}
+            fields = {"token": effect.request.token, **_object_fields(effect, effect.machine)}
             return "debug", "asked the cloud for an instance", fields
         case Terminate():
             return (
@@ -118,51 +124,55 @@ def _done(effect: AnyEffect, view: View | None) -> Line | None:
                 "terminated instance",
                 {
                     "provider-id": effect.provider_id,
-                    **(_about(effect, effect.machine) if effect.machine else _why(effect)),
+                    **(
+                        _object_fields(effect, effect.machine)
+                        if effect.machine
+                        else _reason_field(effect)
+                    ),
                 },
             )
         case Acknowledge(notice=notice):
             fields = {"id": notice.id, "kind": str(notice.kind), "detail": notice.detail}
             return "debug", "handled interruption notice", fields
-        case Avoid(asked=Asked.STOCK_OUT):
-            fields = {"offering": effect.subject, **_why(effect)}
+        case Avoid(kind=QueryKind.UNAVAILABLE_OFFERING):
+            fields = {"offering": effect.subject, **_reason_field(effect)}
             return "debug", "offering marked unavailable", fields
         case Avoid():
             offering = effect.subject.partition(" ")[2]
-            return "debug", "offering left alone", {"offering": offering, **_why(effect)}
+            return "debug", "offering left alone", {"offering": offering, **_reason_field(effect)}
         case Observe() | Publish() | Nominate() | Suppose():
             return None
 
 
-def _deleted(effect: Delete) -> tuple[str, str]:
-    """A lease that nobody owned is no news."""
+def _deletion_level_and_verb(effect: Delete) -> tuple[str, str]:
+    """Deleting an orphaned Lease is routine, so it is logged at debug."""
     return ("debug" if effect.ref.kind == LEASES.kind else "info"), "deleted"
 
 
-def _patched(effect: Patch, view: View | None) -> Line:
-    kind, about = effect.ref.kind.lower(), _about(effect, effect.ref)
+def _format_patch(effect: Patch, view: View | None) -> LogLine:
+    kind, object_fields = effect.ref.kind.lower(), _object_fields(effect, effect.ref)
     spec, meta = effect.body.get("spec") or {}, effect.body.get("metadata") or {}
-    counted = {fact.name for fact in effect.facts}
-    if "machines_launched" in counted:
+    sample_names = {sample.name for sample in effect.metrics}
+    if "machines_launched" in sample_names:
         machine = view.machine(effect.ref.name) if view is not None else None
         return (
             "info",
             "launched machine",
             {
                 "machine": effect.ref.name,
-                **_launched(effect, machine),
+                **_launch_fields(effect, machine),
             },
         )
-    for fact, message in _MILESTONES.items():
-        if fact in counted:
-            return "debug", message, about
+    for sample_name, message in _MILESTONES.items():
+        if sample_name in sample_names:
+            return "debug", message, object_fields
     if "unschedulable" in spec:
         verb = "cordoned" if spec["unschedulable"] else "uncordoned"
-        return "info", f"{verb} {kind}", about
+        return "info", f"{verb} {kind}", object_fields
     if "finalizers" in meta and names.TERMINATION_FINALIZER not in meta["finalizers"]:
-        return "info", f"released {kind}", about
-    what = f"updated status of {kind}" if effect.subresource == "status" else f"patched {kind}"
-    return "debug", what, about
+        return "info", f"released {kind}", object_fields
+    summary = f"updated status of {kind}" if effect.subresource == "status" else f"patched {kind}"
+    return "debug", summary, object_fields
 
 
 _MILESTONES = {
@@ -170,11 +180,10 @@ _MILESTONES = {
     "machines_initialized": "machine initialized",
     "machines_disrupted": "machine qualifies for a disruption",
 }
-"""Facts whose line says more than that something was patched."""
+"""Metric samples that identify a patch with a more specific message."""
 
 
-def _launched(effect: Patch, machine: Machine | None) -> Fields:
-    """What became known with the launch (spec 10.3)."""
+def _launch_fields(effect: Patch, machine: Machine | None) -> Fields:
     status = effect.body.get("status") or {}
     labels = {} if machine is None else machine.metadata.labels
     return {
@@ -186,12 +195,16 @@ def _launched(effect: Patch, machine: Machine | None) -> Fields:
     }
 
 
-def _failed(outcome: Outcome) -> Line | None:
+def _format_failure(outcome: EffectOutcome) -> LogLine | None:
     effect, problem = outcome.effect, outcome.problem
     assert problem is not None
     if isinstance(effect, Publish):
         return None
-    fields = {"effect": describe(effect), "problem": str(problem.kind), "error": problem.message}
+    fields = {
+        "effect": describe_effect(effect),
+        "problem": str(problem.kind),
+        "error": problem.message,
+    }
     match problem.kind:
         case ProblemKind.TOO_MANY_REQUESTS if isinstance(effect, Evict):
             return "debug", "eviction must wait", fields
@@ -206,13 +219,13 @@ def _failed(outcome: Outcome) -> Line | None:
             return "error", message, fields
 
 
-def _about(effect: AnyEffect, ref: Any) -> Fields:
-    return {ref.kind.lower(): _name(ref), **_why(effect)}
+def _object_fields(effect: AnyEffect, ref: Any) -> Fields:
+    return {ref.kind.lower(): _qualified_name(ref), **_reason_field(effect)}
 
 
-def _why(effect: AnyEffect) -> Fields:
-    return {"why": effect.why} if effect.why else {}
+def _reason_field(effect: AnyEffect) -> Fields:
+    return {"why": effect.cause} if effect.cause else {}
 
 
-def _name(ref: Any) -> str:
+def _qualified_name(ref: Any) -> str:
     return f"{ref.namespace}/{ref.name}" if ref.namespace else str(ref.name)

@@ -1,11 +1,8 @@
-"""What a log line looks like, and which lines are news.
+"""Structured logging of the controller's steps, with deduplication.
 
-As JSON it is one object a line, as text it is for people. The lines come from the records of
-steps; what they say is the business of ``log_lines``. The same refusal about the same object, the
-same failure of the same effect and the same crash are told once a day (spec 10.4, change monitor,
-``cadence.logDedupe``) unless they change. A step that crashes tells its whole story.
-
-Must not: decide, or write a secret: effects carry none, and object bodies are not logged.
+Output is JSON lines or text. An unchanged verdict, effect failure or crash is logged once per log
+deduplication interval (a day by default). A crash is logged with the trace of its key. Object
+bodies are never logged, and effects carry no secrets.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ import structlog
 
 from unmoor.app import log_lines
 from unmoor.app.log_lines import Fields
-from unmoor.app.told import Told
+from unmoor.app.told import Deduplicator
 from unmoor.lifecycle.effects import (
     Acknowledge,
     AnyEffect,
@@ -36,36 +33,36 @@ from unmoor.lifecycle.effects import (
     Suppose,
     Terminate,
 )
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import Resource
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Reason, Verdict
 from unmoor.runtime.ports import Clock
-from unmoor.runtime.story import Outcome, Record, Story, tell
+from unmoor.runtime.story import EffectOutcome, StepRecord, Trace, format_trace
 
-OTHERS_KEPT = 4
-"""A server that is away says so in several words by turns; each is told once."""
-REPORTED_AGAIN_S = 60.0
-"""A watch, or a lease, that stays broken in the same words is told again after this time."""
-FIELD_CHARS_MAX = 2_000
-"""A longer text in a field is cut: objects and answers hold what strangers wrote."""
-UNREADABLE = " cannot be read: "
-"""How the informer says that an object does not decode."""
-WHOLE_LOOK = "deprovisioning"
-"""The reconciler that looks at the whole cluster, every few seconds."""
-LATE_S = 60.0
-"""So much time between two of its looks is unusual."""
+DEDUPE_HISTORY = 4
+"""An unreachable server produces alternating errors; each is logged once."""
+ERROR_REPEAT_INTERVAL_S = 60.0
+"""An unchanged watch or lease error is logged again after this long."""
+MAX_FIELD_CHARS = 2_000
+"""Objects and API responses can contain arbitrarily long text."""
+DECODE_ERROR_MARKER = " cannot be read: "
+"""Identifies the informer's message for an object that cannot be decoded."""
+DISRUPTION_RECONCILER = "deprovisioning"
+"""The reconciler that evaluates the whole cluster every few seconds."""
+SLOW_PASS_INTERVAL_S = 60.0
+"""A longer gap between two disruption passes is unusual."""
 
 
-def configure(*, level: str, form: str, stream: TextIO | None = None) -> None:
-    """Set up structlog for this process. ``form``: "json" or "text"."""
+def configure_logging(*, level: str, log_format: str, stream: TextIO | None = None) -> None:
+    """Set up structlog for this process. ``log_format`` is "json" or "text"."""
     shared: list[Any] = [
         structlog.processors.add_log_level,
         structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
         structlog.processors.format_exc_info,
-        _cut,
+        _truncate_fields,
     ]
-    renderer: Any = _as_json if form == "json" else _as_text
+    renderer: Any = _render_json if log_format == "json" else _render_text
     structlog.configure(
         processors=[*shared, renderer],
         wrapper_class=structlog.make_filtering_bound_logger(getattr(logging, level.upper())),
@@ -74,17 +71,19 @@ def configure(*, level: str, form: str, stream: TextIO | None = None) -> None:
     )
 
 
-def _cut(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
-    """Cut what is too long for a line; a story and a traceback are told whole."""
+def _truncate_fields(
+    _logger: Any, _method: str, event: MutableMapping[str, Any]
+) -> MutableMapping[str, Any]:
+    """Truncate long fields, except traces and tracebacks."""
     for key, value in event.items():
         if key in {"story", "exception"} or not isinstance(value, str):
             continue
-        if len(value) > FIELD_CHARS_MAX:
-            event[key] = f"{value[:FIELD_CHARS_MAX]}... ({len(value)} characters)"
+        if len(value) > MAX_FIELD_CHARS:
+            event[key] = f"{value[:MAX_FIELD_CHARS]}... ({len(value)} characters)"
     return event
 
 
-def _as_json(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
+def _render_json(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
     line = {
         "level": event.pop("level"),
         "time": event.pop("time"),
@@ -94,159 +93,173 @@ def _as_json(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str
     return msgspec.json.encode(line, enc_hook=str).decode()
 
 
-def _as_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
+def _render_text(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> str:
     head = f"{event.pop('time')} {event.pop('level'):<7} {event.pop('event')}"
-    story = event.pop("story", "")
-    fields = " ".join(f"{key}={_quoted(value)}" for key, value in event.items())
-    return "\n".join(part for part in (f"{head}  {fields}".rstrip(), story) if part)
+    trace = event.pop("story", "")
+    fields = " ".join(f"{key}={_quote(value)}" for key, value in event.items())
+    return "\n".join(part for part in (f"{head}  {fields}".rstrip(), trace) if part)
 
 
-def _quoted(value: object) -> str:
+def _quote(value: object) -> str:
     if isinstance(value, dict | list | tuple):
         return msgspec.json.encode(value).decode()
     text = str(value)
-    is_plain = text.isprintable() and not any(letter in text for letter in ' "=')
+    is_plain = text.isprintable() and not any(char in text for char in ' "=')
     return text if text and is_plain else msgspec.json.encode(text).decode()
 
 
 class LogObserver:
-    """Writes the lines of every step.
+    """Logs every step of the controller.
 
-    ``story``: where a crashed step's past is kept; ``view``: where a machine's labels are found.
+    ``trace`` supplies the history of a crashed step, and ``view`` the labels of a machine.
     """
 
     def __init__(self, clock: Clock) -> None:
-        """Write through structlog as it is configured."""
-        self.story: Story | None = None
+        """Log through the global structlog configuration."""
+        self.trace: Trace | None = None
         self.view: View | None = None
         self._clock = clock
         self._log = structlog.get_logger()
-        self._said = Told()
-        self._failed = Told(OTHERS_KEPT)
-        self._crashed_at = Told()
-        self._looked_at_s: float | None = None
-        self._reported = Told(OTHERS_KEPT)
+        self._verdicts = Deduplicator()
+        self._failures = Deduplicator(DEDUPE_HISTORY)
+        self._crashes = Deduplicator()
+        self._last_pass_s: float | None = None
+        self._problems = Deduplicator(DEDUPE_HISTORY)
 
-    def __call__(self, record: Record) -> None:
-        """Write what one step did, met and said."""
+    def __call__(self, record: StepRecord) -> None:
+        """Log the effects, failures and verdicts of one step."""
         if record.crash:
-            self._crashed(record)
+            self._log_crash(record)
             return
-        self._crashed_at.forget((record.reconciler, record.key))
-        self._look_at_the_time(record)
+        self._crashes.forget((record.reconciler, record.key))
+        self._log_slow_pass(record)
         for outcome in record.outcomes:
-            lines = log_lines.lines_of(outcome, self.view)
-            for line in lines if self._is_news(record, outcome) else ():
+            lines = log_lines.format_outcome(outcome, self.view)
+            for line in lines if self._should_log_outcome(record, outcome) else ():
                 self._write(*line, record.reconciler)
-        waiting = log_lines.waiting_pods(record)
-        if waiting and self._is_reported("pods without a place", str(waiting), self._again_s):
-            self._write(*waiting, record.reconciler)
-        for verdict in self._news(record):
-            self._write(*log_lines.said_by(verdict), record.reconciler)
+        pending = log_lines.format_pending_pods(record)
+        if pending and self._should_log(
+            "pods without a place", str(pending), self._dedupe_interval_s
+        ):
+            self._write(*pending, record.reconciler)
+        for verdict in self._new_verdicts(record):
+            self._write(*log_lines.format_verdict(verdict), record.reconciler)
 
-    def report(self, resource: Resource[Any], problem: str) -> None:
-        """Write what an informer met: an object that cannot be used, or a broken watch.
+    def log_informer_error(self, resource: Resource[Any], problem: str) -> None:
+        """Log an invalid object or a failed watch.
 
-        While a server is away, each kind says so once in a while, not at each attempt.
+        During an outage, each kind is logged periodically, not on every retry.
         """
-        is_object = problem.startswith("configmap/") or UNREADABLE in problem
+        is_object = problem.startswith("configmap/") or DECODE_ERROR_MARKER in problem
         if is_object:
-            if self._is_reported(problem, problem, self._again_s):
+            if self._should_log(problem, problem, self._dedupe_interval_s):
                 self._log.error("object refused", kind=resource.kind, error=problem)
-        elif self._is_reported(resource.kind, problem, REPORTED_AGAIN_S):
+        elif self._should_log(resource.kind, problem, ERROR_REPEAT_INTERVAL_S):
             self._log.warning("watch interrupted", kind=resource.kind, error=problem)
 
-    def clock_problem(self, problem: str) -> None:
-        """Write that our clock is not the server's, once a day, however often it swings."""
-        if self._is_reported("the clock", "it is wrong", self._again_s):
+    def log_clock_skew(self, problem: str) -> None:
+        """Log clock skew against the API server, at most once per deduplication interval."""
+        if self._should_log("the clock", "it is wrong", self._dedupe_interval_s):
             self._log.warning("the clocks differ", problem=problem)
 
-    def lease_problem(self, problem: str) -> None:
-        """Write what keeps us from the lease that says who acts."""
-        if self._is_reported("the lease", problem, REPORTED_AGAIN_S):
+    def log_lease_error(self, problem: str) -> None:
+        """Log a failure to acquire or renew the leader lease."""
+        if self._should_log("the lease", problem, ERROR_REPEAT_INTERVAL_S):
             self._log.warning("lease neither taken nor renewed", error=problem)
 
-    def _is_reported(self, about: Hashable, problem: str, again_s: float) -> bool:
+    def _should_log(self, key: Hashable, problem: str, repeat_s: float) -> bool:
         now_s = self._clock.now().mono
-        return bool(self._reported.news(about, (problem,), now_s=now_s, again_s=again_s))
+        return bool(self._problems.filter_new(key, (problem,), now_s=now_s, repeat_s=repeat_s))
 
     @property
-    def _again_s(self) -> float:
-        cadence = Cadence() if self.view is None else self.view.settings.cadence
-        return cadence.log_dedupe_s
+    def _dedupe_interval_s(self) -> float:
+        timing = Timing() if self.view is None else self.view.settings.cadence
+        return timing.log_dedupe_s
 
     def _write(self, level: str, message: str, fields: Fields, controller: str = "") -> None:
         write: Callable[..., None] = getattr(self._log, level)
         write(message, **fields, **({"controller": controller} if controller else {}))
 
-    def _look_at_the_time(self, record: Record) -> None:
-        if record.reconciler != WHOLE_LOOK:
+    def _log_slow_pass(self, record: StepRecord) -> None:
+        if record.reconciler != DISRUPTION_RECONCILER:
             return
-        now_s, before_s = record.moment.mono, self._looked_at_s
-        self._looked_at_s = now_s
-        if before_s is not None and now_s - before_s > LATE_S:
+        now_s, before_s = record.moment.mono, self._last_pass_s
+        self._last_pass_s = now_s
+        if before_s is not None and now_s - before_s > SLOW_PASS_INTERVAL_S:
             gap_s = round(now_s - before_s, 1)
-            self._log.debug("long time between two looks", after_s=gap_s, controller=WHOLE_LOOK)
+            self._log.debug(
+                "long time between two looks", after_s=gap_s, controller=DISRUPTION_RECONCILER
+            )
 
-    def _crashed(self, record: Record) -> None:
+    def _log_crash(self, record: StepRecord) -> None:
         error = record.crash.strip().splitlines()[-1]
-        about, now_s = (record.reconciler, record.key), record.moment.mono
-        if not self._crashed_at.news(about, (error,), now_s=now_s, again_s=self._again_s):
+        key, now_s = (record.reconciler, record.key), record.moment.mono
+        if not self._crashes.filter_new(
+            key, (error,), now_s=now_s, repeat_s=self._dedupe_interval_s
+        ):
             return
-        past = (record,) if self.story is None else self.story.of(record.reconciler, record.key)
+        records = (
+            (record,) if self.trace is None else self.trace.for_key(record.reconciler, record.key)
+        )
         self._log.error(
             "step crashed, please report it with its story",
             controller=record.reconciler,
             key=str(record.key),
             error=error,
-            story=tell(past),
+            story=format_trace(records),
         )
 
-    def _is_news(self, record: Record, outcome: Outcome) -> bool:
-        """Success always is; a failure is when the same effect did not fail so before."""
-        about = (record.reconciler, *_identity_of(outcome.effect))
+    def _should_log_outcome(self, record: StepRecord, outcome: EffectOutcome) -> bool:
+        """Return True for a success, and for a failure that does not repeat the previous one."""
+        key = (record.reconciler, *_effect_key(outcome.effect))
         if outcome.problem is None:
-            self._failed.forget(about)
+            self._failures.forget(key)
             return True
-        words = f"{outcome.problem.kind}: {outcome.problem.message}"
+        message = f"{outcome.problem.kind}: {outcome.problem.message}"
         now_s = record.moment.mono
-        return bool(self._failed.news(about, (words,), now_s=now_s, again_s=self._again_s))
+        return bool(
+            self._failures.filter_new(
+                key, (message,), now_s=now_s, repeat_s=self._dedupe_interval_s
+            )
+        )
 
-    def _news(self, record: Record) -> list[Verdict]:
-        """The verdicts that the step before did not give in the same words, or a day ago."""
-        given: dict[Hashable, dict[str, Verdict]] = {}
+    def _new_verdicts(self, record: StepRecord) -> list[Verdict]:
+        """Return the verdicts that are new, changed or due for a repeat."""
+        grouped: dict[Hashable, dict[str, Verdict]] = {}
         for verdict in record.step.verdicts:
             if verdict.reason is Reason.SETTINGS_INVALID:
-                continue  # reported at once, by every process, by whoever applies the settings
-            about = (record.reconciler, verdict.subject, verdict.method, verdict.reason)
-            given.setdefault(about, {})[verdict.message] = verdict
-        now_s, again_s = record.moment.mono, self._again_s
+                continue  # every replica already logs this when it applies the settings
+            key = (record.reconciler, verdict.subject, verdict.method, verdict.reason)
+            grouped.setdefault(key, {})[verdict.message] = verdict
+        now_s, repeat_s = record.moment.mono, self._dedupe_interval_s
         return [
-            said[words]
-            for about, said in given.items()
-            for words in self._said.news(about, tuple(said), now_s=now_s, again_s=again_s)
+            by_message[message]
+            for key, by_message in grouped.items()
+            for message in self._verdicts.filter_new(
+                key, tuple(by_message), now_s=now_s, repeat_s=repeat_s
+            )
         ]
 
 
-def _identity_of(effect: AnyEffect) -> tuple[str, str, str]:
-    """What is tried, and on whom: the same when it is tried again."""
-    what = type(effect).__name__
+def _effect_key(effect: AnyEffect) -> tuple[str, str, str]:
+    """Return a key that is equal for all retries of an effect."""
+    effect_type = type(effect).__name__
     match effect:
         case Patch():
-            return what, f"{effect.ref} {effect.ref.uid}", effect.subresource
+            return effect_type, f"{effect.ref} {effect.ref.uid}", effect.subresource
         case Create() | Delete() | Evict():
-            return what, f"{effect.ref} {effect.ref.uid}", ""
+            return effect_type, f"{effect.ref} {effect.ref.uid}", ""
         case Launch() | Suppose():
-            return what, str(effect.machine), ""
+            return effect_type, str(effect.machine), ""
         case Terminate():
-            return what, effect.provider_id, ""
+            return effect_type, effect.provider_id, ""
         case Observe():
-            return what, effect.subject, str(effect.asked)
+            return effect_type, effect.subject, str(effect.kind)
         case Publish():
-            return what, str(effect.regarding), effect.reason
+            return effect_type, str(effect.regarding), effect.reason
         case Avoid():
-            return what, effect.subject, ""
+            return effect_type, effect.subject, ""
         case Acknowledge():
-            return what, effect.notice.queue, ""
+            return effect_type, effect.notice.queue, ""
         case Nominate():
-            return what, "", ""
+            return effect_type, "", ""

@@ -1,10 +1,7 @@
-"""Has a manifest the fields of its kind, each of the right type?
+"""Validates the field names and types of a manifest against its OpenAPI schema.
 
-The schemas are the API's own: for built-in kinds those of the real server, for ours those of the
-definitions. A field that they do not know is an error, too: it is a slip of the finger, and a
-server would drop it.
-
-Must not: judge what a well-typed value means; the server of the rehearsal does.
+Built-in kinds use kube-apiserver's schemas, and custom kinds their CRDs. An unknown field is an
+error: it is usually a typo, and an API server would silently drop it.
 """
 
 from __future__ import annotations
@@ -20,14 +17,14 @@ from unmoor.model import names, quantity
 from unmoor.model.base import JSON
 from unmoor.model.crds import all_crds
 from unmoor.model.kinds import Resource
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 
-PRESERVE = "x-kubernetes-preserve-unknown-fields"
-META = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
+PRESERVE_UNKNOWN_FIELDS = "x-kubernetes-preserve-unknown-fields"
+OBJECT_META = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
 QUANTITY = "io.k8s.apimachinery.pkg.api.resource.Quantity"
-MOST = {"int32": 2**31 - 1, "int64": 2**63 - 1}
-HINT_CHARS_MIN = 3
-"""A shorter name is near to everything."""
+MAX_BY_FORMAT = {"int32": 2**31 - 1, "int64": 2**63 - 1}
+MIN_HINT_CHARS = 3
+"""Shorter names match almost anything."""
 TYPES: dict[str, tuple[type, ...]] = {
     "string": (str,),
     "boolean": (bool,),
@@ -38,118 +35,124 @@ TYPES: dict[str, tuple[type, ...]] = {
 }
 
 
-def problems(resource: Resource[Any], body: JSON) -> Iterator[str]:
-    """Everything that is wrong: field, value and remedy."""
-    metadata = {"$ref": META}
+def validate_manifest(resource: Resource[Any], body: JSON) -> Iterator[str]:
+    """Yield an error message, with field, value and remedy, for each problem."""
+    metadata = {"$ref": OBJECT_META}
     for field, value in body.items():
         if field in {"apiVersion", "kind"} or value is None:
             continue
-        schema = metadata if field == "metadata" else _schema_of(resource)["properties"].get(field)
+        schema = metadata if field == "metadata" else _get_schema(resource)["properties"].get(field)
         if schema is None:
-            yield _unknown(field, field, _schema_of(resource)["properties"])
+            yield _unknown_field_error(field, field, _get_schema(resource)["properties"])
         else:
             yield from _check(schema, value, field)
 
 
-def _schema_of(resource: Resource[Any]) -> JSON:
-    return _known()[resource.group, resource.version, resource.kind]
+def _get_schema(resource: Resource[Any]) -> JSON:
+    return _schemas_by_gvk()[resource.group, resource.version, resource.kind]
 
 
 @cache
-def _components() -> dict[str, JSON]:
+def _load_components() -> dict[str, JSON]:
     text = (resources.files("unmoor") / "sim/data/openapi.json").read_text(encoding="utf-8")
-    found: dict[str, JSON] = json.loads(text)["schemas"]
-    return found
+    schemas: dict[str, JSON] = json.loads(text)["schemas"]
+    return schemas
 
 
 @cache
-def _known() -> dict[tuple[str, str, str], JSON]:
-    """The schema of each kind, by group, version and kind."""
-    found = {
-        (one["group"], one["version"], one["kind"]): schema
-        for schema in _components().values()
-        for one in schema.get("x-kubernetes-group-version-kind", ())
+def _schemas_by_gvk() -> dict[tuple[str, str, str], JSON]:
+    schemas = {
+        (gvk["group"], gvk["version"], gvk["kind"]): schema
+        for schema in _load_components().values()
+        for gvk in schema.get("x-kubernetes-group-version-kind", ())
     }
     for definition in all_crds():
         spec = definition["spec"]
         for version in spec["versions"]:
             schema = version["schema"]["openAPIV3Schema"]
-            found[spec["group"], version["name"], spec["names"]["kind"]] = schema
-    return found
+            schemas[spec["group"], version["name"], spec["names"]["kind"]] = schema
+    return schemas
 
 
-def _resolved(schema: JSON) -> tuple[JSON, str]:
-    """The schema itself where it refers to another, and the other's name."""
+def _resolve_ref(schema: JSON) -> tuple[JSON, str]:
+    """Follow ``$ref``; return the target schema and its name."""
     name = ""
     while True:
         (inner,) = schema.get("allOf") or (schema,)
         if "$ref" not in inner:
             return inner, name
         name = inner["$ref"].rpartition("/")[2]
-        schema = _components()[name]
+        schema = _load_components()[name]
 
 
-def _check(schema: JSON, value: Any, where: str) -> Iterator[str]:
-    schema, name = _resolved(schema)
-    wanted = [one["type"] for key in ("oneOf", "anyOf") for one in schema.get(key, ())]
-    wanted = wanted or ([schema["type"]] if "type" in schema else [])
-    if wanted and not any(_fits(one, value) for one in wanted):
-        yield f"{where} is {_shown(value)}: write {_article(wanted)}"
+def _check(schema: JSON, value: Any, path: str) -> Iterator[str]:
+    schema, name = _resolve_ref(schema)
+    allowed_types = [option["type"] for key in ("oneOf", "anyOf") for option in schema.get(key, ())]
+    allowed_types = allowed_types or ([schema["type"]] if "type" in schema else [])
+    if allowed_types and not any(_has_type(type_name, value) for type_name in allowed_types):
+        yield f"{path} is {_format_value(value)}: write {_describe_types(allowed_types)}"
     elif name == QUANTITY and not quantity.is_quantity(value):
-        yield f"{where} is {_shown(value)}: write a quantity, as in 500m or 2Gi"
-    elif schema.get(PRESERVE):
+        yield f"{path} is {_format_value(value)}: write a quantity, as in 500m or 2Gi"
+    elif schema.get(PRESERVE_UNKNOWN_FIELDS):
         return
     elif isinstance(value, dict):
-        yield from _check_object(schema, value, where)
+        yield from _check_object(schema, value, path)
     elif isinstance(value, list):
-        for index, one in enumerate(value):
-            yield from _check(schema.get("items", {}), one, f"{where}[{index}]")
+        for index, item in enumerate(value):
+            yield from _check(schema.get("items", {}), item, f"{path}[{index}]")
     elif isinstance(value, int | float) and abs(value) > (
-        most := MOST.get(schema.get("format", ""), inf)
+        limit := MAX_BY_FORMAT.get(schema.get("format", ""), inf)
     ):
-        yield f"{where} is {_shown(value)}: write a number from -{most} to {most}"
+        yield f"{path} is {_format_value(value)}: write a number from -{limit} to {limit}"
 
 
-def _check_object(schema: JSON, value: JSON, where: str) -> Iterator[str]:
+def _check_object(schema: JSON, value: JSON, parent: str) -> Iterator[str]:
     properties = schema.get("properties")
-    others = schema.get("additionalProperties")
+    additional = schema.get("additionalProperties")
     for field in schema.get("required", ()):
         if value.get(field) is None:
-            yield f"{where}.{field} is missing: write {_expected(properties or {}, field)}"
-    if properties is None and others is None:
-        return  # an object of any shape
+            yield (
+                f"{parent}.{field} is missing: write "
+                f"{_describe_field_type(properties or {}, field)}"
+            )
+    if properties is None and additional is None:
+        return  # a free-form object
     for field, inner in value.items():
-        known = (properties or {}).get(field, others)
-        path = f"{where}.{field}"
-        if known is None:
-            yield _unknown(path, field, properties or {})
+        field_schema = (properties or {}).get(field, additional)
+        path = f"{parent}.{field}"
+        if field_schema is None:
+            yield _unknown_field_error(path, field, properties or {})
         elif field in (properties or {}) and inner is None:
-            continue  # as if it were not there
-        elif isinstance(known, dict):
-            yield from _check(known, inner, path)
+            continue  # null counts as absent
+        elif isinstance(field_schema, dict):
+            yield from _check(field_schema, inner, path)
 
 
-def _fits(wanted: str, value: object) -> bool:
+def _has_type(type_name: str, value: object) -> bool:
     if isinstance(value, bool):
-        return wanted == "boolean"
-    if isinstance(value, float) and wanted == "integer":
+        return type_name == "boolean"
+    if isinstance(value, float) and type_name == "integer":
         return value.is_integer()
-    return isinstance(value, TYPES[wanted])
+    return isinstance(value, TYPES[type_name])
 
 
-def _expected(properties: JSON, field: str) -> str:
-    schema, _ = _resolved(properties.get(field, {}))
-    return _article([schema.get("type", "value")])
+def _describe_field_type(properties: JSON, field: str) -> str:
+    schema, _ = _resolve_ref(properties.get(field, {}))
+    return _describe_types([schema.get("type", "value")])
 
 
-def _article(wanted: Iterable[str]) -> str:
-    return " or ".join(f"{'an' if one[0] in 'aio' else 'a'} {one}" for one in wanted)
+def _describe_types(allowed_types: Iterable[str]) -> str:
+    return " or ".join(
+        f"{'an' if type_name[0] in 'aio' else 'a'} {type_name}" for type_name in allowed_types
+    )
 
 
-def _unknown(path: str, field: str, properties: Iterable[str]) -> str:
-    meant = names.nearest(field, properties) if len(field) >= HINT_CHARS_MIN else ""
-    return f"{cut(path)} is no field: " + (f"write {meant}" if meant else "remove it")
+def _unknown_field_error(path: str, field: str, properties: Iterable[str]) -> str:
+    suggestion = names.closest_match(field, properties) if len(field) >= MIN_HINT_CHARS else ""
+    return f"{truncate_text(path)} is no field: " + (
+        f"write {suggestion}" if suggestion else "remove it"
+    )
 
 
-def _shown(value: object) -> str:
-    return cut("null" if value is None else repr(value))
+def _format_value(value: object) -> str:
+    return truncate_text("null" if value is None else repr(value))

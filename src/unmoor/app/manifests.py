@@ -1,11 +1,8 @@
-"""Manifests from files: what a person keeps in a folder, as objects to create.
+"""Reads manifests from files, directories or standard input.
 
-YAML or JSON, several documents in a file, lists too. What cannot be used is an error that names
-file, document, field, value and remedy. Objects of kinds that nobody serves are left out and
-counted; a definition among the objects serves its kind. An object with a uid was written by a
-server: what it holds is that server's business.
-
-Must not: talk to a cluster, or fill in what a server fills in.
+Accepts YAML and JSON, multi-document files and lists. An error names the file, document, field,
+value and remedy. Kinds that are not served are skipped and counted; a CRD in the input serves its
+kind. An object with a UID came from an API server, so only its metadata is validated.
 """
 
 from __future__ import annotations
@@ -25,41 +22,39 @@ from unmoor.app.cli.command import Failure
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref, without_nulls
 from unmoor.model.kinds import Resource
-from unmoor.model.validation import cut
-from unmoor.sim.apiserver.definitions import DEFINITIONS, resource_of
-from unmoor.sim.stored import SERVED
+from unmoor.model.validation import truncate_text
+from unmoor.sim.apiserver.definitions import CRD_RESOURCE, resource_from_crd
+from unmoor.sim.stored import SERVED_KINDS
 
-Objects: TypeAlias = list[tuple[Ref, JSON]]
+ManifestList: TypeAlias = list[tuple[Ref, JSON]]
 
 SUFFIXES = (".yaml", ".yml", ".json")
-BYTES_MAX = 100_000_000
-"""A larger file is not a manifest that a person wrote."""
-VALUES_MAX = 10_000_000
-"""With aliases a small file can say more than a machine can hold."""
-DEPTH_MAX = 100
-ERRORS_MAX = 5
-"""So many errors of one object are told."""
-COUNTS = ("replicas", "parallelism", "completions")
-PODS_MAX = 10_000
-"""So many pods one object may ask for."""
-NO_NUMBERS = (float("inf"), float("-inf"))
-FIRST = (
-    DEFINITIONS.kind,
+MAX_BYTES = 100_000_000
+MAX_VALUES = 10_000_000
+"""YAML aliases can expand a small file beyond the available memory."""
+MAX_DEPTH = 100
+MAX_ERRORS_SHOWN = 5
+"""Per object."""
+POD_COUNT_FIELDS = ("replicas", "parallelism", "completions")
+MAX_PODS_PER_OBJECT = 10_000
+INFINITIES = (float("inf"), float("-inf"))
+CREATED_FIRST = (
+    CRD_RESOURCE.kind,
     "Namespace",
     "PriorityClass",
     "ConfigMap",
     "Provisioner",
     "AWSNodeTemplate",
 )
-"""Kinds that others refer to, so they are created before the rest."""
+"""Kinds that other objects refer to."""
 STDIN = "-"
-NAMELESS = '"<unicode string>", '
-"""How the parser calls every file."""
+YAML_SOURCE_PREFIX = '"<unicode string>", '
+"""PyYAML's placeholder for the file name in its error messages."""
 LIST = "List"
 
 
-def shipped(name: str) -> Path:
-    """A folder of examples that comes with the program."""
+def find_example(name: str) -> Path:
+    """Return the directory of a bundled example."""
     package = Path(unmoor.__file__).parent
     for examples in (package / "examples", package.parents[1] / "examples"):
         if (examples / name).is_dir():
@@ -67,79 +62,86 @@ def shipped(name: str) -> Path:
     raise Failure("the shipped example is missing: name a folder with manifests")
 
 
-def cluster_of(objects: Objects, default: str) -> str:
-    """The cluster whose machines these are: what most of them say, ``default`` when none does."""
-    said = Counter(
+def infer_cluster_name(objects: ManifestList, default: str) -> str:
+    """Return the most common managed-by annotation of the Machines, or ``default``."""
+    counts = Counter(
         str((body["metadata"].get("annotations") or {}).get(names.MANAGED_BY, ""))
         for ref, body in objects
         if ref.kind == "Machine"
     )
-    del said[""]
-    return max(sorted(said), key=said.__getitem__, default=default)
+    del counts[""]
+    return max(sorted(counts), key=counts.__getitem__, default=default)
 
 
-class Notes(msgspec.Struct):
-    """What a reader may want to know beside the objects. ``left_out``: how many of each kind."""
+class ManifestReport(msgspec.Struct):
+    """By-products of reading: the number of ``skipped`` objects per kind, and source files."""
 
-    left_out: Counter[str] = msgspec.field(default_factory=Counter)
+    skipped: Counter[str] = msgspec.field(default_factory=Counter)
     files: dict[Ref, str] = msgspec.field(default_factory=dict)
 
     @property
-    def told(self) -> str:
-        """What was left out in a line, "" when nothing was."""
-        if not self.left_out:
+    def warning(self) -> str:
+        """One line about the skipped objects, or "" if there are none."""
+        if not self.skipped:
             return ""
-        kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(self.left_out.items()))
+        kinds = ", ".join(f"{count} {kind}" for kind, count in sorted(self.skipped.items()))
         return f"left out, as the cluster does not serve them: {kinds}"
 
-    def named(self, ref: Ref) -> str:
-        """An object with the file that it is from."""
+    def describe(self, ref: Ref) -> str:
+        """Format an object reference with its source file."""
         return f"{self.files[ref]}: {ref}" if ref in self.files else str(ref)
 
 
-def read(*paths: Path, notes: Notes | None = None) -> Objects:
-    """Every object in folders (not their sub-folders), files, or ``-`` for standard input.
+def read_manifests(*paths: Path, report: ManifestReport | None = None) -> ManifestList:
+    """Read all objects from files, directories (not recursively) or ``-`` for stdin.
 
-    In the order to create them. ``notes`` is told what was left out, and which file has what.
+    Objects are returned in creation order. ``report`` receives the skipped kinds and the source
+    files.
     """
-    known, found = dict(SERVED), []
-    notes = Notes() if notes is None else notes
+    served, documents = dict(SERVED_KINDS), []
+    report = ManifestReport() if report is None else report
     for path in paths:
-        read_here = list(_bodies(path))
-        if not read_here:
-            raise Failure(_nothing_in(path))
-        found += read_here
-    for _, body in found:
-        if (defined := _defined(body)) is not None:
-            known.setdefault(defined.kind, defined)
-    known[DEFINITIONS.kind] = DEFINITIONS
-    objects: Objects = []
-    for where, body in found:
-        if _is_foreign(body, known):
-            notes.left_out[str(body["kind"])] += 1
-        elif (defined := _defined(body)) is None or defined != SERVED.get(defined.kind):
-            ref, taken = _object(body, where, known)
-            notes.files[ref] = where
-            objects.append((ref, taken))
-    objects.sort(key=lambda one: FIRST.index(one[0].kind) if one[0].kind in FIRST else len(FIRST))
+        from_path = list(_read_objects(path))
+        if not from_path:
+            raise Failure(_empty_input_message(path))
+        documents += from_path
+    for _, body in documents:
+        if (defined := _crd_resource(body)) is not None:
+            served.setdefault(defined.kind, defined)
+    served[CRD_RESOURCE.kind] = CRD_RESOURCE
+    objects: ManifestList = []
+    for location, body in documents:
+        if _is_unserved(body, served):
+            report.skipped[str(body["kind"])] += 1
+        elif (defined := _crd_resource(body)) is None or defined != SERVED_KINDS.get(defined.kind):
+            ref, validated = _validate_object(body, location, served)
+            report.files[ref] = location
+            objects.append((ref, validated))
+    objects.sort(
+        key=lambda item: (
+            CREATED_FIRST.index(item[0].kind)
+            if item[0].kind in CREATED_FIRST
+            else len(CREATED_FIRST)
+        )
+    )
     return objects
 
 
-def _bodies(path: Path) -> Iterator[tuple[str, Any]]:
-    """Everything that somebody says is an object, with where it stands."""
+def _read_objects(path: Path) -> Iterator[tuple[str, Any]]:
+    """Yield each unvalidated object with its location."""
     if str(path) == STDIN:
-        yield from _parsed(sys.stdin.buffer.read(BYTES_MAX + 1), "standard input")
+        yield from _parse(sys.stdin.buffer.read(MAX_BYTES + 1), "standard input")
         return
-    for file in _files(path):
+    for file in _list_files(path):
         try:
-            with file.open("rb") as opened:
-                text = opened.read(BYTES_MAX + 1)
+            with file.open("rb") as stream:
+                text = stream.read(MAX_BYTES + 1)
         except OSError as error:
             raise Failure(f"{file}: {error.strerror}: check the path and its mode") from None
-        yield from _parsed(text, str(file))
+        yield from _parse(text, str(file))
 
 
-def _nothing_in(folder: Path) -> str:
+def _empty_input_message(folder: Path) -> str:
     if str(folder) == STDIN:
         return "standard input holds no objects: pipe manifests in, or `kubectl get -A -o json`"
     if folder.is_dir():
@@ -147,7 +149,7 @@ def _nothing_in(folder: Path) -> str:
     return f"{folder} holds no manifests: every object has an apiVersion, a kind and a name"
 
 
-def _files(folder: Path) -> list[Path]:
+def _list_files(folder: Path) -> list[Path]:
     if not folder.exists():
         raise Failure(f"{folder} does not exist: name a folder or file with manifests")
     try:
@@ -158,24 +160,24 @@ def _files(folder: Path) -> list[Path]:
         raise Failure(f"{folder}: {error.strerror}: check the path and its mode") from None
 
 
-def _parsed(text: bytes, file: str) -> Iterator[tuple[str, Any]]:
-    if len(text) > BYTES_MAX:
-        raise Failure(f"{file} has over {BYTES_MAX:,} bytes: split it")
+def _parse(text: bytes, file: str) -> Iterator[tuple[str, Any]]:
+    if len(text) > MAX_BYTES:
+        raise Failure(f"{file} has over {MAX_BYTES:,} bytes: split it")
     try:
-        documents = _json(text) or list(yaml.load_all(text.decode(), Loader=_Loader))
+        documents = _try_json(text) or list(yaml.load_all(text.decode(), Loader=_Loader))
     except (yaml.YAMLError, ValueError, RecursionError) as error:
-        said = cut(" ".join(str(error).replace(NAMELESS, "").split()))
-        raise Failure(f"{file} is neither YAML nor JSON: {said}") from None
-    size = Size()
+        reason = truncate_text(" ".join(str(error).replace(YAML_SOURCE_PREFIX, "").split()))
+        raise Failure(f"{file} is neither YAML nor JSON: {reason}") from None
+    counter = ValueCounter()
     for number, document in enumerate(documents, start=1):
-        where = f"{file}, document {number}"
-        _hold_json(document, where, size)
-        for body in _unfolded(document, where):
-            yield where, body
+        location = f"{file}, document {number}"
+        _check_json_compatible(document, location, counter)
+        for body in _expand_list(document, location):
+            yield location, body
 
 
-def _json(text: bytes) -> list[Any]:
-    """The one document of a JSON file; none when it is not JSON, and yaml says where it breaks."""
+def _try_json(text: bytes) -> list[Any]:
+    """Return the single document of a JSON file, or [] so that YAML reports the error."""
     try:
         return [msgspec.json.decode(text)]
     except (msgspec.DecodeError, RecursionError):
@@ -185,41 +187,47 @@ def _json(text: bytes) -> list[Any]:
 _Base: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
-class _Loader(_Base):  # type: ignore[misc]  # which of the two it is depends on the machine
-    """The safe loader; a time stays the text that it is in JSON."""
+class _Loader(_Base):  # type: ignore[misc]  # the base class depends on libyaml
+    """The safe loader, except that timestamps stay strings, as in JSON."""
 
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {
-        first: [(tag, regexp) for tag, regexp in found if tag != "tag:yaml.org,2002:timestamp"]
-        for first, found in _Base.yaml_implicit_resolvers.items()
+        first: [(tag, regexp) for tag, regexp in resolvers if tag != "tag:yaml.org,2002:timestamp"]
+        for first, resolvers in _Base.yaml_implicit_resolvers.items()
     }
 
 
-class Size(msgspec.Struct):
-    """How many values a file holds, those that it repeats by an alias counted again."""
+class ValueCounter(msgspec.Struct):
+    """Counts the values in a file, with aliases expanded."""
 
     values: int = 0
 
 
-def _hold_json(value: Any, where: str, size: Size, depth: int = 0) -> None:
-    """Refuse what YAML can say and JSON cannot, and what never ends."""
-    size.values += 1
-    if depth > DEPTH_MAX or size.values > VALUES_MAX:
-        raise Failure(f"{where} is too deep or too large: split it, and use aliases sparingly")
+def _check_json_compatible(
+    value: Any, location: str, counter: ValueCounter, depth: int = 0
+) -> None:
+    """Reject values that JSON cannot represent, and excessive depth or size."""
+    counter.values += 1
+    if depth > MAX_DEPTH or counter.values > MAX_VALUES:
+        raise Failure(f"{location} is too deep or too large: split it, and use aliases sparingly")
     if isinstance(value, dict):
         for key, inner in value.items():
             if not isinstance(key, str):
-                raise Failure(f"{where}: the key {cut(repr(key))} is no text: put it in quotes")
-            _hold_json(inner, where, size, depth + 1)
+                raise Failure(
+                    f"{location}: the key {truncate_text(repr(key))} is no text: put it in quotes"
+                )
+            _check_json_compatible(inner, location, counter, depth + 1)
     elif isinstance(value, list):
         for inner in value:
-            _hold_json(inner, where, size, depth + 1)
-    elif not (value is None or isinstance(value, str | int | float)) or value in NO_NUMBERS:
-        raise Failure(f"{where}: {cut(repr(value))} cannot be said in JSON: put it in quotes")
+            _check_json_compatible(inner, location, counter, depth + 1)
+    elif not (value is None or isinstance(value, str | int | float)) or value in INFINITIES:
+        raise Failure(
+            f"{location}: {truncate_text(repr(value))} cannot be said in JSON: put it in quotes"
+        )
     elif value != value:  # noqa: PLR0124 - not a number
-        raise Failure(f"{where}: nan is no number in JSON: put it in quotes")
+        raise Failure(f"{location}: nan is no number in JSON: put it in quotes")
 
 
-def _unfolded(document: Any, where: str) -> list[Any]:
+def _expand_list(document: Any, location: str) -> list[Any]:
     if document is None:
         return []
     kind = document.get("kind") if isinstance(document, dict) else None
@@ -229,87 +237,108 @@ def _unfolded(document: Any, where: str) -> list[Any]:
         return [document]
     items = document.get("items")
     if not isinstance(items, list):
-        raise Failure(f"{where}: items of a {kind} is {cut(repr(items))}: write a list")
+        raise Failure(
+            f"{location}: items of a {kind} is {truncate_text(repr(items))}: write a list"
+        )
     if kind == LIST:
         return items
-    # A PodList does not say of each item that it is a Pod.
-    said = {"apiVersion": document.get("apiVersion"), "kind": kind.removesuffix(LIST)}
-    return [{**said, **item} if isinstance(item, dict) else item for item in items]
+    # The items of a typed list such as PodList may omit their kind.
+    type_meta = {"apiVersion": document.get("apiVersion"), "kind": kind.removesuffix(LIST)}
+    return [{**type_meta, **item} if isinstance(item, dict) else item for item in items]
 
 
-def _defined(body: Any) -> Resource[Any] | None:
-    """The kind that an object defines; None when it defines none, or not as one should."""
-    if not isinstance(body, dict) or body.get("kind") != DEFINITIONS.kind:
+def _crd_resource(body: Any) -> Resource[Any] | None:
+    """Return the resource that a valid CRD defines, or None for any other object."""
+    if not isinstance(body, dict) or body.get("kind") != CRD_RESOURCE.kind:
         return None
-    if body.get("apiVersion") != DEFINITIONS.api_version or not isinstance(body.get("spec"), dict):
+    if body.get("apiVersion") != CRD_RESOURCE.api_version or not isinstance(body.get("spec"), dict):
         return None
-    if any(manifest_schema.problems(DEFINITIONS, {"spec": body["spec"]})):
+    if any(manifest_schema.validate_manifest(CRD_RESOURCE, {"spec": body["spec"]})):
         return None
     is_stored = any(version.get("storage") for version in body["spec"]["versions"])
-    return resource_of(body["spec"]) if is_stored else None
+    return resource_from_crd(body["spec"]) if is_stored else None
 
 
-def _is_foreign(body: Any, known: dict[str, Resource[Any]]) -> bool:
-    """It is of a kind, and of one that nobody knows here."""
+def _is_unserved(body: Any, served: dict[str, Resource[Any]]) -> bool:
+    """Return True for a well-formed object of a kind that is not served."""
     if not isinstance(body, dict) or not isinstance(kind := body.get("kind"), str) or not kind:
         return False
     version = str(body.get("apiVersion") or "")
-    resource = known.get(kind)
+    resource = served.get(kind)
     if resource is None:
-        return not _meant(kind, version)
-    if kind not in SERVED and resource != DEFINITIONS:
+        return not _suggest_kind(kind, version)
+    if kind not in SERVED_KINDS and resource != CRD_RESOURCE:
         return version != resource.api_version
     group = version.rpartition("/")[0]
     return group not in {resource.group, ""}
 
 
-def _meant(kind: str, version: str) -> str:
-    """The kind of this apiVersion that a wrong one was probably meant to be, "" when none is."""
-    near = [one for one in SERVED.values() if abs(len(one.kind) - len(kind)) <= 1]
-    return names.nearest(kind, (one.kind for one in near if one.api_version == version))
+def _suggest_kind(kind: str, version: str) -> str:
+    """Return the served kind of this apiVersion that ``kind`` is a typo of, or ""."""
+    similar = [
+        resource for resource in SERVED_KINDS.values() if abs(len(resource.kind) - len(kind)) <= 1
+    ]
+    return names.closest_match(
+        kind, (resource.kind for resource in similar if resource.api_version == version)
+    )
 
 
-def _resource(body: Any, where: str, known: dict[str, Resource[Any]]) -> Resource[Any]:
+def _resolve_resource(body: Any, location: str, served: dict[str, Resource[Any]]) -> Resource[Any]:
     if not isinstance(body, dict):
-        raise Failure(f"{where} is {type(body).__name__}, not an object: every object has a kind")
+        raise Failure(
+            f"{location} is {type(body).__name__}, not an object: every object has a kind"
+        )
     kind = body.get("kind")
     if not kind:
-        raise Failure(f"{where} is no Kubernetes object: it has no kind; give it one, or remove it")
+        raise Failure(
+            f"{location} is no Kubernetes object: it has no kind; give it one, or remove it"
+        )
     if not isinstance(kind, str):
-        raise Failure(f"{where}: kind {cut(repr(kind))} is no text: write one, as in Pod")
-    resource = known.get(kind)
+        raise Failure(
+            f"{location}: kind {truncate_text(repr(kind))} is no text: write one, as in Pod"
+        )
+    resource = served.get(kind)
     if resource is None:
         version = str(body.get("apiVersion"))
-        meant = _meant(kind, version)
-        raise Failure(f"{where}: kind {cut(repr(kind))} is none of {version}: write {meant}")
+        suggestion = _suggest_kind(kind, version)
+        raise Failure(
+            f"{location}: kind {truncate_text(repr(kind))} is none of {version}: write {suggestion}"
+        )
     return resource
 
 
-def _object(body: Any, where: str, known: dict[str, Resource[Any]]) -> tuple[Ref, JSON]:
-    resource = _resource(body, where, known)
+def _validate_object(
+    body: Any, location: str, served: dict[str, Resource[Any]]
+) -> tuple[Ref, JSON]:
+    resource = _resolve_resource(body, location, served)
     kind = resource.kind
     if body.get("apiVersion") != resource.api_version:
         raise Failure(
-            f"{where}: apiVersion {cut(repr(body.get('apiVersion')))} of {kind}: "
+            f"{location}: apiVersion {truncate_text(repr(body.get('apiVersion')))} of {kind}: "
             f"write {resource.api_version}"
         )
     metadata = body.get("metadata")
     name = metadata.get("name") if isinstance(metadata, dict) else None
     if not isinstance(metadata, dict) or not isinstance(name, str) or not name:
-        raise Failure(f"{where}: {kind} without metadata.name: give it one")
+        raise Failure(f"{location}: {kind} without metadata.name: give it one")
     namespace = metadata.get("namespace") or ("default" if resource.is_namespaced else "")
     if resource.is_namespaced:
         body = {**body, "metadata": {**metadata, "namespace": namespace}}
-    is_its_own = bool(metadata.get("uid")) or kind not in (*SERVED, DEFINITIONS.kind)
-    checked = {"metadata": metadata} if is_its_own else body
-    errors = list(manifest_schema.problems(resource, checked))
+    is_metadata_only = bool(metadata.get("uid")) or kind not in (*SERVED_KINDS, CRD_RESOURCE.kind)
+    checked = {"metadata": metadata} if is_metadata_only else body
+    errors = list(manifest_schema.validate_manifest(resource, checked))
     if errors:
-        more = f"; and {len(errors) - ERRORS_MAX} more" if len(errors) > ERRORS_MAX else ""
-        raise Failure(f"{where}: {kind} {cut(name)}: {'; '.join(errors[:ERRORS_MAX])}{more}")
-    for field in COUNTS:
-        if (count := (body.get("spec") or {}).get(field) or 0) > PODS_MAX:
+        suffix = (
+            f"; and {len(errors) - MAX_ERRORS_SHOWN} more" if len(errors) > MAX_ERRORS_SHOWN else ""
+        )
+        raise Failure(
+            f"{location}: {kind} {truncate_text(name)}: "
+            f"{'; '.join(errors[:MAX_ERRORS_SHOWN])}{suffix}"
+        )
+    for field in POD_COUNT_FIELDS:
+        if (count := (body.get("spec") or {}).get(field) or 0) > MAX_PODS_PER_OBJECT:
             raise Failure(
-                f"{where}: {kind} {cut(name)}: spec.{field} is {count}: a rehearsal plays at most "
-                f"{PODS_MAX}"
+                f"{location}: {kind} {truncate_text(name)}: spec.{field} is {count}: a rehearsal "
+                f"plays at most {MAX_PODS_PER_OBJECT}"
             )
     return resource.ref(name, str(namespace)), without_nulls(body)

@@ -1,7 +1,4 @@
-"""How long does the cloud take, and how often does it refuse? A cloud port around another.
-
-Must not: change an answer or an error.
-"""
+"""A cloud provider wrapper that records call durations and errors."""
 
 from __future__ import annotations
 
@@ -10,58 +7,58 @@ from typing import TypeVar
 
 from unmoor.app.metrics import Metrics
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 from unmoor.runtime.ports import Clock, Cloud, CloudError, Unreachable
 
 T = TypeVar("T")
 
 CONTROLLER = "unmoor"
-"""Karpenter names the controller that called; here one interpreter calls for all of them."""
+"""Karpenter labels by calling controller; here one interpreter makes all calls."""
 
 
 class MeteredCloud:
-    """Passes every call on and takes its time."""
+    """Forwards every call unchanged and records its duration."""
 
     def __init__(self, cloud: Cloud, metrics: Metrics, clock: Clock) -> None:
-        """Measure ``cloud``."""
+        """Wrap ``cloud``."""
         self.scheme = cloud.scheme
         self._cloud = cloud
         self._metrics = metrics
         self._clock = clock
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        """Launch."""
-        return await self._measured("Create", self._cloud.create(request))
+        """Launch an instance."""
+        return await self._measure("Create", self._cloud.create(request))
 
     async def get(self, provider_id: str) -> CloudInstance:
-        """One instance."""
-        return await self._measured("Get", self._cloud.get(provider_id))
+        """Get one instance."""
+        return await self._measure("Get", self._cloud.get(provider_id))
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
-        """The instances of one cluster."""
-        return await self._measured("List", self._cloud.list(cluster))
+        """List the instances of one cluster."""
+        return await self._measure("List", self._cloud.list(cluster))
 
     async def terminate(self, provider_id: str) -> None:
-        """Tell it to go."""
-        await self._measured("Delete", self._cloud.terminate(provider_id))
+        """Terminate an instance."""
+        await self._measure("Delete", self._cloud.terminate(provider_id))
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
-        """What is on offer."""
-        return await self._measured("GetInstanceTypes", self._cloud.instance_types())
+        """List the instance types."""
+        return await self._measure("GetInstanceTypes", self._cloud.instance_types())
 
-    async def discover(self, wish: Wish) -> Selection:
-        """What selectors find."""
-        return await self._measured("Discover", self._cloud.discover(wish))
+    async def discover(self, terms: SelectorTerms) -> Selection:
+        """Resolve a node template's selectors."""
+        return await self._measure("Discover", self._cloud.discover(terms))
 
-    async def _measured(self, method: str, call: Awaitable[T]) -> T:
+    async def _measure(self, method: str, call: Awaitable[T]) -> T:
         labels = {"controller": CONTROLLER, "method": method, "provider": self.scheme}
-        begun_s = self._clock.now().mono
+        started_s = self._clock.now().mono
         try:
             return await call
         except (CloudError, Unreachable) as error:
             kind = error.kind if isinstance(error, CloudError) else "unreachable"
-            self._metrics.take("cloudprovider_errors_total", {**labels, "error": kind})
+            self._metrics.observe("cloudprovider_errors_total", {**labels, "error": kind})
             raise
         finally:
-            took_s = self._clock.now().mono - begun_s
-            self._metrics.take("cloudprovider_duration_seconds", labels, took_s)
+            duration_s = self._clock.now().mono - started_s
+            self._metrics.observe("cloudprovider_duration_seconds", labels, duration_s)

@@ -1,7 +1,4 @@
-"""Which metrics are there? Karpenter's names and labels (spec 10.1); one row each.
-
-Must not: count.
-"""
+"""Definitions of all metrics, with Karpenter's names and labels."""
 
 from __future__ import annotations
 
@@ -14,8 +11,8 @@ from unmoor.model import names
 Labels = tuple[str, ...]
 
 
-class Kind(Enum):
-    """How a metric takes a value."""
+class MetricType(Enum):
+    """The Prometheus metric type."""
 
     COUNTER = "counter"
     GAUGE = "gauge"
@@ -23,89 +20,112 @@ class Kind(Enum):
     SUMMARY = "summary"
 
 
-class Row(msgspec.Struct, frozen=True):
-    """One metric."""
+class MetricDefinition(msgspec.Struct, frozen=True):
+    """The name, type, labels and help text of one metric."""
 
     name: str
-    kind: Kind
+    kind: MetricType
     labels: Labels
     help: str
 
 
-OF_LABELS = {
+NODE_LABEL_KEYS = {
     key.rpartition("/")[2].replace("-", "_"): key for key in sorted(names.WELL_KNOWN_LABELS)
 }
-"""How a node's well-known labels are called where it is measured: zone, instance_cpu, ..."""
-_OF_NODES = ("resource_type", "node_name", "provisioner", "phase", *OF_LABELS)
+"""Maps metric label names (zone, instance_cpu, ...) to well-known node label keys."""
+_NODE_METRIC_LABELS = ("resource_type", "node_name", "provisioner", "phase", *NODE_LABEL_KEYS)
 
-TABLE = (
-    Row("machines_created", Kind.COUNTER, ("reason", "provisioner"), "Machines created."),
-    Row(
+KARPENTER_METRICS = (
+    MetricDefinition(
+        "machines_created", MetricType.COUNTER, ("reason", "provisioner"), "Machines created."
+    ),
+    MetricDefinition(
         "machines_terminated",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("reason", "provisioner"),
         "Machines that unmoor deleted; those that a person deleted are not in it.",
     ),
-    Row(
+    MetricDefinition(
         "provisioner_scheduling_duration_seconds",
-        Kind.HISTOGRAM,
+        MetricType.HISTOGRAM,
         (),
         "How long it took to plan where pods go, with the creation of machines.",
     ),
-    Row(
+    MetricDefinition(
         "provisioner_scheduling_queue_depth",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         (),
         "Pods without a place when it was last planned where they go.",
     ),
-    Row("machines_launched", Kind.COUNTER, ("provisioner",), "Machines with an instance."),
-    Row("machines_registered", Kind.COUNTER, ("provisioner",), "Machines whose node joined."),
-    Row("machines_initialized", Kind.COUNTER, ("provisioner",), "Machines ready for pods."),
-    Row(
+    MetricDefinition(
+        "machines_launched", MetricType.COUNTER, ("provisioner",), "Machines with an instance."
+    ),
+    MetricDefinition(
+        "machines_registered", MetricType.COUNTER, ("provisioner",), "Machines whose node joined."
+    ),
+    MetricDefinition(
+        "machines_initialized", MetricType.COUNTER, ("provisioner",), "Machines ready for pods."
+    ),
+    MetricDefinition(
         "machines_disrupted",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("type", "provisioner"),
         "Machines that began to qualify for a disruption.",
     ),
-    Row("machines_drifted", Kind.COUNTER, ("type", "provisioner"), "Machines that drifted."),
-    Row("nodes_created", Kind.COUNTER, ("provisioner",), "Nodes that joined for a machine."),
-    Row("nodes_terminated", Kind.COUNTER, ("provisioner",), "Nodes that are gone."),
-    Row(
+    MetricDefinition(
+        "machines_drifted", MetricType.COUNTER, ("type", "provisioner"), "Machines that drifted."
+    ),
+    MetricDefinition(
+        "nodes_created", MetricType.COUNTER, ("provisioner",), "Nodes that joined for a machine."
+    ),
+    MetricDefinition(
+        "nodes_terminated", MetricType.COUNTER, ("provisioner",), "Nodes that are gone."
+    ),
+    MetricDefinition(
         "nodes_termination_time_seconds",
-        Kind.SUMMARY,
+        MetricType.SUMMARY,
         ("provisioner",),
         "From a node's deletion to the release of its finalizer.",
     ),
-    Row("nodes_leases_deleted", Kind.COUNTER, (), "Leases deleted that no node owned."),
-    Row("nodes_allocatable", Kind.GAUGE, _OF_NODES, "What a node has for pods."),
-    Row(
+    MetricDefinition(
+        "nodes_leases_deleted", MetricType.COUNTER, (), "Leases deleted that no node owned."
+    ),
+    MetricDefinition(
+        "nodes_allocatable", MetricType.GAUGE, _NODE_METRIC_LABELS, "What a node has for pods."
+    ),
+    MetricDefinition(
         "nodes_total_pod_requests",
-        Kind.GAUGE,
-        _OF_NODES,
+        MetricType.GAUGE,
+        _NODE_METRIC_LABELS,
         "What its pods ask for, those of DaemonSets aside.",
     ),
-    Row(
+    MetricDefinition(
         "nodes_total_pod_limits",
-        Kind.GAUGE,
-        _OF_NODES,
+        MetricType.GAUGE,
+        _NODE_METRIC_LABELS,
         "What these may use at most, where they say so.",
     ),
-    Row(
+    MetricDefinition(
         "nodes_total_daemon_requests",
-        Kind.GAUGE,
-        _OF_NODES,
+        MetricType.GAUGE,
+        _NODE_METRIC_LABELS,
         "What the pods of DaemonSets on it ask for.",
     ),
-    Row(
+    MetricDefinition(
         "nodes_total_daemon_limits",
-        Kind.GAUGE,
-        _OF_NODES,
+        MetricType.GAUGE,
+        _NODE_METRIC_LABELS,
         "What these may use at most, where they say so.",
     ),
-    Row("nodes_system_overhead", Kind.GAUGE, _OF_NODES, "What of a node is not for pods."),
-    Row(
+    MetricDefinition(
+        "nodes_system_overhead",
+        MetricType.GAUGE,
+        _NODE_METRIC_LABELS,
+        "What of a node is not for pods.",
+    ),
+    MetricDefinition(
         "pods_state",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         (
             "name",
             "namespace",
@@ -120,192 +140,210 @@ TABLE = (
         ),
         "1 for each pod.",
     ),
-    Row(
+    MetricDefinition(
         "pods_startup_time_seconds",
-        Kind.SUMMARY,
+        MetricType.SUMMARY,
         (),
         "From a pod's creation until it is ready for the first time.",
     ),
-    Row("consistency_errors", Kind.COUNTER, ("check",), "Consistency checks that failed."),
-    Row(
+    MetricDefinition(
+        "consistency_errors", MetricType.COUNTER, ("check",), "Consistency checks that failed."
+    ),
+    MetricDefinition(
         "deprovisioning_evaluation_duration_seconds",
-        Kind.HISTOGRAM,
+        MetricType.HISTOGRAM,
         ("method",),
         "How long a look at the whole cluster took, with its effects; all methods share one.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_actions_performed",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("action", "deprovisioner"),
         "Disruptions begun.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_replacement_machine_initialized_seconds",
-        Kind.HISTOGRAM,
+        MetricType.HISTOGRAM,
         (),
         "How long replacements were waited for, whether they came up or not.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_replacement_machine_launch_failure_counter",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("deprovisioner",),
         "Replacements that did not come up; nothing went then.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_eligible_machines",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("deprovisioner",),
         "Machines that the method would let go when it last looked; it looks between commands.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_consolidation_timeouts",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("consolidation_type",),
         "Searches that ran out of time: none here, as they end after so much work (R46).",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_observed_commands",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("deprovisioner",),
         "Disruptions that stand and are only observed.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_observed_machines",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("deprovisioner",),
         "Machines that would be gone by these.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_observed_saving_usd_per_hour",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("deprovisioner",),
         "What would be paid less in an hour by these, where the prices are known.",
     ),
-    Row(
+    MetricDefinition(
         "interruption_received_messages",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("message_type",),
         "Messages received from the interruption queue, except malformed ones.",
     ),
-    Row("interruption_deleted_messages", Kind.COUNTER, (), "Messages deleted from that queue."),
-    Row(
+    MetricDefinition(
+        "interruption_deleted_messages", MetricType.COUNTER, (), "Messages deleted from that queue."
+    ),
+    MetricDefinition(
         "interruption_message_latency_time_seconds",
-        Kind.HISTOGRAM,
+        MetricType.HISTOGRAM,
         (),
         "From the cloud's event until its message was handled.",
     ),
-    Row(
+    MetricDefinition(
         "interruption_actions_performed",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("action_type",),
         "Machines that a notice deleted (`CordonAndDrain`) or only got an event (`NoAction`).",
     ),
-    Row(
+    MetricDefinition(
         "provisioner_limit",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("provisioner", "resource_type"),
         "How much a Provisioner may have, in cores, bytes or pieces.",
     ),
-    Row(
+    MetricDefinition(
         "provisioner_usage",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("provisioner", "resource_type"),
         "How much its nodes, and its machines without one, have together.",
     ),
-    Row(
+    MetricDefinition(
         "provisioner_usage_pct",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("provisioner", "resource_type"),
         "How much of the limit that is, in percent.",
     ),
-    Row(
+    MetricDefinition(
         "cloudprovider_duration_seconds",
-        Kind.HISTOGRAM,
+        MetricType.HISTOGRAM,
         ("controller", "method", "provider"),
         "How long the cloud took to answer.",
     ),
-    Row(
+    MetricDefinition(
         "cloudprovider_errors_total",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("controller", "method", "provider", "error"),
         "Calls that the cloud refused or did not answer.",
     ),
 )
-"""Everything under ``karpenter_``, in the order of spec 10.1."""
+"""Metrics with the prefix ``karpenter_``."""
 
-OURS_TABLE = (
-    Row(
+UNMOOR_METRICS = (
+    MetricDefinition(
         "deprovisioning_paused",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("scope",),
         "Pauses in force, by what they are set on: `cluster`, `provisioner` or `node`.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_braked",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("brake",),
         "1 while a brake holds the next command back: `quiet-after-start`, `nodes-not-ready`, "
         "`moved-pods-pending` or `failed-commands`.",
     ),
-    Row(
+    MetricDefinition(
         "deprovisioning_running_commands",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("deprovisioner",),
         "Disruptions that are being carried out.",
     ),
-    Row(
+    MetricDefinition(
         "moved_pods_landed_total",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("where",),
         "Pods that a finished command has moved: on the node that was planned for them "
         "(`planned`), on one that is to go soon (`going-soon`), or on another (`elsewhere`).",
     ),
-    Row(
+    MetricDefinition(
         "nodes_going_soon",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         (),
         "Nodes with the taint of those that are to go soon, when it was last looked at.",
     ),
-    Row(
+    MetricDefinition(
         "out_of_service_taints_added_total",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("proof",),
         "Out-of-service taints set, by who proved the machine off: `cloud` or `fencing`.",
     ),
-    Row(
+    MetricDefinition(
         "out_of_service_taints_removed_total",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         ("reason",),
         "Out-of-service taints removed: `recovered`, `powered-on` or `expired`.",
     ),
-    Row(
+    MetricDefinition(
         "volumes_force_detached_total",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         (),
         "Mounted volumes that Kubernetes detached from a lost node without that taint.",
     ),
-    Row(
+    MetricDefinition(
         "shutdown_pods_deleted_total",
-        Kind.COUNTER,
+        MetricType.COUNTER,
         (),
         "Pods ended by a node shutdown that were cleaned up.",
     ),
 )
-"""Everything under ``unmoor_``."""
+"""Metrics with the prefix ``unmoor_``."""
 
-RECONCILER_TABLE = (
-    Row("reconcile_total", Kind.COUNTER, ("controller", "result"), "Steps, by what came of them."),
-    Row("reconcile_errors_total", Kind.COUNTER, ("controller",), "Steps that failed."),
-    Row("reconcile_time_seconds", Kind.HISTOGRAM, ("controller",), "A step with its effects."),
-    Row(
+CONTROLLER_RUNTIME_METRICS = (
+    MetricDefinition(
+        "reconcile_total",
+        MetricType.COUNTER,
+        ("controller", "result"),
+        "Steps, by what came of them.",
+    ),
+    MetricDefinition(
+        "reconcile_errors_total", MetricType.COUNTER, ("controller",), "Steps that failed."
+    ),
+    MetricDefinition(
+        "reconcile_time_seconds", MetricType.HISTOGRAM, ("controller",), "A step with its effects."
+    ),
+    MetricDefinition(
         "max_concurrent_reconciles",
-        Kind.GAUGE,
+        MetricType.GAUGE,
         ("controller",),
         "Keys whose effects may be in flight at once.",
     ),
-    Row("active_workers", Kind.GAUGE, ("controller",), "Keys that are being stepped now."),
+    MetricDefinition(
+        "active_workers", MetricType.GAUGE, ("controller",), "Keys that are being stepped now."
+    ),
 )
-"""Everything under ``controller_runtime_``."""
+"""Metrics with the prefix ``controller_runtime_``."""
 
-TABLES = {"karpenter": TABLE, "controller_runtime": RECONCILER_TABLE, "unmoor": OURS_TABLE}
-"""All of them, by what their names begin with."""
+METRICS_BY_PREFIX = {
+    "karpenter": KARPENTER_METRICS,
+    "controller_runtime": CONTROLLER_RUNTIME_METRICS,
+    "unmoor": UNMOOR_METRICS,
+}

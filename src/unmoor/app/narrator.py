@@ -1,9 +1,7 @@
-"""Tells a rehearsal as a story: one line for each thing that a person would want to know.
+"""Turns a simulation into a human-readable timeline.
 
-It listens to the mirror of the cluster (what happened) and to the records of unmoor's steps (what
-it asked for and was answered), and keeps the few figures that the ending needs.
-
-Must not: act on anything.
+It observes changes in the store and the records of the controller's steps, and keeps the counts for
+the final summary.
 """
 
 from __future__ import annotations
@@ -17,361 +15,383 @@ from typing import Any
 import msgspec
 
 from unmoor.app import evening
-from unmoor.app.bill import Bill
-from unmoor.app.bookings import Bookings
-from unmoor.app.told import Told
+from unmoor.app.bill import CostTracker
+from unmoor.app.bookings import UnusedMachineTracker
+from unmoor.app.told import Deduplicator
 from unmoor.lifecycle.effects import Create, Evict, Nominate
 from unmoor.lifecycle.registration import STARTUP_TAINTS_EXIST
 from unmoor.model import names
-from unmoor.model.base import condition_of
+from unmoor.model.base import find_condition
 from unmoor.model.cluster import Instance
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.instance import InstanceType
 from unmoor.model.machine import MACHINE_DRIFTED, MACHINE_INITIALIZED, Machine
-from unmoor.model.money import usd_per_h
+from unmoor.model.money import format_usd_per_h
 from unmoor.model.node import Node
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.pod import Pod
-from unmoor.model.wording import counted, named
-from unmoor.policy.shutdown.taint_record import record_of, taints_of
+from unmoor.model.wording import format_names, pluralize
+from unmoor.policy.shutdown.taint_record import get_out_of_service_taints, read_taint_record
 from unmoor.policy.verdict import Method, Verdict
 from unmoor.runtime.ports import ApiError, Clock
-from unmoor.runtime.story import Outcome, Record
+from unmoor.runtime.story import EffectOutcome, StepRecord
 
 TOO_MANY_REQUESTS = 429
-AGAIN_S = 300.0
-"""What is waited for is said again after so long: silence looks as if nobody waited."""
+REPEAT_INTERVAL_S = 300.0
+"""An ongoing wait is reported again after this long, so that it does not look forgotten."""
 _NUMBER = re.compile(r"\d+")
-GONE_KEPT = 1_000
-"""So many nodes that are gone are remembered, the latest of them."""
-_COUNT = re.compile(r"^(0/\d+ nodes are available: )?(\d+ )?")
-"""How many nodes refuse for one of the scheduler's reasons."""
-OTHERS_KEPT = 8
-"""Reasons that come back by turns are told once each."""
+MAX_REMOVED_NODES = 1_000
+_NODE_COUNT_PREFIX = re.compile(r"^(0/\d+ nodes are available: )?(\d+ )?")
+"""The node counts in kube-scheduler's FailedScheduling message."""
+DEDUPE_HISTORY = 8
+"""Alternating messages are reported once each."""
 
 
-class Line(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One thing that happened. ``at_s``: seconds since the beginning.
+class TimelineEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One event, ``at_s`` seconds after the start.
 
-    ``is_purchase``: a machine was ordered for pods that wait, or launched for them.
+    ``is_provisioning`` marks the creation or launch of a machine for pending pods.
     """
 
     at_s: float
-    who: str
+    actor: str = msgspec.field(name="who")
     text: str
     is_warning: bool = False
-    is_purchase: bool = False
+    is_provisioning: bool = msgspec.field(default=False, name="is_purchase")
 
 
-def unplaced(pod: Pod) -> str:
-    """Why a pod finds no place, as the scheduler says it; nothing when it has one or may get it."""
-    said = condition_of(pod.status.conditions, "PodScheduled")
-    is_waiting = not pod.node_name and not pod.is_deleting
-    return said.message if is_waiting and said is not None and said.status == "False" else ""
+def unschedulable_message(pod: Pod) -> str:
+    """Return the scheduler's message for an unschedulable pod, or "" for any other pod."""
+    condition = find_condition(pod.status.conditions, "PodScheduled")
+    is_pending = not pod.node_name and not pod.is_deleting
+    return (
+        condition.message
+        if is_pending and condition is not None and condition.status == "False"
+        else ""
+    )
 
 
-class Narrator:
-    """``say`` gets each line. Subscribe ``see`` to a store and ``hear`` to a process."""
+class Timeline:
+    """Builds the timeline. Subscribe ``on_change`` to a store, and ``on_step`` to a process."""
 
     def __init__(
-        self, clock: Clock, types: dict[str, InstanceType], say: Callable[[Line], None]
+        self,
+        clock: Clock,
+        types: dict[str, InstanceType],
+        on_entry: Callable[[TimelineEntry], None],
     ) -> None:
-        """Begin with nothing said. The clock is at 0 when the story begins."""
-        self.bill = Bill()
-        self.bookings = Bookings()
+        """``on_entry`` receives each entry. The timeline starts at 0 on ``clock``."""
+        self.costs = CostTracker()
+        self.machine_usage = UnusedMachineTracker()
         self.counts: Counter[str] = Counter()
         self.empty_since: dict[str, float] = {}
-        self.asked_at: dict[str, float] = {}
-        """When the deletion of each node was asked for."""
+        self.deletion_requested_at: dict[str, float] = {}
         self.removed_at: dict[str, float] = {}
-        self.provisioner_of: dict[str, str] = {}
+        self.provisioner_by_node: dict[str, str] = {}
         self._clock = clock
         self._types = types
-        self._say = say
-        self._held: set[str] = set()
-        self._reasons = Told(OTHERS_KEPT)
-        self._whys = Told(OTHERS_KEPT)
-        """Why the scheduler has no place for the pods of an owner."""
+        self._on_entry = on_entry
+        self._blocked_pods: set[str] = set()
+        self._warnings = Deduplicator(DEDUPE_HISTORY)
+        self._scheduling_failures = Deduplicator(DEDUPE_HISTORY)
+        """Deduplicates the scheduler's messages per workload."""
         self._crashes: set[str] = set()
 
     @property
     def at_s(self) -> float:
-        """Seconds since the beginning."""
+        """Seconds since the start."""
         return self._clock.now().mono
 
-    def tell(self, who: str, text: str, *, is_warning: bool = False) -> None:
-        """Say a line."""
-        self._say(Line(round(self.at_s, 1), who, text, is_warning))
+    def add(self, actor: str, text: str, *, is_warning: bool = False) -> None:
+        """Add an entry."""
+        self._on_entry(TimelineEntry(round(self.at_s, 1), actor, text, is_warning))
 
-    def _buy(self, text: str, *, is_ours: bool = True) -> None:
-        """Say a line about a machine that is bought."""
-        self._say(Line(round(self.at_s, 1), "unmoor", text, is_purchase=is_ours))
+    def _add_provisioning(self, text: str, *, is_for_pods: bool = True) -> None:
+        self._on_entry(
+            TimelineEntry(round(self.at_s, 1), "unmoor", text, is_provisioning=is_for_pods)
+        )
 
-    # What the cluster shows.
+    # Changes in the cluster.
 
-    def see(self, old: Any | None, new: Any | None) -> None:
-        """Something in the cluster changed."""
+    def on_change(self, old: Any | None, new: Any | None) -> None:
+        """Handle a change to an object."""
         match new or old:
             case Node():
-                self._node(old, new)
+                self._on_node_change(old, new)
             case Pod():
-                self._pod(old, new)
+                self._on_pod_change(old, new)
             case Machine():
-                self._machine(old, new)
+                self._on_machine_change(old, new)
             case Disruption():
-                self._disruption(old, new)
+                self._on_disruption_change(old, new)
             case Instance():
-                self._instance(old, new)
+                self._on_instance_change(old, new)
             case _:
                 return
 
-    def _machine(self, old: Machine | None, new: Machine | None) -> None:
+    def _on_machine_change(self, old: Machine | None, new: Machine | None) -> None:
         if new is None:
             if old is not None:
-                self.bookings.end(old.name)
+                self.machine_usage.machine_deleted(old.name)
             return
-        is_ordered = self.bookings.is_ordered(new.name)
+        is_awaiting_pods = self.machine_usage.is_awaiting_pods(new.name)
         if new.node_name and (old is None or not old.node_name):
-            self.bookings.join(new.name, new.node_name)
+            self.machine_usage.machine_registered(new.name, new.node_name)
         if new.provider_id and (old is None or not old.provider_id):
-            price, book = self._price(new)
-            self.bill.start(new.provider_id, self.at_s, price)
-            what = f"{new.instance_type} in {new.zone}, {new.capacity_type}"
-            said = f"launched {new.name}: {what}, {usd_per_h(price, book)}"
-            self._buy(said, is_ours=is_ordered)
-        self._closed(new)
+            price, book = self._look_up_price(new)
+            self.costs.start(new.provider_id, self.at_s, price)
+            offering = f"{new.instance_type} in {new.zone}, {new.capacity_type}"
+            text = f"launched {new.name}: {offering}, {format_usd_per_h(price, book)}"
+            self._add_provisioning(text, is_for_pods=is_awaiting_pods)
+        self._report_startup_taints(new)
         drifted = new.condition(MACHINE_DRIFTED)
         if drifted is not None and drifted.is_true and not (old and old.has(MACHINE_DRIFTED)):
-            about = f"node {new.node_name}" if new.node_name else f"machine {new.name}"
-            self.tell("unmoor", f"{about} has drifted, {drifted.reason}: {drifted.message}")
+            subject = f"node {new.node_name}" if new.node_name else f"machine {new.name}"
+            self.add("unmoor", f"{subject} has drifted, {drifted.reason}: {drifted.message}")
         if new.is_empty and (old is None or not old.is_empty):
             self.empty_since[new.node_name] = self.at_s
-            self.provisioner_of[new.node_name] = new.provisioner_name
-            why = "" if self.bookings.is_used(new.node_name) else " (no pod has come)"
-            self.tell("unmoor", f"node {new.node_name} is empty{why}; its time begins to run")
+            self.provisioner_by_node[new.node_name] = new.provisioner_name
+            detail = "" if self.machine_usage.is_used(new.node_name) else " (no pod has come)"
+            self.add("unmoor", f"node {new.node_name} is empty{detail}; its time begins to run")
         if old is not None and old.is_empty and not new.is_empty:
             self.empty_since.pop(new.node_name, None)
 
-    def _closed(self, machine: Machine) -> None:
-        """Somebody has to open its node first; it may be that nobody will. Of one that goes, no
-        matter.
-        """
+    def _report_startup_taints(self, machine: Machine) -> None:
+        """Warn that startup taints keep pods off the node, unless the machine is being deleted."""
         if machine.is_deleting:
             return
-        held = condition_of(machine.status.conditions, MACHINE_INITIALIZED)
-        if held is None or held.reason != STARTUP_TAINTS_EXIST:
+        condition = find_condition(machine.status.conditions, MACHINE_INITIALIZED)
+        if condition is None or condition.reason != STARTUP_TAINTS_EXIST:
             return
-        if self._is_news((machine.name, held.reason), held.message):
-            text = f"{machine.name} takes no pods yet: {held.message}"
-            self.tell("unmoor", text, is_warning=True)
+        if self._is_due((machine.name, condition.reason), condition.message):
+            text = f"{machine.name} takes no pods yet: {condition.message}"
+            self.add("unmoor", text, is_warning=True)
 
-    def _node(self, old: Node | None, new: Node | None) -> None:
+    def _on_node_change(self, old: Node | None, new: Node | None) -> None:
         if new is None:
             if old is not None:
-                self._remove(old.name)
-                self.bookings.remove(old.name)
-                self.tell("cluster", f"node {old.name} is gone")
+                self._record_removal(old.name)
+                self.machine_usage.node_deleted(old.name)
+                self.add("cluster", f"node {old.name} is gone")
             return
         if new.is_initialized and (old is None or not old.is_initialized):
             zone = new.metadata.labels.get(names.ZONE, "?")
-            self.tell("cluster", f"node {new.name} in {zone} is ready for pods")
+            self.add("cluster", f"node {new.name} in {zone} is ready for pods")
         elif old is not None and old.is_initialized and old.is_ready != new.is_ready:
-            said = "is ready again" if new.is_ready else "is not ready: nothing is heard from it"
-            self.tell("cluster", f"node {new.name} {said}", is_warning=not new.is_ready)
+            state = "is ready again" if new.is_ready else "is not ready: nothing is heard from it"
+            self.add("cluster", f"node {new.name} {state}", is_warning=not new.is_ready)
         if old is not None:
-            self._out_of_service(old, new)
+            self._report_out_of_service(old, new)
         if new.is_deleting and (old is None or not old.is_deleting):
-            self.asked_at[new.name] = self.at_s
+            self.deletion_requested_at[new.name] = self.at_s
         if new.is_cordoned and old is not None and not old.is_cordoned:
-            is_ours = names.CORDONED in new.metadata.annotations
-            text = f"cordoned {new.name}" if is_ours else f"node {new.name} is cordoned"
-            self.tell("unmoor" if is_ours else "cluster", f"{text}: no new pods go there")
+            is_own_cordon = names.CORDONED in new.metadata.annotations
+            text = f"cordoned {new.name}" if is_own_cordon else f"node {new.name} is cordoned"
+            self.add("unmoor" if is_own_cordon else "cluster", f"{text}: no new pods go there")
 
-    def _out_of_service(self, old: Node, new: Node) -> None:
-        if taints_of(old) and not taints_of(new):
-            self.tell("cluster", f"node {new.name} is no longer tainted out-of-service")
-        elif taints_of(new) and not taints_of(old):
-            if (record := record_of(new)) and record != record_of(old):
-                self.tell("unmoor", f"tainted {new.name} out-of-service: {record.proof}")
+    def _report_out_of_service(self, old: Node, new: Node) -> None:
+        if get_out_of_service_taints(old) and not get_out_of_service_taints(new):
+            self.add("cluster", f"node {new.name} is no longer tainted out-of-service")
+        elif get_out_of_service_taints(new) and not get_out_of_service_taints(old):
+            if (record := read_taint_record(new)) and record != read_taint_record(old):
+                self.add("unmoor", f"tainted {new.name} out-of-service: {record.proof}")
             else:
-                self.tell("cluster", f"node {new.name} is tainted out-of-service")
+                self.add("cluster", f"node {new.name} is tainted out-of-service")
 
-    def _remove(self, node: str) -> None:
-        """A node is gone; who went long before it is forgotten."""
+    def _record_removal(self, node: str) -> None:
+        """Record a removed node, and drop the oldest one once there are too many."""
         self.counts["nodes removed"] += 1
-        self.removed_at.pop(node, None)  # One that bears its name counts as late as it goes.
+        self.removed_at.pop(node, None)  # A reused name moves to the end of the order.
         self.removed_at[node] = self.at_s
-        if len(self.removed_at) > GONE_KEPT:
+        if len(self.removed_at) > MAX_REMOVED_NODES:
             oldest = next(iter(self.removed_at))
-            for kept in (self.removed_at, self.asked_at, self.empty_since, self.provisioner_of):
-                kept.pop(oldest, None)
+            for table in (
+                self.removed_at,
+                self.deletion_requested_at,
+                self.empty_since,
+                self.provisioner_by_node,
+            ):
+                table.pop(oldest, None)
 
-    def _pod(self, old: Pod | None, new: Pod | None) -> None:
+    def _on_pod_change(self, old: Pod | None, new: Pod | None) -> None:
         pod = new or old
         if pod is None or pod.is_of_its_node:
             return
         name = f"{pod.namespace}/{pod.name}"
         if new is None:
-            self.tell("cluster", f"pod {name} is gone from {pod.node_name or 'the queue'}")
+            self.add("cluster", f"pod {name} is gone from {pod.node_name or 'the queue'}")
         elif new.is_ready and (old is None or not old.is_ready):
-            self.tell("cluster", f"pod {name} is ready on {new.node_name}")
+            self.add("cluster", f"pod {name} is ready on {new.node_name}")
         elif new.is_terminal and not new.is_deleting and (old is None or not old.is_terminal):
-            self.tell("cluster", f"pod {name} has finished: {new.status.phase}")
-        elif words := unplaced(new):
-            before = unplaced(old) if old is not None else ""
+            self.add("cluster", f"pod {name} has finished: {new.status.phase}")
+        elif message := unschedulable_message(new):
+            before = unschedulable_message(old) if old is not None else ""
             if not before:
-                self.unplaced(new)
-            elif words != before and not self.bookings.is_promised(new.key):
-                self._still_unplaced(new, words)
+                self.report_unschedulable(new)
+            elif message != before and not self.machine_usage.is_nominated(new.key):
+                self._report_new_reason(new, message)
         if new is None or new.node_name:
-            self._follow(pod, is_gone=new is None)
+            self._report_unneeded_machines(pod, is_gone=new is None)
 
-    def unplaced(self, pod: Pod) -> None:
-        """Say that a pod finds no place, and why."""
-        words = unplaced(pod)
-        self._is_new_reason(pod, words)
-        self.tell("cluster", f"pod {pod.namespace}/{pod.name} finds no place: {words}")
+    def report_unschedulable(self, pod: Pod) -> None:
+        """Report that a pod is unschedulable, and why."""
+        message = unschedulable_message(pod)
+        self._is_new_reason(pod, message)
+        self.add("cluster", f"pod {pod.namespace}/{pod.name} finds no place: {message}")
 
-    def _still_unplaced(self, pod: Pod, words: str) -> None:
-        """Why has changed: of the pods of one owner that is told once."""
-        if self._is_new_reason(pod, words):
-            self.tell("cluster", f"pod {pod.namespace}/{pod.name} still finds no place: {words}")
+    def _report_new_reason(self, pod: Pod, message: str) -> None:
+        """Report a changed reason, once per workload."""
+        if self._is_new_reason(pod, message):
+            self.add("cluster", f"pod {pod.namespace}/{pod.name} still finds no place: {message}")
 
-    def _is_new_reason(self, pod: Pod, words: str) -> bool:
-        """Is there something among the scheduler's reasons that no pod of its owner had before?
+    def _is_new_reason(self, pod: Pod, message: str) -> bool:
+        """Return True if the message has a reason not yet seen for this workload.
 
-        Each node that joins refuses for another reason at first: those come and go.
+        Each joining node briefly fails for reasons of its own, so reasons come and go.
         """
-        parts = [_COUNT.sub("", one) for one in words.removesuffix(".").split(", ")]
-        about = _workload_of(pod)
-        return bool(self._whys.news(about, parts, now_s=self.at_s, again_s=math.inf))
+        parts = [
+            _NODE_COUNT_PREFIX.sub("", reason) for reason in message.removesuffix(".").split(", ")
+        ]
+        key = _workload_key(pod)
+        return bool(
+            self._scheduling_failures.filter_new(key, parts, now_s=self.at_s, repeat_s=math.inf)
+        )
 
-    def _follow(self, pod: Pod, *, is_gone: bool) -> None:
-        """Tell of a machine whose pods are all elsewhere, or gone, before it had any."""
-        own = self.bookings
-        for machine in own.leave(pod.key) if is_gone else own.use(pod.key, pod.node_name):
-            why = "the pods that it was ordered for are elsewhere, or gone"
-            self.tell("unmoor", f"nobody waits for {machine}: {why}")
+    def _report_unneeded_machines(self, pod: Pod, *, is_gone: bool) -> None:
+        """Report unused machines whose nominated pods are all bound elsewhere or deleted."""
+        usage = self.machine_usage
+        for machine in (
+            usage.pod_deleted(pod.key) if is_gone else usage.pod_bound(pod.key, pod.node_name)
+        ):
+            detail = "the pods that it was ordered for are elsewhere, or gone"
+            self.add("unmoor", f"nobody waits for {machine}: {detail}")
 
-    def _disruption(self, old: Disruption | None, new: Disruption | None) -> None:
+    def _on_disruption_change(self, old: Disruption | None, new: Disruption | None) -> None:
         if new is None or (old is not None and old.phase == new.phase):
             return
         nodes = ", ".join(node.name for node in new.spec.nodes)
-        why = f": {new.status.message}" if new.status.message else ""
+        detail = f": {new.status.message}" if new.status.message else ""
         if old is None and new.spec.reason:
-            why = f": {_decided(new)}"
-        elif new.phase is DisruptionPhase.SUCCEEDED and new.spec.moved_pods and not why:
-            why = f": {counted(new.spec.moved_pods, 'pod')} moved"
-        self.tell("unmoor", f"disruption {new.name} ({nodes}) is {new.phase}{why}")
-        if evening.is_to_save(new) and new.phase is DisruptionPhase.SUCCEEDED:
-            self.tell("cluster", f"the machines cost {self.bill.fleet().said('USD/h')} now")
+            detail = f": {_describe_command(new)}"
+        elif new.phase is DisruptionPhase.SUCCEEDED and new.spec.moved_pods and not detail:
+            detail = f": {pluralize(new.spec.moved_pods, 'pod')} moved"
+        self.add("unmoor", f"disruption {new.name} ({nodes}) is {new.phase}{detail}")
+        if evening.is_cost_saving(new) and new.phase is DisruptionPhase.SUCCEEDED:
+            self.add(
+                "cluster", f"the machines cost {self.costs.hourly_cost().describe('USD/h')} now"
+            )
 
-    def _instance(self, old: Instance | None, new: Instance | None) -> None:
-        """A machine that was told to go, has died, or whose object somebody removed."""
+    def _on_instance_change(self, old: Instance | None, new: Instance | None) -> None:
+        """Stop billing an instance that is terminating, has died or was deleted."""
         instance = new or old
-        if instance is None or instance.provider_id not in self.bill.started:
+        if instance is None or instance.provider_id not in self.costs.running:
             return
         if new is not None and new.spec.is_terminating:
-            self.bill.stop(new.provider_id, self.at_s)
-            self.tell("unmoor", f"told the cloud to end {new.provider_id}")
+            self.costs.stop(new.provider_id, self.at_s)
+            self.add("unmoor", f"told the cloud to end {new.provider_id}")
         elif new is None or new.status.phase == "Terminated":
-            self.bill.stop(instance.provider_id, self.at_s)
-            self.tell("cluster", f"machine {instance.provider_id} has died")
+            self.costs.stop(instance.provider_id, self.at_s)
+            self.add("cluster", f"machine {instance.provider_id} has died")
 
-    def _price(self, machine: Machine) -> tuple[float | None, str]:
-        """What it costs, if that is known, and of which book that is."""
-        one = self._types.get(machine.instance_type)
-        if one is None:
+    def _look_up_price(self, machine: Machine) -> tuple[float | None, str]:
+        """Return the hourly price, if known, and the name of its price book."""
+        instance_type = self._types.get(machine.instance_type)
+        if instance_type is None:
             return None, ""
-        book = one.book_of(machine.capacity_type)
-        for offering in one.offerings:
+        book = instance_type.book_of(machine.capacity_type)
+        for offering in instance_type.offerings:
             if (offering.zone, offering.capacity_type) == (machine.zone, machine.capacity_type):
                 return offering.price_usd_per_h, book
         return None, book
 
-    # What unmoor asked for.
+    # Steps of the controller.
 
-    def hear(self, record: Record) -> None:
-        """Unmoor has taken a step."""
+    def on_step(self, record: StepRecord) -> None:
+        """Handle the record of one controller step."""
         if record.crash:
             self.counts["crashes"] += 1
             if record.crash not in self._crashes:
                 self._crashes.add(record.crash)
                 text = f"a step of {record.reconciler} crashed: {record.crash}"
-                self.tell("unmoor", text, is_warning=True)
-        alike: dict[str, list[Verdict]] = {}
+                self.add("unmoor", text, is_warning=True)
+        groups: dict[str, list[Verdict]] = {}
         for verdict in record.step.verdicts:
-            if verdict.is_warning and self._is_worth_it(record, verdict):
-                alike.setdefault(_without_subject(verdict), []).append(verdict)
-        for first, *others in alike.values():
-            more = f"; so it is with {named(tuple(map(_called, others)))}" if others else ""
-            self.tell("unmoor", f"{first.message}{more}", is_warning=True)
+            if verdict.is_warning and self._should_report(record, verdict):
+                groups.setdefault(_grouping_key(verdict), []).append(verdict)
+        for first, *others in groups.values():
+            suffix = (
+                f"; so it is with {format_names(tuple(map(_subject_name, others)))}"
+                if others
+                else ""
+            )
+            self.add("unmoor", f"{first.message}{suffix}", is_warning=True)
         for outcome in record.outcomes:
-            self._outcome(outcome)
+            self._on_outcome(outcome)
 
-    def _is_worth_it(self, record: Record, verdict: Verdict) -> bool:
+    def _should_report(self, record: StepRecord, verdict: Verdict) -> bool:
         if verdict.subject.kind == "Pod" and verdict.method is Method.PROVISIONING:
-            self.bookings.refuse((verdict.subject.namespace, verdict.subject.name))
-        about = (record.reconciler, verdict.subject, verdict.reason)
-        return self._is_news(about, verdict.message)
+            self.machine_usage.clear_nomination((verdict.subject.namespace, verdict.subject.name))
+        key = (record.reconciler, verdict.subject, verdict.reason)
+        return self._is_due(key, verdict.message)
 
-    def _is_news(self, about: Hashable, words: str) -> bool:
-        """A reason is told when it is new or has changed, and again when it has held for long.
+    def _is_due(self, key: Hashable, message: str) -> bool:
+        """Return True if the message is new, changed or due for a repeat. Numbers are ignored."""
+        normalized = (_NUMBER.sub("#", message),)
+        return bool(
+            self._warnings.filter_new(key, normalized, now_s=self.at_s, repeat_s=REPEAT_INTERVAL_S)
+        )
 
-        One that differs in numbers alone is the same.
-        """
-        same = (_NUMBER.sub("#", words),)
-        return bool(self._reasons.news(about, same, now_s=self.at_s, again_s=AGAIN_S))
-
-    def _outcome(self, outcome: Outcome) -> None:
+    def _on_outcome(self, outcome: EffectOutcome) -> None:
         effect = outcome.effect
         if isinstance(effect, Create) and effect.ref.kind == "Machine" and not outcome.problem:
-            self.bookings.order(effect.ref.name)
-            self._buy(f"ordered {effect.ref.name} {effect.why}")
+            self.machine_usage.machine_created(effect.ref.name)
+            self._add_provisioning(f"ordered {effect.ref.name} {effect.cause}")
         if isinstance(effect, Nominate):
-            self.bookings.promise(effect.places)
+            self.machine_usage.set_nominations(effect.nominations)
         if isinstance(effect, Evict):
             ref, problem = effect.ref, outcome.problem
-            self.eviction("unmoor", f"{ref.namespace}/{ref.name}", problem)
+            self.report_eviction("unmoor", f"{ref.namespace}/{ref.name}", problem)
 
-    def eviction(self, who: str, pod: str, problem: Problem | ApiError | None) -> None:
-        """Somebody asked for an eviction; a refusal is told once, however often it is repeated."""
+    def report_eviction(self, actor: str, pod: str, problem: Problem | ApiError | None) -> None:
+        """Report an eviction attempt; repeated PDB rejections are reported once."""
         if problem is None:
             self.counts["evictions"] += 1
-            self._held.discard(pod)
-            self.tell(who, f"asked {pod} to go: the server admits it")
-        elif _is_by_budget(problem):
+            self._blocked_pods.discard(pod)
+            self.add(actor, f"asked {pod} to go: the server admits it")
+        elif _is_blocked_by_pdb(problem):
             self.counts["refusals"] += 1
-            if pod not in self._held:
-                self.tell(who, f"asked {pod} to go: its budget says not yet")
-            self._held.add(pod)
+            if pod not in self._blocked_pods:
+                self.add(actor, f"asked {pod} to go: its budget says not yet")
+            self._blocked_pods.add(pod)
 
 
-def _decided(command: Disruption) -> str:
-    """Why its nodes go, and what comes in their stead."""
+def _describe_command(command: Disruption) -> str:
+    """Describe the command's reason, savings and replacements."""
     spec = command.spec
     saving = 0.0 if "saves" in spec.reason else float(spec.saving_per_hour or 0.0)
-    saves = f", {'saves' if saving > 0 else 'adds'} {usd_per_h(abs(saving))}" if saving else ""
-    instead = f"; first comes {spec.replacement_summary}" if spec.replacements else ""
-    return f"{spec.reason}{saves}{instead}"
+    saves = (
+        f", {'saves' if saving > 0 else 'adds'} {format_usd_per_h(abs(saving))}" if saving else ""
+    )
+    replacements = f"; first comes {spec.replacement_summary}" if spec.replacements else ""
+    return f"{spec.reason}{saves}{replacements}"
 
 
-def _called(verdict: Verdict) -> str:
+def _subject_name(verdict: Verdict) -> str:
     subject = verdict.subject
     return f"{subject.namespace}/{subject.name}" if subject.namespace else subject.name
 
 
-def _without_subject(verdict: Verdict) -> str:
-    """What is said of several objects in the same words is told once."""
-    return f"{verdict.reason} {verdict.message.replace(_called(verdict), '')}"
+def _grouping_key(verdict: Verdict) -> str:
+    """Equal for verdicts that differ only in their subject, which are reported together."""
+    return f"{verdict.reason} {verdict.message.replace(_subject_name(verdict), '')}"
 
 
-def _workload_of(pod: Pod) -> tuple[str, str]:
+def _workload_key(pod: Pod) -> tuple[str, str]:
     owner = pod.metadata.controller
     return pod.namespace, pod.name if owner is None else owner.uid
 
 
-def _is_by_budget(problem: Problem | ApiError) -> bool:
+def _is_blocked_by_pdb(problem: Problem | ApiError) -> bool:
     if isinstance(problem, ApiError):
         return problem.code == TOO_MANY_REQUESTS
     return problem.kind is ProblemKind.TOO_MANY_REQUESTS

@@ -1,9 +1,7 @@
-"""What do nodes have, and in what state are pods? Gauges of both, made when somebody asks.
+"""Node and pod gauges, computed at scrape time.
 
-Nothing is kept between two scrapes, so what is gone is not measured any more. As everywhere, the
-number of series is bounded: what is beyond it is added up, without saying whose it is.
-
-Must not: look at a view that changes meanwhile.
+Nothing is kept between scrapes, so deleted objects disappear. Objects beyond the series limits are
+aggregated without identifying labels.
 """
 
 from __future__ import annotations
@@ -13,8 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from unmoor.app.metric_table import OF_LABELS, TABLE, Row
-from unmoor.engine.requests import limits_of, used_by
+from unmoor.app.metric_table import KARPENTER_METRICS, NODE_LABEL_KEYS, MetricDefinition
+from unmoor.engine.requests import pod_limits, pod_usage
 from unmoor.model import names, resources
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.node import Node
@@ -23,93 +21,99 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Quantities, Resources
 from unmoor.model.snapshot import View
 
-OF_OBJECTS = tuple(row for row in TABLE if row.name == "pods_state" or "node_name" in row.labels)
-"""The rows of the table that are made here."""
-NODES_MAX = 1_000
-"""Nodes that are measured one by one; with six figures of a handful of resources each."""
-PODS_MAX = 10_000
-"""Pods that are told of one by one."""
+STATE_METRICS = tuple(
+    definition
+    for definition in KARPENTER_METRICS
+    if definition.name == "pods_state" or "node_name" in definition.labels
+)
+"""The metrics that this collector produces."""
+MAX_NODES = 1_000
+"""Nodes with their own series: six metrics with a few resources each."""
+MAX_PODS = 10_000
+"""Pods with their own series."""
 
-_Named = dict[str, str]
+_LabelValues = dict[str, str]
 
 
-class ObjectGauges(Collector):
-    """``view``: what is looked at, frozen; without one there is nothing to tell."""
+class StateMetricsCollector(Collector):
+    """Collects from ``view``, which must be frozen; without a view there are no samples."""
 
     def __init__(
-        self, namespace: str, *, nodes_max: int = NODES_MAX, pods_max: int = PODS_MAX
+        self, namespace: str, *, max_nodes: int = MAX_NODES, max_pods: int = MAX_PODS
     ) -> None:
-        """``namespace``: what the names of the metrics begin with."""
+        """``namespace`` is the prefix of the metric names."""
         self.view: View | None = None
         self._namespace = namespace
-        self._nodes_max = nodes_max
-        self._pods_max = pods_max
+        self._max_nodes = max_nodes
+        self._max_pods = max_pods
 
     def describe(self) -> Iterable[Metric]:
-        """Nothing is looked at only to know the names."""
-        return [self._family(row) for row in OF_OBJECTS]
+        """Return the metric names without collecting."""
+        return [self._new_family(definition) for definition in STATE_METRICS]
 
     def collect(self) -> Iterable[Metric]:
         """Measure all nodes and pods."""
-        families = {row.name: self._family(row) for row in OF_OBJECTS}
+        families = {definition.name: self._new_family(definition) for definition in STATE_METRICS}
         if self.view is not None:
-            for name, labels, value in self._measured(self.view):
+            for name, labels, value in self._samples(self.view):
                 family = families[name]
-                # To Prometheus, a label without a value is no label.
-                named = {label: said for label, said in labels.items() if said}
-                family.add_sample(family.name, named, value)
+                # Prometheus treats an empty label as absent.
+                non_empty = {label: text for label, text in labels.items() if text}
+                family.add_sample(family.name, non_empty, value)
         return families.values()
 
-    def _measured(self, view: View) -> Iterator[tuple[str, _Named, float]]:
-        yield from _of_nodes(view, self._nodes_max)
-        yield from _of_pods(view, self._pods_max)
+    def _samples(self, view: View) -> Iterator[tuple[str, _LabelValues, float]]:
+        yield from _node_samples(view, self._max_nodes)
+        yield from _pod_samples(view, self._max_pods)
 
-    def _family(self, row: Row) -> Metric:
-        return Metric(f"{self._namespace}_{row.name}", row.help, row.kind.value)
+    def _new_family(self, definition: MetricDefinition) -> Metric:
+        return Metric(
+            f"{self._namespace}_{definition.name}", definition.help, definition.kind.value
+        )
 
 
-def _of_nodes(view: View, most: int) -> Iterator[tuple[str, _Named, float]]:
-    rest: dict[tuple[str, str], float] = {}
+def _node_samples(view: View, limit: int) -> Iterator[tuple[str, _LabelValues, float]]:
+    overflow: dict[tuple[str, str], float] = {}
     pods = view.pods_by_node()
-    for number, node in enumerate(view.sorted(NODES)):
-        labels = _labels_of(node) if number < most else {}
-        for figure, amounts in _figures(node, pods.get(node.name, ())).items():
+    for index, node in enumerate(view.sorted(NODES)):
+        labels = _node_labels(node) if index < limit else {}
+        for metric, amounts in _node_resources(node, pods.get(node.name, ())).items():
             for resource, amount in amounts.items():
                 value = amount / resources.MILLI_CORES if resource == resources.CPU else amount
                 if labels:
-                    yield figure, {"resource_type": resource, **labels}, float(value)
+                    yield metric, {"resource_type": resource, **labels}, float(value)
                 else:
-                    rest[figure, resource] = rest.get((figure, resource), 0.0) + value
-    for (figure, resource), value in sorted(rest.items()):
-        yield figure, {"resource_type": resource}, value
+                    overflow[metric, resource] = overflow.get((metric, resource), 0.0) + value
+    for (metric, resource), value in sorted(overflow.items()):
+        yield metric, {"resource_type": resource}, value
 
 
-def _labels_of(node: Node) -> _Named:
-    given = node.metadata.labels
-    known = {name: given.get(key, "") for name, key in OF_LABELS.items()}
-    return {"node_name": node.name, "provisioner": node.provisioner_name, **known}
+def _node_labels(node: Node) -> _LabelValues:
+    node_labels = node.metadata.labels
+    well_known = {name: node_labels.get(key, "") for name, key in NODE_LABEL_KEYS.items()}
+    return {"node_name": node.name, "provisioner": node.provisioner_name, **well_known}
 
 
-def _figures(node: Node, pods: Iterable[Pod]) -> dict[str, Resources]:
-    staying = [pod for pod in pods if not pod.is_terminal]
-    of_daemons = [pod for pod in staying if pod.is_daemon]
-    others = [pod for pod in staying if not pod.is_daemon]
-    allocatable = _read(node.status.allocatable)
-    kept = resources.subtract(_read(node.status.capacity), allocatable)
+def _node_resources(node: Node, pods: Iterable[Pod]) -> dict[str, Resources]:
+    active = [pod for pod in pods if not pod.is_terminal]
+    daemon_pods = [pod for pod in active if pod.is_daemon]
+    others = [pod for pod in active if not pod.is_daemon]
+    allocatable = _parse_quantities(node.status.allocatable)
+    overhead = resources.subtract(_parse_quantities(node.status.capacity), allocatable)
     return {
         "nodes_allocatable": allocatable,
-        "nodes_total_pod_requests": _sum(others, used_by),
-        "nodes_total_pod_limits": _sum(others, limits_of),
-        "nodes_total_daemon_requests": _sum(of_daemons, used_by),
-        "nodes_total_daemon_limits": _sum(of_daemons, limits_of),
-        "nodes_system_overhead": kept,
+        "nodes_total_pod_requests": _sum_resources(others, pod_usage),
+        "nodes_total_pod_limits": _sum_resources(others, pod_limits),
+        "nodes_total_daemon_requests": _sum_resources(daemon_pods, pod_usage),
+        "nodes_total_daemon_limits": _sum_resources(daemon_pods, pod_limits),
+        "nodes_system_overhead": overhead,
     }
 
 
-def _read(given: Quantities) -> Resources:
-    """What cannot be read is not measured; whoever decides by it has said so."""
+def _parse_quantities(quantities: Quantities) -> Resources:
+    """Skip malformed quantities; the controllers report them."""
     amounts = {}
-    for name, value in given.items():
+    for name, value in quantities.items():
         try:
             amounts[name] = resources.parse_amount(name, value)
         except QuantityError:
@@ -117,42 +121,44 @@ def _read(given: Quantities) -> Resources:
     return amounts
 
 
-def _sum(pods: Iterable[Pod], asked: Callable[[Pod], Resources]) -> Resources:
-    return resources.total(_asked(pods, asked))
+def _sum_resources(pods: Iterable[Pod], get_resources: Callable[[Pod], Resources]) -> Resources:
+    return resources.total(_valid_resources(pods, get_resources))
 
 
-def _asked(pods: Iterable[Pod], asked: Callable[[Pod], Resources]) -> Iterator[Resources]:
+def _valid_resources(
+    pods: Iterable[Pod], get_resources: Callable[[Pod], Resources]
+) -> Iterator[Resources]:
     for pod in pods:
         try:
-            yield asked(pod)
+            yield get_resources(pod)
         except QuantityError:
             continue
 
 
-def _of_pods(view: View, most: int) -> Iterator[tuple[str, _Named, float]]:
-    rest: dict[str, float] = {}
-    for number, pod in enumerate(view.sorted(PODS)):
+def _pod_samples(view: View, limit: int) -> Iterator[tuple[str, _LabelValues, float]]:
+    overflow: dict[str, float] = {}
+    for index, pod in enumerate(view.sorted(PODS)):
         phase = pod.status.phase
-        if number < most:
-            yield "pods_state", {**_whose(view, pod), "phase": phase}, 1.0
+        if index < limit:
+            yield "pods_state", {**_pod_labels(view, pod), "phase": phase}, 1.0
         else:
-            rest[phase] = rest.get(phase, 0.0) + 1.0
-    for phase, count in sorted(rest.items()):
+            overflow[phase] = overflow.get(phase, 0.0) + 1.0
+    for phase, count in sorted(overflow.items()):
         yield "pods_state", {"phase": phase}, count
 
 
-def _whose(view: View, pod: Pod) -> _Named:
+def _pod_labels(view: View, pod: Pod) -> _LabelValues:
     node = view.node(pod.node_name)
-    given = node.metadata.labels if node is not None else {}
+    node_labels = node.metadata.labels if node is not None else {}
     owner = pod.metadata.controller
     return {
         "name": pod.name,
         "namespace": pod.namespace,
         "owner": "" if owner is None else f"{owner.kind}/{owner.name}",
         "node": pod.node_name,
-        "provisioner": given.get(names.PROVISIONER_NAME, ""),
-        "zone": given.get(names.ZONE, ""),
-        "arch": given.get(names.ARCH, ""),
-        "capacity_type": given.get(names.CAPACITY_TYPE, ""),
-        "instance_type": given.get(names.INSTANCE_TYPE, ""),
+        "provisioner": node_labels.get(names.PROVISIONER_NAME, ""),
+        "zone": node_labels.get(names.ZONE, ""),
+        "arch": node_labels.get(names.ARCH, ""),
+        "capacity_type": node_labels.get(names.CAPACITY_TYPE, ""),
+        "instance_type": node_labels.get(names.INSTANCE_TYPE, ""),
     }

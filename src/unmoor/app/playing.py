@@ -1,10 +1,7 @@
-"""Nodes and machines that do not exist, played on any cluster, and told as they change.
+"""Runs hollow kubelets and simulated instances against any cluster, in real time.
 
-The actors of the simulator do the work against the API port, as they do in virtual time; here they
-have a real server and a real clock. They touch only nodes with a simulated Instance, and nodes
-labelled ``sim.unmoor.dev/hollow=true``.
-
-Must not: play what a real control plane does itself (scheduling, controllers, taints).
+Only nodes with a simulated Instance or the label ``sim.unmoor.dev/hollow=true`` are touched.
+Scheduling, controllers and taints are left to the cluster's own control plane.
 """
 
 from __future__ import annotations
@@ -16,34 +13,34 @@ from typing import Any
 
 import msgspec
 
-from unmoor.app.cluster import check_served, connected
+from unmoor.app.cluster import check_served, connect
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.model.cluster import Instance
 from unmoor.model.kinds import INSTANCES, NODES, PODS
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.reconciler import either
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.attacher import Attacher, AttacherDelays
+from unmoor.runtime.reconciler import new_or_old
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.attacher import AttacherDelays, CsiAttacher
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays, Machines
+from unmoor.sim.actors.machines import InstanceController, InstanceDelays
 
-LEASE_FIELDS = ("lease_every_s", "status_every_s", "forget_s")
-"""These are not scaled: a lease must be renewed in time, whatever the speed."""
+UNSCALED_FIELDS = ("lease_every_s", "status_every_s", "forget_s")
+"""Leases must be renewed on time at any speed."""
 
 
-class Event(msgspec.Struct, frozen=True):
-    """One change: of what, what it is now, and more about it."""
+class HollowNodeEvent(msgspec.Struct, frozen=True):
+    """A state change of an instance, node or pod."""
 
     at: datetime
     subject: str
     state: str
-    about: str = ""
+    detail: str = ""
 
 
-class PlayOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a person chose. ``speed`` 10: delays are a tenth as long."""
+class HollowNodeOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Options of ``unmoor sim nodes``. Delays are divided by ``speed``."""
 
     kubeconfig: str = ""
     context: str = ""
@@ -51,50 +48,54 @@ class PlayOptions(msgspec.Struct, frozen=True, kw_only=True):
     seed: int = 0
 
 
-async def play(options: PlayOptions, tell: Callable[[Event], None]) -> None:
-    """Play until cancelled; ``tell`` hears what happens, from what is there at the start on."""
+async def run_hollow_nodes(
+    options: HollowNodeOptions, on_event: Callable[[HollowNodeEvent], None]
+) -> None:
+    """Run until cancelled. ``on_event`` receives the initial state and every change."""
     clock = SystemClock()
-    async with connected(options.kubeconfig, options.context, clock) as api:
+    async with connect(options.kubeconfig, options.context, clock) as api:
         await check_served(api, (INSTANCES,))
-        stage = Stage(api, clock, Random(options.seed))
-        types = {one.name: one for one in ec2_types()}
-        played = HollowKubelets(stage, types, faster(KubeletDelays(), options.speed))
-        machines = Machines(stage, faster(MachineDelays(), options.speed))
-        attacher = Attacher(stage, faster(AttacherDelays(), options.speed), played.plays)
+        context = ControllerContext(api, clock, Random(options.seed))
+        types = {instance_type.name: instance_type for instance_type in ec2_types()}
+        kubelets = HollowKubelets(context, types, scale_delays(KubeletDelays(), options.speed))
+        machines = InstanceController(context, scale_delays(InstanceDelays(), options.speed))
+        attacher = CsiAttacher(
+            context, scale_delays(AttacherDelays(), options.speed), kubelets.is_running
+        )
 
-        def heard(kind: str, old: Any | None, new: Any | None) -> None:
-            for subject, state, about in changes(kind, old, new, played.plays):
-                tell(Event(clock.now().wall, subject, state, about))
+        def on_change(kind: str, old: Any | None, new: Any | None) -> None:
+            for subject, state, detail in describe_change(kind, old, new, kubelets.is_running):
+                on_event(HollowNodeEvent(clock.now().wall, subject, state, detail))
 
-        stage.store.subscribe(heard)
-        await stage.run((machines, played, attacher))
+        context.store.subscribe(on_change)
+        await context.run((machines, kubelets, attacher))
 
 
-def faster(delays: Any, speed: float) -> Any:
-    """The same delays, divided by ``speed``."""
+def scale_delays(delays: Any, speed: float) -> Any:
+    """Return the delays divided by ``speed``."""
     scaled = {
         field: tuple(seconds / speed for seconds in value)
         for field, value in msgspec.structs.asdict(delays).items()
-        if isinstance(value, tuple) and field not in LEASE_FIELDS
+        if isinstance(value, tuple) and field not in UNSCALED_FIELDS
     }
     return msgspec.structs.replace(delays, **scaled)
 
 
-def changes(
-    kind: str, old: Any | None, new: Any | None, is_played: Callable[[str], bool]
+def describe_change(
+    kind: str, old: Any | None, new: Any | None, is_hollow: Callable[[str], bool]
 ) -> list[tuple[str, str, str]]:
-    """Say what a change means for a person: (subject, state, about), nothing when it means little.
+    """Return (subject, state, detail) for a visible change, or nothing.
 
-    Only machines and what is on nodes that are played is told.
+    Only instances, hollow nodes and their pods are reported.
     """
-    obj = either(old, new)
+    obj = new_or_old(old, new)
     match kind:
         case INSTANCES.kind:
-            before, after = _of_instance(old), _of_instance(new)
-        case NODES.kind if is_played(obj.name):
-            before, after = _of_node(old), _of_node(new)
-        case PODS.kind if is_played(obj.node_name):
-            before, after = _of_pod(old), _of_pod(new)
+            before, after = _instance_state(old), _instance_state(new)
+        case NODES.kind if is_hollow(obj.name):
+            before, after = _node_state(old), _node_state(new)
+        case PODS.kind if is_hollow(obj.node_name):
+            before, after = _pod_state(old), _pod_state(new)
         case _:
             return []
     if before == after:
@@ -103,24 +104,24 @@ def changes(
     return [(subject, after[0], after[1])]
 
 
-def _of_instance(instance: Instance | None) -> tuple[str, str]:
+def _instance_state(instance: Instance | None) -> tuple[str, str]:
     if instance is None:
         return "gone", ""
     spec = instance.spec
-    about = f"{spec.instance_type} {spec.zone} {spec.capacity_type}, machine/{spec.machine}"
-    return instance.status.phase or "Pending", about
+    detail = f"{spec.instance_type} {spec.zone} {spec.capacity_type}, machine/{spec.machine}"
+    return instance.status.phase or "Pending", detail
 
 
-def _of_node(node: Node | None) -> tuple[str, str]:
+def _node_state(node: Node | None) -> tuple[str, str]:
     if node is None:
         return "gone", ""
     state = "ready" if node.is_ready else "not ready"
-    marks = ["cordoned"] if node.is_cordoned else []
-    marks += ["terminating"] if node.is_deleting else []
-    return state, ", ".join(marks)
+    flags = ["cordoned"] if node.is_cordoned else []
+    flags += ["terminating"] if node.is_deleting else []
+    return state, ", ".join(flags)
 
 
-def _of_pod(pod: Pod | None) -> tuple[str, str]:
+def _pod_state(pod: Pod | None) -> tuple[str, str]:
     if pod is None:
         return "gone", ""
     state = pod.status.phase.lower() or "pending"

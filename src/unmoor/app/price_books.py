@@ -1,7 +1,4 @@
-"""Which prices count, as a person said with ``--prices``; the catalogue's own when nothing is said.
-
-Must not: know how a price is read (``model.price_file``) or what it is used for.
-"""
+"""Resolves ``--prices`` to a price book; the default is the bundled catalog's prices."""
 
 from __future__ import annotations
 
@@ -16,77 +13,79 @@ from unmoor.cloud.catalogue import SPOT_NOTE, ec2_types, list_name
 from unmoor.model import price_file, prices
 from unmoor.model.instance import InstanceType
 from unmoor.model.prices import PriceBook, PriceError
-from unmoor.model.wording import named
+from unmoor.model.wording import format_names
 
 _NUMBER = re.compile(r"([+-]?)[0-9]+(?:\.[0-9]+)?")
-"""What somebody means as a percentage who leaves the sign away."""
+"""Matches a percentage that lacks its % sign."""
 
 
-class Offer(msgspec.Struct, frozen=True):
-    """What is on sale. ``prices``: the name of the book that the prices are of."""
+class PricedCatalog(msgspec.Struct, frozen=True):
+    """Instance types with prices applied. ``prices`` is the name of the price book."""
 
     types: tuple[InstanceType, ...]
     prices: str
 
     @property
     def types_by_name(self) -> dict[str, InstanceType]:
-        """The types by name."""
-        return {one.name: one for one in self.types}
+        """The instance types, keyed by name."""
+        return {instance_type.name: instance_type for instance_type in self.types}
 
 
-def offer(given: str = "", *, keeps_rest: bool = False) -> tuple[Offer, str]:
-    """Return the catalogue at the prices of ``given``, and what a person should know about them.
+def load_catalog(spec: str = "", *, keep_rest: bool = False) -> tuple[PricedCatalog, str]:
+    """Return the catalog with the prices of ``spec`` applied, and a warning or "".
 
-    ``given``: a file, a percentage, or nothing. ``keeps_rest``: what a file does not name has the
-    catalogue's price. Raises Failure naming file, place, value and remedy.
+    ``spec`` is a file, a percentage or "". With ``keep_rest``, offerings that the file omits keep
+    their catalog price. Raises Failure naming the file, position, value and remedy.
     """
-    book = book_of(given, keeps_rest=keeps_rest)
-    return Offer(book.applied(ec2_types()), book.full_name), describe_unused(book, given)
+    book = load_price_book(spec, keep_rest=keep_rest)
+    return PricedCatalog(book.apply(ec2_types()), book.full_name), describe_unused(book, spec)
 
 
 def describe_unused(book: PriceBook, file: str) -> str:
     """Name the entries of a price file that match no simulated offering; "" if there are none."""
-    idle = book.idle(ec2_types())
-    return f"{file} prices what is not on sale: {named(idle)}" if idle else ""
+    unused = book.unused_entries(ec2_types())
+    return f"{file} prices what is not on sale: {format_names(unused)}" if unused else ""
 
 
-def book_of(given: str, *, keeps_rest: bool = False, base: PriceBook | None = None) -> PriceBook:
-    """Return the price book alone; parameters and errors as for :func:`offer`.
+def load_price_book(
+    spec: str, *, keep_rest: bool = False, base: PriceBook | None = None
+) -> PriceBook:
+    """Return only the price book; parameters and errors are as for :func:`load_catalog`.
 
-    ``base`` names the prices that the types already have: the catalogue's by default.
+    ``base`` names the prices that the types already have, by default the catalog's.
     """
-    if keeps_rest and (not given or prices.is_percentage(given)):
+    if keep_rest and (not spec or prices.is_percentage(spec)):
         raise click.UsageError(
             "--keep-rest is about what a file does not name: give a file with --prices, or leave "
             "it out"
         )
-    base = base or prices.own(list_name(), SPOT_NOTE)
+    base = base or prices.identity_book(list_name(), SPOT_NOTE)
     try:
-        if not given:
+        if not spec:
             book = base
-        elif prices.is_percentage(given):
-            book = prices.adjusted(base.name, given, base.spot_note)
+        elif prices.is_percentage(spec):
+            book = prices.adjusted_book(base.name, spec, base.spot_note)
         else:
-            book = _in_file(given, base if keeps_rest else None)
+            book = _read_price_file(spec, base if keep_rest else None)
     except PriceError as error:
         raise Failure(f"--prices: {error}") from None
     return book
 
 
-def _in_file(file: str, rest: PriceBook | None) -> PriceBook:
+def _read_price_file(file: str, fallback: PriceBook | None) -> PriceBook:
     path = Path(file)
     try:
-        with path.open("rb") as opened:
-            data = opened.read(price_file.BYTES_MAX + 1)
-    except (OSError, ValueError) as error:  # a path with a zero byte is a ValueError
-        why = error.strerror if isinstance(error, OSError) else str(error)
+        with path.open("rb") as stream:
+            data = stream.read(price_file.MAX_BYTES + 1)
+    except (OSError, ValueError) as error:  # a NUL byte in the path raises ValueError
+        reason = error.strerror if isinstance(error, OSError) else str(error)
         if number := _NUMBER.fullmatch(file):
             remedy = f"write {file if number[1] else f'+{file}'}% for a percentage"
             raise Failure(f"--prices: there is no file {file}: {remedy}") from None
-        raise Failure(f"--prices: {file}: {why}: check the path and its mode") from None
+        raise Failure(f"--prices: {file}: {reason}: check the path and its mode") from None
     name = "".join(char if char.isprintable() else "?" for char in path.name)
-    book = price_file.read(name, data, rest=1.0 if rest else None)
-    if not rest:
+    book = price_file.read(name, data, fallback_factor=1.0 if fallback else None)
+    if not fallback:
         return book
-    name = f"{book.name}, the rest {rest.name}"
-    return msgspec.structs.replace(book, name=name, spot_note=rest.spot_note)
+    name = f"{book.name}, the rest {fallback.name}"
+    return msgspec.structs.replace(book, name=name, spot_note=fallback.spot_note)

@@ -1,7 +1,4 @@
-"""One ``unmoor run``, assembled: ports, controller, servers, log, metrics, systemd.
-
-Must not: decide. What is wired here is decided in ``lifecycle`` and run by ``runtime``.
-"""
+"""Wires up ``unmoor run``: ports, controller, HTTP servers, logging, metrics, systemd."""
 
 from __future__ import annotations
 
@@ -16,47 +13,47 @@ import structlog
 
 from unmoor import __version__
 from unmoor.app.cli.command import Failure
-from unmoor.app.cluster import check_served, connected
-from unmoor.app.collecting import settle
+from unmoor.app.cluster import check_served, connect
+from unmoor.app.collecting import pause_gc_until_synced
 from unmoor.app.logs import LogObserver
 from unmoor.app.metered import MeteredCloud
 from unmoor.app.metrics import Metrics
-from unmoor.app.startups import Startups
-from unmoor.app.web import Answers, Bound, serving
+from unmoor.app.startups import PodStartupObserver
+from unmoor.app.web import BoundPorts, ProbeHandlers, serve_probes
 from unmoor.cloud.plugins import CloudContext, CloudFactory
-from unmoor.host.systemd import Notifier
+from unmoor.host.systemd import SystemdNotifier
 from unmoor.model import kinds, settings
 from unmoor.model.kinds import Resource
 from unmoor.model.prices import PriceBook
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.policy.ownership import about_our_name
+from unmoor.policy.ownership import check_cluster_name
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Controller, OnLeadership, Options, Ports
+from unmoor.runtime.controller import OnLeadership, Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.executor import ThreadExecutor
-from unmoor.runtime.garbage_rests import GarbageRests
-from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, LeaseTimes
-from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, interruptions_of
+from unmoor.runtime.garbage_rests import GcTuner
+from unmoor.runtime.leader import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
+from unmoor.runtime.ports import Api, ApiError, Clock, Cloud, CloudError, Fencing, get_interruptions
 from unmoor.runtime.reconciler import Reconciler
-from unmoor.runtime.reconcilers import OBSERVING, RECONCILERS
+from unmoor.runtime.reconcilers import OBSERVE_MODE_RECONCILERS, RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 
-NEEDED: tuple[Resource[Any], ...] = (
+REQUIRED_CRDS: tuple[Resource[Any], ...] = (
     kinds.PROVISIONERS,
     kinds.NODE_TEMPLATES,
     kinds.MACHINES,
     kinds.DISRUPTIONS,
 )
-"""What ``unmoor crds`` prints and no API server has by itself."""
+"""The kinds that ``unmoor crds`` installs."""
 
 log = structlog.get_logger()
 
 
 class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a person chose on the command line of ``unmoor run``.
+    """The command-line options of ``unmoor run``.
 
-    ``observe``: decide and record, and touch nothing. ``provider`` connects to the cloud named
-    ``cloud``. ``price_book`` replaces its prices, and ``about_prices`` is a warning about them.
+    ``observe`` records decisions without acting on them. ``provider`` connects to the cloud named
+    ``cloud``. ``price_book`` replaces its prices, and ``price_warning`` is logged at startup.
     """
 
     kubeconfig: str = ""
@@ -70,11 +67,11 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     identity: str = "unmoor"
     has_lease: bool = True
     observe: bool = False
-    address: str = "0.0.0.0"  # noqa: S104 - a kubelet and a Prometheus ask from outside
+    address: str = "0.0.0.0"  # noqa: S104  # probes and scrapes come from outside the pod
     metrics_port: int = 8000
     health_port: int = 8081
     price_book: PriceBook | None = None
-    about_prices: str = ""
+    price_warning: str = ""
 
 
 class _LiveSettings:
@@ -92,99 +89,103 @@ class _LiveSettings:
         return self._cluster if self.view is None else self.view.identity.cluster
 
 
-async def run(options: RunOptions, on_bound: Callable[[Bound], None]) -> None:
-    """Run until cancelled. ``on_bound`` hears which ports are served."""
-    clock, notifier = SystemClock(), Notifier()
-    metrics, written = Metrics(clock), LogObserver(clock)
+async def run(options: RunOptions, on_bound: Callable[[BoundPorts], None]) -> None:
+    """Run until cancelled. ``on_bound`` receives the bound ports."""
+    clock, notifier = SystemClock(), SystemdNotifier()
+    metrics, log_observer = Metrics(clock), LogObserver(clock)
     async with AsyncExitStack() as stack:
-        api = await stack.enter_async_context(connected(options.kubeconfig, options.context, clock))
-        api.skew.tell = written.clock_problem
-        await check_served(api, _needed(options))
-        read = await _settings(api, options)
+        api = await stack.enter_async_context(connect(options.kubeconfig, options.context, clock))
+        api.clock_skew.on_skew = log_observer.log_clock_skew
+        await check_served(api, _required_kinds(options))
+        initial_settings = await _read_initial_settings(api, options)
         recorder = EventRecorder(api, clock, instance=options.identity)
-        live = _LiveSettings(read, options.cluster_name)
+        live = _LiveSettings(initial_settings, options.cluster_name)
         cloud = await _connect_cloud(stack, options, live, api, clock)
-        rests = GarbageRests()
-        controller = Controller(
-            Ports(
+        gc_tuner = GcTuner()
+        controller = Operator(
+            OperatorPorts(
                 api=api,
                 clock=clock,
-                executor=ThreadExecutor(rests=rests),
-                urgent_executor=ThreadExecutor("unmoor-provisioning", rests),
-                interruptions=interruptions_of(cloud, clock),
+                executor=ThreadExecutor(gc_tuner=gc_tuner),
+                urgent_executor=ThreadExecutor("unmoor-provisioning", gc_tuner),
+                interruptions=get_interruptions(cloud, clock),
                 recorder=recorder,
                 cloud=cloud and MeteredCloud(cloud, metrics, clock),
                 fencing=options.fencing,
                 jitter=Random().random,
             ),
-            Options(
+            OperatorOptions(
                 identity=options.identity,
                 namespace=options.namespace,
                 settings_name=options.settings_name,
                 cluster=options.cluster_name,
-                lease=_lease(read) if options.has_lease else None,
-                settings=read,
+                lease=_lease_times(initial_settings) if options.has_lease else None,
+                settings=initial_settings,
                 is_observing=options.observe,
             ),
-            observers=(written, metrics),
-            report=written.report,
-            on_leadership=_announcer(notifier, "observing" if options.observe else "acting"),
-            on_lease_problem=written.lease_problem,
+            observers=(log_observer, metrics),
+            report=log_observer.log_informer_error,
+            on_leadership=_make_leadership_callback(
+                notifier, "observing" if options.observe else "acting"
+            ),
+            on_lease_problem=log_observer.log_lease_error,
         )
-        live.view = written.view = controller.store
-        written.story = controller.story
-        metrics.view, metrics.at_work = controller.store, controller.loop.at_work
-        controller.store.subscribe(Startups(metrics, clock))
-        _greet(options, controller)
-        scrapes = ThreadExecutor("unmoor-metrics")
-        answers = Answers(lambda: _not_ready(controller), lambda: metrics.scrape(scrapes))
-        async with serving(
-            answers,
+        live.view = log_observer.view = controller.store
+        log_observer.trace = controller.trace
+        metrics.view, metrics.worker_counts = controller.store, controller.loop.worker_usage
+        controller.store.subscribe(PodStartupObserver(metrics, clock))
+        _log_startup(options, controller)
+        scrape_executor = ThreadExecutor("unmoor-metrics")
+        handlers = ProbeHandlers(
+            lambda: _not_ready_reason(controller), lambda: metrics.scrape(scrape_executor)
+        )
+        async with serve_probes(
+            handlers,
             address=options.address,
             metrics_port=options.metrics_port,
             health_port=options.health_port,
         ) as bound:
             on_bound(bound)
-            rows = OBSERVING if options.observe else RECONCILERS
-            await _work(controller, recorder, notifier, rows)
+            reconcilers = OBSERVE_MODE_RECONCILERS if options.observe else RECONCILERS
+            await _run_controller(controller, recorder, notifier, reconcilers)
 
 
-async def _work(
-    controller: Controller,
+async def _run_controller(
+    controller: Operator,
     recorder: EventRecorder,
-    notifier: Notifier,
-    rows: Sequence[Reconciler],
+    notifier: SystemdNotifier,
+    reconcilers: Sequence[Reconciler],
 ) -> None:
     try:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(recorder.run())
             tasks.create_task(notifier.keep_alive(controller.ports.clock))
-            tasks.create_task(settle(controller.informer))
-            tasks.create_task(_doubt_our_name(controller))
-            await controller.run(rows)
+            tasks.create_task(pause_gc_until_synced(controller.informer))
+            tasks.create_task(_warn_on_cluster_name_mismatch(controller))
+            await controller.run(reconcilers)
     finally:
         notifier.stopping()
         log.info("stopped")
 
 
-def _announcer(notifier: Notifier, doing: str) -> OnLeadership:
-    """Say when we are ready, and whenever we begin or cease to act."""
+def _make_leadership_callback(notifier: SystemdNotifier, leader_status: str) -> OnLeadership:
+    """Return a callback that reports readiness once, and every change of leadership."""
     is_ready = False
 
-    def announce(is_acting: bool) -> None:  # noqa: FBT001 - a state, not an option
+    def announce(is_leader: bool) -> None:  # noqa: FBT001 - a state, not an option
         nonlocal is_ready
         if not is_ready:
             is_ready = True
             log.info("ready")
             notifier.ready()
-        message = doing if is_acting else "waiting for the lease"
+        message = leader_status if is_leader else "waiting for the lease"
         log.info(message)
         notifier.status(message)
 
     return announce
 
 
-def _greet(options: RunOptions, controller: Controller) -> None:
+def _log_startup(options: RunOptions, controller: Operator) -> None:
     cluster = controller.store.identity.cluster
     log.info(
         "starting",
@@ -206,14 +207,14 @@ def _greet(options: RunOptions, controller: Controller) -> None:
         log.warning(
             "no cloud provider, so no machine is ours", remedy="start with --cloud aws or simulated"
         )
-    if options.about_prices:
-        log.warning("some prices count for nothing", problem=options.about_prices)
+    if options.price_warning:
+        log.warning("some prices count for nothing", problem=options.price_warning)
 
 
-async def _doubt_our_name(controller: Controller) -> None:
-    """Say once, when every kind has been listed, that our name is perhaps not what was meant."""
+async def _warn_on_cluster_name_mismatch(controller: Operator) -> None:
+    """After the caches sync, warn if no Machine has this cluster name."""
     await controller.informer.wait_synced()
-    if problem := about_our_name(controller.store):
+    if problem := check_cluster_name(controller.store):
         log.warning(
             "our cluster name is on no machine",
             problem=problem,
@@ -221,12 +222,12 @@ async def _doubt_our_name(controller: Controller) -> None:
         )
 
 
-def _not_ready(controller: Controller) -> str:
+def _not_ready_reason(controller: Operator) -> str:
     return "" if controller.is_ready else "waiting for the first list of every kind"
 
 
-def _needed(options: RunOptions) -> tuple[Resource[Any], ...]:
-    return (*NEEDED, kinds.INSTANCES) if options.cloud == "simulated" else NEEDED
+def _required_kinds(options: RunOptions) -> tuple[Resource[Any], ...]:
+    return (*REQUIRED_CRDS, kinds.INSTANCES) if options.cloud == "simulated" else REQUIRED_CRDS
 
 
 async def _connect_cloud(
@@ -248,30 +249,27 @@ async def _connect_cloud(
 
 
 def _lease_name(options: RunOptions) -> str:
-    return LEASE_OF_OBSERVERS if options.observe else LEASE
+    return OBSERVER_LEASE_NAME if options.observe else LEASE_NAME
 
 
-def _lease(read: Settings) -> LeaseTimes:
-    cadence = read.cadence
+def _lease_times(initial_settings: Settings) -> LeaseTimes:
+    timing = initial_settings.cadence
     return LeaseTimes(
-        duration_s=cadence.lease_duration_s,
-        renew_deadline_s=cadence.lease_renew_limit_s,
-        retry_s=cadence.lease_retry_s,
+        duration_s=timing.lease_duration_s,
+        renew_deadline_s=timing.lease_renew_limit_s,
+        retry_s=timing.lease_retry_s,
     )
 
 
-async def _settings(api: Api, options: RunOptions) -> Settings:
-    """The settings as they are at the start; the controller follows them from then on.
-
-    It says what cannot be used, too.
-    """
+async def _read_initial_settings(api: Api, options: RunOptions) -> Settings:
+    """Read the settings once; the controller then watches them and reports invalid values."""
     ref = kinds.CONFIG_MAPS.ref(options.settings_name, options.namespace)
     try:
         body = await api.get(ref)
     except ApiError as error:
-        if not error.is_absence_of(ref):
+        if not error.is_not_found(ref):
             raise
         log.info("no settings, defaults apply", configmap=f"{ref.namespace}/{ref.name}")
         return Settings()
-    read, _ = settings.read(body.get("data") or {})
-    return read
+    initial_settings, _ = settings.read(body.get("data") or {})
+    return initial_settings

@@ -1,7 +1,4 @@
-"""How is a drain shown? Three renderings of the same changes: lines, JSON lines, a live table.
-
-Must not: know how a drain works.
-"""
+"""Prints the progress of a drain as text lines, JSON lines or a live table."""
 
 from __future__ import annotations
 
@@ -12,8 +9,8 @@ from typing import Protocol, Self
 import click
 import msgspec
 
-from unmoor.app.draining import Change, Drained
-from unmoor.model.wording import counted
+from unmoor.app.draining import DrainEvent, DrainResult
+from unmoor.model.wording import pluralize
 
 STYLES = {
     "held": "yellow",
@@ -23,15 +20,15 @@ STYLES = {
     "finished": "green",
     "waiting": "dim",
 }
-OVER = {"gone", "finished"}
-"""States of a pod that is not waited for any longer."""
+FINAL_STATES = {"gone", "finished"}
+"""States of a pod that the drain no longer waits for."""
 
 
-class Show(Protocol):
-    """Shows the changes of one drain after another; entered around all of them."""
+class DrainPrinter(Protocol):
+    """Prints the events of consecutive drains; entered once around all of them."""
 
     def __enter__(self) -> Self:
-        """Begin."""
+        """Start printing."""
         ...
 
     def __exit__(
@@ -40,23 +37,23 @@ class Show(Protocol):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """End, whatever happened."""
+        """Stop printing."""
         ...
 
-    def change(self, change: Change) -> None:
-        """Show one change."""
+    def print_event(self, event: DrainEvent) -> None:
+        """Print one event."""
         ...
 
-    def end(self, drained: Drained) -> None:
-        """Show how one node's drain ended."""
+    def print_result(self, result: DrainResult) -> None:
+        """Print the result of one node's drain."""
         ...
 
 
-class _Plain:
-    """What needs no beginning and no end."""
+class _StatelessPrinter:
+    """Base for printers without setup or teardown."""
 
     def __enter__(self) -> Self:
-        """Begin."""
+        """Do nothing."""
         return self
 
     def __exit__(
@@ -65,47 +62,47 @@ class _Plain:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """End."""
+        """Do nothing."""
 
 
-class Lines(_Plain):
-    """A line for each change: for logs, and wherever nobody looks on."""
+class LinePrinter(_StatelessPrinter):
+    """Prints a line per event, for non-interactive output."""
 
-    def change(self, change: Change) -> None:
-        """Print it with its time."""
-        click.echo(line_of(change))
+    def print_event(self, event: DrainEvent) -> None:
+        """Print the event with its time."""
+        click.echo(format_event(event))
 
-    def end(self, drained: Drained) -> None:
+    def print_result(self, result: DrainResult) -> None:
         """Print the outcome."""
-        click.echo(outcome_of(drained))
+        click.echo(format_result(result))
 
 
-class JsonLines(_Plain):
-    """An object a line: for programs."""
+class JsonLinePrinter(_StatelessPrinter):
+    """Prints a JSON object per event."""
 
-    def change(self, change: Change) -> None:
-        """Print it."""
-        fields = {key: value for key, value in msgspec.to_builtins(change).items() if value}
+    def print_event(self, event: DrainEvent) -> None:
+        """Print the event's non-empty fields."""
+        fields = {key: value for key, value in msgspec.to_builtins(event).items() if value}
         click.echo(json.dumps(fields))
 
-    def end(self, drained: Drained) -> None:
-        """Leave the outcome to the summary."""
+    def print_result(self, result: DrainResult) -> None:
+        """Print nothing: the final summary has the result."""
 
 
-class Table:
-    """A live table of the pods that are waited for, for a person at a terminal."""
+class LiveTablePrinter:
+    """Shows a live table of the remaining pods on a terminal."""
 
     def __init__(self) -> None:
-        """Draw nothing yet."""
+        """Set up the console without drawing."""
         from rich.console import Console  # noqa: PLC0415 - `unmoor --help` must not import it
         from rich.live import Live  # noqa: PLC0415
 
         self._console = Console(highlight=False)
         self._live = Live(console=self._console, auto_refresh=False, transient=True)
-        self._rows: dict[str, Change] = {}
+        self._rows: dict[str, DrainEvent] = {}
 
     def __enter__(self) -> Self:
-        """Take the lower part of the screen."""
+        """Start the live display."""
         self._live.start()
         return self
 
@@ -115,24 +112,24 @@ class Table:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Give it back."""
+        """Stop the live display."""
         self._live.stop()
 
-    def change(self, change: Change) -> None:
-        """Draw the table anew; what is over, and what is about the node, scrolls up as a line."""
-        if not change.pod or change.state in OVER:
-            self._console.print(line_of(change), markup=False)
-        if change.pod:
-            self._rows.pop(change.pod, None)
-            if change.state not in OVER:
-                self._rows[change.pod] = change
+    def print_event(self, event: DrainEvent) -> None:
+        """Redraw the table; node events and finished pods scroll up as lines."""
+        if not event.pod or event.state in FINAL_STATES:
+            self._console.print(format_event(event), markup=False)
+        if event.pod:
+            self._rows.pop(event.pod, None)
+            if event.state not in FINAL_STATES:
+                self._rows[event.pod] = event
         self._draw()
 
-    def end(self, drained: Drained) -> None:
-        """Print the outcome and begin a new table."""
+    def print_result(self, result: DrainResult) -> None:
+        """Print the result and clear the table."""
         self._rows.clear()
         self._draw()
-        self._console.print(outcome_of(drained), markup=False)
+        self._console.print(format_result(result), markup=False)
 
     def _draw(self) -> None:
         from rich.table import Table as Grid  # noqa: PLC0415
@@ -141,36 +138,37 @@ class Table:
         grid = Grid(box=None, padding=(0, 2, 0, 0))
         for title in ("POD", "STATE", "SINCE", "WHY"):
             grid.add_column(title, overflow="fold")
-        for pod, change in sorted(self._rows.items()):
-            style = STYLES.get(change.state, "")
+        for pod, event in sorted(self._rows.items()):
+            style = STYLES.get(event.state, "")
             grid.add_row(
                 Text(pod),
-                Text(change.state, style=style),
-                Text(f"{change.at:%H:%M:%S}"),
-                Text(change.message),
+                Text(event.state, style=style),
+                Text(f"{event.at:%H:%M:%S}"),
+                Text(event.message),
             )
         self._live.update(grid if self._rows else "", refresh=True)
 
 
-def line_of(change: Change) -> str:
-    """Say one change in a line."""
-    about = f"pod/{change.pod}" if change.pod else f"node/{change.node}"
-    if change.state == "note":
-        return f"{change.at:%H:%M:%S} {about}: {change.message}"
-    # The line says already which pod, and that it is held.
-    message = change.message.removeprefix(f"pod {change.pod} ").removeprefix("is held ")
-    said = f": {message}" if message else ""
-    return f"{change.at:%H:%M:%S} {about} {change.state}{said}"
+def format_event(event: DrainEvent) -> str:
+    """Format one event as a line."""
+    subject = f"pod/{event.pod}" if event.pod else f"node/{event.node}"
+    if event.state == "note":
+        return f"{event.at:%H:%M:%S} {subject}: {event.message}"
+    # The line already names the pod and its state.
+    message = event.message.removeprefix(f"pod {event.pod} ").removeprefix("is held ")
+    suffix = f": {message}" if message else ""
+    return f"{event.at:%H:%M:%S} {subject} {event.state}{suffix}"
 
 
-def outcome_of(drained: Drained) -> str:
-    """Say in a line how a drain ended."""
-    if drained.is_drained:
-        gone = (
-            f"node/{drained.node} drained: {counted(drained.moved, 'pod')} in {drained.took_s:g} s"
+def format_result(result: DrainResult) -> str:
+    """Format the result of a drain as a line."""
+    if result.is_drained:
+        summary = (
+            f"node/{result.node} drained: {pluralize(result.moved, 'pod')} in "
+            f"{result.duration_s:g} s"
         )
-        given_up = drained.given_up
-        but = f", but for {counted(len(given_up), 'pod')} given up: {', '.join(given_up)}"
-        return gone + (but if given_up else "")
-    left = "not known" if drained.left is None else ", ".join(drained.left) or "none"
-    return f"node/{drained.node} not drained after {drained.took_s:g} s; pods left: {left}"
+        abandoned = result.abandoned
+        suffix = f", but for {pluralize(len(abandoned), 'pod')} given up: {', '.join(abandoned)}"
+        return summary + (suffix if abandoned else "")
+    remaining = "not known" if result.remaining is None else ", ".join(result.remaining) or "none"
+    return f"node/{result.node} not drained after {result.duration_s:g} s; pods left: {remaining}"

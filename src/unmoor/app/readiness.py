@@ -1,7 +1,4 @@
-"""How ready are the workloads of a rehearsal, and which node carries most?
-
-Must not: wait, or print.
-"""
+"""Workload readiness in the demo."""
 
 from __future__ import annotations
 
@@ -12,23 +9,23 @@ from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 
 
-def busiest(view: View) -> Node | None:
-    """Return the node of ours with the most pods that can move, None when none has any."""
-    ours = [
-        one
-        for one in view.sorted(kinds.NODES)
-        if names.TERMINATION_FINALIZER in one.metadata.finalizers and _movable(view, one)
+def find_busiest_node(view: View) -> Node | None:
+    """Return the managed node with the most movable pods, or None if no node has any."""
+    managed = [
+        node
+        for node in view.sorted(kinds.NODES)
+        if names.TERMINATION_FINALIZER in node.metadata.finalizers
+        and _count_movable_pods(view, node)
     ]
-    return max(ours, key=lambda one: (_movable(view, one), one.name), default=None)
+    return max(managed, key=lambda node: (_count_movable_pods(view, node), node.name), default=None)
 
 
-def _movable(view: View, node: Node) -> int:
-    """How many pods are not of the node alone."""
-    return sum(not (one.is_of_its_node or one.is_terminal) for one in view.pods_on(node.name))
+def _count_movable_pods(view: View, node: Node) -> int:
+    return sum(not (pod.is_of_its_node or pod.is_terminal) for pod in view.pods_on(node.name))
 
 
-def by_owner(view: View) -> Counter[str]:
-    """Return the number of ready pods of each owner that makes new ones."""
+def count_ready_by_owner(view: View) -> Counter[str]:
+    """Count the ready pods of each owner, except DaemonSets and Jobs."""
     owners = (
         f"{owner.kind} {pod.namespace}/{owner.name}"
         for pod in view.sorted(kinds.PODS)
@@ -37,11 +34,11 @@ def by_owner(view: View) -> Counter[str]:
     return Counter(owner for owner in owners if not owner.startswith(("DaemonSet", "Job")))
 
 
-def missing(view: View, before: Counter[str]) -> list[str]:
-    """Return whose ready pods are fewer than before, in words."""
-    now = by_owner(view)
+def describe_unrecovered(view: View, before: Counter[str]) -> list[str]:
+    """Describe each owner that has fewer ready pods than before."""
+    current = count_ready_by_owner(view)
     return [
-        f"{owner}: {now[owner]} of {count} ready"
+        f"{owner}: {current[owner]} of {count} ready"
         for owner, count in sorted(before.items())
-        if now[owner] < count
+        if current[owner] < count
     ]

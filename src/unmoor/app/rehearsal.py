@@ -1,12 +1,7 @@
-"""A rehearsal: a person's manifests come up in a simulated cluster, and nodes are taken out of it.
+"""The deprovisioning demo: applies manifests to a simulated cluster, then removes nodes.
 
-Seven chapters: the cluster comes up, from pods that wait or from machines that are given; the node
-with the most pods is deleted; nodes that fall empty go when their time is up; in the evening
-workloads shrink, and consolidation makes the bill fall; a newer image is there, and the fleet is
-replaced node by node; a spot instance is reclaimed; what happened, what it cost, and whether
-everything held.
-
-Must not: print. ``app.cli.demo`` shows the lines.
+The stages are startup, deletion of the busiest node, removal of empty nodes, scale-down with
+consolidation, image drift, a spot interruption, and the final checks.
 """
 
 from __future__ import annotations
@@ -19,41 +14,41 @@ from typing import Any
 import msgspec
 
 from unmoor.app import evening, loading, manifests, readiness, renewal
-from unmoor.app.bill import Cost
+from unmoor.app.bill import CostReport
 from unmoor.app.cli.command import Failure
-from unmoor.app.narrator import Line, Narrator
-from unmoor.app.overruns import Overruns
-from unmoor.app.price_books import Offer
+from unmoor.app.narrator import Timeline, TimelineEntry
+from unmoor.app.overruns import PdbViolationTracker
+from unmoor.app.price_books import PricedCatalog
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import kinds, names, settings
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import SPOT_WARNING
 from unmoor.model.interruption import SPOT_NOTICE_S, instance_id
 from unmoor.model.pod import Pod
-from unmoor.model.wording import counted, named
-from unmoor.runtime.controller import Options
+from unmoor.model.wording import format_names, pluralize
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.informer import Informer
-from unmoor.runtime.ports import ApiError, interruptions_of
+from unmoor.runtime.ports import ApiError, get_interruptions
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Record
+from unmoor.runtime.story import StepRecord
 from unmoor.sim import interruptions
 from unmoor.sim.actors.kubelet import RUN_SECONDS
-from unmoor.sim.apiserver import ROOMY
-from unmoor.sim.manifests import settings as settings_manifest
-from unmoor.sim.world import Process, World
+from unmoor.sim.apiserver import LENIENT_ALL_KINDS
+from unmoor.sim.manifests import settings_config_map as settings_manifest
+from unmoor.sim.world import ControllerProcess, Environment
 
-UP_LIMIT_S = 600.0
-DRAIN_LIMIT_S = 1800.0
-EMPTY_LIMIT_S = 3600.0
-ROLL_LIMIT_S = 7200.0
-"""Simulated seconds that the chapters may take before something is said not to hold."""
-LOOK_AGAIN_S = 1.0
+STARTUP_TIMEOUT_S = 600.0
+DRAIN_TIMEOUT_S = 1800.0
+EMPTINESS_TIMEOUT_S = 3600.0
+ROLLOUT_TIMEOUT_S = 7200.0
+"""Timeouts of the stages, in simulated seconds."""
+POLL_INTERVAL_S = 1.0
 STUCK_S = 60.0
-"""Nothing changes for so long: pods that wait will wait for ever."""
-CALM_S = 20.0
-"""Nothing changes for so long: the cluster has come to rest."""
+"""After this long without a change, pending pods are considered stuck."""
+QUIET_S = 20.0
+"""After this long without a change, the cluster is considered stable."""
 SPOT_INTERRUPTION = "sim.unmoor.dev/evening-spot-interruption"
-"""On a Deployment: how many pods it gets last, on a node that then receives a spot warning."""
+"""Deployment annotation: the replicas for the last stage, whose spot node is interrupted."""
 NO_MACHINES = (
     "there is neither a Provisioner nor a Machine among the manifests, so no node that could be "
     "taken out of service: add one, as examples/shop/1-provisioners.yaml does"
@@ -63,383 +58,409 @@ WATCHED = (
     kinds.PODS,
     kinds.MACHINES,
     kinds.PROVISIONERS,
-    kinds.BUDGETS,
+    kinds.PDBS,
     kinds.DISRUPTIONS,
     kinds.INSTANCES,
 )
 
 
-class Check(msgspec.Struct, frozen=True):
-    """One thing that had to hold."""
+class DemoCheck(msgspec.Struct, frozen=True):
+    """One pass/fail check of the demo."""
 
-    what: str
-    held: bool
+    description: str = msgspec.field(name="what")
+    passed: bool = msgspec.field(name="held")
     detail: str = ""
 
 
-class Ending(msgspec.Struct, frozen=True, kw_only=True):
-    """What came of it. Times in simulated seconds.
+class DemoResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a demo. Times are in simulated seconds.
 
-    ``unused``: machines that were ordered and never had a pod.
+    ``unused_machines`` were launched but never ran a pod.
     """
 
-    lines: list[Line]
-    checks: list[Check]
-    cost: Cost
-    saved: evening.Saved
-    done: tuple[renewal.Done, ...]
-    unused: list[str]
+    lines: list[TimelineEntry]
+    checks: list[DemoCheck]
+    cost: CostReport
+    consolidation: evening.ConsolidationSummary = msgspec.field(name="saved")
+    other_methods: tuple[renewal.MethodSummary, ...] = msgspec.field(name="done")
+    unused_machines: list[str] = msgspec.field(name="unused")
     evictions: int
-    refusals: int
+    blocked_evictions: int = msgspec.field(name="refusals")
     nodes_removed: list[str]
-    lasted_s: float
+    duration_s: float = msgspec.field(name="lasted_s")
 
 
-class Rehearsal:
-    """One run of a set of manifests. ``chapter`` and ``say`` are told what goes on."""
+class Demo:
+    """One demo run. ``on_stage`` and ``on_entry`` receive its progress."""
 
     def __init__(
         self,
-        objects: manifests.Objects,
+        objects: manifests.ManifestList,
         *,
-        offer: Offer,
+        catalog: PricedCatalog,
         seed: int,
-        notes: manifests.Notes,
-        say: Callable[[Line], None],
-        chapter: Callable[[str], None],
+        manifest_report: manifests.ManifestReport,
+        on_entry: Callable[[TimelineEntry], None],
+        on_stage: Callable[[str], None],
     ) -> None:
-        """Build the world; on a virtual loop only."""
+        """Build the environment; requires a virtual-time event loop."""
         self._objects = objects
-        self._notes = notes
-        self._prices = offer.prices
-        self._world = World(
+        self._manifest_report = manifest_report
+        self._prices = catalog.prices
+        self._env = Environment(
             seed,
-            cloud=lambda api: SimulatedCloud(api, offer.types),
-            types=offer.types_by_name,
-            manners=ROOMY,
+            cloud=lambda api: SimulatedCloud(api, catalog.types),
+            types=catalog.types_by_name,
+            manners=LENIENT_ALL_KINDS,
         )
         self._store = Store()
-        self._narrator = Narrator(self._world.clock, offer.types_by_name, self._tell)
-        self._lines: list[Line] = []
-        self._say = say
-        self._chapter = chapter
-        self._overruns = Overruns()
+        self._timeline = Timeline(self._env.clock, catalog.types_by_name, self._record_entry)
+        self._entries: list[TimelineEntry] = []
+        self._on_entry = on_entry
+        self._on_stage = on_stage
+        self._pdb_tracker = PdbViolationTracker()
         self._changed_at = 0.0
 
-    async def play(self) -> Ending:
-        """Play all chapters in virtual time."""
-        async with self._world as world:
-            informer = Informer(world.api, self._store, world.clock, jitter=Random(0).random)
-            self._store.subscribe(self._see)
-            following = asyncio.create_task(informer.run(WATCHED))
-            unmoor = Process(
-                world,
-                Options(cluster=manifests.cluster_of(self._objects, "demo"), lease=None),
-                observers=[self._hear],
+    async def run(self) -> DemoResult:
+        """Run all stages in virtual time."""
+        async with self._env as env:
+            informer = Informer(env.api, self._store, env.clock, jitter=Random(0).random)
+            self._store.subscribe(self._on_change)
+            informer_task = asyncio.create_task(informer.run(WATCHED))
+            unmoor = ControllerProcess(
+                env,
+                OperatorOptions(
+                    cluster=manifests.infer_cluster_name(self._objects, "demo"), lease=None
+                ),
+                observers=[self._on_step],
             )
-            unmoor.interruptions = interruptions_of(world.cloud, world.clock)
+            unmoor.interruptions = get_interruptions(env.cloud, env.clock)
             await unmoor.start()
             try:
-                return await self._chapters()
+                return await self._run_stages()
             finally:
                 await unmoor.stop()
-                following.cancel()
-                await asyncio.gather(following, return_exceptions=True)
+                informer_task.cancel()
+                await asyncio.gather(informer_task, return_exceptions=True)
 
-    async def _chapters(self) -> Ending:
-        narrator, bill = self._narrator, self._narrator.bill
-        self._chapter("The cluster comes up")
-        narrator.tell("cluster", f"prices of machines: {self._prices}")
+    async def _run_stages(self) -> DemoResult:
+        timeline, costs = self._timeline, self._timeline.costs
+        self._on_stage("The cluster comes up")
+        timeline.add("cluster", f"prices of machines: {self._prices}")
         await self._create_namespaces()
         machines = await self._apply(is_workload=False)
-        await self._until(lambda: self._are_up(machines), UP_LIMIT_S)
+        await self._wait_until(lambda: self._are_initialized(machines), STARTUP_TIMEOUT_S)
         await self._apply(is_workload=True)
         if not machines and not any(ref.kind == "Provisioner" for ref, _ in self._objects):
             raise Failure(NO_MACHINES)
-        await self._come_to_rest()
-        await self._rest()
-        before = bill.fleet()
-        checks = await self._drain()
-        checks += await self._empty()
-        checks += await self._evening()
-        checks += await self._renewal()
-        checks += await self._interruption()
-        await self._come_to_rest()
-        checks = [*self._placed(), *checks, *self._tidy()]
-        return Ending(
-            lines=self._lines,
+        await self._wait_for_scheduling()
+        await self._wait_until_quiet()
+        before = costs.hourly_cost()
+        checks = await self._delete_busiest_node()
+        checks += await self._remove_empty_nodes()
+        checks += await self._scale_down()
+        checks += await self._roll_image()
+        checks += await self._interrupt_spot_node()
+        await self._wait_for_scheduling()
+        checks = [*self._check_scheduling(), *checks, *self._run_final_checks()]
+        return DemoResult(
+            lines=self._entries,
             checks=checks,
-            cost=bill.cost(self._prices, before, narrator.at_s),
-            saved=evening.saved(self._store),
-            done=renewal.done(self._store),
-            unused=narrator.bookings.unused(),
-            evictions=narrator.counts["evictions"],
-            refusals=narrator.counts["refusals"],
-            nodes_removed=sorted(narrator.removed_at),
-            lasted_s=round(narrator.at_s, 1),
+            cost=costs.report(self._prices, before, timeline.at_s),
+            consolidation=evening.summarize_consolidation(self._store),
+            other_methods=renewal.summarize_other_methods(self._store),
+            unused_machines=timeline.machine_usage.list_unused(),
+            evictions=timeline.counts["evictions"],
+            blocked_evictions=timeline.counts["refusals"],
+            nodes_removed=sorted(timeline.removed_at),
+            duration_s=round(timeline.at_s, 1),
         )
 
-    # Chapter 1.
+    # Stage 1: startup.
 
     async def _create_namespaces(self) -> None:
-        for ref, body in loading.namespaces_of(self._objects):
-            if await self._find(ref) is None:
+        for ref, body in loading.missing_namespaces(self._objects):
+            if await self._get_or_none(ref) is None:
                 await self._create(ref, body)
 
     async def _apply(self, *, is_workload: bool) -> list[str]:
-        """Machines first, so that workloads find them; return the machines' names."""
+        """Apply either the workloads or the other manifests; return the Machine names."""
         for ref, body in self._objects:
-            if (ref.kind not in loading.FIRST) is is_workload:
+            if (ref.kind not in loading.INFRASTRUCTURE_KINDS) is is_workload:
                 await self._create(ref, body)
         return sorted(ref.name for ref, _ in self._objects if ref.kind == "Machine")
 
     async def _create(self, ref: Ref, body: JSON) -> None:
         try:
-            await self._world.api.create(ref, body)
+            await self._env.api.create(ref, body)
         except ApiError as error:
-            raise Failure(f"{self._notes.named(ref)} cannot be created: {error.message}") from None
-        self._narrator.tell("you", f"kubectl apply: {ref}")
+            raise Failure(
+                f"{self._manifest_report.describe(ref)} cannot be created: {error.message}"
+            ) from None
+        self._timeline.add("you", f"kubectl apply: {ref}")
 
-    def _are_up(self, machines: list[str]) -> bool:
-        found = [self._store.machine(name) for name in machines]
-        return all(m is not None and m.is_initialized for m in found)
+    def _are_initialized(self, machines: list[str]) -> bool:
+        stored = [self._store.machine(name) for name in machines]
+        return all(m is not None and m.is_initialized for m in stored)
 
-    def _waiting(self) -> list[Pod]:
+    def _pending_pods(self) -> list[Pod]:
         pods = self._store.sorted(kinds.PODS)
         return [pod for pod in pods if not (pod.node_name or pod.is_terminal)]
 
-    def _has_come_up(self) -> bool:
+    def _are_all_initialized(self) -> bool:
         return all(machine.is_initialized for machine in self._store.sorted(kinds.MACHINES))
 
-    async def _come_to_rest(self) -> None:
-        """Wait until every pod has a place, or until nothing more comes of waiting."""
-        await self._until(lambda: self._is_settled() or self._is_stuck(), UP_LIMIT_S)
-        if waiting := named(tuple("/".join(pod.key) for pod in self._waiting())):
-            quiet = f"nothing has changed for {self._narrator.at_s - self._changed_at:.0f} s"
-            text = f"{quiet}; without a place: {waiting}"
-            self._narrator.tell("cluster", text, is_warning=True)
+    async def _wait_for_scheduling(self) -> None:
+        """Wait until every pod is scheduled or the cluster stops making progress."""
+        await self._wait_until(
+            lambda: self._is_fully_scheduled() or self._is_stuck(), STARTUP_TIMEOUT_S
+        )
+        if pending := format_names(tuple("/".join(pod.key) for pod in self._pending_pods())):
+            quiet = f"nothing has changed for {self._timeline.at_s - self._changed_at:.0f} s"
+            text = f"{quiet}; without a place: {pending}"
+            self._timeline.add("cluster", text, is_warning=True)
 
     def _is_stuck(self) -> bool:
-        """Nothing changes, and no machine is on its way that could change it."""
-        return self._narrator.at_s - self._changed_at >= STUCK_S and self._has_come_up()
+        """Return True if nothing has changed for a while and no machine is in flight."""
+        return self._timeline.at_s - self._changed_at >= STUCK_S and self._are_all_initialized()
 
-    def _placed(self) -> list[Check]:
-        """As it is at the end: what waited at first may have found a place since."""
-        waiting = ", ".join("/".join(pod.key) for pod in self._waiting())
+    def _check_scheduling(self) -> list[DemoCheck]:
+        """Runs at the end, since pods that were pending at first may have been scheduled since."""
+        pending = ", ".join("/".join(pod.key) for pod in self._pending_pods())
         machines = self._store.sorted(kinds.MACHINES)
         missing = ", ".join(machine.name for machine in machines if not machine.is_initialized)
         return [
-            Check("every machine has a node that is ready for pods", not missing, missing),
-            Check("every pod has a place", not waiting, waiting),
+            DemoCheck("every machine has a node that is ready for pods", not missing, missing),
+            DemoCheck("every pod has a place", not pending, pending),
         ]
 
-    def _is_settled(self) -> bool:
-        """Every pod that somebody has made so far has a place, and nobody is about to make more."""
-        is_calm = self._narrator.at_s - self._changed_at >= LOOK_AGAIN_S
-        return is_calm and not self._waiting() and self._has_come_up()
+    def _is_fully_scheduled(self) -> bool:
+        """Return True if all pods are scheduled and no more are being created."""
+        is_quiet = self._timeline.at_s - self._changed_at >= POLL_INTERVAL_S
+        return is_quiet and not self._pending_pods() and self._are_all_initialized()
 
-    # Chapter 2.
+    # Stage 2: node deletion.
 
-    async def _drain(self) -> list[Check]:
-        self._chapter("A node is deleted")
+    async def _delete_busiest_node(self) -> list[DemoCheck]:
+        self._on_stage("A node is deleted")
         if not self._store.sorted(kinds.PODS):
-            self._narrator.tell("cluster", "there are no pods, so there is nothing to drain")
+            self._timeline.add("cluster", "there are no pods, so there is nothing to drain")
             return []
-        busiest = readiness.busiest(self._store)
+        busiest = readiness.find_busiest_node(self._store)
         if busiest is None:
-            return [Check("a node of ours carries pods that can move", held=False)]
-        before = readiness.by_owner(self._store)
-        self._narrator.tell("you", f"kubectl delete node {busiest.name}")
-        await self._world.api.delete(kinds.NODES.ref(busiest.name))
-        is_gone = await self._until(lambda: self._store.node(busiest.name) is None, DRAIN_LIMIT_S)
-        is_settled = await self._until(
-            lambda: not readiness.missing(self._store, before), DRAIN_LIMIT_S
+            return [DemoCheck("a node of ours carries pods that can move", passed=False)]
+        before = readiness.count_ready_by_owner(self._store)
+        self._timeline.add("you", f"kubectl delete node {busiest.name}")
+        await self._env.api.delete(kinds.NODES.ref(busiest.name))
+        is_gone = await self._wait_until(
+            lambda: self._store.node(busiest.name) is None, DRAIN_TIMEOUT_S
         )
-        missing = ", ".join(readiness.missing(self._store, before))
+        is_recovered = await self._wait_until(
+            lambda: not readiness.describe_unrecovered(self._store, before), DRAIN_TIMEOUT_S
+        )
+        missing = ", ".join(readiness.describe_unrecovered(self._store, before))
         return [
-            Check(f"node {busiest.name} was drained, ended and released", is_gone),
-            Check("every workload has as many ready pods as before", is_settled, missing),
+            DemoCheck(f"node {busiest.name} was drained, ended and released", is_gone),
+            DemoCheck("every workload has as many ready pods as before", is_recovered, missing),
         ]
 
-    # Chapter 3.
+    # Stage 3: emptiness.
 
-    async def _empty(self) -> list[Check]:
-        self._chapter("Nodes that fall empty")
+    async def _remove_empty_nodes(self) -> list[DemoCheck]:
+        self._on_stage("Nodes that fall empty")
         ttls = {p.name: p.ttl_after_empty_s for p in self._store.sorted(kinds.PROVISIONERS)}
         if not any(ttl is not None for ttl in ttls.values()):
-            self._narrator.tell("unmoor", "no Provisioner sets ttlSecondsAfterEmpty: all stay")
+            self._timeline.add("unmoor", "no Provisioner sets ttlSecondsAfterEmpty: all stay")
             return []
-        is_over = await self._until(self._nothing_more_falls_empty, EMPTY_LIMIT_S)
-        await self._rest()
-        narrator = self._narrator
+        is_done = await self._wait_until(self._is_emptiness_done, EMPTINESS_TIMEOUT_S)
+        await self._wait_until_quiet()
+        timeline = self._timeline
         early = [
-            f"{node} after {narrator.asked_at[node] - since:.0f} s"
-            for node, since in sorted(narrator.empty_since.items())
-            if node in narrator.asked_at
-            and narrator.asked_at[node] - since < (ttls.get(narrator.provisioner_of[node]) or 0)
+            f"{node} after {timeline.deletion_requested_at[node] - since:.0f} s"
+            for node, since in sorted(timeline.empty_since.items())
+            if node in timeline.deletion_requested_at
+            and timeline.deletion_requested_at[node] - since
+            < (ttls.get(timeline.provisioner_by_node[node]) or 0)
         ]
-        emptied = sorted(narrator.empty_since)
+        emptied = sorted(timeline.empty_since)
         return [
-            Check("every node that fell empty is gone", is_over, ", ".join(emptied)),
-            Check("none of them went before its time", not early, "; ".join(early)),
+            DemoCheck("every node that fell empty is gone", is_done, ", ".join(emptied)),
+            DemoCheck("none of them went before its time", not early, "; ".join(early)),
         ]
 
-    def _nothing_more_falls_empty(self) -> bool:
-        """No pod will end by itself, no empty node is left, and no command runs."""
-        ending = any(
+    def _is_emptiness_done(self) -> bool:
+        """Return True if no pod will finish, no node is empty and no command is running."""
+        has_finishing_pods = any(
             RUN_SECONDS in pod.metadata.annotations and not pod.is_terminal
             for pod in self._store.sorted(kinds.PODS)
         )
-        empty = any(machine.is_empty for machine in self._store.sorted(kinds.MACHINES))
-        return self._is_at_rest() and not (ending or empty)
+        has_empty_nodes = any(machine.is_empty for machine in self._store.sorted(kinds.MACHINES))
+        return self._is_idle() and not (has_finishing_pods or has_empty_nodes)
 
-    def _is_at_rest(self) -> bool:
-        running = any(one.is_running for one in self._store.sorted(kinds.DISRUPTIONS))
-        return self._narrator.at_s - self._changed_at >= CALM_S and not running
-
-    # Chapter 4.
-
-    async def _evening(self) -> list[Check]:
-        shrinking = evening.wanted(self._objects)
-        if not shrinking:
-            return []
-        # Just after a look, so that the next one finds the surplus pods gone.
-        poll_s, clock = self._store.settings.cadence.deprovisioning_poll_s, self._world.clock
-        await clock.sleep(clock.now().tick_s(poll_s) + 1)
-        self._chapter("The bill falls")
-        narrator, before = self._narrator, evening.saved(self._store)
-        costly = narrator.bill.fleet()
-        narrator.tell("cluster", f"the machines cost {costly.said('USD/h')}")
-        for ref, replicas in shrinking:
-            narrator.tell("you", f"kubectl scale {ref} --replicas={replicas}")
-            await self._world.api.patch(ref, {"spec": {"replicas": replicas}})
-        self._changed_at = narrator.at_s
-        is_over = await self._until(self._is_at_rest, EMPTY_LIMIT_S)
-        narrator.tell("cluster", f"the machines cost {narrator.bill.fleet().said('USD/h')}")
-        done = evening.saved(self._store)
-        has_fallen = narrator.bill.fleet().usd < costly.usd
-        return [
-            Check("no command is half done", is_over),
-            Check("the bill has fallen", done.commands > before.commands and has_fallen, str(done)),
-        ]
-
-    # Chapter 5.
-
-    async def _renewal(self) -> list[Check]:
-        if not (images := renewal.wanted(self._objects)):
-            return []
-        self._chapter("A newer image")
-        ready = readiness.by_owner(self._store)
-        self._narrator.tell("you", renewal.published(images))
-        ref, body = renewal.shelf(images)
-        if await self._find(ref) is None:
-            await self._world.api.create(ref, body)
-        else:
-            await self._world.api.patch(ref, {"data": body["data"]})
-        is_over = await self._until(
-            lambda: not renewal.older(self._store, images) and self._is_at_rest(), ROLL_LIMIT_S
+    def _is_idle(self) -> bool:
+        is_running = any(
+            disruption.is_running for disruption in self._store.sorted(kinds.DISRUPTIONS)
         )
-        older = renewal.older(self._store, images)
-        missing = ", ".join(readiness.missing(self._store, ready))
+        return self._timeline.at_s - self._changed_at >= QUIET_S and not is_running
+
+    # Stage 4: consolidation.
+
+    async def _scale_down(self) -> list[DemoCheck]:
+        scale_targets = evening.find_scale_targets(self._objects)
+        if not scale_targets:
+            return []
+        # Scale just after a disruption pass, so that the next pass sees the surplus pods gone.
+        poll_s, clock = self._store.settings.cadence.deprovisioning_poll_s, self._env.clock
+        await clock.sleep(clock.now().until_tick_s(poll_s) + 1)
+        self._on_stage("The bill falls")
+        timeline, before = self._timeline, evening.summarize_consolidation(self._store)
+        cost_before = timeline.costs.hourly_cost()
+        timeline.add("cluster", f"the machines cost {cost_before.describe('USD/h')}")
+        for ref, replicas in scale_targets:
+            timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
+            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
+        self._changed_at = timeline.at_s
+        is_done = await self._wait_until(self._is_idle, EMPTINESS_TIMEOUT_S)
+        timeline.add(
+            "cluster", f"the machines cost {timeline.costs.hourly_cost().describe('USD/h')}"
+        )
+        summary = evening.summarize_consolidation(self._store)
+        has_fallen = timeline.costs.hourly_cost().usd < cost_before.usd
         return [
-            Check("every machine has the newer image", is_over, ", ".join(older)),
-            Check("every workload is as ready as before it came", not missing, missing),
+            DemoCheck("no command is half done", is_done),
+            DemoCheck(
+                "the bill has fallen",
+                summary.commands > before.commands and has_fallen,
+                str(summary),
+            ),
         ]
 
-    # Chapter 6.
+    # Stage 5: drift.
 
-    async def _interruption(self) -> list[Check]:
-        scaled = evening.wanted(self._objects, SPOT_INTERRUPTION)
+    async def _roll_image(self) -> list[DemoCheck]:
+        if not (images := renewal.find_new_images(self._objects)):
+            return []
+        self._on_stage("A newer image")
+        ready = readiness.count_ready_by_owner(self._store)
+        self._timeline.add("you", renewal.describe_new_images(images))
+        ref, body = renewal.build_image_config_map(images)
+        if await self._get_or_none(ref) is None:
+            await self._env.api.create(ref, body)
+        else:
+            await self._env.api.patch(ref, {"data": body["data"]})
+        is_done = await self._wait_until(
+            lambda: not renewal.find_outdated_instances(self._store, images) and self._is_idle(),
+            ROLLOUT_TIMEOUT_S,
+        )
+        outdated = renewal.find_outdated_instances(self._store, images)
+        missing = ", ".join(readiness.describe_unrecovered(self._store, ready))
+        return [
+            DemoCheck("every machine has the newer image", is_done, ", ".join(outdated)),
+            DemoCheck("every workload is as ready as before it came", not missing, missing),
+        ]
+
+    # Stage 6: spot interruption.
+
+    async def _interrupt_spot_node(self) -> list[DemoCheck]:
+        scaled = evening.find_scale_targets(self._objects, SPOT_INTERRUPTION)
         if not scaled:
             return []
-        self._chapter("A spot interruption")
-        narrator, store = self._narrator, self._store
+        self._on_stage("A spot interruption")
+        timeline, store = self._timeline, self._store
         await self._enable_interruptions()
         for ref, replicas in scaled:
-            narrator.tell("you", f"kubectl scale {ref} --replicas={replicas}")
-            await self._world.api.patch(ref, {"spec": {"replicas": replicas}})
-        self._changed_at = narrator.at_s
-        await self._come_to_rest()
-        await self._rest()
+            timeline.add("you", f"kubectl scale {ref} --replicas={replicas}")
+            await self._env.api.patch(ref, {"spec": {"replicas": replicas}})
+        self._changed_at = timeline.at_s
+        await self._wait_for_scheduling()
+        await self._wait_until_quiet()
         spot = [m for m in store.sorted(kinds.MACHINES) if m.capacity_type == names.SPOT]
         if not spot:
-            return [Check("there is a spot node to interrupt", held=False)]
-        node = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
-        ready, name = readiness.by_owner(store), node.node_name
-        narrator.tell("cluster", f"spot warning: {name} is reclaimed in 2 minutes", is_warning=True)
-        await self._world.machines.announce(instance_id(node.provider_id), SPOT_WARNING)
-        is_in_time = await self._until(
-            lambda: store.node(name) is None and not readiness.missing(store, ready),
-            SPOT_NOTICE_S - LOOK_AGAIN_S,
+            return [DemoCheck("there is a spot node to interrupt", passed=False)]
+        machine = max(spot, key=lambda machine: len(store.pods_on(machine.node_name)))
+        ready, name = readiness.count_ready_by_owner(store), machine.node_name
+        timeline.add("cluster", f"spot warning: {name} is reclaimed in 2 minutes", is_warning=True)
+        await self._env.machines.send_notice(instance_id(machine.provider_id), SPOT_WARNING)
+        is_in_time = await self._wait_until(
+            lambda: store.node(name) is None and not readiness.describe_unrecovered(store, ready),
+            SPOT_NOTICE_S - POLL_INTERVAL_S,
         )
-        what = f"the pods of node {name} were ready elsewhere before it was reclaimed"
-        return [Check(what, is_in_time, ", ".join(readiness.missing(store, ready)))]
+        description = f"the pods of node {name} were ready elsewhere before it was reclaimed"
+        return [
+            DemoCheck(
+                description, is_in_time, ", ".join(readiness.describe_unrecovered(store, ready))
+            )
+        ]
 
     async def _enable_interruptions(self) -> None:
         data = interruptions.SETTINGS
         ref, body = settings_manifest(settings.CONFIG_MAP_NAME, settings.NAMESPACE, data)
-        for needed, manifest in (*loading.namespaces_of([(ref, body)]), (ref, body)):
-            if await self._find(needed) is None:
-                await self._world.api.create(needed, manifest)
-        await self._world.api.patch(ref, {"data": data})
-        self._narrator.tell("you", f"set {', '.join(data)} in {ref}")
+        for needed, manifest in (*loading.missing_namespaces([(ref, body)]), (ref, body)):
+            if await self._get_or_none(needed) is None:
+                await self._env.api.create(needed, manifest)
+        await self._env.api.patch(ref, {"data": data})
+        self._timeline.add("you", f"set {', '.join(data)} in {ref}")
 
-    # Chapter 7.
+    # Stage 7: final checks.
 
-    def _tidy(self) -> list[Check]:
-        self._chapter("What came of it")
+    def _run_final_checks(self) -> list[DemoCheck]:
+        self._on_stage("What came of it")
         store = self._store
-        claimed = [n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations]
-        cordoned = [n.name for n in claimed if n.is_cordoned]
-        known = {machine.provider_id for machine in store.sorted(kinds.MACHINES)}
+        annotated_nodes = [
+            n for n in store.sorted(kinds.NODES) if names.CORDONED in n.metadata.annotations
+        ]
+        cordoned = [n.name for n in annotated_nodes if n.is_cordoned]
+        provider_ids = {machine.provider_id for machine in store.sorted(kinds.MACHINES)}
         leaked = [
             instance.name
             for instance in store.sorted(kinds.INSTANCES)
             if instance.status.phase not in {"ShuttingDown", "Terminated"}
             and not instance.spec.is_terminating
-            and instance.provider_id not in known
+            and instance.provider_id not in provider_ids
         ]
-        crashes = self._narrator.counts["crashes"]
-        overrun = "; ".join(self._overruns.found)
+        crashes = self._timeline.counts["crashes"]
+        violations = "; ".join(self._pdb_tracker.violations)
         return [
-            Check("no disruption budget was overrun", not overrun, overrun),
-            Check("no cordon of ours is left", not cordoned, ", ".join(cordoned)),
-            Check("no machine runs without a node", not leaked, ", ".join(leaked)),
-            Check(
+            DemoCheck("no disruption budget was overrun", not violations, violations),
+            DemoCheck("no cordon of ours is left", not cordoned, ", ".join(cordoned)),
+            DemoCheck("no machine runs without a node", not leaked, ", ".join(leaked)),
+            DemoCheck(
                 "no step of unmoor crashed",
                 crashes == 0,
-                f"{counted(crashes, 'step')} did" * bool(crashes),
+                f"{pluralize(crashes, 'step')} did" * bool(crashes),
             ),
         ]
 
-    def _tell(self, line: Line) -> None:
-        self._lines.append(line)
-        self._say(line)
+    def _record_entry(self, entry: TimelineEntry) -> None:
+        self._entries.append(entry)
+        self._on_entry(entry)
 
-    # Looking and waiting.
+    # Observers and wait helpers.
 
-    def _see(self, kind: str, old: Any | None, new: Any | None) -> None:
-        self._changed_at = self._narrator.at_s
-        self._narrator.see(old, new)
+    def _on_change(self, kind: str, old: Any | None, new: Any | None) -> None:
+        self._changed_at = self._timeline.at_s
+        self._timeline.on_change(old, new)
         if kind in {"Pod", "PodDisruptionBudget"}:
-            self._overruns.look(self._store)
+            self._pdb_tracker.check(self._store)
 
-    def _hear(self, record: Record) -> None:
-        self._narrator.hear(record)
+    def _on_step(self, record: StepRecord) -> None:
+        self._timeline.on_step(record)
 
-    async def _until(self, holds: Callable[[], bool], within_s: float) -> bool:
-        ends_at = self._narrator.at_s + within_s
-        while not holds():
-            if self._narrator.at_s >= ends_at:
+    async def _wait_until(self, condition: Callable[[], bool], timeout_s: float) -> bool:
+        deadline_s = self._timeline.at_s + timeout_s
+        while not condition():
+            if self._timeline.at_s >= deadline_s:
                 return False
-            await self._world.clock.sleep(LOOK_AGAIN_S)
+            await self._env.clock.sleep(POLL_INTERVAL_S)
         return True
 
-    async def _rest(self) -> None:
-        await self._until(lambda: self._narrator.at_s - self._changed_at >= CALM_S, UP_LIMIT_S)
+    async def _wait_until_quiet(self) -> None:
+        await self._wait_until(
+            lambda: self._timeline.at_s - self._changed_at >= QUIET_S, STARTUP_TIMEOUT_S
+        )
 
-    async def _find(self, ref: Ref) -> JSON | None:
+    async def _get_or_none(self, ref: Ref) -> JSON | None:
         try:
-            return await self._world.api.get(ref)
+            return await self._env.api.get(ref)
         except ApiError:
             return None

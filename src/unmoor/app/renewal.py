@@ -1,10 +1,4 @@
-"""The last act of a rehearsal: a newer image rolls the fleet; and what was done, but to save.
-
-An AWSNodeTemplate says in the annotation ``sim.unmoor.dev/evening-image`` which image comes then,
-of its own family.
-
-Must not: wait, or print.
-"""
+"""The image rollout of the demo."""
 
 from __future__ import annotations
 
@@ -15,18 +9,18 @@ import msgspec
 from unmoor.app import evening, manifests
 from unmoor.model import kinds
 from unmoor.model.base import JSON, Ref
-from unmoor.model.cluster import SIMULATED_SHELF
+from unmoor.model.cluster import SIMULATED_CLOUD_CONFIG
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.node_template import DEFAULT_AMI_FAMILY
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 
-IMAGE = "sim.unmoor.dev/evening-image"
+IMAGE_ANNOTATION = "sim.unmoor.dev/evening-image"
 
 
-class Done(msgspec.Struct, frozen=True, kw_only=True):
-    """What a method has done: commands that ended as they were meant, and what they moved."""
+class MethodSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Totals over the commands of one disruption method that succeeded."""
 
     method: str
     commands: int = 0
@@ -34,66 +28,68 @@ class Done(msgspec.Struct, frozen=True, kw_only=True):
     moved_pods: int = 0
 
     def __str__(self) -> str:
-        """``drift: 5 commands took 5 nodes out of service and moved 12 pods``."""
-        nodes, pods = counted(self.nodes, "node"), counted(self.moved_pods, "pod")
-        done = f"took {nodes} out of service and moved {pods}"
-        return f"{self.method}: {counted(self.commands, 'command')} {done}"
+        """Format the summary as one line."""
+        nodes, pods = pluralize(self.nodes, "node"), pluralize(self.moved_pods, "pod")
+        effect = f"took {nodes} out of service and moved {pods}"
+        return f"{self.method}: {pluralize(self.commands, 'command')} {effect}"
 
 
-def wanted(objects: manifests.Objects) -> dict[str, str]:
-    """Return the image to come of each family."""
-    found = {}
+def find_new_images(objects: manifests.ManifestList) -> dict[str, str]:
+    """Return the image to publish for each AMI family."""
+    images = {}
     for ref, body in objects:
-        image = str((body["metadata"].get("annotations") or {}).get(IMAGE, ""))
+        image = str((body["metadata"].get("annotations") or {}).get(IMAGE_ANNOTATION, ""))
         if ref.kind == kinds.NODE_TEMPLATES.kind and len(image.split()) == 1:
-            found[str((body.get("spec") or {}).get("amiFamily") or DEFAULT_AMI_FAMILY)] = image
-    return found
+            images[str((body.get("spec") or {}).get("amiFamily") or DEFAULT_AMI_FAMILY)] = image
+    return images
 
 
-def published(images: dict[str, str]) -> str:
-    """Say it, and why nothing happens at first."""
+def describe_new_images(images: dict[str, str]) -> str:
+    """Announce the new images, and the polling interval that delays the reaction."""
     interval_s = Settings().cadence.node_template_refresh_s
     newer = ", ".join(sorted(images.values()))
     return f"a newer image is published: {newer}; unmoor looks for one every {interval_s:g} seconds"
 
 
-def shelf(images: dict[str, str]) -> tuple[Ref, JSON]:
-    """Return what the simulated account lists from now on."""
+def build_image_config_map(images: dict[str, str]) -> tuple[Ref, JSON]:
+    """Return the ConfigMap that makes the simulated account list these images."""
     lines = "\n".join(f"{image} family={family}" for family, image in sorted(images.items()))
-    meta = {"name": SIMULATED_SHELF.name, "namespace": SIMULATED_SHELF.namespace}
+    meta = {"name": SIMULATED_CLOUD_CONFIG.name, "namespace": SIMULATED_CLOUD_CONFIG.namespace}
     body: JSON = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta}
-    return SIMULATED_SHELF, {**body, "data": {"images": lines}}
+    return SIMULATED_CLOUD_CONFIG, {**body, "data": {"images": lines}}
 
 
-def older(view: View, images: dict[str, str]) -> list[str]:
-    """Return the instances that run, and not with one of these."""
+def find_outdated_instances(view: View, images: dict[str, str]) -> list[str]:
+    """Return the running instances that use none of these images."""
     return [
-        one.name
-        for one in view.sorted(kinds.INSTANCES)
-        if one.status.phase in {"Pending", "Running"}
-        and not one.spec.is_terminating
-        and one.spec.image
-        and one.spec.image not in images.values()
+        instance.name
+        for instance in view.sorted(kinds.INSTANCES)
+        if instance.status.phase in {"Pending", "Running"}
+        and not instance.spec.is_terminating
+        and instance.spec.image
+        and instance.spec.image not in images.values()
     ]
 
 
-def done(view: View) -> tuple[Done, ...]:
-    """Return what those commands have done that succeeded and were not to save, by method."""
-    over = [
-        one
-        for one in view.sorted(kinds.DISRUPTIONS)
-        if one.phase is DisruptionPhase.SUCCEEDED and not evening.is_to_save(one)
+def summarize_other_methods(view: View) -> tuple[MethodSummary, ...]:
+    """Sum up, by method, the successful commands that were not chosen to reduce cost."""
+    succeeded = [
+        command
+        for command in view.sorted(kinds.DISRUPTIONS)
+        if command.phase is DisruptionPhase.SUCCEEDED and not evening.is_cost_saving(command)
     ]
     return tuple(
-        _done(method, [one for one in over if one.spec.method == method])
-        for method in sorted({one.spec.method for one in over})
+        _summarize_method(
+            method, [command for command in succeeded if command.spec.method == method]
+        )
+        for method in sorted({command.spec.method for command in succeeded})
     )
 
 
-def _done(method: str, commands: Sequence[Disruption]) -> Done:
-    return Done(
+def _summarize_method(method: str, commands: Sequence[Disruption]) -> MethodSummary:
+    return MethodSummary(
         method=method,
         commands=len(commands),
-        nodes=sum(len(one.nodes) for one in commands),
-        moved_pods=sum(one.spec.moved_pods for one in commands),
+        nodes=sum(len(command.nodes) for command in commands),
+        moved_pods=sum(command.spec.moved_pods for command in commands),
     )

@@ -1,7 +1,4 @@
-"""How ``unmoor rescue`` runs: it watches one node, makes the checks, and executes their effects.
-
-Must not: decide (``lifecycle.shutdown.rescue``), or print.
-"""
+"""Runs ``unmoor rescue``: watches one node, runs the checks and executes their effects."""
 
 from __future__ import annotations
 
@@ -14,14 +11,20 @@ import msgspec
 
 from unmoor.app.cli.command import Failure
 from unmoor.app.cluster import check_served
-from unmoor.app.draining import HOPELESS
-from unmoor.app.forecast import find_node
+from unmoor.app.draining import PERMANENT_ERRORS
+from unmoor.app.forecast import get_node
 from unmoor.lifecycle.effects import Patch
-from unmoor.lifecycle.shutdown.rescue import Check, Progress, Request, State, assess
+from unmoor.lifecycle.shutdown.rescue import (
+    RescueCheck,
+    RescueProgress,
+    RescueRequest,
+    RescueState,
+    assess,
+)
 from unmoor.model import kinds, names
 from unmoor.model.kinds import Resource
 from unmoor.model.node import Node
-from unmoor.model.snapshot import Identity
+from unmoor.model.snapshot import OperatorIdentity
 from unmoor.policy.shutdown import power
 from unmoor.runtime.informer import Informer
 from unmoor.runtime.interpreter import Interpreter
@@ -38,12 +41,14 @@ WATCHED: tuple[Resource[Any], ...] = (
     kinds.REPLICA_SETS,
     kinds.STATEFUL_SETS,
 )
-"""Besides the node's Lease."""
-_FINAL = frozenset({State.REFUSED, State.MOVED, State.RECOVERED, State.UNTAINTED})
+"""The node's Lease is watched too."""
+_FINAL_STATES = frozenset(
+    {RescueState.REFUSED, RescueState.MOVED, RescueState.RECOVERED, RescueState.UNTAINTED}
+)
 
 
-class Ports(msgspec.Struct, frozen=True):
-    """What a rescue needs of the outside."""
+class RescuePorts(msgspec.Struct, frozen=True):
+    """The external dependencies of a rescue."""
 
     api: Api
     clock: Clock
@@ -51,19 +56,23 @@ class Ports(msgspec.Struct, frozen=True):
     fencing: Fencing | None = None
 
 
-class Rescue:
-    """One run for one node. ``state``, ``checks`` (by name) and ``notes`` say where it stands."""
+class RescueRunner:
+    """Rescues one node. ``state``, ``checks`` (by name) and ``notes`` hold the progress."""
 
-    def __init__(self, ports: Ports, node: str, show: Callable[[Check | str], None]) -> None:
-        """``show`` hears each check whose result has changed, and notes as text."""
+    def __init__(
+        self, ports: RescuePorts, node: str, on_progress: Callable[[RescueCheck | str], None]
+    ) -> None:
+        """``on_progress`` receives each check whose result changed, and notes as strings."""
         self.node = node
-        self.state = State.CHECKING
-        self.checks: dict[str, Check] = {}
+        self.state = RescueState.CHECKING
+        self.checks: dict[str, RescueCheck] = {}
         self.notes: tuple[str, ...] = ()
         self._ports = ports
-        self._show = show
+        self._on_progress = on_progress
         scheme = "" if ports.cloud is None else ports.cloud.scheme
-        self._store = Store(identity=Identity(scheme=scheme, has_fencing=ports.fencing is not None))
+        self._store = Store(
+            identity=OperatorIdentity(scheme=scheme, has_fencing=ports.fencing is not None)
+        )
         self._interpreter = Interpreter(
             ports.api,
             self._store,
@@ -73,13 +82,13 @@ class Rescue:
             fencing=ports.fencing,
         )
 
-    async def run(self, request: Request, *, dry_run: bool = False) -> State:
-        """Go as far as is possible now; a dry run stops before it would write or wait for pods.
+    async def run(self, request: RescueRequest, *, dry_run: bool = False) -> RescueState:
+        """Advance the rescue as far as possible; a dry run stops before any write or wait.
 
-        Raises Failure when the node is missing or may not be patched, and what the API port raises.
+        Raises Failure if the node is missing or cannot be patched. API errors propagate.
         """
         api = self._ports.api
-        node = await find_node(api, self.node)
+        node = await get_node(api, self.node)
         by_name = f"metadata.name={self.node}"
         queries = {
             kinds.NODES.kind: Query(fields=by_name),
@@ -92,51 +101,59 @@ class Rescue:
             self._store,
             self._ports.clock,
             jitter=Random().random,
-            report=lambda kind, problem: self._show(f"cannot watch {kind.plural}: {problem}"),
+            report=lambda kind, problem: self._on_progress(
+                f"cannot watch {kind.plural}: {problem}"
+            ),
         )
-        watching = asyncio.create_task(informer.run((*WATCHED, kinds.LEASES), queries))
+        informer_task = asyncio.create_task(informer.run((*WATCHED, kinds.LEASES), queries))
         try:
             await informer.wait_synced()
-            return await self._follow(node, request, dry_run=dry_run)
+            return await self._reconcile_until_done(node, request, dry_run=dry_run)
         finally:
-            watching.cancel()
-            await asyncio.wait({watching})
+            informer_task.cancel()
+            await asyncio.wait({informer_task})
 
-    async def _follow(self, first: Node, request: Request, *, dry_run: bool) -> State:
-        beat = None
+    async def _reconcile_until_done(
+        self, original: Node, request: RescueRequest, *, dry_run: bool
+    ) -> RescueState:
+        heartbeat = None
         while True:
             node, moment = self._store.node(self.node), self._ports.clock.now()
-            if node is None or node.uid != first.uid:
+            if node is None or node.uid != original.uid:
                 raise Failure(f"node/{self.node} was deleted meanwhile; check its workloads")
-            beat = power.heartbeat(self._store, node, beat, moment)
-            progress = assess(self._store, node, request, beat, moment)
-            if progress.state is State.TAINTING and "tainted" in self.checks:
+            heartbeat = power.update_heartbeat(self._store, node, heartbeat, moment)
+            progress = assess(self._store, node, request, heartbeat, moment)
+            if progress.state is RescueState.TAINTING and "tainted" in self.checks:
                 raise Failure(
                     f"somebody removed the taint of node/{self.node}; it is not set again"
                 )
-            self._note(progress)
-            if self.state in _FINAL or (dry_run and self.state is not State.CHECKING):
+            self._report_progress(progress)
+            if self.state in _FINAL_STATES or (dry_run and self.state is not RescueState.CHECKING):
                 return self.state
             if not await self._execute(progress):
                 await self._ports.clock.sleep(POLL_S)
 
-    async def _execute(self, progress: Progress) -> bool:
-        """True when there were effects, and all succeeded."""
+    async def _execute(self, progress: RescueProgress) -> bool:
+        """Return True if there were effects and all of them succeeded."""
         outcomes = await self._interpreter.execute(progress.effects)
-        for one in outcomes:
-            if one.crash:
-                raise Failure(f"this is a bug of unmoor, please report it:\n{one.crash}")
-            if isinstance(one.effect, Patch) and one.problem and one.problem.kind in HOPELESS:
-                raise Failure(f"node/{self.node} cannot be patched: {one.problem.message}")
-        return bool(outcomes) and all(one.problem is None for one in outcomes)
+        for outcome in outcomes:
+            if outcome.crash:
+                raise Failure(f"this is a bug of unmoor, please report it:\n{outcome.crash}")
+            if (
+                isinstance(outcome.effect, Patch)
+                and outcome.problem
+                and outcome.problem.kind in PERMANENT_ERRORS
+            ):
+                raise Failure(f"node/{self.node} cannot be patched: {outcome.problem.message}")
+        return bool(outcomes) and all(outcome.problem is None for outcome in outcomes)
 
-    def _note(self, progress: Progress) -> None:
+    def _report_progress(self, progress: RescueProgress) -> None:
         for check in progress.checks:
             if self.checks.get(check.name) != check:
                 self.checks[check.name] = check
-                self._show(check)
+                self._on_progress(check)
         if progress.state is not self.state:
             for note in progress.notes:
                 if note not in self.notes:
-                    self._show(note)
+                    self._on_progress(note)
         self.state, self.notes = progress.state, progress.notes

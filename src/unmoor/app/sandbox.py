@@ -1,11 +1,8 @@
-"""A simulated cluster for people and their tools: assembled, served, and told as it goes.
+"""The simulated cluster behind ``unmoor sim up``, with its API served over HTTP.
 
-The world of the rehearsals, with a port before its API server. Everything in it, unmoor included,
-lives on one clock, which runs at a speed (``sim.paced``): the API's time stamps are that clock's.
-The first minutes are played at once, so that machines have booted when the cluster is shown; they
-end at the machine's own time, and at speed 1 both clocks agree from then on.
-
-Must not: print, or know what a person typed.
+All components, including unmoor and API timestamps, share one paced clock. The first minutes are
+fast-forwarded, so that machines have booted when the cluster is announced. That warm-up ends at the
+host's current time, so at speed 1 both clocks agree afterwards.
 """
 
 from __future__ import annotations
@@ -22,51 +19,50 @@ from typing import Protocol
 import msgspec
 
 from unmoor.app import loading
-from unmoor.app.bill import Cost, Sum
+from unmoor.app.bill import CostReport, CostSum
 from unmoor.app.cli.command import Failure
 from unmoor.app.kubeconfig_file import KubeconfigFile
-from unmoor.app.manifests import Notes, Objects
-from unmoor.app.narrator import Line, Narrator, unplaced
-from unmoor.app.price_books import Offer
+from unmoor.app.manifests import ManifestList, ManifestReport
+from unmoor.app.narrator import Timeline, TimelineEntry, unschedulable_message
+from unmoor.app.price_books import PricedCatalog
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import kinds, names
 from unmoor.model.settings import NAMESPACE
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.clock import SystemClock
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.informer import Informer
-from unmoor.runtime.ports import ApiError, interruptions_of
+from unmoor.runtime.ports import ApiError, get_interruptions
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.store import Store
 from unmoor.sim import paced
-from unmoor.sim.apiserver import FAITHFUL
-from unmoor.sim.http import Asked, HttpFace
-from unmoor.sim.http.face import Settings
-from unmoor.sim.trouble import Trouble
-from unmoor.sim.world import Process, World
+from unmoor.sim.apiserver import CONFORMANT
+from unmoor.sim.http import HttpApiServer, RequestInfo
+from unmoor.sim.http.face import ServingOptions
+from unmoor.sim.trouble import FaultInjector
+from unmoor.sim.world import ControllerProcess, Environment
 
-PRELUDE_S = 120.0
-"""Simulated seconds before the cluster is shown. The slowest machine boots in 75."""
-LOOK_S = 1.0
-OF_THE_PORT = (errno.EADDRINUSE, errno.EACCES)
-"""Listening fails with these because of the port; with others because of the host."""
-FREE_PORT = "choose another, or 0 for a free one"
-HERE = "write an address of this machine, or 0.0.0.0 for all of them"
-UNMOOR = "unmoor"
-"""How unmoor's client names itself. What comes of its writes is told anyway."""
-FORCED = (UNMOOR, "delete", "pods")
-"""How pods go that a drain's deadline cuts off. They are told of: evictions end the others."""
+WARMUP_S = 120.0
+"""Simulated seconds before the cluster is announced. The slowest machine boots in 75."""
+HEALTH_CHECK_INTERVAL_S = 1.0
+PORT_ERRNOS = (errno.EADDRINUSE, errno.EACCES)
+"""These errors point to the port; all others point to the host."""
+PORT_REMEDY = "choose another, or 0 for a free one"
+HOST_REMEDY = "write an address of this machine, or 0.0.0.0 for all of them"
+UNMOOR_USER_AGENT = "unmoor"
+"""unmoor's own writes are not reported, since their effects are."""
+FORCED_POD_DELETION = (UNMOOR_USER_AGENT, "delete", "pods")
+"""A deletion at a drain deadline. It is reported, because pods are normally evicted."""
 SCHEDULER = "default-scheduler"
-"""From whom the events come that say why a pod finds no place."""
-SOURCES = {
+"""The source of FailedScheduling events."""
+EVENT_SOURCES = {
     "FailedAttachVolume": "attachdetach-controller",
     "ForceDetached": "attachdetach-controller",
     "TaintManagerEviction": "taint-eviction-controller",
 }
-"""From whom the other events come, by reason."""
-UNTOLD = ("Lease", "Event")
-"""Writes of these are no news."""
-SAYS = {
+"""The sources of other events, by reason."""
+UNREPORTED_KINDS = ("Lease", "Event")
+VERB_PHRASES = {
     "create": "creates",
     "update": "replaces",
     "patch": "changes",
@@ -83,12 +79,12 @@ WATCHED = (
 )
 
 
-class UpOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a person chose. ``cluster``: whose machines are unmoor's. ``port`` 0: any."""
+class SandboxOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Options of ``unmoor sim up``. unmoor manages ``cluster``; ``port`` 0 picks a free one."""
 
-    objects: Objects
-    offer: Offer
-    notes: Notes = msgspec.field(default_factory=Notes)
+    objects: ManifestList
+    catalog: PricedCatalog
+    manifest_report: ManifestReport = msgspec.field(default_factory=ManifestReport)
     cluster: str
     host: str
     port: int
@@ -99,8 +95,8 @@ class UpOptions(msgspec.Struct, frozen=True, kw_only=True):
     controller_manager: ControllerManagerOptions = ControllerManagerOptions()
 
 
-class Member(msgspec.Struct, frozen=True):
-    """One node when the cluster is shown."""
+class SandboxNode(msgspec.Struct, frozen=True):
+    """A node at the time the cluster is announced."""
 
     name: str
     zone: str
@@ -108,13 +104,13 @@ class Member(msgspec.Struct, frozen=True):
     is_ready: bool
 
 
-class Started(msgspec.Struct, frozen=True, kw_only=True):
-    """The cluster is there. ``machines``: those that are unmoor's."""
+class SandboxInfo(msgspec.Struct, frozen=True, kw_only=True):
+    """The cluster at startup. ``machines`` counts the managed Machines."""
 
     server: str
     kubeconfig: Path
     cluster: str
-    nodes: tuple[Member, ...]
+    nodes: tuple[SandboxNode, ...]
     pods: int
     machines: int
     prices: str
@@ -122,171 +118,173 @@ class Started(msgspec.Struct, frozen=True, kw_only=True):
     has_controller: bool
 
 
-class Ended(msgspec.Struct, frozen=True, kw_only=True):
-    """What came of it, since the cluster was shown. Times are simulated seconds.
+class SandboxSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """Totals since the cluster was announced. Times are in simulated seconds.
 
-    ``nodes_gone``: how many; ``nodes_removed``: who, of many the latest. ``unused``: machines that
-    were ordered and never had a pod.
+    ``nodes_removed`` names the most recent of the ``removed_count`` nodes. ``unused_machines`` were
+    launched but never ran a pod.
     """
 
-    lasted_s: float
+    duration_s: float = msgspec.field(name="lasted_s")
     nodes: int
-    nodes_gone: int
+    removed_count: int = msgspec.field(name="nodes_gone")
     nodes_removed: tuple[str, ...]
     evictions: int
-    refusals: int
+    blocked_evictions: int = msgspec.field(name="refusals")
     crashes: int
-    cost: Cost
-    unused: tuple[str, ...]
+    cost: CostReport
+    unused_machines: tuple[str, ...] = msgspec.field(name="unused")
     faults: dict[str, int]
 
 
-class Show(Protocol):
-    """Who is told."""
+class SandboxPrinter(Protocol):
+    """Receives the sandbox's output."""
 
-    def started(self, started: Started) -> None:
-        """The cluster is there."""
+    def print_started(self, info: SandboxInfo) -> None:
+        """Report that the cluster is ready."""
         ...
 
-    def line(self, line: Line, at: datetime) -> None:
-        """Something happened; ``at`` is the cluster's time."""
+    def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
+        """Report one timeline entry; ``at`` is the cluster's time."""
         ...
 
-    def ended(self, ended: Ended) -> None:
-        """It is over."""
+    def print_summary(self, summary: SandboxSummary) -> None:
+        """Report the final summary."""
         ...
 
 
 class Sandbox:
-    """One cluster. Runs once, on a paced loop, until cancelled."""
+    """One simulated cluster. Runs once, on a paced event loop, until cancelled."""
 
-    def __init__(self, options: UpOptions, show: Show) -> None:
-        """Build everything; nothing moves yet."""
-        self._options, self._show = options, show
-        self._machine_clock = SystemClock()
-        self._world = World(
+    def __init__(self, options: SandboxOptions, printer: SandboxPrinter) -> None:
+        """Build the components without starting them."""
+        self._options, self._printer = options, printer
+        self._host_clock = SystemClock()
+        self._env = Environment(
             options.seed,
-            cloud=lambda api: SimulatedCloud(api, options.offer.types),
-            types=options.offer.types_by_name,
-            manners=FAITHFUL,
-            epoch=self._machine_clock.now().wall - timedelta(seconds=PRELUDE_S),
+            cloud=lambda api: SimulatedCloud(api, options.catalog.types),
+            types=options.catalog.types_by_name,
+            manners=CONFORMANT,
+            epoch=self._host_clock.now().wall - timedelta(seconds=WARMUP_S),
         )
-        self._world.stage.options = options.controller_manager
+        self._env.stage.options = options.controller_manager
         self._store = Store()
-        self._narrator = Narrator(self._world.clock, options.offer.types_by_name, self._say)
-        self._trouble = Trouble(
+        self._timeline = Timeline(self._env.clock, options.catalog.types_by_name, self._on_entry)
+        self._faults = FaultInjector(
             options.faults,
-            self._world,
+            self._env,
             Random(f"trouble/{options.seed}"),
-            lambda text: self._narrator.tell("fault", text),
+            lambda text: self._timeline.add("fault", text),
         )
         self._up_at_s: float | None = None
-        self._before = Sum()
-        self._early: list[tuple[Line, datetime]] = []
-        """What is told of the prelude once the cluster is shown."""
+        self._initial_cost = CostSum()
+        self._warmup_entries: list[tuple[TimelineEntry, datetime]] = []
+        """Printed once the cluster is announced."""
 
     async def run(self, file: KubeconfigFile) -> None:
-        """Serve until cancelled, and return when everything is put away."""
+        """Serve until cancelled, and return after cleanup."""
         options = self._options
         with suppress(asyncio.CancelledError):
-            await loading.load(
-                self._world.server,
+            await loading.seed_cluster(
+                self._env.server,
                 options.objects,
                 cluster=options.cluster,
-                notes=options.notes,
+                report=options.manifest_report,
             )
             await self._serve(file)
         if self._up_at_s is not None:
-            self._show.ended(self._ended(self._up_at_s))
+            self._printer.print_summary(self._summarize(self._up_at_s))
 
     async def _serve(self, file: KubeconfigFile) -> None:
-        world = self._world
+        env = self._env
         recorders = {
-            component: EventRecorder(world.api, world.clock, component=component)
-            for component in (SCHEDULER, *SOURCES.values())
+            component: EventRecorder(env.api, env.clock, component=component)
+            for component in (SCHEDULER, *EVENT_SOURCES.values())
         }
-        world.stage.tell = lambda event: recorders[SOURCES.get(event.reason, SCHEDULER)].publish(
-            event, world.clock.wall()
-        )
+        env.stage.record_event = lambda event: recorders[
+            EVENT_SOURCES.get(event.reason, SCHEDULER)
+        ].publish(event, env.clock.wall())
         async with AsyncExitStack() as stack:
-            face = await self._face(stack)
-            await stack.enter_async_context(world)
-            process = await self._process(stack)
+            server = await self._start_http_server(stack)
+            await stack.enter_async_context(env)
+            process = await self._start_controller(stack)
             async with asyncio.TaskGroup() as tasks:
-                informer = Informer(world.api, self._store, world.clock, jitter=Random(0).random)
-                self._store.subscribe(lambda _, old, new: self._narrator.see(old, new))
+                informer = Informer(env.api, self._store, env.clock, jitter=Random(0).random)
+                self._store.subscribe(lambda _, old, new: self._timeline.on_change(old, new))
                 tasks.create_task(informer.run(WATCHED))
-                tasks.create_task(world.last())
+                tasks.create_task(env.last())
                 for recorder in recorders.values():
                     tasks.create_task(recorder.run())
-                await self._play_prelude()
-                self._appear(face, file)
-                tasks.create_task(self._trouble.run())
+                await self._warm_up()
+                self._announce(server, file)
+                tasks.create_task(self._faults.run())
                 while True:
-                    await world.clock.sleep(LOOK_S)
+                    await env.clock.sleep(HEALTH_CHECK_INTERVAL_S)
                     if process is not None:
-                        process.check()
+                        process.raise_if_crashed()
 
-    async def _face(self, stack: AsyncExitStack) -> HttpFace:
+    async def _start_http_server(self, stack: AsyncExitStack) -> HttpApiServer:
         options = self._options
-        settings = Settings(
+        settings = ServingOptions(
             host=options.host,
             port=options.port,
-            names=(*Settings().names, "127.0.0.1", "::1"),
+            names=(*ServingOptions().names, "127.0.0.1", "::1"),
             pace=options.speed,
-            metrics=self._world.stage.metrics,
+            metrics=self._env.stage.metrics,
         )
-        face = HttpFace(self._world.server, after=self._heed, settings=settings)
+        server = HttpApiServer(self._env.server, after_write=self._on_request, settings=settings)
         try:
-            return await stack.enter_async_context(face)
+            return await stack.enter_async_context(server)
         except OSError as error:
-            number = error.errno or 0  # that of a name that leads nowhere is below 0
-            why = os.strerror(number) if number > 0 else error.strerror
-            wrong, remedy = ("--port", FREE_PORT) if number in OF_THE_PORT else ("--host", HERE)
+            code = error.errno or 0  # name resolution errors are negative
+            reason = os.strerror(code) if code > 0 else error.strerror
+            flag, remedy = (
+                ("--port", PORT_REMEDY) if code in PORT_ERRNOS else ("--host", HOST_REMEDY)
+            )
             raise Failure(
-                f"{wrong}: {options.host}:{options.port} cannot be listened on: {why}: {remedy}"
+                f"{flag}: {options.host}:{options.port} cannot be listened on: {reason}: {remedy}"
             ) from None
 
-    async def _process(self, stack: AsyncExitStack) -> Process | None:
+    async def _start_controller(self, stack: AsyncExitStack) -> ControllerProcess | None:
         if not self._options.has_controller:
             return None
-        world, trouble = self._world, self._trouble
-        process = Process(
-            world,
-            Options(namespace=NAMESPACE),
-            api=trouble.api(world.api),
-            cloud=trouble.cloud(world.cloud),
-            observers=[self._narrator.hear],
+        env, faults = self._env, self._faults
+        process = ControllerProcess(
+            env,
+            OperatorOptions(namespace=NAMESPACE),
+            api=faults.wrap_api(env.api),
+            cloud=faults.wrap_cloud(env.cloud),
+            observers=[self._timeline.on_step],
         )
-        process.interruptions = interruptions_of(world.cloud, world.clock)
+        process.interruptions = get_interruptions(env.cloud, env.clock)
         await process.start()
         stack.push_async_callback(process.stop)
-        trouble.process = process
+        faults.process = process
         return process
 
-    async def _play_prelude(self) -> None:
-        """Let the first minutes pass, and bring the cluster's clock to the machine's."""
-        loop, world = paced.running(), self._world
-        await world.clock.sleep(PRELUDE_S)
-        behind = self._machine_clock.now().wall - world.clock.wall()
+    async def _warm_up(self) -> None:
+        """Fast-forward through the warm-up, then align the cluster's clock with the host's."""
+        loop, env = paced.get_running_loop(), self._env
+        await env.clock.sleep(WARMUP_S)
+        behind = self._host_clock.now().wall - env.clock.wall()
         loop.skip(max(behind.total_seconds(), 0.0))
         loop.speed = self._options.speed
 
-    def _appear(self, face: HttpFace, file: KubeconfigFile) -> None:
-        file.write(face.kubeconfig())
-        self._up_at_s = self._narrator.at_s
-        self._before = self._narrator.bill.fleet()
-        self._narrator.bill.begin_anew(self._up_at_s)
-        self._narrator.counts.clear()
-        self._narrator.removed_at.clear()
+    def _announce(self, server: HttpApiServer, file: KubeconfigFile) -> None:
+        file.write(server.kubeconfig())
+        self._up_at_s = self._timeline.at_s
+        self._initial_cost = self._timeline.costs.hourly_cost()
+        self._timeline.costs.reset(self._up_at_s)
+        self._timeline.counts.clear()
+        self._timeline.removed_at.clear()
         nodes = self._store.sorted(kinds.NODES)
-        self._show.started(
-            Started(
-                server=face.url,
+        self._printer.print_started(
+            SandboxInfo(
+                server=server.url,
                 kubeconfig=file.path,
                 cluster=self._options.cluster,
                 nodes=tuple(
-                    Member(
+                    SandboxNode(
                         node.name,
                         node.metadata.labels.get(names.ZONE, ""),
                         node.metadata.labels.get(names.INSTANCE_TYPE, ""),
@@ -299,67 +297,79 @@ class Sandbox:
                     machine.metadata.annotations.get(names.MANAGED_BY) == self._options.cluster
                     for machine in self._store.sorted(kinds.MACHINES)
                 ),
-                prices=self._options.offer.prices,
+                prices=self._options.catalog.prices,
                 speed=self._options.speed,
                 has_controller=self._options.has_controller,
             )
         )
-        for line, wall in self._early:
-            self._tell(line, wall, self._up_at_s)
+        for entry, wall in self._warmup_entries:
+            self._print_entry(entry, wall, self._up_at_s)
         for pod in self._store.sorted(kinds.PODS):
-            if unplaced(pod):
-                self._narrator.unplaced(pod)
+            if unschedulable_message(pod):
+                self._timeline.report_unschedulable(pod)
 
-    def _ended(self, up_at_s: float) -> Ended:
-        narrator, bill = self._narrator, self._narrator.bill
-        return Ended(
-            lasted_s=round(narrator.at_s - up_at_s, 1),
+    def _summarize(self, up_at_s: float) -> SandboxSummary:
+        timeline, costs = self._timeline, self._timeline.costs
+        return SandboxSummary(
+            duration_s=round(timeline.at_s - up_at_s, 1),
             nodes=len(self._store.sorted(kinds.NODES)),
-            nodes_gone=narrator.counts["nodes removed"],
-            nodes_removed=tuple(sorted(narrator.removed_at)),
-            evictions=narrator.counts["evictions"],
-            refusals=narrator.counts["refusals"],
-            crashes=narrator.counts["crashes"],
-            cost=bill.cost(self._options.offer.prices, self._before, narrator.at_s),
-            unused=tuple(narrator.bookings.unused()),
-            faults=self._trouble.counts(),
+            removed_count=timeline.counts["nodes removed"],
+            nodes_removed=tuple(sorted(timeline.removed_at)),
+            evictions=timeline.counts["evictions"],
+            blocked_evictions=timeline.counts["refusals"],
+            crashes=timeline.counts["crashes"],
+            cost=costs.report(self._options.catalog.prices, self._initial_cost, timeline.at_s),
+            unused_machines=tuple(timeline.machine_usage.list_unused()),
+            faults=self._faults.counts(),
         )
 
-    # What is told.
+    # Output.
 
-    def _say(self, line: Line) -> None:
-        """Tell it; of the prelude, when it is over, what went wrong and what was bought."""
-        wall = self._world.clock.wall()
+    def _on_entry(self, entry: TimelineEntry) -> None:
+        """Print an entry. During the warm-up, keep only warnings and launches, for later."""
+        wall = self._env.clock.wall()
         if self._up_at_s is not None:
-            self._tell(line, wall, self._up_at_s)
-        elif line.is_warning or line.is_purchase:
-            self._early.append((line, wall))
+            self._print_entry(entry, wall, self._up_at_s)
+        elif entry.is_warning or entry.is_provisioning:
+            self._warmup_entries.append((entry, wall))
 
-    def _tell(self, line: Line, wall: datetime, up_at_s: float) -> None:
-        """What was before has a time below zero."""
-        shown = msgspec.structs.replace(line, at_s=round(line.at_s - up_at_s, 1))
-        self._show.line(shown, wall)
+    def _print_entry(self, entry: TimelineEntry, wall: datetime, up_at_s: float) -> None:
+        """Entries from the warm-up get a negative time."""
+        shown = msgspec.structs.replace(entry, at_s=round(entry.at_s - up_at_s, 1))
+        self._printer.print_entry(shown, wall)
 
-    def _heed(self, asked: Asked, error: ApiError | None) -> None:
-        """Tell what came in through the port."""
-        if asked.resource == "pods/eviction":
-            self._narrator.eviction(_who(asked), f"{asked.namespace}/{asked.name}", error)
-        elif error is None and (asked.agent, asked.verb, asked.resource) == FORCED:
-            text = f"deleted {asked.namespace}/{asked.name}: its drain's deadline allows no more"
-            self._narrator.tell("unmoor", text, is_warning=True)
-        elif error is None and asked.kind not in UNTOLD and asked.agent != UNMOOR:
-            self._narrator.tell(_who(asked), said_of(asked))
+    def _on_request(self, request: RequestInfo, error: ApiError | None) -> None:
+        """Add an HTTP write request to the timeline."""
+        if request.resource == "pods/eviction":
+            self._timeline.report_eviction(
+                _actor_name(request), f"{request.namespace}/{request.name}", error
+            )
+        elif (
+            error is None
+            and (request.user_agent, request.verb, request.resource) == FORCED_POD_DELETION
+        ):
+            text = (
+                f"deleted {request.namespace}/{request.name}: its drain's deadline allows no more"
+            )
+            self._timeline.add("unmoor", text, is_warning=True)
+        elif (
+            error is None
+            and request.kind not in UNREPORTED_KINDS
+            and request.user_agent != UNMOOR_USER_AGENT
+        ):
+            self._timeline.add(_actor_name(request), describe_request(request))
 
 
-def _who(asked: Asked) -> str:
-    return "unmoor" if asked.agent == UNMOOR else "you"
+def _actor_name(request: RequestInfo) -> str:
+    return "unmoor" if request.user_agent == UNMOOR_USER_AGENT else "you"
 
 
-def said_of(asked: Asked) -> str:
-    """A write in words: ``kubectl deletes node i-1``."""
-    named = "/".join(part for part in (asked.namespace, asked.name) if part)
-    part = asked.resource.partition("/")[2]
-    of = f"the {part} of " if part else ""
+def describe_request(request: RequestInfo) -> str:
+    """Describe a write request, as in ``kubectl deletes node i-1``."""
+    name = "/".join(part for part in (request.namespace, request.name) if part)
+    part = request.resource.partition("/")[2]
+    prefix = f"the {part} of " if part else ""
     return (
-        f"{asked.agent or 'somebody'} {SAYS[asked.verb]} {of}{asked.kind.lower()} {named}".strip()
-    )
+        f"{request.user_agent or 'somebody'} {VERB_PHRASES[request.verb]} "
+        f"{prefix}{request.kind.lower()} {name}"
+    ).strip()

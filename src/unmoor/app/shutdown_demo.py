@@ -1,9 +1,7 @@
-"""The last chapters of the demo: a graceful reboot, then a power cut under a StatefulSet.
+"""The shutdown demo: a graceful reboot, then a power loss under a StatefulSet.
 
-They are played on ``examples/shutdown``, in a cluster of their own. Apart from what the person
-does, every line reports a change that was seen in the API.
-
-Must not: print, or do what the kubelet, the controller manager or unmoor is there to do.
+It runs ``examples/shutdown`` in a separate cluster. Except for the user's actions, every timeline
+entry reports a change observed in the API.
 """
 
 from __future__ import annotations
@@ -14,173 +12,192 @@ from typing import Any
 import msgspec
 
 from unmoor.app import loading, manifests
-from unmoor.app.narrator import Line
-from unmoor.app.rehearsal import LOOK_AGAIN_S, Check
+from unmoor.app.narrator import TimelineEntry
+from unmoor.app.rehearsal import POLL_INTERVAL_S, DemoCheck
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.simulated import SimulatedCloud
-from unmoor.lifecycle.explaining.outage import state_of
+from unmoor.lifecycle.explaining.outage import get_outage_state
 from unmoor.lifecycle.shutdown.cleanup import is_ended_by_shutdown
 from unmoor.model import kinds
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.storage import VolumeAttachment
 from unmoor.policy.shutdown.config import Config
-from unmoor.policy.shutdown.schedule import priority_of
-from unmoor.policy.shutdown.taint_record import record_of, taints_of
-from unmoor.runtime.controller import Options
-from unmoor.sim.apiserver import ROOMY
-from unmoor.sim.world import Process, World
+from unmoor.policy.shutdown.schedule import get_priority
+from unmoor.policy.shutdown.taint_record import get_out_of_service_taints, read_taint_record
+from unmoor.runtime.controller import OperatorOptions
+from unmoor.sim.apiserver import LENIENT_ALL_KINDS
+from unmoor.sim.world import ControllerProcess, Environment
 
 CONFIG = Config(period_s=30, critical_period_s=10)
 DATABASE = kinds.PODS.ref("db-0", "shop")
 INSTANCE_TYPE = "m5.large"
-WAIT_LIMIT_S = 300.0
-"""For each thing that is waited for. Less than the 6 minutes of a forced detach."""
+WAIT_TIMEOUT_S = 300.0
+"""Shorter than the 6 minutes after which a volume is force-detached."""
 
 
-class Shutdowns(msgspec.Struct, frozen=True):
-    """What was told, and what had to hold."""
+class ShutdownDemoResult(msgspec.Struct, frozen=True):
+    """The timeline and checks of the shutdown demo."""
 
-    lines: list[Line]
-    checks: list[Check]
+    lines: list[TimelineEntry]
+    checks: list[DemoCheck]
 
 
 class ShutdownDemo:
-    """One run, on a virtual loop. ``chapter`` and ``say`` are told what goes on."""
+    """One run in virtual time. ``on_stage`` and ``on_entry`` receive its progress."""
 
     def __init__(
-        self, seed: int, say: Callable[[Line], None], chapter: Callable[[str], None]
+        self, seed: int, on_entry: Callable[[TimelineEntry], None], on_stage: Callable[[str], None]
     ) -> None:
-        """Build the world."""
-        types = {one.name: one for one in ec2_types() if one.name == INSTANCE_TYPE}
-        self._world = World(
+        """Build the environment."""
+        types = {
+            instance_type.name: instance_type
+            for instance_type in ec2_types()
+            if instance_type.name == INSTANCE_TYPE
+        }
+        self._env = Environment(
             seed,
             cloud=lambda api: SimulatedCloud(api, tuple(types.values())),
             types=types,
-            manners=ROOMY,
+            manners=LENIENT_ALL_KINDS,
         )
-        self._say, self._chapter = say, chapter
-        self._view = self._world.stage.store
-        self._lines: list[Line] = []
-        self._began_at = 0.0
-        self._terminated: list[int] = []
-        """The priorities of the pods that a shutdown has ended, in that order."""
-        self._attached_most = 0
+        self._on_entry, self._on_stage = on_entry, on_stage
+        self._view = self._env.stage.store
+        self._entries: list[TimelineEntry] = []
+        self._stage_started_s = 0.0
+        self._terminated_priorities: list[int] = []
+        """In order of termination."""
+        self._max_attachments = 0
 
-    async def play(self) -> Shutdowns:
-        """Bring the cluster up without telling of it, and play both chapters."""
-        objects = manifests.read(manifests.shipped("shutdown"))
-        await loading.load(self._world.server, objects, cluster="sim")
-        async with self._world as world:
-            unmoor = Process(world, Options(lease=None))
+    async def run(self) -> ShutdownDemoResult:
+        """Start the cluster silently, then run both stages."""
+        objects = manifests.read_manifests(manifests.find_example("shutdown"))
+        await loading.seed_cluster(self._env.server, objects, cluster="sim")
+        async with self._env as env:
+            unmoor = ControllerProcess(env, OperatorOptions(lease=None))
             await unmoor.start()
             try:
-                if not await self._until(self._is_healthy):
-                    return Shutdowns([], [Check("examples/shutdown came up", held=False)])
-                self._view.subscribe(self._see)
+                if not await self._wait_until(self._is_healthy):
+                    return ShutdownDemoResult(
+                        [], [DemoCheck("examples/shutdown came up", passed=False)]
+                    )
+                self._view.subscribe(self._on_change)
                 checks = await self._reboot()
                 if self._is_healthy():
                     checks += await self._power_cut()
-                return Shutdowns(self._lines, checks)
+                return ShutdownDemoResult(self._entries, checks)
             finally:
                 await unmoor.stop()
 
-    async def _reboot(self) -> list[Check]:
-        host = self._world.host(self._database_node())
+    async def _reboot(self) -> list[DemoCheck]:
+        host = self._env.host(self._database_node())
         host.configure(CONFIG)
-        await self._world.clock.sleep(LOOK_AGAIN_S)  # until the kubelet has its inhibitor lock
-        running = sorted(map(priority_of, self._view.pods_on(host.name)))
-        regular, critical = (one.period_s for one in CONFIG.buckets)
-        self._begin("A node reboots")
-        self._tell("cluster", "another cluster: two nodes, and a StatefulSet with a volume")
-        self._tell("you", f"give regular pods {regular} s to stop, then critical ones {critical} s")
-        self._tell("you", f"systemctl reboot on {host.name}")
+        await self._env.clock.sleep(POLL_INTERVAL_S)  # until the kubelet has its inhibitor lock
+        running = sorted(map(get_priority, self._view.pods_on(host.name)))
+        regular, critical = (bucket.period_s for bucket in CONFIG.buckets)
+        self._begin_stage("A node reboots")
+        self._add_entry("cluster", "another cluster: two nodes, and a StatefulSet with a volume")
+        self._add_entry(
+            "you", f"give regular pods {regular} s to stop, then critical ones {critical} s"
+        )
+        self._add_entry("you", f"systemctl reboot on {host.name}")
         host.reboot()
-        is_back = await self._until(lambda: host.boots > 0 and self._is_healthy())
+        is_back = await self._wait_until(lambda: host.boots > 0 and self._is_healthy())
         return [
-            Check("the reboot stopped every pod, critical ones last", self._terminated == running),
-            Check("the node and the pods are ready again", is_back),
+            DemoCheck(
+                "the reboot stopped every pod, critical ones last",
+                self._terminated_priorities == running,
+            ),
+            DemoCheck("the node and the pods are ready again", is_back),
         ]
 
-    async def _power_cut(self) -> list[Check]:
+    async def _power_cut(self) -> list[DemoCheck]:
         name = self._database_node()
         instance = kinds.INSTANCES.ref(name)
-        self._begin("A node loses power")
-        self._tell("fault", f"the power of {name} is cut, under {DATABASE}")
-        await self._world.api.patch(instance, {"spec": {"poweredOff": True}})
-        has_moved = await self._until(lambda: self._database_node() not in {"", name})
-        took = f"{self._now_s() - self._began_at:.0f} s after the power cut"
-        self._tell("you", f"power {name} on")
-        await self._world.api.patch(instance, {"spec": {"poweredOff": False}})
-        is_back = await self._until(self._is_healthy)
+        self._begin_stage("A node loses power")
+        self._add_entry("fault", f"the power of {name} is cut, under {DATABASE}")
+        await self._env.api.patch(instance, {"spec": {"poweredOff": True}})
+        has_moved = await self._wait_until(lambda: self._database_node() not in {"", name})
+        elapsed = f"{self._now_s() - self._stage_started_s:.0f} s after the power cut"
+        self._add_entry("you", f"power {name} on")
+        await self._env.api.patch(instance, {"spec": {"poweredOff": False}})
+        is_back = await self._wait_until(self._is_healthy)
         return [
-            Check(f"{DATABASE} runs on another node", has_moved, took),
-            Check("its volume was never attached to two nodes", self._attached_most == 1),
-            Check("the node is back, without the out-of-service taint", is_back),
+            DemoCheck(f"{DATABASE} runs on another node", has_moved, elapsed),
+            DemoCheck("its volume was never attached to two nodes", self._max_attachments == 1),
+            DemoCheck("the node is back, without the out-of-service taint", is_back),
         ]
 
     def _database_node(self) -> str:
-        pod: Pod | None = self._view.find(DATABASE)
+        pod: Pod | None = self._view.get_by_ref(DATABASE)
         return pod.node_name if pod is not None and pod.is_ready else ""
 
     def _is_healthy(self) -> bool:
         view = self._view
         return (
             bool(self._database_node())
-            and all(one.is_initialized for one in view.sorted(kinds.MACHINES))
-            and not any(map(state_of, view.sorted(kinds.NODES)))
+            and all(machine.is_initialized for machine in view.sorted(kinds.MACHINES))
+            and not any(map(get_outage_state, view.sorted(kinds.NODES)))
             and all(pod.is_ready or pod.is_terminal for pod in view.sorted(kinds.PODS))
         )
 
-    def _see(self, _kind: str, old: Any | None, new: Any | None) -> None:
-        self._attached_most = max(self._attached_most, len(self._view.all(kinds.ATTACHMENTS)))
+    def _on_change(self, _kind: str, old: Any | None, new: Any | None) -> None:
+        self._max_attachments = max(self._max_attachments, len(self._view.all(kinds.ATTACHMENTS)))
         if isinstance(old, Node) and new is not None:
-            self._node(old, new)
+            self._on_node_change(old, new)
         elif isinstance(old, Pod):
-            for text in self._pod(old, new):
-                self._tell("cluster", f"pod {'/'.join(old.key)} {text}")
+            for text in self._describe_pod_change(old, new):
+                self._add_entry("cluster", f"pod {'/'.join(old.key)} {text}")
         elif isinstance(old, VolumeAttachment):
             volume = f"volume {old.spec.source.persistent_volume_name}"
             if new is None:
-                self._tell("cluster", f"{volume} is detached from {old.spec.node_name}")
+                self._add_entry("cluster", f"{volume} is detached from {old.spec.node_name}")
             elif new.status.attached and not old.status.attached:
-                self._tell("cluster", f"{volume} is attached to {old.spec.node_name}")
+                self._add_entry("cluster", f"{volume} is attached to {old.spec.node_name}")
 
-    def _node(self, old: Node, new: Node) -> None:
-        state, record = state_of(new), record_of(new)
-        if record is not None and taints_of(new) and not taints_of(old):
-            self._tell("unmoor", f"has proof: {record.proof}")
-            self._tell("unmoor", f"tainted {new.name} out-of-service")
-        elif taints_of(old) and not taints_of(new):
-            self._tell("unmoor", f"removed the taint from {new.name}")
-        elif state != state_of(old):
-            self._tell("cluster", f"node {new.name} {state.words if state else 'is Ready'}")
+    def _on_node_change(self, old: Node, new: Node) -> None:
+        state, record = get_outage_state(new), read_taint_record(new)
+        if (
+            record is not None
+            and get_out_of_service_taints(new)
+            and not get_out_of_service_taints(old)
+        ):
+            self._add_entry("unmoor", f"has proof: {record.proof}")
+            self._add_entry("unmoor", f"tainted {new.name} out-of-service")
+        elif get_out_of_service_taints(old) and not get_out_of_service_taints(new):
+            self._add_entry("unmoor", f"removed the taint from {new.name}")
+        elif state != get_outage_state(old):
+            self._add_entry(
+                "cluster", f"node {new.name} {state.description if state else 'is Ready'}"
+            )
 
-    def _pod(self, old: Pod, new: Pod | None) -> Iterator[str]:
+    def _describe_pod_change(self, old: Pod, new: Pod | None) -> Iterator[str]:
         if new is None:
             node = self._view.node(old.node_name)
-            if node is not None and taints_of(node) and not node.is_ready:
+            if node is not None and get_out_of_service_taints(node) and not node.is_ready:
                 yield "is force deleted"
         elif is_ended_by_shutdown(new) and old.status.phase == "Running":
-            self._terminated.append(priority_of(new))
-            phase = sum(one.priority <= priority_of(new) for one in CONFIG.buckets)
+            self._terminated_priorities.append(get_priority(new))
+            phase = sum(bucket.priority <= get_priority(new) for bucket in CONFIG.buckets)
             yield f"has stopped in phase {phase}: {new.status.reason}"
         elif new.is_ready and not old.is_ready:
             yield f"is ready on {new.node_name}"
 
     def _now_s(self) -> float:
-        return self._world.clock.now().mono
+        return self._env.clock.now().mono
 
-    def _begin(self, title: str) -> None:
-        self._began_at = self._now_s()
-        self._chapter(title)
+    def _begin_stage(self, title: str) -> None:
+        self._stage_started_s = self._now_s()
+        self._on_stage(title)
 
-    def _tell(self, who: str, text: str) -> None:
-        self._lines.append(Line(round(self._now_s() - self._began_at, 1), who, text))
-        self._say(self._lines[-1])
+    def _add_entry(self, actor: str, text: str) -> None:
+        self._entries.append(
+            TimelineEntry(round(self._now_s() - self._stage_started_s, 1), actor, text)
+        )
+        self._on_entry(self._entries[-1])
 
-    async def _until(self, holds: Callable[[], bool]) -> bool:
-        ends_at = self._now_s() + WAIT_LIMIT_S
-        while not holds() and self._now_s() < ends_at:
-            await self._world.clock.sleep(LOOK_AGAIN_S)
-        return holds()
+    async def _wait_until(self, condition: Callable[[], bool]) -> bool:
+        deadline_s = self._now_s() + WAIT_TIMEOUT_S
+        while not condition() and self._now_s() < deadline_s:
+            await self._env.clock.sleep(POLL_INTERVAL_S)
+        return condition()

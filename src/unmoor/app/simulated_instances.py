@@ -1,10 +1,8 @@
-"""Which simulated instances does a dump need? The cloud of its machines is not in it.
+"""Adds simulated Instances for the Machines of a dump, which has no cloud state.
 
-A Machine that was launched gets an Instance that runs, of the type, zone and capacity type that its
-labels say, unless the dump brings one. The id of another cloud is replaced on the Machine and its
-Node by that of the Instance, so that the machine can be told to go, as all simulated machines can.
-
-Must not: store anything, or touch a Machine that waits for its launch.
+Each launched Machine without an Instance gets a running one that matches its labels. A provider ID
+of another cloud is replaced on the Machine and its Node, so that the simulated cloud can terminate
+it. Machines that are not launched yet are left unchanged.
 """
 
 from __future__ import annotations
@@ -13,83 +11,88 @@ import uuid
 from collections import Counter
 from typing import Any
 
-from unmoor.app.manifests import Objects
+from unmoor.app.manifests import ManifestList
 from unmoor.cloud.simulated import cluster_labels
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import SIMULATED_SCHEME
-from unmoor.policy.ownership import scheme_of
+from unmoor.policy.ownership import get_scheme
 
-NO_ZONE = "nowhere"
-"""An id needs some zone."""
-NO_CLOUD = "an unknown cloud"
+FALLBACK_ZONE = "nowhere"
+"""A provider ID must contain a zone."""
+UNKNOWN_CLOUD = "an unknown cloud"
 
 
-def with_instances(objects: Objects, *, cluster: str) -> tuple[Objects, Counter[str]]:
-    """The objects as the simulated cloud needs them, and how many ids of which cloud it replaced.
+def add_simulated_instances(
+    objects: ManifestList, *, cluster: str
+) -> tuple[ManifestList, Counter[str]]:
+    """Return the objects with Instances added, and the number of replaced IDs per cloud.
 
-    ``cluster``: whose the Instances are of Machines that do not say it themselves.
+    ``cluster`` owns the Instances of Machines that have no managed-by annotation.
     """
     instances = {ref.name for ref, _ in objects if ref.kind == kinds.INSTANCES.kind}
     nodes = {
-        known: body
+        provider_id: body
         for ref, body in objects
-        if ref.kind == kinds.NODES.kind and (known := _part(body, "spec").get("providerID"))
+        if ref.kind == kinds.NODES.kind
+        and (provider_id := _get_dict(body, "spec").get("providerID"))
     }
     replaced: dict[str, str] = {}
-    made: Objects = []
+    created: ManifestList = []
     for ref, body in objects:
         old = _provider_id(ref, body)
         if not old or old in replaced:
             continue
-        zone, name = _place(ref, body, nodes.get(old))
+        zone, name = _zone_and_name(ref, body, nodes.get(old))
         if name not in instances:
-            made.append(_instance(name, zone, body, nodes.get(old), cluster))
+            created.append(_build_instance(name, zone, body, nodes.get(old), cluster))
         replaced[old] = f"{SIMULATED_SCHEME}:///{zone}/{name}"
     foreign = {old: new for old, new in replaced.items() if old != new}
-    told = Counter(scheme_of(old) or NO_CLOUD for old in foreign)
-    return [(ref, _renamed(ref, body, foreign)) for ref, body in objects] + made, told
+    counts = Counter(get_scheme(old) or UNKNOWN_CLOUD for old in foreign)
+    return [
+        (ref, _replace_provider_ids(ref, body, foreign)) for ref, body in objects
+    ] + created, counts
 
 
-def _part(body: JSON | None, field: str) -> JSON:
-    """A part of an object that anybody may have written; empty when it is no object."""
+def _get_dict(body: JSON | None, field: str) -> JSON:
+    """Return a field of untrusted input, or {} if it is not an object."""
     part = (body or {}).get(field)
     return part if isinstance(part, dict) else {}
 
 
 def _provider_id(ref: Ref, body: JSON) -> str:
-    """Of a Machine that has been launched, "" of anything else: status is kept with a uid only."""
+    """Return the ID of a launched Machine, else "". Only objects with a UID keep their status."""
     if ref.kind != kinds.MACHINES.kind or not body["metadata"].get("uid"):
         return ""
-    return str(_part(body, "status").get("providerID") or "")
+    return str(_get_dict(body, "status").get("providerID") or "")
 
 
-def _labels(*bodies: JSON | None) -> dict[str, str]:
-    """Those of the first, and what the others say beside."""
-    found: dict[str, str] = {}
+def _merge_labels(*bodies: JSON | None) -> dict[str, str]:
+    """Merge the labels of the objects; the first value of each key wins."""
+    labels: dict[str, str] = {}
     for body in bodies:
-        for key, value in _part(_part(body, "metadata"), "labels").items():
-            found.setdefault(names.normalised(key), str(value))
-    return found
+        for key, value in _get_dict(_get_dict(body, "metadata"), "labels").items():
+            labels.setdefault(names.normalize_label(key), str(value))
+    return labels
 
 
-def _place(ref: Ref, machine: JSON, node: JSON | None) -> tuple[str, str]:
-    """Zone and name of the instance. It is called as its node, whose kubelet lives on it."""
-    scheme, _, rest = _provider_id(ref, machine).partition(":///")
-    zone, _, name = rest.partition("/")
+def _zone_and_name(ref: Ref, machine: JSON, node: JSON | None) -> tuple[str, str]:
+    """The instance is named after its node, since the simulated kubelet runs on it."""
+    scheme, _, path = _provider_id(ref, machine).partition(":///")
+    zone, _, name = path.partition("/")
     if scheme == SIMULATED_SCHEME and zone and name and "/" not in name:
         return zone, name
-    known = _labels(machine, node).get(names.ZONE) or NO_ZONE
-    return known, str(_part(node, "metadata").get("name") or ref.name)
+    labelled_zone = _merge_labels(machine, node).get(names.ZONE) or FALLBACK_ZONE
+    return labelled_zone, str(_get_dict(node, "metadata").get("name") or ref.name)
 
 
-def _instance(
+def _build_instance(
     name: str, zone: str, machine: JSON, node: JSON | None, cluster: str
 ) -> tuple[Ref, JSON]:
     meta = machine["metadata"]
-    labels = _labels(machine, node)
-    owner = str(_part(meta, "annotations").get(names.MANAGED_BY) or cluster)
-    since = meta.get("creationTimestamp")
+    labels = _merge_labels(machine, node)
+    owner = str(_get_dict(meta, "annotations").get(names.MANAGED_BY) or cluster)
+    created_at = meta.get("creationTimestamp")
     body: dict[str, Any] = {
         "apiVersion": kinds.INSTANCES.api_version,
         "kind": kinds.INSTANCES.kind,
@@ -104,30 +107,29 @@ def _instance(
             "machine": meta["name"],
             "instanceType": labels.get(names.INSTANCE_TYPE, ""),
             "zone": zone,
-            "capacityType": names.capacity_type_in(labels),
-            "labels": _labels(machine),
+            "capacityType": names.get_capacity_type(labels),
+            "labels": _merge_labels(machine),
         },
         "status": {"phase": "Running", "nodeName": name},
     }
-    if since:
-        body["metadata"]["creationTimestamp"] = since
-        body["status"] |= {"launchedAt": since, "runningAt": since}
+    if created_at:
+        body["metadata"]["creationTimestamp"] = created_at
+        body["status"] |= {"launchedAt": created_at, "runningAt": created_at}
     return kinds.INSTANCES.ref(name), body
 
 
-def _renamed(ref: Ref, body: JSON, ids: dict[str, str]) -> JSON:
-    """A Machine or Node with the new id wherever it has an old one."""
+def _replace_provider_ids(ref: Ref, body: JSON, ids: dict[str, str]) -> JSON:
     if ref.kind == kinds.NODES.kind:
-        return _with(body, "spec", "providerID", ids)
+        return _replace_field(body, "spec", "providerID", ids)
     if ref.kind != kinds.MACHINES.kind:
         return body
-    annotations = _with(body["metadata"], "annotations", names.LINKED, ids)
-    return _with({**body, "metadata": annotations}, "status", "providerID", ids)
+    annotations = _replace_field(body["metadata"], "annotations", names.LINKED, ids)
+    return _replace_field({**body, "metadata": annotations}, "status", "providerID", ids)
 
 
-def _with(body: JSON, part: str, field: str, ids: dict[str, str]) -> JSON:
-    found = _part(body, part)
-    known = found.get(field)
-    if not isinstance(known, str) or known not in ids:
+def _replace_field(body: JSON, part: str, field: str, ids: dict[str, str]) -> JSON:
+    section = _get_dict(body, part)
+    old_id = section.get(field)
+    if not isinstance(old_id, str) or old_id not in ids:
         return body
-    return {**body, part: {**found, field: ids[known]}}
+    return {**body, part: {**section, field: ids[old_id]}}

@@ -1,9 +1,7 @@
-"""How does a command end when it is told to? Cleanly and soon; at once when told again later.
+"""Signal handling: a graceful stop on the first signal, an immediate exit on a later one.
 
-One wish may come as two signals: ``timeout`` and some supervisors tell the process and then its
-whole group. So what follows within a second is the same signal, up to the very end of the process.
-
-Must not: know what it stops.
+``timeout`` and some supervisors signal the process and then its whole process group. Signals within
+a second of the first therefore count as duplicates, until the process has exited.
 """
 
 from __future__ import annotations
@@ -18,96 +16,97 @@ from typing import Any, NoReturn, TypeVar
 
 T = TypeVar("T")
 
-STOP_S = 1.5
-"""A clean stop takes at most this long; then the process ends as it is. Under 2 s in all."""
-SAME_S = 1.0
-"""A signal that comes this soon after the first is the same one."""
-SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
-"""Told to stop; the last one comes when the terminal is closed."""
+STOP_TIMEOUT_S = 1.5
+"""Time allowed for cleanup before a forced exit. Keeps the total under 2 s."""
+DUPLICATE_SIGNAL_WINDOW_S = 1.0
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+"""SIGHUP arrives when the terminal is closed."""
 
 
-def _nothing() -> None:
+def _noop() -> None:
     """Do nothing."""
 
 
-async def until_stopped(
+async def run_until_signal(
     work: Coroutine[Any, Any, T],
     *,
-    on_stop: Callable[[], None] = _nothing,
-    at_last: Callable[[], None] = _nothing,
+    on_stop: Callable[[], None] = _noop,
+    on_force_exit: Callable[[], None] = _noop,
 ) -> T | None:
-    """Run ``work``; a signal cancels it, and None is returned once it has cleaned up.
+    """Run ``work``; on a signal, cancel it and return None once it has cleaned up.
 
-    A signal ``SAME_S`` after the first ends the process at once, and so does a clean-up that takes
-    too long: then ``at_last`` puts away what must not stay, and nothing else is done. ``on_stop``
-    and ``at_last`` are called wherever the program is, so they must be short and wait for nothing.
+    A second signal after ``DUPLICATE_SIGNAL_WINDOW_S``, or a cleanup that times out, calls
+    ``on_force_exit`` and exits immediately. ``on_stop`` and ``on_force_exit`` run inside a signal
+    handler, so they must be short and must not block.
     """
-    stop = _Stop(asyncio.get_running_loop(), on_stop, at_last)
-    before = {number: signal.signal(number, stop.take) for number in _heeded()}
+    stop = _SignalHandler(asyncio.get_running_loop(), on_stop, on_force_exit)
+    previous_handlers = {
+        signum: signal.signal(signum, stop.handle) for signum in _handled_signals()
+    }
     task = asyncio.create_task(work)
-    waiting = asyncio.create_task(stop.told.wait())
+    signal_task = asyncio.create_task(stop.received.wait())
     try:
-        await asyncio.wait({task, waiting}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({task, signal_task}, return_when=asyncio.FIRST_COMPLETED)
         if task.done():
             return await task
         task.cancel()
-        await asyncio.wait({task}, timeout=STOP_S)
+        await asyncio.wait({task}, timeout=STOP_TIMEOUT_S)
         if not task.done():
-            stop.end_as_it_is(1)
+            stop.force_exit(1)
         if not task.cancelled() and task.exception() is None:
             return task.result()
         return None
     finally:
-        waiting.cancel()
-        if stop.is_told:  # the second half of the signal may still be on its way
-            atexit.register(_be_deaf, tuple(before))
+        signal_task.cancel()
+        if stop.is_received:  # a duplicate signal may still arrive
+            atexit.register(_ignore_signals, tuple(previous_handlers))
         else:
-            for number, handler in before.items():
-                signal.signal(number, handler)
+            for signum, handler in previous_handlers.items():
+                signal.signal(signum, handler)
 
 
-def _be_deaf(numbers: tuple[signal.Signals, ...]) -> None:
-    """Python gives its handlers up before the process is gone; a signal would then kill it."""
-    for number in numbers:
-        signal.signal(number, signal.SIG_IGN)
+def _ignore_signals(signums: tuple[signal.Signals, ...]) -> None:
+    """Python resets its handlers before exit, when a signal would still kill the process."""
+    for signum in signums:
+        signal.signal(signum, signal.SIG_IGN)
 
 
-def _heeded() -> tuple[signal.Signals, ...]:
-    """Under ``nohup`` a closed terminal is to be survived."""
+def _handled_signals() -> tuple[signal.Signals, ...]:
+    """Leave SIGHUP ignored under ``nohup``."""
     is_ignored = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    return tuple(n for n in SIGNALS if not (n == signal.SIGHUP and is_ignored))
+    return tuple(n for n in STOP_SIGNALS if not (n == signal.SIGHUP and is_ignored))
 
 
-class _Stop:
-    """Takes signals as Python does, not as the loop does: those work while it hangs, and after."""
+class _SignalHandler:
+    """Uses ``signal.signal``, which also works while the event loop is blocked or closed."""
 
     def __init__(
         self,
         event_loop: asyncio.AbstractEventLoop,
         on_stop: Callable[[], None],
-        at_last: Callable[[], None],
+        on_force_exit: Callable[[], None],
     ) -> None:
-        self.told = asyncio.Event()
-        self._event_loop, self._on_stop, self._at_last = event_loop, on_stop, at_last
-        self._told_at: float | None = None
+        self.received = asyncio.Event()
+        self._event_loop, self._on_stop, self._on_force_exit = event_loop, on_stop, on_force_exit
+        self._received_at: float | None = None
 
     @property
-    def is_told(self) -> bool:
-        """A signal has come."""
-        return self._told_at is not None
+    def is_received(self) -> bool:
+        """Whether a signal has arrived."""
+        return self._received_at is not None
 
-    def take(self, number: int, _frame: FrameType | None) -> None:
-        """Take a signal."""
-        if self._told_at is None:
+    def handle(self, signum: int, _frame: FrameType | None) -> None:
+        """Handle one signal."""
+        if self._received_at is None:
             self._on_stop()
-            self._told_at = self._event_loop.time()  # a loop that is closed has its time, too
-            self._event_loop.call_soon_threadsafe(self.told.set)
-        elif self._event_loop.time() >= self._told_at + SAME_S:
-            self.end_as_it_is(128 + number)
+            self._received_at = self._event_loop.time()  # time() also works on a closed loop
+            self._event_loop.call_soon_threadsafe(self.received.set)
+        elif self._event_loop.time() >= self._received_at + DUPLICATE_SIGNAL_WINDOW_S:
+            self.force_exit(128 + signum)
 
-    def end_as_it_is(self, code: int) -> NoReturn:
-        """End the process without cleaning up."""
+    def force_exit(self, code: int) -> NoReturn:
+        """Exit the process without cleanup."""
         try:
-            self._at_last()
+            self._on_force_exit()
         finally:
             os._exit(code)

@@ -1,46 +1,48 @@
-"""What was said already? A log is read by people: the same thing is told once, until it changes.
-
-Whoever looks every second finds the same thing every second. What is remembered is bounded, and of
-the droppable kind: without it something is told once more.
-
-Must not: decide what is worth telling, or write it.
-"""
+"""Deduplicates repeated messages."""
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Hashable, Sequence
 
-ABOUT_MAX = 20_000
-"""Of so many things is remembered what was said of them; the longest unmentioned are forgotten."""
+MAX_DEDUPE_KEYS = 20_000
+"""The least recently used keys are dropped beyond this."""
 
 
-class Told:
-    """What was said of whom, in which words, and when (monotonic seconds)."""
+class Deduplicator:
+    """Suppresses a repeated message for a key until it changes or is due again.
 
-    def __init__(self, others_kept: int = 0) -> None:
-        """``others_kept``: so many earlier words of a thing are still known when others are said.
+    Memory is bounded; losing an entry only repeats a message. Times are monotonic seconds.
+    """
 
-        Words that take turns are then told once each. Without it, coming back is a change.
+    def __init__(self, history: int = 0) -> None:
+        """``history`` is the number of earlier messages to keep per key.
+
+        With it, alternating messages are reported once each. Without it, each switch counts as a
+        change.
         """
-        self._others_kept = others_kept
-        self._said: OrderedDict[Hashable, dict[str, float]] = OrderedDict()
+        self._history = history
+        self._entries: OrderedDict[Hashable, dict[str, float]] = OrderedDict()
 
-    def news(
-        self, about: Hashable, words: Sequence[str], *, now_s: float, again_s: float
+    def filter_new(
+        self, key: Hashable, messages: Sequence[str], *, now_s: float, repeat_s: float
     ) -> list[str]:
-        """Take what is said of ``about`` now; return what was not said within ``again_s``."""
-        known = self._said.get(about, {})
-        new = [one for one in words if one not in known or now_s - known[one] >= again_s]
-        said = {one: now_s if one in new else known[one] for one in words}
-        others = [one for one in known if one not in said]
-        kept = others[max(len(others) - self._others_kept, 0) :]
-        self._said[about] = {one: known[one] for one in kept} | said
-        self._said.move_to_end(about)
-        while len(self._said) > ABOUT_MAX:
-            self._said.popitem(last=False)
+        """Record the current messages of ``key``; return those not reported in ``repeat_s``."""
+        previous = self._entries.get(key, {})
+        new = [
+            message
+            for message in messages
+            if message not in previous or now_s - previous[message] >= repeat_s
+        ]
+        current = {message: now_s if message in new else previous[message] for message in messages}
+        others = [message for message in previous if message not in current]
+        kept = others[max(len(others) - self._history, 0) :]
+        self._entries[key] = {message: previous[message] for message in kept} | current
+        self._entries.move_to_end(key)
+        while len(self._entries) > MAX_DEDUPE_KEYS:
+            self._entries.popitem(last=False)
         return new
 
-    def forget(self, about: Hashable) -> None:
-        """It is over: if it comes again, that is news."""
-        self._said.pop(about, None)
+    def forget(self, key: Hashable) -> None:
+        """Drop a key, so that its next message is reported."""
+        self._entries.pop(key, None)

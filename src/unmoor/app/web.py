@@ -1,9 +1,7 @@
-"""``/healthz``, ``/readyz`` and ``/metrics``: what a kubelet and a Prometheus ask.
+"""Serves ``/healthz``, ``/readyz`` and ``/metrics``.
 
-Healthy means that the loop answers; the answer itself is the proof. Ready means that every kind has
-been listed, whether this instance leads or waits for the lease.
-
-Must not: know what is measured or what ready means; both are handed in.
+Healthy means that the event loop responds. Ready means that all caches have synced, whether or not
+this replica is the leader.
 """
 
 from __future__ import annotations
@@ -18,50 +16,48 @@ from aiohttp import web
 TEXT_FORMAT = "text/plain; version=0.0.4; charset=utf-8"
 
 
-class Answers(msgspec.Struct, frozen=True):
-    """Where the answers come from. ``not_ready``: what is waited for, "" when ready."""
+class ProbeHandlers(msgspec.Struct, frozen=True):
+    """Callbacks behind the endpoints. ``not_ready`` returns a reason, or "" when ready."""
 
     not_ready: Callable[[], str]
     metrics: Callable[[], Awaitable[bytes]]
 
 
-class Bound(msgspec.Struct, frozen=True):
-    """The ports that were taken: what 0 has become."""
+class BoundPorts(msgspec.Struct, frozen=True):
+    """The ports actually bound, with 0 resolved to a free port."""
 
     metrics_port: int
     health_port: int
 
 
-class PortTaken(Exception):
-    """A port cannot be listened on."""
+class ListenError(Exception):
+    """A port could not be bound."""
 
 
 @asynccontextmanager
-async def serving(
-    answers: Answers, *, address: str, metrics_port: int, health_port: int
-) -> AsyncIterator[Bound]:
-    """Answer on both ports, or on one if they are the same, until left."""
-    metrics = [web.get("/metrics", _metrics(answers))]
-    health = [web.get("/healthz", _health), web.get("/readyz", _ready(answers))]
+async def serve_probes(
+    handlers: ProbeHandlers, *, address: str, metrics_port: int, health_port: int
+) -> AsyncIterator[BoundPorts]:
+    """Serve on both ports, or on one if they are equal, until the block exits."""
+    metrics = [web.get("/metrics", _metrics_handler(handlers))]
+    health = [web.get("/healthz", _handle_health), web.get("/readyz", _readiness_handler(handlers))]
     async with AsyncExitStack() as stack:
         if metrics_port == health_port != 0:
-            both = await stack.enter_async_context(
-                _listening([*metrics, *health], address, metrics_port, "--metrics-port")
+            shared_port = await stack.enter_async_context(
+                _listen([*metrics, *health], address, metrics_port, "--metrics-port")
             )
-            yield Bound(both, both)
+            yield BoundPorts(shared_port, shared_port)
             return
-        yield Bound(
+        yield BoundPorts(
             await stack.enter_async_context(
-                _listening(metrics, address, metrics_port, "--metrics-port")
+                _listen(metrics, address, metrics_port, "--metrics-port")
             ),
-            await stack.enter_async_context(
-                _listening(health, address, health_port, "--health-port")
-            ),
+            await stack.enter_async_context(_listen(health, address, health_port, "--health-port")),
         )
 
 
 @asynccontextmanager
-async def _listening(
+async def _listen(
     routes: list[web.RouteDef], address: str, port: int, option: str
 ) -> AsyncIterator[int]:
     application = web.Application()
@@ -72,7 +68,7 @@ async def _listening(
         try:
             await web.TCPSite(runner, address, port).start()
         except OSError as error:
-            raise PortTaken(
+            raise ListenError(
                 f"{option}: {address}:{port} cannot be listened on: {error.strerror}; "
                 "choose another, or 0 for a free one"
             ) from None
@@ -81,22 +77,22 @@ async def _listening(
         await runner.cleanup()
 
 
-def _metrics(answers: Answers) -> Callable[[web.Request], Awaitable[web.Response]]:
-    async def answer(_: web.Request) -> web.Response:
-        return web.Response(body=await answers.metrics(), headers={"Content-Type": TEXT_FORMAT})
+def _metrics_handler(handlers: ProbeHandlers) -> Callable[[web.Request], Awaitable[web.Response]]:
+    async def handle(_: web.Request) -> web.Response:
+        return web.Response(body=await handlers.metrics(), headers={"Content-Type": TEXT_FORMAT})
 
-    return answer
+    return handle
 
 
-async def _health(_: web.Request) -> web.Response:
+async def _handle_health(_: web.Request) -> web.Response:
     return web.Response(text="ok\n")
 
 
-def _ready(answers: Answers) -> Callable[[web.Request], Awaitable[web.Response]]:
-    async def answer(_: web.Request) -> web.Response:
-        waiting = answers.not_ready()
-        if waiting:
-            return web.Response(text=f"{waiting}\n", status=HTTPStatus.SERVICE_UNAVAILABLE)
+def _readiness_handler(handlers: ProbeHandlers) -> Callable[[web.Request], Awaitable[web.Response]]:
+    async def handle(_: web.Request) -> web.Response:
+        reason = handlers.not_ready()
+        if reason:
+            return web.Response(text=f"{reason}\n", status=HTTPStatus.SERVICE_UNAVAILABLE)
         return web.Response(text="ok\n")
 
-    return answer
+    return handle

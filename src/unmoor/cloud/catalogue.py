@@ -1,8 +1,8 @@
-"""The bundled catalogue: the EC2 instance types of us-east-1, with on-demand list prices.
+"""The bundled catalog: the EC2 instance types of us-east-1, with on-demand list prices.
 
 ``hack/catalogue.py`` generates ``data/ec2-types.json``, which credits its sources. Spot prices are
 not market data: they are an assumed share of the on-demand price in each zone. The file is read on
-first use, so commands that need no instance types do not pay for it.
+first use.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from importlib import resources
 
 import msgspec
 
-from unmoor.cloud.ec2_specs import TypeSpec
+from unmoor.cloud.ec2_specs import InstanceTypeSpec
 from unmoor.model import names
 from unmoor.model.instance import InstanceType, Offering
 
@@ -32,15 +32,17 @@ SIMULATED_FAMILIES = frozenset(
 """Fixed, so that a seed produces the same simulated cluster when the catalogue gains families."""
 
 
-class Catalogue(msgspec.Struct, frozen=True):
+class BundledCatalog(msgspec.Struct, frozen=True):
     """The content of the data file. Each type comes with its on-demand price in USD per hour."""
 
     region: str
     as_of: str
     spot_share: dict[str, float] = msgspec.field(name="spot_share_of_on_demand_assumed")
-    types: tuple[tuple[float | None, TypeSpec], ...]
+    types: tuple[tuple[float | None, InstanceTypeSpec], ...]
 
-    def instance_type(self, spec: TypeSpec, on_demand_usd_per_h: float | None) -> InstanceType:
+    def instance_type(
+        self, spec: InstanceTypeSpec, on_demand_usd_per_h: float | None
+    ) -> InstanceType:
         """Return the type with an offering for each zone and capacity type that it supports."""
         offerings = tuple(
             Offering(
@@ -60,32 +62,32 @@ class Catalogue(msgspec.Struct, frozen=True):
 
 
 @cache
-def load() -> Catalogue:
+def load() -> BundledCatalog:
     """Read the data file."""
     text = resources.files("unmoor.cloud").joinpath("data/ec2-types.json").read_bytes()
-    return msgspec.json.decode(text, type=Catalogue)
+    return msgspec.json.decode(text, type=BundledCatalog)
 
 
 def list_name() -> str:
     """Return the name of the catalogue's price book, with its region and date."""
-    catalogue = load()
-    return f"catalogue {catalogue.region} {catalogue.as_of}"
+    bundled = load()
+    return f"catalogue {bundled.region} {bundled.as_of}"
 
 
 @cache
 def all_ec2_types() -> tuple[InstanceType, ...]:
     """Return every type, sorted by name: what a plan of a real cluster chooses from."""
-    catalogue = load()
-    return tuple(catalogue.instance_type(spec, price) for price, spec in catalogue.types)
+    bundled = load()
+    return tuple(bundled.instance_type(spec, price) for price, spec in bundled.types)
 
 
 @cache
 def ec2_types() -> tuple[InstanceType, ...]:
     """Return the types that the simulated cloud offers, sorted by name."""
-    catalogue = load()
+    bundled = load()
     return tuple(
-        catalogue.instance_type(spec, price)
-        for price, spec in catalogue.types
+        bundled.instance_type(spec, price)
+        for price, spec in bundled.types
         if spec.family in SIMULATED_FAMILIES
     )
 

@@ -1,9 +1,7 @@
-"""Which offering to launch: the cheapest that suits the request and is to be had.
+"""Selects the offering to launch: the cheapest available one that satisfies the request.
 
-A pure function, so that the same request gets the same answer: ties go to the first by type, zone
-and capacity type. An offering of unknown price is taken only when nothing with a price suits.
-
-Must not: ask anybody; what is out of stock is handed in.
+The choice is deterministic: ties are broken by type, zone and capacity type. An offering with an
+unknown price is chosen only if no priced one matches.
 """
 
 from __future__ import annotations
@@ -13,25 +11,25 @@ from fnmatch import fnmatchcase
 
 import msgspec
 
-from unmoor.engine.pricing import Choice
+from unmoor.engine.pricing import OfferingChoice
 from unmoor.engine.sites import OFFERING_KEYS, offering_filter, offering_values
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, LaunchRequest, Offering, OfferingName
 from unmoor.model.requirement import IN, Requirement, Requirements
 
-STOCK_OUT_WORDS = 3
-"""A stock-out is written ``type zone capacity-type``."""
+UNAVAILABLE_FIELDS = 3
+"""A pattern is written ``type zone capacity-type``."""
 
 
-class StockOut(msgspec.Struct, frozen=True):
-    """What is not to be had now. Each part may hold ``*``, as in ``m5.* us-east-1a spot``."""
+class UnavailablePattern(msgspec.Struct, frozen=True):
+    """Offerings without capacity. Each part may contain ``*``, as in ``m5.* us-east-1a spot``."""
 
     instance_type: str = "*"
     zone: str = "*"
     capacity_type: str = "*"
 
-    def covers(self, instance_type: str, offering: Offering) -> bool:
-        """True when this offering is out of stock."""
+    def matches(self, instance_type: str, offering: Offering) -> bool:
+        """Check whether the pattern matches this offering."""
         return (
             fnmatchcase(instance_type, self.instance_type)
             and fnmatchcase(offering.zone, self.zone)
@@ -39,70 +37,75 @@ class StockOut(msgspec.Struct, frozen=True):
         )
 
 
-def parse_stock_outs(text: str) -> tuple[StockOut, ...]:
-    """Read one stock-out a line; ``#`` begins a comment. Missing words mean ``*``."""
-    found = []
+def parse_unavailable(text: str) -> tuple[UnavailablePattern, ...]:
+    """Parse one pattern per line; ``#`` starts a comment. Missing fields mean ``*``."""
+    patterns = []
     for line in text.splitlines():
-        words = line.partition("#")[0].split()[:STOCK_OUT_WORDS]
-        if words:
-            found.append(StockOut(*words))
-    return tuple(found)
+        fields = line.partition("#")[0].split()[:UNAVAILABLE_FIELDS]
+        if fields:
+            patterns.append(UnavailablePattern(*fields))
+    return tuple(patterns)
 
 
-class NoneSuits(msgspec.Struct, frozen=True):
-    """Nothing on sale suits the request, in stock or not."""
+class NoMatchingOffering(msgspec.Struct, frozen=True):
+    """No offering satisfies the request, regardless of availability."""
 
     message: str
 
 
-class SoldOut(msgspec.Struct, frozen=True):
-    """These would suit, and none of them is to be had."""
+class NoAvailableOffering(msgspec.Struct, frozen=True):
+    """Offerings satisfy the request, but none has capacity."""
 
-    suitable: tuple[Choice, ...]
+    matching: tuple[OfferingChoice, ...]
 
     @property
     def offerings(self) -> tuple[OfferingName, ...]:
-        """Which they are."""
-        return tuple(one.name for one in self.suitable)
+        """The names of the matching offerings."""
+        return tuple(choice.name for choice in self.matching)
 
     @property
     def message(self) -> str:
-        """The offerings, as a person would list them."""
+        """The error message, listing the first offerings."""
         parts = sorted(map(str, self.offerings))
         return f"no capacity for {', '.join(parts[:3])}" + (
             f" and {len(parts) - 3} more" if len(parts) > 3 else ""  # noqa: PLR2004
         )
 
 
-def choose(
-    types: Iterable[InstanceType], request: LaunchRequest, stock_outs: Iterable[StockOut] = ()
-) -> Choice | NoneSuits | SoldOut:
-    """Return the cheapest offering that satisfies ``request``, or why there is none.
+def choose_offering(
+    types: Iterable[InstanceType],
+    request: LaunchRequest,
+    unavailable: Iterable[UnavailablePattern] = (),
+) -> OfferingChoice | NoMatchingOffering | NoAvailableOffering:
+    """Return the cheapest offering that satisfies ``request``, or the reason there is none.
 
-    Bare metal, GPUs and accelerators are launched only when nothing else is to be had (spec 9.9);
-    what the request would avoid, only when not even those are.
-    Raises RequirementError for a requirement that means nothing.
+    Bare metal, GPU and accelerator types rank after all others, and offerings that the request
+    avoids rank last. Raises RequirementError for an invalid requirement.
     """
-    out = tuple(stock_outs)
+    patterns = tuple(unavailable)
     avoided = frozenset(request.avoid)
     ranked = sorted(
-        suitable(types, request),
-        key=lambda one: (one.name in avoided, one.launch_order),
+        find_matching_offerings(types, request),
+        key=lambda choice: (choice.name in avoided, choice.launch_order),
     )
     if not ranked:
-        wanted = resources.render(request.requests)
-        return NoneSuits(f"no instance type suits {_requirements(request)} with {wanted}")
-    for one in ranked:
-        is_out = any(stock_out.covers(one.type.name, one.offering) for stock_out in out)
-        if one.offering.is_available and not is_out:
-            return one
-    return SoldOut(tuple(ranked))
+        requests = resources.render(request.requests)
+        return NoMatchingOffering(
+            f"no instance type suits {_parse_requirements(request)} with {requests}"
+        )
+    for choice in ranked:
+        is_unavailable = any(
+            pattern.matches(choice.type.name, choice.offering) for pattern in patterns
+        )
+        if choice.offering.is_available and not is_unavailable:
+            return choice
+    return NoAvailableOffering(tuple(ranked))
 
 
-def labels_of(
+def build_labels(
     instance_type: InstanceType, *, zone: str, capacity_type: str, extra: dict[str, str]
 ) -> dict[str, str]:
-    """Return the labels of a machine: those of its offering win over those asked for."""
+    """Return a machine's labels; those of the type and offering override ``extra``."""
     offerings = instance_type.offerings
     zone_id = next((offering.zone_id for offering in offerings if offering.zone == zone), "")
     return {
@@ -114,33 +117,41 @@ def labels_of(
     }
 
 
-def named_types(types: Iterable[InstanceType], request: LaunchRequest) -> tuple[InstanceType, ...]:
+def filter_requested_types(
+    types: Iterable[InstanceType], request: LaunchRequest
+) -> tuple[InstanceType, ...]:
     """Return the types that the request lists by name, or all of them if it lists none."""
     key = (names.INSTANCE_TYPE, IN)
     lists = [set(term[2]) for term in request.requirements if term[:2] == key]
     return tuple(kind for kind in types if all(kind.name in listed for listed in lists))
 
 
-def suitable(types: Iterable[InstanceType], request: LaunchRequest) -> Iterator[Choice]:
+def find_matching_offerings(
+    types: Iterable[InstanceType], request: LaunchRequest
+) -> Iterator[OfferingChoice]:
     """Yield the offerings that meet a request, available or not. Raises RequirementError."""
-    wanted = _requirements(request)
-    of_the_type = Requirements.all_of(term for term in wanted if term.key not in OFFERING_KEYS)
-    allows = offering_filter(wanted)
-    named = wanted.get(names.INSTANCE_TYPE)
-    for one in types:
-        name = one.labels.get(names.INSTANCE_TYPE)
-        if name is not None and not named.allows(name):  # As most: launches name their types.
+    requirements = _parse_requirements(request)
+    type_requirements = Requirements.all_of(
+        term for term in requirements if term.key not in OFFERING_KEYS
+    )
+    allows = offering_filter(requirements)
+    name_requirement = requirements.get(names.INSTANCE_TYPE)
+    for instance_type in types:
+        name = instance_type.labels.get(names.INSTANCE_TYPE)
+        if name is not None and not name_requirement.allows(
+            name
+        ):  # Fast path: launches list their types.
             continue
-        if not resources.fits(request.requests, one.allocatable):
+        if not resources.fits(request.requests, instance_type.allocatable):
             continue
-        if not of_the_type.allows({**request.labels, **one.labels}):
+        if not type_requirements.allows({**request.labels, **instance_type.labels}):
             continue
-        for offering in one.offerings:
+        for offering in instance_type.offerings:
             if allows(*offering_values(offering)):
-                yield Choice(one, offering)
+                yield OfferingChoice(instance_type, offering)
 
 
-def _requirements(request: LaunchRequest) -> Requirements:
+def _parse_requirements(request: LaunchRequest) -> Requirements:
     return Requirements.all_of(
-        Requirement.of(key, operator, values) for key, operator, values in request.requirements
+        Requirement.parse(key, operator, values) for key, operator, values in request.requirements
     )

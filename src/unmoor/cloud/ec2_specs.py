@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from unmoor.model import ec2_capacity, names
-from unmoor.model.ec2_capacity import DataSheet, Interfaces
+from unmoor.model.ec2_capacity import DataSheet, NetworkLimits
 from unmoor.model.instance import InstanceType, Offering
 
 NEURON_CORE = "aws.amazon.com/neuroncore"
@@ -40,7 +40,7 @@ DESCRIBED_LABELS = frozenset(
 """Label keys that are known for every EC2 type: where a type lacks one, its nodes lack it too."""
 
 
-class Device(msgspec.Struct, frozen=True, array_like=True):
+class AcceleratorSpec(msgspec.Struct, frozen=True, array_like=True):
     """The GPUs or accelerators of a type. ``memory_mib`` is that of one device."""
 
     name: str
@@ -49,7 +49,7 @@ class Device(msgspec.Struct, frozen=True, array_like=True):
     memory_mib: int
 
 
-class TypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
+class InstanceTypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     """What EC2 publishes about an instance type, in any region. A row of the bundled catalogue."""
 
     name: str
@@ -69,8 +69,8 @@ class TypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     network_mbps: int
     ebs_mbps: int
     local_nvme_gb: int
-    gpu: Device | None
-    accelerator: Device | None
+    gpu: AcceleratorSpec | None
+    accelerator: AcceleratorSpec | None
     resources: dict[str, int]
     """Extended resources that device plugins advertise."""
 
@@ -85,7 +85,7 @@ class TypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
             arch=self.arch,
             vcpus=self.vcpus,
             memory_mib=self.memory_mib,
-            network=Interfaces(self.interfaces, self.addresses_per_interface),
+            network=NetworkLimits(self.interfaces, self.addresses_per_interface),
             devices=self.resources,
             instance_store_bytes=self.local_nvme_gb * 10**9,
             max_volumes=self.max_volumes,
@@ -135,7 +135,7 @@ class TypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
     ) -> InstanceType:
         """Return the type with the capacity that it has under the default node class."""
         sheet = self.data_sheet()
-        amounts = ec2_capacity.amounts(sheet)
+        amounts = ec2_capacity.compute_resources(sheet)
         return InstanceType(
             name=self.name,
             arch=self.arch,
@@ -149,7 +149,9 @@ class TypeSpec(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         )
 
 
-def parse_description(info: Mapping[str, Any], branch_interfaces: int = 0) -> TypeSpec | None:
+def parse_description(
+    info: Mapping[str, Any], branch_interfaces: int = 0
+) -> InstanceTypeSpec | None:
     """Convert one item of DescribeInstanceTypes; None if it cannot be a node or is incomplete.
 
     ``branch_interfaces`` is passed in because no EC2 API reports it.
@@ -160,7 +162,7 @@ def parse_description(info: Mapping[str, Any], branch_interfaces: int = 0) -> Ty
         return None
 
 
-def _parse(info: Mapping[str, Any], branch_interfaces: int) -> TypeSpec:
+def _parse(info: Mapping[str, Any], branch_interfaces: int) -> InstanceTypeSpec:
     processor, network, ebs = info["ProcessorInfo"], info["NetworkInfo"], info.get("EbsInfo", {})
     archs = [ARCHITECTURES[a] for a in processor["SupportedArchitectures"] if a in ARCHITECTURES]
     cards = {card["NetworkCardIndex"]: card for card in network.get("NetworkCards", ())}
@@ -174,7 +176,7 @@ def _parse(info: Mapping[str, Any], branch_interfaces: int) -> TypeSpec:
     neurons = info.get("NeuronInfo", {}).get("NeuronDevices", ())
     others = info.get("InferenceAcceleratorInfo", {}).get("Accelerators", ())
     accelerators = [_device(accelerator) for accelerator in neurons or others]
-    return TypeSpec(
+    return InstanceTypeSpec(
         name=info["InstanceType"],
         arch=archs[0],
         vcpus=info["VCpuInfo"]["DefaultVCpus"],
@@ -199,8 +201,8 @@ def _parse(info: Mapping[str, Any], branch_interfaces: int) -> TypeSpec:
     )
 
 
-def _device(info: Mapping[str, Any]) -> Device:
-    return Device(
+def _device(info: Mapping[str, Any]) -> AcceleratorSpec:
+    return AcceleratorSpec(
         name=_label_value(info["Name"]),
         manufacturer=_label_value(info.get("Manufacturer", "aws")),  # Neuron devices name none
         count=info["Count"],
@@ -209,7 +211,7 @@ def _device(info: Mapping[str, Any]) -> Device:
 
 
 def _extended_resources(
-    gpus: list[Device], neurons: list[Mapping[str, Any]], network: Mapping[str, Any]
+    gpus: list[AcceleratorSpec], neurons: list[Mapping[str, Any]], network: Mapping[str, Any]
 ) -> dict[str, int]:
     counts: Counter[str] = Counter()
     for gpu in gpus:

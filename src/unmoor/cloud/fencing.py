@@ -1,4 +1,4 @@
-"""Fencing plug-ins: how one is found, and how somebody else's code is held to the port.
+"""Loads fencing plug-ins and isolates unmoor from their failures.
 
 | ``--fencing`` | is |
 |---|---|
@@ -6,10 +6,9 @@
 | ``module:factory`` | a callable without arguments that returns a ``Fencing`` |
 | ``NAME`` | such a callable, registered as an entry point of the group ``unmoor.fencing`` |
 
-Each call of a Python plug-in has its own thread and event loop, so it may block. It must be thread
-safe, and keep nothing between calls that is bound to a loop.
-
-Must not: switch a machine off. A plug-in only reports.
+Each call of a Python plug-in has its own thread and event loop, so it may block. It must be
+thread-safe and keep no loop-bound state between calls. A plug-in only reports the power state; it
+never powers a machine off.
 """
 
 from __future__ import annotations
@@ -25,21 +24,21 @@ from contextlib import closing, suppress
 from importlib.metadata import entry_points
 
 from unmoor.model.fencing import FencingTarget, PowerState
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import CloudError, Fencing, PortError, Unreachable
 
 GROUP = "unmoor.fencing"
 TIMEOUT_S = 10.0
-OUTPUT_MAX_BYTES = 65_536
+MAX_OUTPUT_BYTES = 65_536
 """A program that prints more, on both streams together, is killed."""
 
 
 class PluginError(Exception):
-    """A plug-in cannot be loaded; the text says why and what to do."""
+    """A plug-in cannot be loaded; the message gives the cause and the fix."""
 
 
 def load(name: str, *, timeout_s: float = TIMEOUT_S) -> Fencing:
-    """Return the plug-in that ``name`` stands for (see above). Raises PluginError."""
+    """Load the plug-in that ``name`` specifies. Raises PluginError."""
     kind, has_colon, program = name.partition(":")
     if kind == "exec":
         if shutil.which(program) is None:
@@ -47,9 +46,9 @@ def load(name: str, *, timeout_s: float = TIMEOUT_S) -> Fencing:
         return _Guarded(_Program(program), timeout_s)
     installed = entry_points(group=GROUP)
     if not has_colon and name not in installed.names:
-        known = ", ".join(sorted(installed.names)) or "none"
+        available = ", ".join(sorted(installed.names)) or "none"
         raise PluginError(
-            f"no plug-in {name!r} is installed (there are: {known}): install it, or write "
+            f"no plug-in {name!r} is installed (there are: {available}): install it, or write "
             "exec:PROGRAM or module:factory"
         )
     try:
@@ -62,7 +61,7 @@ def load(name: str, *, timeout_s: float = TIMEOUT_S) -> Fencing:
 
 
 class _Guarded:
-    """Whatever a plug-in raises or returns, the caller gets a PowerState or a port error."""
+    """Maps any plug-in result or exception to a PowerState or a port error."""
 
     def __init__(self, plugin: Fencing, timeout_s: float) -> None:
         self._plugin = plugin
@@ -77,11 +76,11 @@ class _Guarded:
         except TimeoutError:
             raise Unreachable(f"no answer within {self._timeout_s:g} s") from None
         except Exception as error:
-            raise CloudError("failed", cut(repr(error))) from error
+            raise CloudError("failed", truncate_text(repr(error))) from error
 
 
 class _Threaded:
-    """A thread cannot be stopped, so each is a daemon, and a node has at most one."""
+    """Runs each call in a daemon thread, at most one per node, since threads cannot be stopped."""
 
     def __init__(self, plugin: Fencing, timeout_s: float) -> None:
         self._plugin = _Guarded(plugin, timeout_s)
@@ -90,23 +89,23 @@ class _Threaded:
     async def power_state(self, target: FencingTarget) -> PowerState:
         if target in self._busy:
             raise Unreachable(f"the previous call for node {target.name} has not returned")
-        answer: Future[PowerState] = Future()
-        answer.set_running_or_notify_cancel()
-        answer.add_done_callback(lambda _: self._busy.discard(target))
+        future: Future[PowerState] = Future()
+        future.set_running_or_notify_cancel()
+        future.add_done_callback(lambda _: self._busy.discard(target))
         self._busy.add(target)
         try:
-            threading.Thread(target=self._call, args=(target, answer), daemon=True).start()
+            threading.Thread(target=self._call, args=(target, future), daemon=True).start()
         except RuntimeError as error:  # the system has no more threads
-            answer.set_exception(error)
-        return await asyncio.wrap_future(answer)
+            future.set_exception(error)
+        return await asyncio.wrap_future(future)
 
-    def _call(self, target: FencingTarget, answer: Future[PowerState]) -> None:
+    def _call(self, target: FencingTarget, future: Future[PowerState]) -> None:
         try:
-            answer.set_result(asyncio.run(self._plugin.power_state(target)))
+            future.set_result(asyncio.run(self._plugin.power_state(target)))
         except PortError as error:
-            answer.set_exception(error)
+            future.set_exception(error)
         except BaseException as error:  # noqa: BLE001 - its sys.exit() must not end the process
-            answer.set_exception(CloudError("failed", cut(repr(error))))
+            future.set_exception(CloudError("failed", truncate_text(repr(error))))
 
 
 class _Output(asyncio.SubprocessProtocol):
@@ -118,7 +117,7 @@ class _Output(asyncio.SubprocessProtocol):
 
     @property
     def is_too_long(self) -> bool:
-        return len(self.out) + len(self.err) > OUTPUT_MAX_BYTES
+        return len(self.out) + len(self.err) > MAX_OUTPUT_BYTES
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
         if not self.done.is_set():
@@ -156,13 +155,16 @@ class _Program:
                         os.killpg(process.get_pid(), signal.SIGKILL)
                     await output.exited.wait()
         if output.is_too_long:
-            raise CloudError("failed", f"{self._path} printed over {OUTPUT_MAX_BYTES} bytes")
+            raise CloudError("failed", f"{self._path} printed over {MAX_OUTPUT_BYTES} bytes")
         if code := process.get_returncode():
-            said = cut(output.err.decode(errors="replace").strip())
-            raise CloudError("failed", f"{self._path} exited with {code}: {said}")
-        said = output.out.decode(errors="replace").strip()
+            text = truncate_text(output.err.decode(errors="replace").strip())
+            raise CloudError("failed", f"{self._path} exited with {code}: {text}")
+        text = output.out.decode(errors="replace").strip()
         try:
-            return PowerState(said)
+            return PowerState(text)
         except ValueError:
-            why = f"{self._path} printed {cut(said)!r}, but must print only off, on or unknown"
-            raise CloudError("failed", why) from None
+            message = (
+                f"{self._path} printed {truncate_text(text)!r}, but must print only off, on or "
+                "unknown"
+            )
+            raise CloudError("failed", message) from None

@@ -43,8 +43,8 @@ def load(name: str) -> CloudFactory:
     """Import the provider with this name. Raises PluginError."""
     installed = entry_points(group=GROUP)
     if name not in installed.names:
-        known = ", ".join(sorted(installed.names)) or "none"
-        raise PluginError(f"cloud provider {name!r} is not installed; use one of: {known}")
+        available = ", ".join(sorted(installed.names)) or "none"
+        raise PluginError(f"cloud provider {name!r} is not installed; use one of: {available}")
     try:
         factory: CloudFactory = installed[name].load()
     except Exception as error:

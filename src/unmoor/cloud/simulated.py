@@ -1,14 +1,12 @@
-"""A cloud whose machines are API objects: ``instances.sim.unmoor.dev``.
+"""A cloud whose instances are API objects: ``instances.sim.unmoor.dev``.
 
-It creates, marks and reads Instances; the actors of the simulator, in this process or another, play
-them. So one cloud serves the in-memory cluster and a real control plane alike. What a real cloud
-does to its users (lost answers, rate limits, lists that lag) is put around it by the simulator.
+It creates, patches and reads Instances; simulator controllers, in this process or another, run
+them. It therefore works against both the in-memory and a real control plane. The simulator injects
+faults (lost responses, rate limits, stale lists) in a wrapper.
 
-An instance is named after its attempt token, so that asking again finds what is there. Stock-outs
-are data: the ConfigMap ``kube-system/unmoor-sim-cloud`` lists, under ``unavailable``, one offering
-a line (``m5.* us-east-1a spot``); it is read at each launch.
-
-Must not: play the machines, draw lots, or know any clock.
+An instance is named after its attempt token, so launches are idempotent. Capacity errors come from
+the ConfigMap ``kube-system/unmoor-sim-cloud``, which lists one pattern per line under
+``unavailable`` (``m5.* us-east-1a spot``) and is read at each launch.
 """
 
 from __future__ import annotations
@@ -26,12 +24,12 @@ from unmoor.cloud.catalogue import ec2_types
 from unmoor.cloud.plugins import CloudContext
 from unmoor.cloud.simulated_interruptions import SimulatedInterruptions
 from unmoor.engine.node_classes import volume_limits
-from unmoor.engine.pricing import Choice
+from unmoor.engine.pricing import OfferingChoice
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import (
+    SIMULATED_CLOUD_CONFIG,
     SIMULATED_SCHEME,
-    SIMULATED_SHELF,
     UNAVAILABLE,
     Instance,
     InstanceSpec,
@@ -41,13 +39,13 @@ from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, La
 from unmoor.model.kinds import INSTANCES
 from unmoor.model.node_model import resolve_types
 from unmoor.model.requirement import RequirementError, Requirements
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, Query, Unreachable
 
 T = TypeVar("T")
 
 CLUSTER_LABEL = "sim.unmoor.dev/cluster"
-"""On an Instance: a digest of the cluster's name, which may be no label value."""
+"""Instance label with a digest of the cluster name, which may not be a valid label value."""
 ID_CHARS = 17
 """Hexadecimal digits in an instance's name, as on EC2."""
 PAGE_SIZE = 500
@@ -68,7 +66,7 @@ def connect(context: CloudContext) -> AbstractAsyncContextManager[SimulatedCloud
     if context.api is None:
         raise CloudError("invalid", "the simulated cloud needs a connection to a cluster")
     book = context.price_book
-    return nullcontext(SimulatedCloud(context.api, book.applied(ec2_types()) if book else ()))
+    return nullcontext(SimulatedCloud(context.api, book.apply(ec2_types()) if book else ()))
 
 
 class SimulatedCloud:
@@ -77,95 +75,102 @@ class SimulatedCloud:
     scheme = SIMULATED_SCHEME
 
     def __init__(self, api: Api, types: tuple[InstanceType, ...] = ()) -> None:
-        """Sell ``types``, the catalogue by default."""
+        """Offer ``types``, by default those of the catalog."""
         self._api = api
-        self._given = types
+        self._configured_types = types
 
     @cached_property
     def _types(self) -> dict[str, InstanceType]:
         """By name."""
-        return {one.name: one for one in self._given or ec2_types()}
+        return {
+            instance_type.name: instance_type
+            for instance_type in self._configured_types or ec2_types()
+        }
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        """Create the Instance of this token, or return the one that is there."""
+        """Create the Instance for this token, or return the existing one."""
         name = instance_name(request.token)
-        known = await self._launched_before(name)
-        if known is not None:
-            return self._translate(known)
-        settings = await _translated(self._settings)
+        existing = await self._find_previous_launch(name)
+        if existing is not None:
+            return self._to_cloud_instance(existing)
+        settings = await _map_errors(self._settings)
         chosen = self._choose(request, settings)
-        attached = self._attached(request, chosen, settings)
-        body = _body(name, request, chosen, attached | self._overrides(request, chosen.type))
-        answer = await _translated(lambda: self._create_or_find(name, body))
-        return self._translate(answer)
+        attached = self._resolve_attachments(request, chosen, settings)
+        body = _build_body(name, request, chosen, attached | self._overrides(request, chosen.type))
+        created = await _map_errors(lambda: self._create_or_find(name, body))
+        return self._to_cloud_instance(created)
 
     async def get(self, provider_id: str) -> CloudInstance:
         """Read one instance."""
-        name = _name_in(provider_id)
-        found = await _translated(lambda: self._find(name))
-        if found is None:
+        name = _parse_instance_name(provider_id)
+        stored = await _map_errors(lambda: self._find(name))
+        if stored is None:
             raise CloudError("not-found", f"no instance {provider_id}")
-        instance = self._translate(found)
+        instance = self._to_cloud_instance(stored)
         if instance.provider_id != provider_id:
             raise CloudError("not-found", f"no instance {provider_id}; it is in {instance.zone}")
         return instance
 
     async def list(self, cluster: str) -> tuple[CloudInstance, ...]:
-        """The instances of one cluster, by name."""
+        """List the instances of one cluster, sorted by name."""
         query = Query(labels=f"{CLUSTER_LABEL}={_digest(cluster)}")
-        found = await _translated(lambda: self._list(query, cluster))
-        return tuple(sorted(found, key=lambda one: one.provider_id.rpartition("/")[2]))
+        instances = await _map_errors(lambda: self._list(query, cluster))
+        return tuple(
+            sorted(instances, key=lambda instance: instance.provider_id.rpartition("/")[2])
+        )
 
     async def terminate(self, provider_id: str) -> None:
-        """Mark the instance; whoever plays it lets it go."""
+        """Set ``spec.terminate``; the simulator's controller then terminates the instance."""
         instance = await self.get(provider_id)
         if instance.state is InstanceState.TERMINATED:
             raise CloudError("not-found", f"{provider_id} is terminated")
         await self._patch(provider_id, {"spec": {"terminate": True}})
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
-        """Everything on sale. Like a real cloud, it does not tell what is out of stock."""
+        """Return all instance types. As on a real cloud, capacity errors are not visible here."""
         return tuple(self._types.values())
 
-    async def discover(self, wish: Wish) -> Selection:
-        """What is listed in the account, by ``simulated_account``."""
-        return self._selected(wish, await _translated(self._settings))
+    async def discover(self, terms: SelectorTerms) -> Selection:
+        """Return the account's resources that match the selectors."""
+        return self._discover(terms, await _map_errors(self._settings))
 
     def interruptions(self, clock: Clock) -> SimulatedInterruptions:
         """Return a new interruption queue."""
         return SimulatedInterruptions(self._api, clock)
 
-    def _selected(self, wish: Wish, settings: dict[str, str]) -> Selection:
-        zones = {one.zone for kind in self._types.values() for one in kind.offerings}
-        return simulated_account.selected(settings, wish, sorted(zones))
+    def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
+        zones = {offering.zone for kind in self._types.values() for offering in kind.offerings}
+        return simulated_account.discover_resources(settings, terms, sorted(zones))
 
-    def _attached(
-        self, request: LaunchRequest, chosen: Choice, settings: dict[str, str]
+    def _resolve_attachments(
+        self, request: LaunchRequest, chosen: OfferingChoice, settings: dict[str, str]
     ) -> dict[str, Any]:
-        """Image, subnet and security groups, as the node template selects them now."""
-        wish = request.node_class.selectors
-        if wish is None:
+        """Return the image, subnet and security groups that the node template currently selects."""
+        selectors = request.node_class.selectors
+        if selectors is None:
             return {}
-        found = self._selected(wish, settings)
+        selection = self._discover(selectors, settings)
         labels = {**request.labels, **chosen.type.labels}
         images = [
-            one.id for one in found.images if Requirements.from_api(one.requirements).allows(labels)
+            image.id
+            for image in selection.images
+            if Requirements.from_api(image.requirements).allows(labels)
         ]
-        if not images and not wish.is_launch_template:
+        if not images and not selectors.is_launch_template:
             remedy = "select one by amiSelector, or choose another amiFamily"
             raise CloudError(
-                "invalid", f"there is no {wish.family} image for {chosen.type.name}: {remedy}"
+                "invalid", f"there is no {selectors.family} image for {chosen.type.name}: {remedy}"
             )
         zone = chosen.offering.zone
-        subnets = [one.id for one in found.subnets if one.zone in {"", zone}]
+        subnets = [subnet.id for subnet in selection.subnets if subnet.zone in {"", zone}]
         return {
             "image": images[0] if images else "",
             "subnet": subnets[0] if subnets else "",
-            "securityGroups": [one.id for one in found.security_groups],
+            "securityGroups": [group.id for group in selection.security_groups],
         }
 
     def _overrides(self, request: LaunchRequest, kind: InstanceType) -> dict[str, Any]:
-        """Record what the node class changes, for the kubelet that plays the instance."""
+        """Record what the node class changes, for the instance's simulated kubelet."""
         base, reported = self._types[kind.name], request.node_class.imported.volume_limits
         overrides = NodeOverrides(
             labels=None if kind.labels == base.labels else kind.labels,
@@ -180,41 +185,43 @@ class SimulatedCloud:
     def _resolve(
         self, request: LaunchRequest, settings: dict[str, str]
     ) -> tuple[InstanceType, ...]:
-        """If no type has an image, images are left to ``_attached``, which names the problem."""
-        named = choice.named_types(self._types.values(), request)
+        """If no type has an image, skip image matching; ``_resolve_attachments`` reports the
+        error.
+        """
+        named = choice.filter_requested_types(self._types.values(), request)
         selectors = request.node_class.selectors
-        found = Selection() if selectors is None else self._selected(selectors, settings)
+        selection = Selection() if selectors is None else self._discover(selectors, settings)
         resolve = partial(resolve_types, named, request.node_class, settings=request.settings)
-        return resolve(found) or resolve(Selection(subnets=found.subnets))
+        return resolve(selection) or resolve(Selection(subnets=selection.subnets))
 
-    async def _launched_before(self, name: str) -> Instance | None:
-        """As long as this cannot be told, nobody knows what came of the token."""
+    async def _find_previous_launch(self, name: str) -> Instance | None:
+        """If this lookup fails, the outcome of the token's launch is unknown."""
         try:
-            return await _translated(lambda: self._find(name))
+            return await _map_errors(lambda: self._find(name))
         except CloudError as error:
             if error.kind == "rate-limited":
                 raise
             raise Unreachable(f"whether {name} was launched cannot be told: {error}") from error
 
-    def _choose(self, request: LaunchRequest, settings: dict[str, str]) -> Choice:
-        stock_outs = choice.parse_stock_outs(settings.get(UNAVAILABLE, ""))
+    def _choose(self, request: LaunchRequest, settings: dict[str, str]) -> OfferingChoice:
+        unavailable = choice.parse_unavailable(settings.get(UNAVAILABLE, ""))
         try:
-            chosen = choice.choose(self._resolve(request, settings), request, stock_outs)
+            chosen = choice.choose_offering(self._resolve(request, settings), request, unavailable)
         except RequirementError as error:
             raise CloudError("invalid", str(error)) from error
         match chosen:
-            case choice.NoneSuits():
+            case choice.NoMatchingOffering():
                 raise CloudError("invalid", chosen.message)
-            case choice.SoldOut():
+            case choice.NoAvailableOffering():
                 raise CloudError("insufficient-capacity", chosen.message, sold_out=chosen.offerings)
-            case Choice():
+            case OfferingChoice():
                 return chosen
 
     async def _settings(self) -> dict[str, str]:
         try:
-            body = await self._api.get(SIMULATED_SHELF)
+            body = await self._api.get(SIMULATED_CLOUD_CONFIG)
         except ApiError as error:
-            if error.is_absence_of(SIMULATED_SHELF):
+            if error.is_not_found(SIMULATED_CLOUD_CONFIG):
                 return {}
             raise
         data: dict[str, str] = body.get("data") or {}
@@ -223,61 +230,63 @@ class SimulatedCloud:
     async def _find(self, name: str) -> Instance | None:
         ref = INSTANCES.ref(name)
         try:
-            return _decoded(await self._api.get(ref))
+            return _decode(await self._api.get(ref))
         except ApiError as error:
-            if error.is_absence_of(ref):
+            if error.is_not_found(ref):
                 return None
             raise
 
     async def _create_or_find(self, name: str, body: JSON) -> Instance:
         ref = INSTANCES.ref(name)
         try:
-            return _decoded(await self._api.create(ref, body))
+            return _decode(await self._api.create(ref, body))
         except ApiError as error:
             if error.reason != "AlreadyExists":
                 raise
         try:
-            return _decoded(await self._api.get(ref))
+            return _decode(await self._api.get(ref))
         except ApiError as error:
             raise Unreachable(f"{name} is there, and cannot be read: {error}") from error
 
     async def _list(self, query: Query, cluster: str) -> tuple[CloudInstance, ...]:
-        """Each page is read when it comes: all at once would hold the loop up."""
-        found: tuple[CloudInstance, ...] = ()
+        """Decode page by page, so that the event loop is not blocked for long."""
+        listed: tuple[CloudInstance, ...] = ()
         after = ""
         while True:
-            page = await self._api.list(INSTANCES.raw(), query, limit=PAGE_SIZE, after=after)
-            instances = map(_decoded, page.items)
-            mine = (one for one in instances if one.spec.cluster == cluster)
-            found += tuple(map(self._translate, mine))
+            page = await self._api.list(
+                INSTANCES.raw(), query, limit=PAGE_SIZE, continue_token=after
+            )
+            instances = map(_decode, page.items)
+            in_cluster = (instance for instance in instances if instance.spec.cluster == cluster)
+            listed += tuple(map(self._to_cloud_instance, in_cluster))
             after = page.next
             if not after:
-                return found
+                return listed
 
     async def _patch(self, provider_id: str, body: JSON) -> None:
-        ref: Ref = INSTANCES.ref(_name_in(provider_id))
+        ref: Ref = INSTANCES.ref(_parse_instance_name(provider_id))
 
         async def patch() -> None:
             try:
                 await self._api.patch(ref, body)
             except ApiError as error:
-                if error.is_absence_of(ref):
+                if error.is_not_found(ref):
                     raise CloudError("not-found", f"no instance {provider_id}") from error
                 raise
 
-        await _translated(patch)
+        await _map_errors(patch)
 
-    def _translate(self, instance: Instance) -> CloudInstance:
+    def _to_cloud_instance(self, instance: Instance) -> CloudInstance:
         spec = instance.spec
         kind = spec.node.apply(self._types.get(spec.instance_type))
         labels = dict(spec.labels)
         if kind is not None:
-            labels = choice.labels_of(
+            labels = choice.build_labels(
                 kind, zone=spec.zone, capacity_type=spec.capacity_type, extra=labels
             )
         return CloudInstance(
             provider_id=instance.provider_id,
-            state=_state(instance),
+            state=_get_state(instance),
             instance_type=spec.instance_type,
             zone=spec.zone,
             capacity_type=spec.capacity_type,
@@ -291,27 +300,27 @@ class SimulatedCloud:
             labels=labels,
             capacity=dict(kind.capacity) if kind else {},
             allocatable=dict(kind.allocatable) if kind else {},
-            price_usd_per_h=_price(kind, spec) if kind else None,
+            price_usd_per_h=_find_price(kind, spec) if kind else None,
             price_book=kind.book_of(spec.capacity_type) if kind else "",
         )
 
 
-def _price(kind: InstanceType, spec: InstanceSpec) -> float | None:
-    sold = (
-        one.price_usd_per_h
-        for one in kind.offerings
-        if (one.zone, one.capacity_type) == (spec.zone, spec.capacity_type)
+def _find_price(kind: InstanceType, spec: InstanceSpec) -> float | None:
+    prices = (
+        offering.price_usd_per_h
+        for offering in kind.offerings
+        if (offering.zone, offering.capacity_type) == (spec.zone, spec.capacity_type)
     )
-    return next(sold, None)
+    return next(prices, None)
 
 
 def instance_name(token: str) -> str:
-    """Return the name of the instance that an attempt token stands for."""
+    """Return the instance name for an attempt token."""
     return f"i-{_digest(token)}"
 
 
 def cluster_labels(cluster: str) -> dict[str, str]:
-    """The labels of an Instance by which its cluster finds it."""
+    """Return the labels that select a cluster's Instances."""
     return {CLUSTER_LABEL: _digest(cluster)}
 
 
@@ -319,23 +328,25 @@ def _digest(text: str) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:ID_CHARS]
 
 
-def _name_in(provider_id: str) -> str:
-    scheme, _, rest = provider_id.partition(":///")
-    zone, _, name = rest.partition("/")
+def _parse_instance_name(provider_id: str) -> str:
+    scheme, _, path = provider_id.partition(":///")
+    zone, _, name = path.partition("/")
     if scheme != SIMULATED_SCHEME or not zone or not name or "/" in name:
         raise CloudError("invalid", f"{provider_id!r} is no {SIMULATED_SCHEME}:///zone/name")
     return name
 
 
-def _state(instance: Instance) -> InstanceState:
+def _get_state(instance: Instance) -> InstanceState:
     state = _STATES.get(instance.status.phase, InstanceState.PENDING)
     if state is InstanceState.STOPPED and not instance.spec.is_powered_off:
         state = InstanceState.PENDING
-    has_to_go = instance.spec.is_terminating or instance.is_deleting
-    return InstanceState.SHUTTING_DOWN if has_to_go and not state.is_going else state
+    is_terminating = instance.spec.is_terminating or instance.is_deleting
+    return InstanceState.SHUTTING_DOWN if is_terminating and not state.is_terminating else state
 
 
-def _body(name: str, request: LaunchRequest, chosen: Choice, attached: dict[str, Any]) -> JSON:
+def _build_body(
+    name: str, request: LaunchRequest, chosen: OfferingChoice, attached: dict[str, Any]
+) -> JSON:
     zone_id = chosen.offering.zone_id
     spec: dict[str, Any] = {
         "cluster": request.cluster,
@@ -356,15 +367,12 @@ def _body(name: str, request: LaunchRequest, chosen: Choice, attached: dict[str,
     }
 
 
-def _decoded(body: JSON) -> Instance:
+def _decode(body: JSON) -> Instance:
     return msgspec.convert(body, Instance, strict=False)
 
 
-async def _translated(call: Callable[[], Awaitable[T]]) -> T:
-    """Translate what the API says into what a cloud says.
-
-    After a server error nobody knows whether the request was carried out.
-    """
+async def _map_errors(call: Callable[[], Awaitable[T]]) -> T:
+    """Map API errors to cloud errors. After a server error the outcome is unknown."""
     try:
         return await call()
     except ApiError as error:

@@ -1,12 +1,10 @@
-"""What a simulated account holds besides machines: images, subnets, security groups.
+"""The images, subnets and security groups of a simulated cloud account.
 
 The ConfigMap ``kube-system/unmoor-sim-cloud`` lists them under ``images``, ``subnets`` and
-``securityGroups``, one a line: its id, then ``key=value`` words. ``name``, ``family`` and ``arch``
-of an image, ``zone`` and ``zoneID`` of a subnet and ``name`` of a group are not tags. A later
-image is a newer one. Where nothing is listed the account has one of each, which every selector by
-tags finds: a subnet in each zone, a group, and an image of each family.
-
-Must not: read the ConfigMap.
+``securityGroups``, one per line: the id, then ``key=value`` pairs. These are tags, except ``name``,
+``family`` and ``arch`` of an image, ``zone`` and ``zoneID`` of a subnet, and ``name`` of a group.
+Later images are newer. An empty list gets defaults that match every tag selector: a subnet per
+zone, one group, and an image per family.
 """
 
 from __future__ import annotations
@@ -18,78 +16,94 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.node_template import AMI, ID_FILTERS, SecurityGroup, Subnet
 from unmoor.model.requirement import IN, NodeSelectorRequirement
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 
 IMAGES = "images"
 SUBNETS = "subnets"
 SECURITY_GROUPS = "securityGroups"
 DEFAULT_GROUP = "sg-default"
 NAME_FILTERS = ("aws::name", "Name")
-NOT_ASKED = frozenset({"aws::owners"})
-"""Filters that a simulated account does not know: it has one owner."""
+IGNORED_FILTERS = frozenset({"aws::owners"})
+"""A simulated account has a single owner."""
 ANY = "*"
 
 
-class Thing(msgspec.Struct, frozen=True):
-    """A line. ``is_every``: any tag is on it, since nobody has listed anything."""
+class AccountResource(msgspec.Struct, frozen=True):
+    """An image, subnet or security group. ``matches_any_tag`` is set on the defaults."""
 
     id: str
-    words: dict[str, str] = {}
-    is_every: bool = False
+    attributes: dict[str, str] = {}
+    matches_any_tag: bool = False
 
-    def suits(self, selector: Mapping[str, str]) -> bool:
-        """True when each filter finds it."""
-        return all(self._suits(key, value) for key, value in selector.items())
+    def matches(self, selector: Mapping[str, str]) -> bool:
+        """Check that every filter of the selector matches."""
+        return all(self._matches_filter(key, value) for key, value in selector.items())
 
-    def _suits(self, key: str, value: str) -> bool:
+    def _matches_filter(self, key: str, value: str) -> bool:
         if key in ID_FILTERS:
-            return self.id in {one.strip() for one in value.split(",")}
-        if self.is_every or key in NOT_ASKED:
+            return self.id in {resource_id.strip() for resource_id in value.split(",")}
+        if self.matches_any_tag or key in IGNORED_FILTERS:
             return True
-        held = self.words.get("name" if key in NAME_FILTERS else key)
-        return held is not None and value in {ANY, held}
+        actual = self.attributes.get("name" if key in NAME_FILTERS else key)
+        return actual is not None and value in {ANY, actual}
 
 
-def selected(data: Mapping[str, str], wish: Wish, zones: Iterable[str]) -> Selection:
-    """Return what the wish finds. ``data``: of the ConfigMap. ``zones``: of all that is sold."""
-    subnets = _things(data, SUBNETS) or [
-        Thing(f"subnet-{zone}", {"zone": zone}, is_every=True) for zone in zones
+def discover_resources(
+    data: Mapping[str, str], selectors: SelectorTerms, zones: Iterable[str]
+) -> Selection:
+    """Return the matching resources. ``data`` is the ConfigMap's; ``zones`` are all offered
+    zones.
+    """
+    subnets = _parse_resources(data, SUBNETS) or [
+        AccountResource(f"subnet-{zone}", {"zone": zone}, matches_any_tag=True) for zone in zones
     ]
-    groups = _things(data, SECURITY_GROUPS) or [Thing(DEFAULT_GROUP, is_every=True)]
+    groups = _parse_resources(data, SECURITY_GROUPS) or [
+        AccountResource(DEFAULT_GROUP, matches_any_tag=True)
+    ]
     return Selection(
         subnets=tuple(
-            Subnet(id=one.id, zone=one.words.get("zone", ""), zone_id=one.words.get("zoneID", ""))
-            for one in subnets
-            if one.suits(wish.subnets)
+            Subnet(
+                id=subnet.id,
+                zone=subnet.attributes.get("zone", ""),
+                zone_id=subnet.attributes.get("zoneID", ""),
+            )
+            for subnet in subnets
+            if subnet.matches(selectors.subnets)
         ),
         security_groups=tuple(
-            SecurityGroup(id=one.id, name=one.words.get("name", ""))
-            for one in groups
-            if wish.security_groups and one.suits(wish.security_groups)
+            SecurityGroup(id=group.id, name=group.attributes.get("name", ""))
+            for group in groups
+            if selectors.security_groups and group.matches(selectors.security_groups)
         ),
-        images=() if wish.is_launch_template else tuple(_images(data, wish)),
+        images=() if selectors.is_launch_template else tuple(_select_images(data, selectors)),
     )
 
 
-def _images(data: Mapping[str, str], wish: Wish) -> Iterable[AMI]:
-    """The newest first: those selected, or those of the family."""
-    default = Thing(f"ami-{wish.family.lower()}", {"family": wish.family}, is_every=True)
-    for one in reversed(_things(data, IMAGES) or [default]):
-        if one.suits(wish.images) if wish.images else one.words.get("family") == wish.family:
-            arch = one.words.get("arch")
-            wanted = NodeSelectorRequirement(key=names.ARCH, operator=IN, values=(arch or "",))
+def _select_images(data: Mapping[str, str], selectors: SelectorTerms) -> Iterable[AMI]:
+    """Yield the selected images, or else those of the family, newest first."""
+    default = AccountResource(
+        f"ami-{selectors.family.lower()}", {"family": selectors.family}, matches_any_tag=True
+    )
+    for image in reversed(_parse_resources(data, IMAGES) or [default]):
+        if (
+            image.matches(selectors.images)
+            if selectors.images
+            else image.attributes.get("family") == selectors.family
+        ):
+            arch = image.attributes.get("arch")
+            requirement = NodeSelectorRequirement(key=names.ARCH, operator=IN, values=(arch or "",))
             yield AMI(
-                id=one.id,
-                name=one.words.get("name", one.id),
-                requirements=(wanted,) if arch else (),
+                id=image.id,
+                name=image.attributes.get("name", image.id),
+                requirements=(requirement,) if arch else (),
             )
 
 
-def _things(data: Mapping[str, str], key: str) -> list[Thing]:
-    found = []
+def _parse_resources(data: Mapping[str, str], key: str) -> list[AccountResource]:
+    parsed = []
     for line in data.get(key, "").splitlines():
-        head, *words = line.partition("#")[0].split() or [""]
-        if head:
-            pairs = (word.partition("=") for word in words)
-            found.append(Thing(head, {name: value for name, _, value in pairs}))
-    return found
+        resource_id, *fields = line.partition("#")[0].split() or [""]
+        if resource_id:
+            pairs = (field.partition("=") for field in fields)
+            parsed.append(AccountResource(resource_id, {name: value for name, _, value in pairs}))
+    return parsed

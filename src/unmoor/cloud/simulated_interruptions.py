@@ -20,7 +20,7 @@ import msgspec
 from unmoor.model.cluster import MAINTENANCE, REBALANCE, SPOT_WARNING, Instance
 from unmoor.model.interruption import Interruption, InterruptionKind
 from unmoor.model.kinds import INSTANCES
-from unmoor.runtime.ports import Api, ApiError, Change, Clock, CloudError, Query
+from unmoor.runtime.ports import Api, ApiError, Clock, CloudError, ObjectChange, Query
 
 MAX_MESSAGES = 10
 MIN_WAIT_S = 0.001
@@ -101,7 +101,7 @@ class SimulatedInterruptions:
                     self._enqueue(instance)
                 return
             async for event in self._api.watch(INSTANCES, since=self._version):
-                if not isinstance(event, Change):
+                if not isinstance(event, ObjectChange):
                     self._version = event.resource_version or self._version
                     continue
                 self._version = event.object.metadata.resource_version

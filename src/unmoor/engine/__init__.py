@@ -1,8 +1,5 @@
-"""Would it fit?
+"""The scheduling simulation.
 
-The scheduling simulation: may these pods run on those nodes, existing or yet to be launched, and if
-not, which constraint refused.
-
-May import: model.
-Must not: do any I/O, read any clock, want anything; it answers, policy asks.
+Decides whether pods fit on existing or new nodes and, if not, which constraint fails. It does no
+I/O and reads no clock.
 """

@@ -1,9 +1,7 @@
-"""What may machines to come be? Those that are started, and those of each provisioner.
+"""Builds the in-flight machines and the machine template of each provisioner.
 
-A machine that means nothing is left out: it will never be launched, as its own reports say. A
-provisioner that cannot be used says why.
-
-Must not: look at what is there; who asks says how much of the limits is used.
+A machine with invalid requirements is omitted, since it will never launch. An unusable provisioner
+gets a template with a ``problem``.
 """
 
 from __future__ import annotations
@@ -15,22 +13,33 @@ from typing import NamedTuple
 import msgspec
 
 from unmoor.engine import blame, node_classes
-from unmoor.engine.daemons import Daemon, asked_of
-from unmoor.engine.held import Held
-from unmoor.engine.limits import left_by
+from unmoor.engine.daemons import DaemonSetInfo, compute_overhead
+from unmoor.engine.held import ExclusiveResource
+from unmoor.engine.limits import compute_remaining
 from unmoor.engine.node_classes import PoolClass, VolumeLimits
-from unmoor.engine.scene import Doubts, Place, Started, Template, site_of_machine
+from unmoor.engine.scene import (
+    Exclusions,
+    InFlightMachine,
+    MachineTemplate,
+    StateNode,
+    to_state_name,
+)
 from unmoor.engine.shelf import ReportedLimits
-from unmoor.engine.sites import OF_OFFERINGS, all_sold, all_suiting, offerings_of
+from unmoor.engine.sites import (
+    ZONE_AND_CAPACITY_TYPE,
+    available_offerings,
+    filter_available,
+    filter_compatible,
+)
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, Offering, OfferingName
 from unmoor.model.kinds import NODES, PROVISIONERS
 from unmoor.model.machine import Machine
 from unmoor.model.provisioner import (
-    NARROWS_TYPES,
+    INSTANCE_TYPE_KEYS,
     Provisioner,
     ProvisionerSpec,
-    requirements_of,
+    node_requirements,
     validate,
 )
 from unmoor.model.requirement import RequirementError, Requirements
@@ -38,26 +47,24 @@ from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
 
 _NO_POOL_LIMITS = VolumeLimits()
-SHOWN_MAX = 3
-"""So many types, or offerings, are named when none of them is to be had."""
+MAX_NAMES_SHOWN = 3
+"""The most types or offerings that a message names."""
 
 
-class _Out(NamedTuple):
-    """Offerings that a provisioner does not ask for, and those of which the cloud has none: until
-    when, in words.
-    """
+class _ExcludedOfferings(NamedTuple):
+    """Offerings that a provisioner avoids or that have no capacity, with formatted end times."""
 
     avoided: Mapping[str, str]
-    sold_out: Mapping[str, str]
+    unavailable: Mapping[str, str]
 
 
-class _Future(msgspec.Struct, frozen=True):
-    """What a machine that is not launched yet may become; many machines share one."""
+class _LaunchOptions(msgspec.Struct, frozen=True):
+    """What an unlaunched machine can become; shared by equal machines."""
 
     requirements: Requirements
     types: tuple[InstanceType, ...]
-    daemons: Resources
-    held: tuple[Held, ...]
+    daemon_overhead: Resources
+    exclusive_resources: tuple[ExclusiveResource, ...]
     capacity: Resources
 
 
@@ -70,35 +77,39 @@ class _Pool:
         self.by_name = {kind.name: kind for kind in self.types}
 
 
-class Ahead:
-    """Keeps what it has found out for the last scene, as long as what it follows from is the same.
-
-    Dropping it costs time only.
-    """
+class TemplateBuilder:
+    """Builds templates and in-flight machines, cached while their inputs are unchanged."""
 
     def __init__(self) -> None:
-        """Start knowing nothing."""
+        """Start with empty caches."""
         self._types: tuple[InstanceType, ...] = ()
-        self._daemons: tuple[Daemon, ...] = ()
+        self._daemons: tuple[DaemonSetInfo, ...] = ()
         self._pools: dict[str, _Pool] = {}
         self._volume_limits: dict[str, VolumeLimits] = {}
-        self._futures: dict[object, _Future | None] = {}
-        self._restocked: dict[int, tuple[InstanceType, InstanceType]] = {}
-        self._templates: dict[str, tuple[ProvisionerSpec, _Out, _Pool, Template]] = {}
-        self._starting: dict[str, tuple[Place, Place]] = {}
+        self._launch_options: dict[object, _LaunchOptions | None] = {}
+        self._forced_available: dict[int, tuple[InstanceType, InstanceType]] = {}
+        self._templates: dict[
+            str, tuple[ProvisionerSpec, _ExcludedOfferings, _Pool, MachineTemplate]
+        ] = {}
+        self._starting: dict[str, tuple[StateNode, StateNode]] = {}
 
-    def look(
+    def update(
         self,
         view: View,
         types: Sequence[InstanceType],
-        daemons: tuple[Daemon, ...],
+        daemons: tuple[DaemonSetInfo, ...],
         reported: ReportedLimits,
     ) -> None:
         """Take in the cloud's types, the node classes, DaemonSets and CSINode limits."""
-        sold = tuple(types)
-        if sold != self._types or daemons != self._daemons:
-            self._types, self._daemons = sold, daemons
-            self._pools, self._futures, self._restocked, self._templates = {}, {}, {}, {}
+        offered = tuple(types)
+        if offered != self._types or daemons != self._daemons:
+            self._types, self._daemons = offered, daemons
+            self._pools, self._launch_options, self._forced_available, self._templates = (
+                {},
+                {},
+                {},
+                {},
+            )
         pools, limits = self._pools, self._volume_limits
         self._pools, self._volume_limits = {}, {}
         for provisioner in view.all(PROVISIONERS).values():
@@ -106,179 +117,198 @@ class Ahead:
             pool = pools.get(name)
             if pool is None or pool.pool_class != pool_class:
                 pool = _Pool(pool_class, self._types)
-                self._restocked = {}
+                self._forced_available = {}
             self._pools[name] = pool
             current = node_classes.volume_limits(pool_class.node_class, reported.get(name, {}))
             self._volume_limits[name] = limits[name] if limits.get(name) == current else current
 
-    def with_volume_limits(self, places: tuple[Place, ...]) -> tuple[Place, ...]:
+    def with_volume_limits(self, nodes: tuple[StateNode, ...]) -> tuple[StateNode, ...]:
         """Give starting nodes, which sort last, their pool's limits until they have a CSINode."""
         before, self._starting = self._starting, {}
-        starting = list(takewhile(lambda place: not place.is_initialized, reversed(places)))
-        for index, place in enumerate(starting):
-            pool = self._pools.get(place.provisioner)
-            kind = pool.by_name.get(place.labels.get(names.INSTANCE_TYPE, "")) if pool else None
-            if kind is None or place.volume_room:
+        starting = list(takewhile(lambda node: not node.is_initialized, reversed(nodes)))
+        for index, node in enumerate(starting):
+            pool = self._pools.get(node.provisioner)
+            kind = pool.by_name.get(node.labels.get(names.INSTANCE_TYPE, "")) if pool else None
+            if kind is None or node.volume_limits:
                 continue
-            if limits := self._volume_limits[place.provisioner].for_type(kind):
-                cached = before.get(place.name)
-                if cached is None or cached[0] is not place or cached[1].volume_room != limits:
-                    cached = (place, msgspec.structs.replace(place, volume_room=limits))
-                self._starting[place.name], starting[index] = cached, cached[1]
-        return (*places[: -len(starting)], *reversed(starting)) if self._starting else places
+            if limits := self._volume_limits[node.provisioner].for_type(kind):
+                cached = before.get(node.name)
+                if cached is None or cached[0] is not node or cached[1].volume_limits != limits:
+                    cached = (node, msgspec.structs.replace(node, volume_limits=limits))
+                self._starting[node.name], starting[index] = cached, cached[1]
+        return (*nodes[: -len(starting)], *reversed(starting)) if self._starting else nodes
 
-    def started_of(self, view: View, machines: Iterable[Machine]) -> list[Started]:
-        """Return what these machines may become.
+    def build_in_flight(self, view: View, machines: Iterable[Machine]) -> list[InFlightMachine]:
+        """Return the in-flight state of these machines.
 
-        Of whose types none is to be had now may become any of them: the cloud may have some again
-        when it is asked, and gives it up otherwise. Until then it is a place, lest its pods get
-        two.
+        A machine whose types are all unavailable keeps them all: capacity may return before the
+        launch, and dropping it would provision a second machine for its pods.
         """
-        before, self._futures = self._futures, {}
-        found = []
+        before, self._launch_options = self._launch_options, {}
+        in_flight = []
         for machine in machines:
             spec, labels = machine.spec, machine.metadata.labels
             pool = self._pools.get(machine.provisioner_name)
             pool_class = node_classes.for_machine(view, machine, pool.pool_class if pool else None)
             is_shared = pool is not None and pool_class is pool.pool_class
-            own = None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws))
-            same = (spec.requirements, spec.taints, tuple(labels.items()), pool, own)
-            if same not in self._futures:
-                if same not in before:
-                    mine = pool if pool and is_shared else _Pool(pool_class, self._types)
-                    before[same] = self._in_stock(_future(machine, mine.by_name, self._daemons))
-                self._futures[same] = before[same]
-            future = self._futures[same]
-            if future is None:
+            kubelet_key = (
+                None if is_shared else msgspec.json.encode((spec.kubelet, view.settings.aws))
+            )
+            cache_key = (spec.requirements, spec.taints, tuple(labels.items()), pool, kubelet_key)
+            if cache_key not in self._launch_options:
+                if cache_key not in before:
+                    machine_pool = pool if pool and is_shared else _Pool(pool_class, self._types)
+                    before[cache_key] = self._ensure_available(
+                        _build_launch_options(machine, machine_pool.by_name, self._daemons)
+                    )
+                self._launch_options[cache_key] = before[cache_key]
+            options = self._launch_options[cache_key]
+            if options is None:
                 continue
-            started = Started(
-                name=site_of_machine(machine.name, is_namesake=machine.key in view.all(NODES)),
+            entry = InFlightMachine(
+                name=to_state_name(machine.name, has_name_conflict=machine.key in view.all(NODES)),
                 provisioner=machine.provisioner_name,
-                requirements=future.requirements,
+                requirements=options.requirements,
                 taints=spec.taints,
-                types=future.types,
-                daemons=future.daemons,
-                held=future.held,
-                capacity=future.capacity,
+                types=options.types,
+                daemon_overhead=options.daemon_overhead,
+                exclusive_resources=options.exclusive_resources,
+                capacity=options.capacity,
                 volume_limits=self._volume_limits.get(machine.provisioner_name, _NO_POOL_LIMITS),
             )
-            found.append(started)
-        return found
+            in_flight.append(entry)
+        return in_flight
 
-    def _in_stock(self, future: _Future | None) -> _Future | None:
-        """As if everything were to be had, where nothing is."""
-        if future is None or all_sold(future.types, future.requirements):
-            return future
+    def _ensure_available(self, options: _LaunchOptions | None) -> _LaunchOptions | None:
+        """If no offering is available, treat all as available."""
+        if options is None or filter_available(options.types, options.requirements):
+            return options
         types = (
-            self._restocked.setdefault(id(kind), (kind, _restocked(kind)))[1]
-            for kind in future.types
+            self._forced_available.setdefault(id(kind), (kind, _mark_available(kind)))[1]
+            for kind in options.types
         )
-        return msgspec.structs.replace(future, types=tuple(types))
+        return msgspec.structs.replace(options, types=tuple(types))
 
-    def templates_of(
+    def build_templates(
         self,
         provisioners: Iterable[Provisioner],
         used: Mapping[str, Resources],
-        doubts: Doubts,
-    ) -> list[Template]:
-        """Return what the next machine of each would be.
+        exclusions: Exclusions,
+    ) -> list[MachineTemplate]:
+        """Return each provisioner's template. Never raises; errors go into ``problem``.
 
-        ``used``: by provisioner, the capacity of its machines, as far as it counts against its
-        limits. Never raises: what is wrong with a provisioner is its ``problem``.
+        ``used`` is the capacity that counts against each provisioner's limits.
         """
         before, self._templates = self._templates, {}
-        found = []
-        for one in provisioners:
-            known = before.get(one.name)
-            out = _Out(doubts.avoided.get(one.name, {}), doubts.sold_out)
-            pool = self._pools[one.name]
-            if known is None or known[:3] != (one.spec, out, pool):
-                known = (one.spec, out, pool, _template(one, pool, self._daemons, out))
-            self._templates[one.name] = known
-            template = known[3]
-            if template.volume_limits != (volume_limits := self._volume_limits[one.name]):
-                template = msgspec.structs.replace(template, volume_limits=volume_limits)
-            if one.limits and template.requirements:  # Without any, it is broken.
-                left = left_by(one, used.get(one.name, {}))
-                template = msgspec.structs.replace(
-                    template, limits=left.limits, remaining=left.amounts
+        templates = []
+        for provisioner in provisioners:
+            cached = before.get(provisioner.name)
+            excluded = _ExcludedOfferings(
+                exclusions.avoided.get(provisioner.name, {}), exclusions.unavailable
+            )
+            pool = self._pools[provisioner.name]
+            if cached is None or cached[:3] != (provisioner.spec, excluded, pool):
+                cached = (
+                    provisioner.spec,
+                    excluded,
+                    pool,
+                    _build_template(provisioner, pool, self._daemons, excluded),
                 )
-            if hold := doubts.held.get(one.name):
+            self._templates[provisioner.name] = cached
+            template = cached[3]
+            if template.volume_limits != (volume_limits := self._volume_limits[provisioner.name]):
+                template = msgspec.structs.replace(template, volume_limits=volume_limits)
+            if provisioner.limits and template.requirements:  # An invalid provisioner has none.
+                remaining = compute_remaining(provisioner, used.get(provisioner.name, {}))
+                template = msgspec.structs.replace(
+                    template, limits=remaining.limits, remaining=remaining.amounts
+                )
+            if hold := exclusions.holds.get(provisioner.name):
                 template = msgspec.structs.replace(template, hold=hold)
-            found.append(template)
-        return found
+            templates.append(template)
+        return templates
 
 
-def _future(
-    machine: Machine, by_name: Mapping[str, InstanceType], daemons: tuple[Daemon, ...]
-) -> _Future | None:
-    """None when its requirements mean nothing. Types out of stock count for the capacity, too.
+def _build_launch_options(
+    machine: Machine, by_name: Mapping[str, InstanceType], daemons: tuple[DaemonSetInfo, ...]
+) -> _LaunchOptions | None:
+    """Return None for invalid requirements. Unavailable types count toward the capacity.
 
-    Where all of them are, its types are all of them. Its labels hold, whatever it asks for: the
-    node will have them, and the cloud's answer stands there first. A type that is not on sale says
-    nothing: until the machine has its capacity, it counts as one of those that it asks for.
+    The machine's labels override its requirements, since they record what the cloud launched. An
+    instance type label that names an unknown type is ignored.
     """
     try:
-        written = Requirements.from_api(machine.spec.requirements)
+        declared = Requirements.from_api(machine.spec.requirements)
     except RequirementError:
         return None
     labels = dict(machine.metadata.labels)
     if labels.get(names.INSTANCE_TYPE, "") not in by_name:
         labels.pop(names.INSTANCE_TYPE, None)
-    has = Requirements.from_labels(labels)
-    requirements = has.intersection(
-        Requirements.all_of(one for one in written if one.key not in has)
+    from_labels = Requirements.from_labels(labels)
+    requirements = from_labels.intersection(
+        Requirements.all_of(
+            requirement for requirement in declared if requirement.key not in from_labels
+        )
     )
-    wanted = requirements.get(names.INSTANCE_TYPE)
-    named = by_name if wanted.is_complement else sorted(wanted.values & by_name.keys())
-    suiting = _where_it_lies(_suiting((by_name[name] for name in named), requirements), has)
-    asked, held = asked_of(daemons, requirements, machine.spec.taints)
-    return _Future(
+    type_requirement = requirements.get(names.INSTANCE_TYPE)
+    type_names = (
+        by_name
+        if type_requirement.is_complement
+        else sorted(type_requirement.values & by_name.keys())
+    )
+    compatible = _with_reported_offering(
+        _compatible_types((by_name[name] for name in type_names), requirements), from_labels
+    )
+    overhead, exclusive = compute_overhead(daemons, requirements, machine.spec.taints)
+    return _LaunchOptions(
         requirements=requirements,
-        types=all_sold(suiting, requirements) or suiting,
-        daemons=asked,
-        held=held,
-        capacity=resources.largest(*(one.capacity for one in suiting)),
+        types=filter_available(compatible, requirements) or compatible,
+        daemon_overhead=overhead,
+        exclusive_resources=exclusive,
+        capacity=resources.max_resources(*(instance_type.capacity for instance_type in compatible)),
     )
 
 
-def _where_it_lies(
+def _with_reported_offering(
     types: tuple[InstanceType, ...], labels: Requirements
 ) -> tuple[InstanceType, ...]:
-    """The types, sold where the cloud says that the machine is, be it where none of them is."""
-    zone, capacity_type = (labels.get(key).only_value for key in OF_OFFERINGS)
+    """Give the types the machine's reported zone and capacity type if none offers it."""
+    zone, capacity_type = (labels.get(key).only_value for key in ZONE_AND_CAPACITY_TYPE)
     if zone is None or capacity_type is None:
         return types
     zone_id = labels.get(names.ZONE_ID).only_value or ""
     if any(
-        (sold.zone, sold.capacity_type) == (zone, capacity_type) and zone_id in {"", sold.zone_id}
-        for one in types
-        for sold in one.offerings
+        (offering.zone, offering.capacity_type) == (zone, capacity_type)
+        and zone_id in {"", offering.zone_id}
+        for instance_type in types
+        for offering in instance_type.offerings
     ):
         return types
-    there = (Offering(zone=zone, capacity_type=capacity_type, zone_id=zone_id),)
-    return tuple(msgspec.structs.replace(one, offerings=there) for one in types)
+    reported = (Offering(zone=zone, capacity_type=capacity_type, zone_id=zone_id),)
+    return tuple(
+        msgspec.structs.replace(instance_type, offerings=reported) for instance_type in types
+    )
 
 
-def _template(
+def _build_template(
     provisioner: Provisioner,
     pool: _Pool,
-    daemons: tuple[Daemon, ...],
-    out: _Out,
-) -> Template:
-    """Return all of it but what its limits leave."""
+    daemons: tuple[DaemonSetInfo, ...],
+    excluded: _ExcludedOfferings,
+) -> MachineTemplate:
+    """Build the template, without limits."""
     errors = validate(provisioner)
     if errors:
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
-        return Template(
+        return MachineTemplate(
             provisioner=provisioner.name,
             weight=provisioner.weight,
             requirements=Requirements({}),
             problem=f"{errors[0]}{more}",
         )
-    requirements, types = requirements_of(provisioner), pool.types
+    requirements, types = node_requirements(provisioner), pool.types
     if problem := pool.pool_class.explain_unusable(types, pool.base):
-        return Template(
+        return MachineTemplate(
             provisioner=provisioner.name,
             weight=provisioner.weight,
             requirements=requirements,
@@ -286,105 +316,129 @@ def _template(
             problem=f"provisioner/{provisioner.name}: {problem[0]}; {problem[1]}",
             remedy=problem[1],
         )
-    suiting = _suiting(types, requirements)
-    asked_for = tuple(one.without(out.avoided) for one in suiting) if out.avoided else suiting
-    available = all_sold(asked_for, requirements)
-    fault = "" if available else _fault(provisioner, requirements, types, suiting)
-    asked, held = asked_of(daemons, requirements, provisioner.spec.taints)
-    return Template(
+    compatible = _compatible_types(types, requirements)
+    not_avoided = (
+        tuple(instance_type.without(excluded.avoided) for instance_type in compatible)
+        if excluded.avoided
+        else compatible
+    )
+    available = filter_available(not_avoided, requirements)
+    fault = (
+        ""
+        if available
+        else _explain_invalid_requirements(provisioner, requirements, types, compatible)
+    )
+    overhead, exclusive = compute_overhead(daemons, requirements, provisioner.spec.taints)
+    return MachineTemplate(
         provisioner=provisioner.name,
         weight=provisioner.weight,
         requirements=requirements,
         taints=provisioner.spec.taints,
         types=available,
-        daemons=asked,
-        held=held,
-        defaults=provisioner.defaults,
-        left_out=_left_out(provisioner, requirements, types, available),
-        problem="" if available else fault or _none_sold(provisioner, requirements, suiting, out),
-        is_in_order=not fault,
+        daemon_overhead=overhead,
+        exclusive_resources=exclusive,
+        defaults=provisioner.defaulted_keys,
+        excluded_types=_excluded_by_defaults(provisioner, requirements, types, available),
+        problem=""
+        if available
+        else fault or _explain_unavailable(provisioner, requirements, compatible, excluded),
+        is_config_valid=not fault,
         resolved=pool.by_name,
     )
 
 
-def _left_out(
+def _excluded_by_defaults(
     provisioner: Provisioner,
     requirements: Requirements,
     types: tuple[InstanceType, ...],
     available: tuple[InstanceType, ...],
 ) -> tuple[InstanceType, ...]:
-    """The types that would suit if the provisioner's defaults did not choose among types."""
-    chosen = provisioner.defaults & NARROWS_TYPES
+    """Return the types that only the provisioner's defaults exclude."""
+    chosen = provisioner.defaulted_keys & INSTANCE_TYPE_KEYS
     if not chosen:
         return ()
-    others = Requirements.all_of(one for one in requirements if one.key not in chosen)
-    inside = {one.name for one in available}
-    suiting = all_sold(_suiting(types, others), others)
-    return tuple(one for one in suiting if one.name not in inside)
-
-
-def _fault(
-    provisioner: Provisioner,
-    requirements: Requirements,
-    types: tuple[InstanceType, ...],
-    suiting: tuple[InstanceType, ...],
-) -> str:
-    """Say what is wrong with its requirements, "" where something on sale meets them.
-
-    ``types``: all of them, of which some are ``suiting``.
-    """
-    subject = f"provisioner/{provisioner.name}: spec.requirements"
-    for one in requirements:
-        if one.is_nothing:
-            return f"{subject}: {one}, because they contradict each other; change one of them"
-    if why := blame.words_of(requirements, types, provisioner.defaults, 1):
-        return f"{subject}: {why}"
-    return "" if suiting else f"{subject}: no instance type suits them; allow more"
-
-
-def _none_sold(
-    provisioner: Provisioner,
-    requirements: Requirements,
-    suiting: tuple[InstanceType, ...],
-    out: _Out,
-) -> str:
-    """Say whose fault it is that none of these types is to be had: our memory's, or the cloud's."""
-    subject = f"provisioner/{provisioner.name}: spec.requirements"
-    left = [
-        name
-        for one in suiting
-        for sold in offerings_of(one, requirements)
-        if (name := str(OfferingName(one.name, sold.zone, sold.capacity_type))) in out.avoided
-    ]
-    if left:
-        until = min(out.avoided[name] for name in left)
-        return (
-            f"{subject}: {_some(left)} would suit, and its machines have not come up there; it "
-            f"asks for the first of them again at {until}: see why they do not, or allow more"
-        )
-    listed = {one.name for one in suiting}
-    untils = [at for name, at in out.sold_out.items() if name.rsplit(" ", 2)[0] in listed]
-    again = f"; the first are asked for again at {min(untils)}" if untils else ""
-    return (
-        f"{subject}: {_some([one.name for one in suiting])} would suit, none is to be had now in "
-        f"an allowed zone and capacity type{again}; wait, or allow more"
+    others = Requirements.all_of(
+        requirement for requirement in requirements if requirement.key not in chosen
+    )
+    included = {instance_type.name for instance_type in available}
+    compatible = filter_available(_compatible_types(types, others), others)
+    return tuple(
+        instance_type for instance_type in compatible if instance_type.name not in included
     )
 
 
-def _some(those: Sequence[str]) -> str:
-    """Name the first of them."""
-    more = f" and {len(those) - SHOWN_MAX} more" if len(those) > SHOWN_MAX else ""
-    return ", ".join(those[:SHOWN_MAX]) + more
+def _explain_invalid_requirements(
+    provisioner: Provisioner,
+    requirements: Requirements,
+    types: tuple[InstanceType, ...],
+    compatible: tuple[InstanceType, ...],
+) -> str:
+    """Return what is wrong with the requirements, or "" if some offering satisfies them."""
+    subject = f"provisioner/{provisioner.name}: spec.requirements"
+    for requirement in requirements:
+        if requirement.is_unsatisfiable:
+            return (
+                f"{subject}: {requirement}, because they contradict each other; change one of them"
+            )
+    if cause := blame.explain_requirements(requirements, types, provisioner.defaulted_keys, 1):
+        return f"{subject}: {cause}"
+    return "" if compatible else f"{subject}: no instance type suits them; allow more"
 
 
-def _suiting(types: Iterable[InstanceType], requirements: Requirements) -> tuple[InstanceType, ...]:
-    """The types that suit, to be had or not."""
-    if any(one.is_nothing for one in requirements):
+def _explain_unavailable(
+    provisioner: Provisioner,
+    requirements: Requirements,
+    compatible: tuple[InstanceType, ...],
+    excluded: _ExcludedOfferings,
+) -> str:
+    """Explain whether the offerings are avoided after failed launches, or have no capacity."""
+    subject = f"provisioner/{provisioner.name}: spec.requirements"
+    avoided = [
+        name
+        for instance_type in compatible
+        for offering in available_offerings(instance_type, requirements)
+        if (name := str(OfferingName(instance_type.name, offering.zone, offering.capacity_type)))
+        in excluded.avoided
+    ]
+    if avoided:
+        until = min(excluded.avoided[name] for name in avoided)
+        return (
+            f"{subject}: {_format_names(avoided)} would suit, and its machines have not come up "
+            f"there; it asks for the first of them again at {until}: see why they do not, or allow "
+            "more"
+        )
+    type_names = {instance_type.name for instance_type in compatible}
+    end_times = [
+        end_time
+        for name, end_time in excluded.unavailable.items()
+        if name.rsplit(" ", 2)[0] in type_names
+    ]
+    retry_note = f"; the first are asked for again at {min(end_times)}" if end_times else ""
+    return (
+        f"{subject}: {_format_names([instance_type.name for instance_type in compatible])} would "
+        f"suit, none is to be had now in an allowed zone and capacity type{retry_note}; wait, or "
+        "allow more"
+    )
+
+
+def _format_names(items: Sequence[str]) -> str:
+    """List the first names and count the rest."""
+    more = f" and {len(items) - MAX_NAMES_SHOWN} more" if len(items) > MAX_NAMES_SHOWN else ""
+    return ", ".join(items[:MAX_NAMES_SHOWN]) + more
+
+
+def _compatible_types(
+    types: Iterable[InstanceType], requirements: Requirements
+) -> tuple[InstanceType, ...]:
+    """Return the compatible types, available or not."""
+    if any(requirement.is_unsatisfiable for requirement in requirements):
         return ()
-    return all_suiting(types, requirements)
+    return filter_compatible(types, requirements)
 
 
-def _restocked(one: InstanceType) -> InstanceType:
-    """The type as it is when everything is to be had."""
-    offerings = (msgspec.structs.replace(sold, is_available=True) for sold in one.offerings)
-    return msgspec.structs.replace(one, offerings=tuple(offerings))
+def _mark_available(instance_type: InstanceType) -> InstanceType:
+    """Return the type with every offering available."""
+    offerings = (
+        msgspec.structs.replace(offering, is_available=True) for offering in instance_type.offerings
+    )
+    return msgspec.structs.replace(instance_type, offerings=tuple(offerings))

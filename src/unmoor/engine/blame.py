@@ -1,10 +1,11 @@
-"""Requirements that nothing on sale meets: which of them is to blame?
+"""Explains why no instance type satisfies a set of requirements.
 
-One whose values nobody sells is, whatever the others say: a slip of the pen mostly, so the nearest
-value that there is gets named. Else the one without which something would do, or the two. What is
-out of stock is on sale all the same.
+A requirement whose values no type offers is reported first, with the closest existing value, since
+it is usually a typo. Otherwise the one or two requirements whose removal leaves a type are
+reported. Unavailable offerings count as offered.
 
-Must not: refuse anything; whoever asks has found out that nothing is left.
+If a provisioner's default requirement is the cause, the message names it and the fix. If size is
+the cause, it names the largest type.
 """
 
 from __future__ import annotations
@@ -13,168 +14,220 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from difflib import SequenceMatcher, get_close_matches
 from itertools import combinations
 
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.scene import Template
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.scene import MachineTemplate
 from unmoor.engine.sites import (
-    OF_NO_TYPE,
+    NON_TYPE_LABELS,
     OFFERING_KEYS,
-    all_suiting,
+    filter_compatible,
     label_values,
     offering_filter,
     offering_values,
     type_label,
 )
-from unmoor.engine.wish import Wish
+from unmoor.engine.wish import PodInfo
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType
-from unmoor.model.requirement import Requirement, Requirements, integer
+from unmoor.model.requirement import Requirement, Requirements, parse_int
 from unmoor.model.resources import Resources
-from unmoor.model.wording import NAMED_MAX, named
+from unmoor.model.wording import MAX_LISTED_NAMES, format_names
 
-PAIRS_OF_MAX = 12
-"""Of more requirements than this no two are looked at together: all types are, for each pair."""
-TRIED_MAX = 100
-"""So many requirements at most are left out, one after the other."""
-ASKED_MAX = 20
-"""Of so many values that are not there the nearest is looked for; a slip is one, or a few."""
-ALIKE = 0.85
-"""So alike are two values, at 1 the same, of which one is a slip of the pen: arm64 is no amd64."""
-ALIKE_MAX = 1_000
-"""Among so many values the nearest is looked for."""
+MAX_REQUIREMENTS_FOR_PAIRS = 12
+"""Above this, pairs of requirements are not tried, since each pair scans all types."""
+MAX_TRIED_REQUIREMENTS = 100
+"""The most requirements that are tried for removal."""
+MAX_CORRECTED_VALUES = 20
+"""The most unknown values for which a correction is searched."""
+MIN_SIMILARITY = 0.85
+"""The similarity (1 is equal) that counts as a typo; arm64 and amd64 are below it."""
+MAX_COMPARED_VALUES = 1_000
+"""The most values that a correction is searched among."""
 
 
-def is_on_sale(types: Iterable[InstanceType], requirements: Requirements) -> bool:
-    """True when there is a type that suits, with an allowed offering, in stock or not."""
+def is_offered(types: Iterable[InstanceType], requirements: Requirements) -> bool:
+    """Check that some compatible type has an allowed offering, available or not."""
     allows = offering_filter(requirements)
     return any(
         allows(*offering_values(offering))
-        for one in all_suiting(types, requirements)
-        for offering in one.offerings
+        for instance_type in filter_compatible(types, requirements)
+        for offering in instance_type.offerings
     )
 
 
-def words_of(
+def explain_requirements(
     requirements: Requirements,
     types: Sequence[InstanceType],
     defaults: Collection[str],
-    said_max: int = NAMED_MAX,
+    max_shown: int = MAX_LISTED_NAMES,
 ) -> str:
-    """Say why nothing on sale meets them, "" when something does, or when nothing is on sale.
+    """Return why no offering satisfies the requirements; "" if one does, or without types.
 
-    ``defaults``: labels that nobody has required anything of, so that they have the usual values.
-    ``said_max``: of several whose values nobody sells, so many are said.
+    ``defaults`` are the label keys with defaulted requirements. ``max_shown`` caps the reported
+    requirements with unknown values.
     """
-    if not types or is_on_sale(types, requirements):
+    if not types or is_offered(types, requirements):
         return ""
-    if names.ZONE_ID in requirements and not _known(names.ZONE_ID, types):
+    if names.ZONE_ID in requirements and not _offered_values(names.ZONE_ID, types):
         return (
             f"{requirements.get(names.ZONE_ID)} cannot be evaluated, because no subnet or node "
             f"gives the id of a zone; require {names.ZONE} instead"
         )
-    if unknown := list(_sold_nowhere(requirements, types, defaults)):
-        more = len(unknown) - said_max
-        return "; ".join(unknown[:said_max]) + (f"; and {more} more" if more > 0 else "")
-    each = [one for one in requirements if one.key not in OF_NO_TYPE]
-    each.sort(key=lambda one: one.key not in defaults)  # What nobody has asked for goes first.
-    most = 2 if len(each) <= PAIRS_OF_MAX else 1
-    for count in range(1, most + 1):
-        for blamed in combinations(each[:TRIED_MAX], count):
-            if is_on_sale(types, _without(requirements, blamed)):
-                return _is_in_the_way(blamed, requirements, types, defaults)
+    if unknown := list(_explain_unknown_values(requirements, types, defaults)):
+        more = len(unknown) - max_shown
+        return "; ".join(unknown[:max_shown]) + (f"; and {more} more" if more > 0 else "")
+    candidates = [
+        requirement for requirement in requirements if requirement.key not in NON_TYPE_LABELS
+    ]
+    candidates.sort(
+        key=lambda requirement: requirement.key not in defaults
+    )  # Try the defaults first.
+    max_size = 2 if len(candidates) <= MAX_REQUIREMENTS_FOR_PAIRS else 1
+    for count in range(1, max_size + 1):
+        for conflicting in combinations(candidates[:MAX_TRIED_REQUIREMENTS], count):
+            if is_offered(types, _without(requirements, conflicting)):
+                return _explain_conflict(conflicting, requirements, types, defaults)
     return "no instance type suits all of them"
 
 
-def no_such_provisioner(wish: Wish, called: Collection[str]) -> Refusal | None:
-    """Say that the pod asks for a provisioner that is not there, None when it does not."""
-    wanted = [way.get(names.PROVISIONER_NAME) for way in wish.ways]
-    asked = sorted({value for one in wanted for value in one.values})
-    if not asked or any(one.is_complement for one in wanted) or set(asked) & set(called):
-        return None
-    meant = _meant(asked, called)
-    hint = f"did you mean {named(tuple(meant))}?" if meant else _offered(called)
-    words = f"no provisioner is called {named(tuple(asked))}; {hint}"
-    return Refusal(Constraint.REQUIREMENTS, names.PROVISIONER_NAME, words)
-
-
-def meant_by(wish: Wish, templates: Sequence[Template]) -> Sequence[Template]:
-    """Return those that the pod does not leave out by name; all of them where it leaves out all."""
-    names_wanted = [way.get(names.PROVISIONER_NAME) for way in wish.ways]
-    meant = [
-        one for one in templates if any(wanted.allows(one.provisioner) for wanted in names_wanted)
+def check_provisioner_exists(
+    pod_info: PodInfo, provisioners: Collection[str]
+) -> FilterFailure | None:
+    """Return a failure if the pod selects only provisioners that do not exist."""
+    requirements = [
+        alternative.get(names.PROVISIONER_NAME) for alternative in pod_info.alternatives
     ]
-    return meant or templates
+    requested = sorted({value for requirement in requirements for value in requirement.values})
+    if (
+        not requested
+        or any(requirement.is_complement for requirement in requirements)
+        or set(requested) & set(provisioners)
+    ):
+        return None
+    suggestions = _suggest(requested, provisioners)
+    hint = (
+        f"did you mean {format_names(tuple(suggestions))}?"
+        if suggestions
+        else _format_options(provisioners)
+    )
+    message = f"no provisioner is called {format_names(tuple(requested))}; {hint}"
+    return FilterFailure(Constraint.REQUIREMENTS, names.PROVISIONER_NAME, message)
 
 
-def largest(types: Iterable[InstanceType], requests: Resources) -> str:
-    """Name the largest type in what none of them has enough of; "" when each has some such type."""
-    listed = list(types)
+def filter_selected_templates(
+    pod_info: PodInfo, templates: Sequence[MachineTemplate]
+) -> Sequence[MachineTemplate]:
+    """Return the templates that the pod does not exclude by name; all if it excludes all."""
+    requirements = [
+        alternative.get(names.PROVISIONER_NAME) for alternative in pod_info.alternatives
+    ]
+    selected = [
+        template
+        for template in templates
+        if any(requirement.allows(template.provisioner) for requirement in requirements)
+    ]
+    return selected or templates
+
+
+def describe_largest_type(types: Iterable[InstanceType], requests: Resources) -> str:
+    """Name the largest type in a resource that no type has enough of; "" if there is none."""
+    candidates = list(types)
     for name, amount in requests.items():
-        most = max(listed, key=lambda one: one.allocatable.get(name, 0), default=None)
-        if most is not None and most.allocatable.get(name, 0) < amount:
-            if not most.allocatable.get(name, 0):
+        biggest = max(
+            candidates,
+            key=lambda instance_type: instance_type.allocatable.get(name, 0),
+            default=None,
+        )
+        if biggest is not None and biggest.allocatable.get(name, 0) < amount:
+            if not biggest.allocatable.get(name, 0):
                 return f"none has any {name}"
-            has = resources.said(name, most.allocatable[name])
-            return f"the largest in {name} is {most.name} with {has}"
+            available = resources.humanize(name, biggest.allocatable[name])
+            return f"the largest in {name} is {biggest.name} with {available}"
     return ""
 
 
-def _meant(asked: Sequence[str], known: Collection[str]) -> list[str]:
-    return [found for value in asked[:ASKED_MAX] if (found := nearest(value, known))]
+def _suggest(requested: Sequence[str], options: Collection[str]) -> list[str]:
+    return [
+        match
+        for value in requested[:MAX_CORRECTED_VALUES]
+        if (match := closest_match(value, options))
+    ]
 
 
-def nearest(value: str, known: Collection[str]) -> str:
-    """Return which of these is meant, perhaps; "" when none is like it, or several just as much."""
-    found = get_close_matches(value, sorted(known)[:ALIKE_MAX], 2, ALIKE)
-    if len(found) > 1 and _likeness(value, found[0]) == _likeness(value, found[1]):
+def closest_match(value: str, options: Collection[str]) -> str:
+    """Return the closest option; "" if none is close, or if several tie."""
+    matches = get_close_matches(value, sorted(options)[:MAX_COMPARED_VALUES], 2, MIN_SIMILARITY)
+    if len(matches) > 1 and _similarity(value, matches[0]) == _similarity(value, matches[1]):
         return ""
-    return found[0] if found else ""
+    return matches[0] if matches else ""
 
 
-def _likeness(value: str, other: str) -> float:
+def _similarity(value: str, other: str) -> float:
     return SequenceMatcher(None, other, value).ratio()
 
 
-def _sold_nowhere(
+def _explain_unknown_values(
     requirements: Requirements, types: Sequence[InstanceType], defaults: Collection[str]
 ) -> Iterator[str]:
-    """Requirements of whose values none is that of any type or offering."""
-    for one in requirements:
-        known = frozenset() if one.is_complement else _known(one.key, types)
-        if known and one.values and not one.values & known:
-            meant = _meant(sorted(one.values), known)
-            hint = f"did you mean {named(tuple(meant))}?" if meant else _offered(known)
-            yield f"nothing is sold with {one}{_default(one, defaults)}; {hint}"
+    """Yield a message for each requirement whose values no type or offering has."""
+    for requirement in requirements:
+        options = (
+            frozenset() if requirement.is_complement else _offered_values(requirement.key, types)
+        )
+        if options and requirement.values and not requirement.values & options:
+            suggestions = _suggest(sorted(requirement.values), options)
+            hint = (
+                f"did you mean {format_names(tuple(suggestions))}?"
+                if suggestions
+                else _format_options(options)
+            )
+            yield (
+                f"nothing is sold with {requirement}{_default_note(requirement, defaults)}; {hint}"
+            )
 
 
-def _known(key: str, types: Iterable[InstanceType]) -> frozenset[str]:
+def _offered_values(key: str, types: Iterable[InstanceType]) -> frozenset[str]:
     if key in OFFERING_KEYS:
         return label_values(key, (offering for kind in types for offering in kind.offerings))
-    return frozenset(value for one in types if (value := type_label(one, key)) is not None)
+    return frozenset(
+        value for instance_type in types if (value := type_label(instance_type, key)) is not None
+    )
 
 
-def _is_in_the_way(
-    blamed: Sequence[Requirement],
+def _explain_conflict(
+    conflicting: Sequence[Requirement],
     requirements: Requirements,
     types: Sequence[InstanceType],
     defaults: Collection[str],
 ) -> str:
-    """Name them, and what the types that suit all others have in their place."""
-    [first, *_] = blamed
-    left = _without(requirements, blamed)
-    others = [one for one in all_suiting(types, left) if is_on_sale((one,), left)]
-    said = " and ".join(f"{one}{_default(one, defaults)}" for one in blamed)
-    offered = _offered(_known(first.key, others)) if len(blamed) == 1 else "change one of them"
-    return f"no type that suits the others goes with {said}; {offered}"
+    """Name the conflicting requirements, and the values that the remaining types offer."""
+    [first, *_] = conflicting
+    remaining = _without(requirements, conflicting)
+    others = [
+        instance_type
+        for instance_type in filter_compatible(types, remaining)
+        if is_offered((instance_type,), remaining)
+    ]
+    text = " and ".join(
+        f"{requirement}{_default_note(requirement, defaults)}" for requirement in conflicting
+    )
+    offered = (
+        _format_options(_offered_values(first.key, others))
+        if len(conflicting) == 1
+        else "change one of them"
+    )
+    return f"no type that suits the others goes with {text}; {offered}"
 
 
-def _offered(known: Collection[str]) -> str:
-    listed = sorted(known, key=lambda value: (integer(value) or 0, value))
-    return f"there is {named(tuple(listed))}" if known else "leave it out"
+def _format_options(options: Collection[str]) -> str:
+    ordered = sorted(options, key=lambda value: (parse_int(value) or 0, value))
+    return f"there is {format_names(tuple(ordered))}" if options else "leave it out"
 
 
-def _default(one: Requirement, defaults: Collection[str]) -> str:
-    return " (a default: add a requirement on it)" if one.key in defaults else ""
+def _default_note(requirement: Requirement, defaults: Collection[str]) -> str:
+    return " (a default: add a requirement on it)" if requirement.key in defaults else ""
 
 
-def _without(requirements: Requirements, blamed: Collection[Requirement]) -> Requirements:
-    return Requirements.all_of(one for one in requirements if one not in blamed)
+def _without(requirements: Requirements, conflicting: Collection[Requirement]) -> Requirements:
+    return Requirements.all_of(
+        requirement for requirement in requirements if requirement not in conflicting
+    )

@@ -1,12 +1,9 @@
-"""What other pods have to say: spreading, affinity, anti-affinity, counted over all sites.
+"""Topology spread and inter-pod affinity, counted over all nodes for one pod.
 
-As kube-scheduler counts (API reference: v1.TopologySpreadConstraint, v1.PodAffinityTerm), with two
-additions for nodes that are not there yet. A pod on a machine that may still lie in several domains
-is possible in each and certain in none: what must be few counts both, what must be many only the
-certain ones. And a domain in which a node may yet be opened is there already, without pods; so a
-pod never goes where it would be one too many once that node has come.
-
-Must not: choose a domain, or a site.
+Counting follows kube-scheduler, with two additions for future nodes. A pod on a machine that may be
+in several domains is possible in each and certain in none: upper bounds count both, lower bounds
+only certain pods. A domain where a node could be launched counts as present and empty, so a
+placement cannot violate maxSkew once that node exists.
 """
 
 from __future__ import annotations
@@ -18,277 +15,322 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.engine import judge
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.selection import Term
-from unmoor.engine.sites import Opened, Standing
-from unmoor.engine.volumes import claims_of
-from unmoor.engine.wish import Spread, Wish, required_apart
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.selection import AffinityTerm
+from unmoor.engine.sites import ExistingNode, PendingMachine
+from unmoor.engine.volumes import get_claim_names
+from unmoor.engine.wish import PodInfo, SpreadConstraint, required_anti_affinity
 from unmoor.model import names, taint
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, named
+from unmoor.model.wording import format_names, pluralize
 
-Site: TypeAlias = Standing | Opened
+SchedulingNode: TypeAlias = ExistingNode | PendingMachine
 NEW_HOST = "a node to come"
-"""The hostname that a machine which is not opened yet will have."""
-Potential: TypeAlias = dict[str, frozenset[str]]
-"""Label key to the domains in which a machine for this pod may yet be opened."""
+"""The placeholder hostname of a machine that is not added yet."""
+PotentialDomains: TypeAlias = dict[str, frozenset[str]]
+"""By label key, the domains where a machine for this pod could be launched."""
 
 
-class Count:
-    """Pods by domain."""
+class DomainCounts:
+    """Pod counts by domain."""
 
     def __init__(self) -> None:
-        """Nobody is anywhere."""
+        """Start empty."""
         self.certain: Counter[str] = Counter()
         self.possible: Counter[str] = Counter()
         self.domains: set[str] = set()
 
     def add(self, domains: frozenset[str], pods: int) -> None:
-        """Count pods on a site that lies, or may lie, in these domains."""
+        """Count pods on a node that is in one of these domains."""
         if len(domains) == 1:
             self.certain[next(iter(domains))] += pods
         else:
-            for one in domains:
-                self.possible[one] += pods
+            for domain in domains:
+                self.possible[domain] += pods
 
-    def most(self, domain: str) -> int:
-        """So many there may be."""
+    def max_count(self, domain: str) -> int:
+        """Return certain plus possible pods."""
         return self.certain[domain] + self.possible[domain]
 
     @property
-    def is_nobody(self) -> bool:
-        """There is no such pod, and there may be none."""
+    def is_empty(self) -> bool:
+        """Whether there are no certain and no possible pods."""
         return not any(self.certain.values()) and not any(self.possible.values())
 
 
-class Company(msgspec.Struct, frozen=True):
-    """All that others have to say about one pod, counted once for all sites."""
+class Topology(msgspec.Struct, frozen=True):
+    """The counts behind one pod's topology constraints."""
 
-    wish: Wish
-    spreads: tuple[tuple[Spread, Count], ...]
-    near: tuple[tuple[tuple[Term, Count], ...], ...]
-    apart: tuple[tuple[str, Count], ...]
-    """Topology key to where pods are that this one keeps away from, or that keep it away."""
-    taken: tuple[Refusal, ...] = ()
-    """Claims for one pod only, which another one has: that pod may be anywhere."""
-    watched: tuple[tuple[str, Count], ...] = ()
-    """Topology key to where pods are that others, who are still to be placed, are spread among, and
-    of which this is one: they can be spread only if it is known where it is."""
+    pod_info: PodInfo
+    spreads: tuple[tuple[SpreadConstraint, DomainCounts], ...]
+    pod_affinity: tuple[tuple[tuple[AffinityTerm, DomainCounts], ...], ...]
+    pod_anti_affinity: tuple[tuple[str, DomainCounts], ...]
+    """By topology key, the pods that this pod avoids or that avoid it."""
+    claim_conflicts: tuple[FilterFailure, ...] = ()
+    """ReadWriteOncePod claims that another pod uses, on any node."""
+    watched: tuple[tuple[str, DomainCounts], ...] = ()
+    """By topology key, the counts of other pending pods' spread selectors that match this pod.
+    Those pods can be spread only if this pod's domain is known.
+    """
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """The labels that matter, sorted."""
-        found = {spread.key for spread, _ in self.spreads}
-        found |= {term.key for group in self.near for term, _ in group}
-        found |= {key for key, _ in (*self.apart, *self.watched)}
-        return tuple(sorted(found))
+        """The relevant topology keys, sorted."""
+        keys = {spread.key for spread, _ in self.spreads}
+        keys |= {term.key for group in self.pod_affinity for term, _ in group}
+        keys |= {key for key, _ in (*self.pod_anti_affinity, *self.watched)}
+        return tuple(sorted(keys))
 
-    def needs_domain(self, key: str) -> bool:
-        """True when a node without the label ``key`` will not do."""
+    def requires_label(self, key: str) -> bool:
+        """Check whether a node must have the label ``key``."""
         return any(spread.key == key for spread, _ in self.spreads) or any(
-            term.key == key for group in self.near for term, _ in group
+            term.key == key for group in self.pod_affinity for term, _ in group
         )
 
-    def no_domain(self, key: str, words: str) -> Refusal:
-        """Return the refusal of a node without the label ``key``, which :meth:`needs_domain`."""
+    def missing_label_failure(self, key: str, message: str) -> FilterFailure:
+        """Return the failure of a node that lacks the required label ``key``."""
         is_spread = any(spread.key == key for spread, _ in self.spreads)
-        return Refusal(Constraint.SPREAD if is_spread else Constraint.POD_AFFINITY, key, words)
+        return FilterFailure(
+            Constraint.SPREAD if is_spread else Constraint.POD_AFFINITY, key, message
+        )
 
-    def pins(self, key: str) -> bool:
-        """True when a machine that takes the pod must lie in one known domain of ``key``."""
+    def must_pin(self, key: str) -> bool:
+        """Check whether a machine must be pinned to a single domain of ``key`` to take the pod."""
         if any(spread.key == key for spread, _ in self.spreads):
             return True
         return any(other == key for other, _ in self.watched) or any(
-            term.key == key and _may_begin(self.wish, group)
-            for group in self.near
+            term.key == key and _can_bootstrap(self.pod_info, group)
+            for group in self.pod_affinity
             for term, _ in group
         )
 
     def rank(self, key: str, domain: str) -> tuple[int, str]:
-        """The domain with the fewest pods first, as the first spread constraint counts them."""
+        """Rank domains by fewest pods, as counted by the first spread constraint on this key."""
         counts = [count for spread, count in self.spreads if spread.key == key]
         counts += [count for other, count in self.watched if other == key]
-        return (counts[0].most(domain) if counts else 0, domain)
+        return (counts[0].max_count(domain) if counts else 0, domain)
 
-    def refusals(self, key: str, *domains: str) -> tuple[Refusal, ...]:
-        """Return what speaks against putting the pod into one of these domains.
-
-        Whatever speaks against several is one reason that names them.
-        """
-        found = [
-            _crowded(self.wish, one, count, domains)
-            for one, count in self.spreads
-            if one.key == key
+    def filter_domains(self, key: str, *domains: str) -> tuple[FilterFailure, ...]:
+        """Return the failures in these domains, one per constraint, naming the domains."""
+        failures = [
+            _check_skew(self.pod_info, spread, count, domains)
+            for spread, count in self.spreads
+            if spread.key == key
         ]
-        for group in self.near:
-            if not _may_begin(self.wish, group):
-                found += [
-                    _lonely(key, [one for one in domains if not count.certain[one]])
+        for group in self.pod_affinity:
+            if not _can_bootstrap(self.pod_info, group):
+                failures += [
+                    _affinity_failure(
+                        key, [domain for domain in domains if not count.certain[domain]]
+                    )
                     for term, count in group
                     if term.key == key
                 ]
-        found += [
-            _shunned(key, [one for one in domains if count.most(one)])
-            for other, count in self.apart
+        failures += [
+            _anti_affinity_failure(key, [domain for domain in domains if count.max_count(domain)])
+            for other, count in self.pod_anti_affinity
             if other == key
         ]
-        return tuple(dict.fromkeys(one for one in found if one is not None))
+        return tuple(dict.fromkeys(failure for failure in failures if failure is not None))
 
 
-def watched_by(wishes: Iterable[Wish]) -> tuple[Term, ...]:
-    """Return whom these pods are spread among over more than hosts, each once, in their order."""
-    found: dict[Hashable, Term] = {}
-    for wish in wishes:
-        for one in wish.spreads:
-            if one.key != names.HOSTNAME:
-                term = Term(one.key, one.selection)
-                found.setdefault(term.content, term)
-    return tuple(found.values())
+def collect_watched_terms(pod_infos: Iterable[PodInfo]) -> tuple[AffinityTerm, ...]:
+    """Return the pods' distinct spread selectors, in order, except those on hostname."""
+    terms: dict[Hashable, AffinityTerm] = {}
+    for pod_info in pod_infos:
+        for spread in pod_info.spreads:
+            if spread.key != names.HOSTNAME:
+                term = AffinityTerm(spread.key, spread.pod_selector)
+                terms.setdefault(term.content, term)
+    return tuple(terms.values())
 
 
-def company_of(
-    wish: Wish,
+def build_topology(
+    pod_info: PodInfo,
     view: View,
-    sites: Sequence[Site],
-    potential: Potential,
-    watched: Iterable[Term] = (),
-) -> Company:
-    """Count what matters to this pod. ``watched``: see :func:`watched_by`."""
-    return Company(
-        wish,
-        tuple((one, _spread_count(wish, one, sites, potential)) for one in wish.spreads),
+    nodes: Sequence[SchedulingNode],
+    potential: PotentialDomains,
+    watched: Iterable[AffinityTerm] = (),
+) -> Topology:
+    """Count the pods relevant to this pod. For ``watched``, see :func:`collect_watched_terms`."""
+    return Topology(
+        pod_info,
         tuple(
-            tuple((term, _near_count(group, term, sites)) for term in group) for group in wish.near
+            (spread, _spread_count(pod_info, spread, nodes, potential))
+            for spread in pod_info.spreads
         ),
-        (*_kept_from(wish, sites), *_kept_away_by(wish.pod, view, sites)),
-        tuple(_taken(wish, sites)),
         tuple(
-            (term.key, _near_count((term,), term, sites))
+            tuple((term, _affinity_count(group, term, nodes)) for term in group)
+            for group in pod_info.pod_affinity
+        ),
+        (
+            *_anti_affinity_counts(pod_info, nodes),
+            *_inverse_anti_affinity_counts(pod_info.pod, view, nodes),
+        ),
+        tuple(_find_claim_conflicts(pod_info, nodes)),
+        tuple(
+            (term.key, _affinity_count((term,), term, nodes))
             for term in watched
-            if term.selection.has(wish.pod)
+            if term.pod_selector.matches_pod(pod_info.pod)
         ),
     )
 
 
-def site_refusals(company: Company, site: Standing) -> tuple[Refusal, ...]:
-    """Return what others have against the pod on a standing node."""
-    found = list(company.taken)
-    for key in company.keys:
-        domains = site.domains(key)
+def filter_topology(topology: Topology, node: ExistingNode) -> tuple[FilterFailure, ...]:
+    """Return the pod's topology failures on an existing node."""
+    failures = list(topology.claim_conflicts)
+    for key in topology.keys:
+        domains = node.domains(key)
         if domains:
-            found += company.refusals(key, next(iter(domains)))
-        elif company.needs_domain(key):
-            found.append(company.no_domain(key, "the node has no such label"))
-    return tuple(found)
+            failures += topology.filter_domains(key, next(iter(domains)))
+        elif topology.requires_label(key):
+            failures.append(topology.missing_label_failure(key, "the node has no such label"))
+    return tuple(failures)
 
 
-def _spread_count(wish: Wish, spread: Spread, sites: Iterable[Site], potential: Potential) -> Count:
-    count = Count()
-    keys = {spread.key, *(one.key for one in wish.spreads if one.is_hard)}
-    for site in sites:
-        if not all(site.domains(key) for key in keys) or not counts_for(wish, spread, site):
+def _spread_count(
+    pod_info: PodInfo,
+    spread: SpreadConstraint,
+    nodes: Iterable[SchedulingNode],
+    potential: PotentialDomains,
+) -> DomainCounts:
+    count = DomainCounts()
+    keys = {spread.key, *(other.key for other in pod_info.spreads if other.is_hard)}
+    for node in nodes:
+        if not all(node.domains(key) for key in keys) or not is_node_eligible(
+            pod_info, spread, node
+        ):
             continue
-        domains = site.domains(spread.key)
-        is_there = isinstance(site, Standing)
-        count.domains |= {one for one in domains if is_there or counts_in(wish, spread, one)}
-        count.add(domains, sum(spread.counts(pod) for pod in site.pods))
+        domains = node.domains(spread.key)
+        is_existing = isinstance(node, ExistingNode)
+        count.domains |= {
+            domain
+            for domain in domains
+            if is_existing or is_domain_eligible(pod_info, spread, domain)
+        }
+        count.add(domains, sum(spread.counts(pod) for pod in node.pods))
     count.domains |= potential.get(spread.key, frozenset())
     return count
 
 
-def counts_for(wish: Wish, spread: Spread, site: Site) -> bool:
-    """True when the pods of this site are counted for spreading."""
-    taints = site.place.taints if isinstance(site, Standing) else site.base.taints
-    if spread.honors_taints and not taint.tolerates_all(wish.tolerations, taints):
+def is_node_eligible(pod_info: PodInfo, spread: SpreadConstraint, node: SchedulingNode) -> bool:
+    """Check the constraint's node inclusion policies."""
+    taints = node.state_node.taints if isinstance(node, ExistingNode) else node.base.taints
+    if spread.honors_taints and not taint.tolerates_all(pod_info.tolerations, taints):
         return False
     if not spread.honors_affinity:
         return True
-    if isinstance(site, Standing):
-        return judge.is_wanted(wish, site.place)
-    return any(site.requirements.has_intersection(way) for way in wish.asked)
-
-
-def counts_in(wish: Wish, spread: Spread, domain: str) -> bool:
-    """True when a machine that may lie in this domain would count there.
-
-    Where the pod may not go because of the domain, a node is not counted, nor is one to come.
-    """
-    if not spread.honors_affinity or spread.key == names.HOSTNAME:
-        return True
-    return any(way.get(spread.key).allows(domain) for way in wish.asked)
-
-
-def _crowded(wish: Wish, spread: Spread, count: Count, domains: Sequence[str]) -> Refusal | None:
-    """``short``: of the domain that is nearest to taking one more."""
-    least, there = min((count.certain[one] for one in count.domains), default=0), len(count.domains)
-    emptiest = f"the emptiest {least}"
-    if there < spread.min_domains:
-        least = 0
-        only = f"{counted(there, 'domain')} of minDomains {spread.min_domains}"
-        emptiest = f"and with {only} the emptiest counts as 0"
-    mine = spread.selection.has(wish.pod)
-    over = {one: count.most(one) + mine - least - spread.max_skew for one in domains}
-    full = [one for one in domains if over[one] > 0]
-    if not full:
-        return None
-    short = min(over[one] for one in full)
-    listed = named(tuple(f"{one} has {count.most(one)}" for one in full))
-    words = f"{listed}, {emptiest}: one more is {short} above maxSkew {spread.max_skew}"
-    return Refusal(Constraint.SPREAD, spread.key, words, short)
-
-
-def _near_count(group: tuple[Term, ...], term: Term, sites: Iterable[Site]) -> Count:
-    """One and the same pod must match all terms of a group (as kube-scheduler has it)."""
-    count = Count()
-    for site in sites:
-        there = sum(all(one.selection.has(pod) for one in group) for pod in site.pods)
-        count.add(site.domains(term.key), there)
-    return count
-
-
-def _may_begin(wish: Wish, group: tuple[tuple[Term, Count], ...]) -> bool:
-    """Nobody is there whom the pod could join, and it is itself one whom it looks for."""
-    return all(count.is_nobody for _, count in group) and all(
-        term.selection.has(wish.pod) for term, _ in group
+    if isinstance(node, ExistingNode):
+        return judge.matches_node_affinity(pod_info, node.state_node)
+    return any(
+        node.requirements.has_intersection(alternative)
+        for alternative in pod_info.spread_alternatives
     )
 
 
-def _kept_from(wish: Wish, sites: Sequence[Site]) -> Iterable[tuple[str, Count]]:
-    for term in wish.apart:
-        count = Count()
-        for site in sites:
-            count.add(site.domains(term.key), sum(term.selection.has(pod) for pod in site.pods))
+def is_domain_eligible(pod_info: PodInfo, spread: SpreadConstraint, domain: str) -> bool:
+    """Check whether a pending machine would be eligible in this domain.
+
+    A domain that the pod's node affinity excludes counts neither for nodes nor for machines.
+    """
+    if not spread.honors_affinity or spread.key == names.HOSTNAME:
+        return True
+    return any(
+        alternative.get(spread.key).allows(domain) for alternative in pod_info.spread_alternatives
+    )
+
+
+def _check_skew(
+    pod_info: PodInfo, spread: SpreadConstraint, count: DomainCounts, domains: Sequence[str]
+) -> FilterFailure | None:
+    """The shortfall is that of the domain closest to accepting the pod."""
+    min_count, domain_count = (
+        min((count.certain[domain] for domain in count.domains), default=0),
+        len(count.domains),
+    )
+    emptiest = f"the emptiest {min_count}"
+    if domain_count < spread.min_domains:
+        min_count = 0
+        only = f"{pluralize(domain_count, 'domain')} of minDomains {spread.min_domains}"
+        emptiest = f"and with {only} the emptiest counts as 0"
+    self_match = spread.pod_selector.matches_pod(pod_info.pod)
+    over = {
+        domain: count.max_count(domain) + self_match - min_count - spread.max_skew
+        for domain in domains
+    }
+    full = [domain for domain in domains if over[domain] > 0]
+    if not full:
+        return None
+    shortfall = min(over[domain] for domain in full)
+    details = format_names(tuple(f"{domain} has {count.max_count(domain)}" for domain in full))
+    message = f"{details}, {emptiest}: one more is {shortfall} above maxSkew {spread.max_skew}"
+    return FilterFailure(Constraint.SPREAD, spread.key, message, shortfall)
+
+
+def _affinity_count(
+    group: tuple[AffinityTerm, ...], term: AffinityTerm, nodes: Iterable[SchedulingNode]
+) -> DomainCounts:
+    """As in kube-scheduler, a single pod must match all terms of a group."""
+    count = DomainCounts()
+    for node in nodes:
+        matching = sum(
+            all(member.pod_selector.matches_pod(pod) for member in group) for pod in node.pods
+        )
+        count.add(node.domains(term.key), matching)
+    return count
+
+
+def _can_bootstrap(pod_info: PodInfo, group: tuple[tuple[AffinityTerm, DomainCounts], ...]) -> bool:
+    """The pod can be the first if no matching pod exists and it matches its own terms."""
+    return all(count.is_empty for _, count in group) and all(
+        term.pod_selector.matches_pod(pod_info.pod) for term, _ in group
+    )
+
+
+def _anti_affinity_counts(
+    pod_info: PodInfo, nodes: Sequence[SchedulingNode]
+) -> Iterable[tuple[str, DomainCounts]]:
+    for term in pod_info.pod_anti_affinity:
+        count = DomainCounts()
+        for node in nodes:
+            count.add(
+                node.domains(term.key), sum(term.pod_selector.matches_pod(pod) for pod in node.pods)
+            )
         yield term.key, count
 
 
-def _kept_away_by(pod: Pod, view: View, sites: Iterable[Site]) -> Iterable[tuple[str, Count]]:
+def _inverse_anti_affinity_counts(
+    pod: Pod, view: View, nodes: Iterable[SchedulingNode]
+) -> Iterable[tuple[str, DomainCounts]]:
     """Required anti-affinity is symmetric; preferred is not (T357)."""
-    found: dict[str, Count] = {}
-    for site in sites:
-        for other in site.pods:
-            for term in required_apart(other, view):
-                if term.selection.has(pod):
-                    found.setdefault(term.key, Count()).add(site.domains(term.key), 1)
-    return sorted(found.items(), key=lambda item: item[0])
+    counts: dict[str, DomainCounts] = {}
+    for node in nodes:
+        for other in node.pods:
+            for term in required_anti_affinity(other, view):
+                if term.pod_selector.matches_pod(pod):
+                    counts.setdefault(term.key, DomainCounts()).add(node.domains(term.key), 1)
+    return sorted(counts.items(), key=lambda item: item[0])
 
 
-def _taken(wish: Wish, sites: Sequence[Site]) -> Iterable[Refusal]:
-    for need in wish.needs:
+def _find_claim_conflicts(
+    pod_info: PodInfo, nodes: Sequence[SchedulingNode]
+) -> Iterable[FilterFailure]:
+    for need in pod_info.volumes:
         if need.is_exclusive and any(
-            pod.namespace == wish.pod.namespace and need.claim in claims_of(pod)
-            for site in sites
-            for pod in site.pods
+            pod.namespace == pod_info.pod.namespace and need.claim in get_claim_names(pod)
+            for node in nodes
+            for pod in node.pods
         ):
-            words = "another pod has it, and it is for one pod only (ReadWriteOncePod)"
-            yield Refusal(Constraint.VOLUME, need.claim, words)
+            message = "another pod has it, and it is for one pod only (ReadWriteOncePod)"
+            yield FilterFailure(Constraint.VOLUME, need.claim, message)
 
 
-def _lonely(key: str, domains: Sequence[str]) -> Refusal | None:
-    words = f"no pod that it looks for is in {named(tuple(domains))}"
-    return Refusal(Constraint.POD_AFFINITY, key, words) if domains else None
+def _affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
+    message = f"no pod that it looks for is in {format_names(tuple(domains))}"
+    return FilterFailure(Constraint.POD_AFFINITY, key, message) if domains else None
 
 
-def _shunned(key: str, domains: Sequence[str]) -> Refusal | None:
-    words = f"a pod that it does not get on with is, or may be, in {named(tuple(domains))}"
-    return Refusal(Constraint.POD_ANTI_AFFINITY, key, words) if domains else None
+def _anti_affinity_failure(key: str, domains: Sequence[str]) -> FilterFailure | None:
+    message = f"a pod that it does not get on with is, or may be, in {format_names(tuple(domains))}"
+    return FilterFailure(Constraint.POD_ANTI_AFFINITY, key, message) if domains else None

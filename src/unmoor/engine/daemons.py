@@ -1,12 +1,9 @@
-"""What DaemonSets ask of a node: each puts one pod on every node that its pods may run on.
+"""DaemonSet overhead: the resources that DaemonSet pods need on each matching node.
 
-The newest live pod of a DaemonSet says what the next one will ask, because admission may have added
-to what the template says (LimitRange defaults, tolerations). Its node affinity is the template's:
-the DaemonSet controller ties each pod to its node by one of its own.
-
-A DaemonSet that cannot be read (a quantity, a selector) counts as nothing; others are not affected.
-
-Must not: look at room; DaemonSet pods are reserved for, whoever else wants to run there.
+Requests and tolerations come from the newest live pod, since admission may have changed the
+template (LimitRange defaults, tolerations). Node affinity comes from the template, since the
+DaemonSet controller replaces it on each pod. A DaemonSet with an invalid quantity or selector is
+ignored. The overhead is reserved whether or not it fits.
 """
 
 from __future__ import annotations
@@ -16,9 +13,9 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from unmoor.engine.held import Held, held_by
-from unmoor.engine.requests import requests_of, used_by
-from unmoor.engine.ways import ways_of
+from unmoor.engine.held import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.requests import pod_requests, pod_usage
+from unmoor.engine.ways import build_alternatives
 from unmoor.model import names, resources, taint
 from unmoor.model.base import Key
 from unmoor.model.kinds import DAEMON_SETS
@@ -35,25 +32,24 @@ from unmoor.model.workload import DAEMON_TOLERATIONS, DaemonSet
 _NEVER = datetime.min.replace(tzinfo=UTC)
 
 
-class Daemon(msgspec.Struct, frozen=True):
-    """What one DaemonSet asks of a node, and of which nodes.
+class DaemonSetInfo(msgspec.Struct, frozen=True):
+    """One DaemonSet's requests and node constraints.
 
-    ``selector`` and ``affinity`` judge nodes that are there; ``ways``, one of which must suit, say
-    the same of a node to come. ``asking`` is what the requests were read from. ``holds``: what its
-    pod has on its node for itself alone.
+    ``selector`` and ``affinity`` match existing nodes, and ``alternatives`` future ones.
+    ``size_fields`` are the spec fields that ``requests`` was computed from.
     """
 
     uid: str
-    asking: tuple[object, ...]
+    size_fields: tuple[object, ...]
     requests: Resources
     tolerations: tuple[Toleration, ...]
     selector: dict[str, str]
     affinity: NodeSelector | None
-    ways: tuple[Requirements, ...]
-    holds: tuple[Held, ...] = ()
+    alternatives: tuple[Requirements, ...]
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
 
-    def is_for(self, name: str, labels: Mapping[str, str]) -> bool:
-        """True when a node of this name and exactly these labels gets a pod, taints aside."""
+    def matches_node(self, name: str, labels: Mapping[str, str]) -> bool:
+        """Check whether a node with this name and labels gets a pod, ignoring taints."""
         for key, value in self.selector.items():
             if labels.get(key) != value:
                 return False
@@ -62,72 +58,71 @@ class Daemon(msgspec.Struct, frozen=True):
         except SelectorError:
             return False
 
-    def may_be_for(self, requirements: Requirements) -> bool:
-        """True when a node that satisfies ``requirements`` may get a pod, taints aside.
+    def is_compatible(self, requirements: Requirements) -> bool:
+        """Check whether a node with ``requirements`` may get a pod, ignoring taints.
 
-        Well-known labels that the requirements do not name may still get any value (spec 9.4).
+        Well-known labels that the requirements omit may have any value.
         """
-        known = names.PROVIDER_LABELS
-        return any(requirements.compatible(way, undefined=known) for way in self.ways)
+        well_known = names.PROVIDER_LABELS
+        return any(
+            requirements.is_compatible(alternative, undefined=well_known)
+            for alternative in self.alternatives
+        )
 
 
-class Daemons:
-    """What each DaemonSet asks, from one view to the next. Dropping it costs time only.
-
-    An exception leaves it half done: it is not to be used again.
-    """
+class DaemonSetTracker:
+    """Tracks DaemonSets across views. Discard it after an exception."""
 
     def __init__(self, view: View) -> None:
-        """Look at everything."""
-        self.all: tuple[Daemon, ...]
-        """By namespace and name; those that are going ask nothing."""
-        self._look(view)
+        """Read the whole view."""
+        self.all: tuple[DaemonSetInfo, ...]
+        """Sorted by namespace and name, without deleting ones."""
+        self._read_all(view)
 
-    def _look(self, view: View) -> None:
+    def _read_all(self, view: View) -> None:
         self._owners = view.sorted(DAEMON_SETS)
-        self._newest = {one.uid: _newest(view.pods_of(one.uid)) for one in self._owners}
-        self._conclude()
+        self._newest = {owner.uid: _newest(view.pods_owned_by(owner.uid)) for owner in self._owners}
+        self._rebuild()
 
-    def _conclude(self) -> None:
-        found = (_daemon(one, self._newest[one.uid]) for one in self._owners)
-        self.all = tuple(one for one in found if one is not None)
+    def _rebuild(self) -> None:
+        infos = (_build_info(owner, self._newest[owner.uid]) for owner in self._owners)
+        self.all = tuple(daemon for daemon in infos if daemon is not None)
 
-    def follow(self, last: View, view: View, left: Iterable[Pod], come: Iterable[Pod]) -> None:
-        """Go by ``view`` from now on, having gone by ``last``.
-
-        ``left``, ``come``: all pods that may have changed, as they were and as they are.
-        """
+    def update(
+        self, last: View, view: View, old_pods: Iterable[Pod], new_pods: Iterable[Pod]
+    ) -> None:
+        """Advance from ``last`` to ``view``, given both versions of every changed pod."""
         owners = view.changed_since(last, DAEMON_SETS)
         if owners is None or owners:
-            self._look(view)
+            self._read_all(view)
             return
         before = dict(self._newest)
-        for pod in left:
-            for uid in self._owners_of(pod):
+        for pod in old_pods:
+            for uid in self._owner_uids(pod):
                 if self._newest[uid] is pod:
-                    self._newest[uid] = _newest(view.pods_of(uid))
-        for pod in come:
-            for uid in self._owners_of(pod):
+                    self._newest[uid] = _newest(view.pods_owned_by(uid))
+        for pod in new_pods:
+            for uid in self._owner_uids(pod):
                 newest = self._newest[uid]
-                if _is_live(pod) and (newest is None or _age(pod) > _age(newest)):
+                if _is_live(pod) and (newest is None or _creation_key(pod) > _creation_key(newest)):
                     self._newest[uid] = pod
         if any(self._newest[uid] is not pod for uid, pod in before.items()):
-            self._conclude()
+            self._rebuild()
 
-    def _owners_of(self, pod: Pod) -> list[str]:
+    def _owner_uids(self, pod: Pod) -> list[str]:
         references = pod.metadata.owner_references
-        return [one.uid for one in references if one.uid in self._newest]
+        return [reference.uid for reference in references if reference.uid in self._newest]
 
 
 def _newest(pods: tuple[Pod, ...]) -> Pod | None:
-    """The live pod that was made last; of several, the last by name."""
-    newest, made = None, _NEVER
+    """Return the newest live pod; ties go to the last by name."""
+    newest, newest_at = None, _NEVER
     for pod in pods:
         if not _is_live(pod):
             continue
         created = pod.metadata.creation_timestamp or _NEVER
-        if created >= made:  # They come by name.
-            newest, made = pod, created
+        if created >= newest_at:  # The pods are sorted by name.
+            newest, newest_at = pod, created
     return newest
 
 
@@ -135,11 +130,11 @@ def _is_live(pod: Pod) -> bool:
     return pod.metadata.deletion_timestamp is None and not pod.is_terminal
 
 
-def _age(pod: Pod) -> tuple[datetime, Key]:
+def _creation_key(pod: Pod) -> tuple[datetime, Key]:
     return (pod.metadata.creation_timestamp or _NEVER, pod.key)
 
 
-def _daemon(owner: DaemonSet, newest: Pod | None) -> Daemon | None:
+def _build_info(owner: DaemonSet, newest: Pod | None) -> DaemonSetInfo | None:
     if owner.is_deleting:
         return None
     template = owner.spec.template.spec
@@ -148,97 +143,107 @@ def _daemon(owner: DaemonSet, newest: Pod | None) -> Daemon | None:
     affinity = node_affinity.required if node_affinity is not None else None
     terms = affinity.node_selector_terms if affinity is not None else None
     try:
-        requests = requests_of(Pod(spec=spec))
+        requests = pod_requests(Pod(spec=spec))
     except QuantityError:
         return None
-    return Daemon(
+    return DaemonSetInfo(
         uid=owner.uid,
-        asking=_asking(spec),
+        size_fields=_size_fields(spec),
         requests=requests,
         tolerations=(*spec.tolerations, *DAEMON_TOLERATIONS),
         selector=spec.node_selector,
         affinity=affinity,
-        ways=ways_of(spec.node_selector, terms, None, ())[0],
-        holds=held_by(Pod(spec=spec)),
+        alternatives=build_alternatives(spec.node_selector, terms, None, ())[0],
+        exclusive_resources=get_exclusive_resources(Pod(spec=spec)),
     )
 
 
-def asked_of(
-    daemons: Iterable[Daemon], requirements: Requirements, taints: tuple[Taint, ...]
-) -> tuple[dict[str, int], tuple[Held, ...]]:
-    """Return what DaemonSets will ask of a node that is to come, and what they will hold there."""
-    mine = [
-        one
-        for one in daemons
-        if taint.tolerates_all(one.tolerations, taints) and one.may_be_for(requirements)
+def compute_overhead(
+    daemons: Iterable[DaemonSetInfo], requirements: Requirements, taints: tuple[Taint, ...]
+) -> tuple[dict[str, int], tuple[ExclusiveResource, ...]]:
+    """Return the DaemonSet requests and exclusive resources on a future node."""
+    matching = [
+        daemon
+        for daemon in daemons
+        if taint.tolerates_all(daemon.tolerations, taints) and daemon.is_compatible(requirements)
     ]
-    return resources.total(one.requests for one in mine), _all_held(mine)
-
-
-def meant_for(
-    daemons: Iterable[Daemon], name: str, labels: Mapping[str, str], taints: tuple[Taint, ...]
-) -> tuple[Daemon, ...]:
-    """Return those that have a pod on such a node."""
-    return tuple(
-        one
-        for one in daemons
-        if taint.tolerates_all(one.tolerations, taints) and one.is_for(name, labels)
+    return resources.total(daemon.requests for daemon in matching), _all_exclusive_resources(
+        matching
     )
 
 
-def reserved_for(daemons: Iterable[Daemon], pods: Iterable[Pod]) -> dict[str, int]:
-    """Return what DaemonSets will ask of their node beside what their ``pods`` there already have.
+def matching_daemon_sets(
+    daemons: Iterable[DaemonSetInfo],
+    name: str,
+    labels: Mapping[str, str],
+    taints: tuple[Taint, ...],
+) -> tuple[DaemonSetInfo, ...]:
+    """Return the DaemonSets that run a pod on such a node."""
+    return tuple(
+        daemon
+        for daemon in daemons
+        if taint.tolerates_all(daemon.tolerations, taints) and daemon.matches_node(name, labels)
+    )
 
-    Counted for each DaemonSet by itself: a pod of one that is larger than it should be makes no
-    room for another. So it is never less than the difference of the sums (spec 9.4). A pod whose
-    quantities cannot be read has all that it should.
+
+def missing_daemon_requests(
+    daemons: Iterable[DaemonSetInfo], pods: Iterable[Pod]
+) -> dict[str, int]:
+    """Return the DaemonSet requests that the node's ``pods`` do not cover yet.
+
+    Each DaemonSet is counted separately, so an oversized pod of one does not offset another. A pod
+    with unparsable quantities counts as complete.
     """
-    there: dict[str, list[Pod]] = {}
+    by_owner: dict[str, list[Pod]] = {}
     for pod in pods:
-        for uid in daemon_sets_of(pod):
-            there.setdefault(uid, []).append(pod)
-    asked = (_still_to_come(one, there.get(one.uid, [])) for one in daemons)
-    missing = [one for one in asked if one]
-    if not missing:  # As on nearly every node.
+        for uid in daemon_set_uids(pod):
+            by_owner.setdefault(uid, []).append(pod)
+    shortfalls = (_missing_requests(daemon, by_owner.get(daemon.uid, [])) for daemon in daemons)
+    missing = [shortfall for shortfall in shortfalls if shortfall]
+    if not missing:  # The common case.
         return {}
     return {key: amount for key, amount in resources.total(missing).items() if amount > 0}
 
 
-def held_for(daemons: Iterable[Daemon], pods: Iterable[Pod]) -> tuple[Held, ...]:
-    """Return what those hold that have no pod among ``pods``, those of their node, yet."""
-    holding = [one for one in daemons if one.holds]
-    if not holding:  # As on nearly every node.
+def missing_daemon_exclusive_resources(
+    daemons: Iterable[DaemonSetInfo], pods: Iterable[Pod]
+) -> tuple[ExclusiveResource, ...]:
+    """Return the exclusive resources of the DaemonSets that have no pod among ``pods``."""
+    with_exclusive = [daemon for daemon in daemons if daemon.exclusive_resources]
+    if not with_exclusive:  # The common case.
         return ()
-    there = {uid for pod in pods for uid in daemon_sets_of(pod)}
-    return _all_held(one for one in holding if one.uid not in there)
+    present = {uid for pod in pods for uid in daemon_set_uids(pod)}
+    return _all_exclusive_resources(
+        daemon for daemon in with_exclusive if daemon.uid not in present
+    )
 
 
-def _all_held(daemons: Iterable[Daemon]) -> tuple[Held, ...]:
-    return tuple(held for one in daemons for held in one.holds)
+def _all_exclusive_resources(daemons: Iterable[DaemonSetInfo]) -> tuple[ExclusiveResource, ...]:
+    return tuple(resource for daemon in daemons for resource in daemon.exclusive_resources)
 
 
-def daemon_sets_of(pod: Pod) -> tuple[str, ...]:
-    """Return the uids of the DaemonSets that a pod is of: one, if any, normally."""
-    found: tuple[str, ...] = ()
-    for one in pod.metadata.owner_references:
-        if one.kind == DAEMON_SETS.kind and one.controller:
-            found += (one.uid,)
-    return found
+def daemon_set_uids(pod: Pod) -> tuple[str, ...]:
+    """Return the UIDs of the pod's controlling DaemonSets, normally at most one."""
+    uids: tuple[str, ...] = ()
+    for reference in pod.metadata.owner_references:
+        if reference.kind == DAEMON_SETS.kind and reference.controller:
+            uids += (reference.uid,)
+    return uids
 
 
-def _still_to_come(daemon: Daemon, pods: list[Pod]) -> Resources:
+def _missing_requests(daemon: DaemonSetInfo, pods: list[Pod]) -> Resources:
     if not pods:
         return daemon.requests
-    if _asking(pods[0].spec) == daemon.asking:  # As nearly always: nothing has to be added up.
+    if _size_fields(pods[0].spec) == daemon.size_fields:  # The common case.
         return {}
     try:
-        has = resources.total(used_by(pod) for pod in pods)
+        used = resources.total(pod_usage(pod) for pod in pods)
     except QuantityError:
         return {}
-    left = resources.subtract(daemon.requests, has)
-    return {name: max(amount, 0) for name, amount in left.items()}
+    missing = resources.subtract(daemon.requests, used)
+    return {name: max(amount, 0) for name, amount in missing.items()}
 
 
-def _asking(spec: PodSpec) -> tuple[object, ...]:
-    """All that the requests of a pod are made of."""
+def _size_fields(spec: PodSpec) -> tuple[object, ...]:
+    """Return the spec fields that determine a pod's requests."""
     return (spec.containers, spec.init_containers, spec.overhead, spec.resources)

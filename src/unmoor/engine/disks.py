@@ -1,10 +1,10 @@
-"""Disks that pods name themselves, without a claim, and that two pods of one node cannot share.
+"""Resources that two pods on one node cannot share: host ports and inline disks.
 
-As kube-scheduler's VolumeRestrictions has it: one disk is for one pod of a node, unless all of them
-only read; a disk of EBS even then. On another node nobody looks: whether it can be attached to both
-is for others to find out.
+As in kube-scheduler's VolumeRestrictions, pods on one node can share an inline disk only if all
+mount it read-only, and never an EBS disk. Use on other nodes is not checked.
 
-Must not: know claims; ``volumes`` does.
+The host addresses "", "0.0.0.0" and "::" are wildcards. kube-scheduler treats "::" as an ordinary
+address; here it conflicts with the same port on any address (T383).
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from unmoor.model.pod import Pod
 from unmoor.model.scheduling import Volume
 
 
-class Disk(msgspec.Struct, frozen=True):
-    """One disk. ``source``: the API's word for its kind; ``servers``: by any of which it is known,
-    () where names are enough.
+class InlineDisk(msgspec.Struct, frozen=True):
+    """A disk without a claim. ``source`` is its volume type in the API.
+
+    If ``servers`` is set, two disks are the same only if they share a server.
     """
 
     constraint: ClassVar[Constraint] = Constraint.DISK
@@ -30,12 +31,15 @@ class Disk(msgspec.Struct, frozen=True):
     servers: tuple[str, ...] = ()
     is_read_only: bool = False
 
-    def collides(self, other: object) -> bool:
-        """True when it is the same disk, and not both only read it."""
-        if not isinstance(other, Disk) or (self.source, self.name) != (other.source, other.name):
+    def conflicts_with(self, other: object) -> bool:
+        """Check for the same disk with at least one writer."""
+        if not isinstance(other, InlineDisk) or (self.source, self.name) != (
+            other.source,
+            other.name,
+        ):
             return False
-        is_known_elsewhere = set(self.servers).isdisjoint(other.servers)
-        if (self.servers or other.servers) and is_known_elsewhere:
+        has_other_servers = set(self.servers).isdisjoint(other.servers)
+        if (self.servers or other.servers) and has_other_servers:
             return False
         return not (self.is_read_only and other.is_read_only)
 
@@ -44,23 +48,23 @@ class Disk(msgspec.Struct, frozen=True):
         return f"{self.source} {self.name}"
 
 
-def disks_of(pod: Pod) -> tuple[Disk, ...]:
-    """Return the disks that a pod names, in the order of its volumes."""
-    found: tuple[Disk, ...] = ()
+def get_inline_disks(pod: Pod) -> tuple[InlineDisk, ...]:
+    """Return the pod's inline disks, in volume order."""
+    disks: tuple[InlineDisk, ...] = ()
     for volume in pod.spec.volumes:
-        found += _disks(volume)
-    return found
+        disks += _volume_disks(volume)
+    return disks
 
 
-def _disks(volume: Volume) -> tuple[Disk, ...]:
-    found = []
+def _volume_disks(volume: Volume) -> tuple[InlineDisk, ...]:
+    disks = []
     if (ebs := volume.aws_elastic_block_store) is not None:
-        found.append(Disk("awsElasticBlockStore", ebs.volume_id))
+        disks.append(InlineDisk("awsElasticBlockStore", ebs.volume_id))
     if (gce := volume.gce_persistent_disk) is not None:
-        found.append(Disk("gcePersistentDisk", gce.pd_name, is_read_only=gce.read_only))
+        disks.append(InlineDisk("gcePersistentDisk", gce.pd_name, is_read_only=gce.read_only))
     if (iscsi := volume.iscsi) is not None:
-        found.append(Disk("iscsi", iscsi.iqn, is_read_only=iscsi.read_only))
+        disks.append(InlineDisk("iscsi", iscsi.iqn, is_read_only=iscsi.read_only))
     if (rbd := volume.rbd) is not None:
         name = f"{rbd.pool}/{rbd.image}"
-        found.append(Disk("rbd", name, rbd.monitors, is_read_only=rbd.read_only))
-    return tuple(found)
+        disks.append(InlineDisk("rbd", name, rbd.monitors, is_read_only=rbd.read_only))
+    return tuple(disks)

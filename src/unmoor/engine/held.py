@@ -1,50 +1,52 @@
-"""What a pod holds on its node, so that nobody else there may have it: one table of kinds.
-
-Whoever keeps count of what is held, or judges by it, one by one or in bulk, knows no kind.
-
-Must not: know nodes.
-"""
+"""Exclusive resources."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
-from unmoor.engine.disks import disks_of
-from unmoor.engine.ports import ports_of
-from unmoor.engine.refusal import Constraint, Refusal
+from unmoor.engine.disks import get_inline_disks
+from unmoor.engine.ports import get_host_ports
+from unmoor.engine.refusal import Constraint, FilterFailure
 from unmoor.model.pod import Pod
 
 
-class Held(Protocol):
-    """One thing that is held; as text, what people call it."""
+class ExclusiveResource(Protocol):
+    """A resource that a pod uses exclusively on its node. ``str`` gives its display name."""
 
     @property
     def constraint(self) -> Constraint:
-        """What refuses a pod that wants it, too."""
+        """The constraint that a conflict violates."""
 
-    def collides(self, other: object) -> bool:
-        """True when the two cannot be on one node; never for things of another kind."""
-
-
-KINDS: tuple[Callable[[Pod], tuple[Held, ...]], ...] = (ports_of, disks_of)
-"""What there is to hold: for each kind, what a pod holds."""
+    def conflicts_with(self, other: object) -> bool:
+        """Check whether the two cannot share a node; false for different kinds."""
 
 
-def held_by(pod: Pod) -> tuple[Held, ...]:
-    """Return all that a pod holds wherever it runs."""
-    found: tuple[Held, ...] = ()
-    for kind in KINDS:
-        found += kind(pod)
-    return found
+RESOURCE_GETTERS: tuple[Callable[[Pod], tuple[ExclusiveResource, ...]], ...] = (
+    get_host_ports,
+    get_inline_disks,
+)
+"""One function per kind of exclusive resource."""
 
 
-def collisions(wanted: Iterable[Held], taken: Iterable[Held]) -> tuple[Refusal, ...]:
-    """Return the first that is taken, if any, of each kind."""
-    there = tuple(taken)
-    found: dict[Constraint, Refusal] = {}
-    for one in wanted:
-        if one.constraint not in found and any(one.collides(other) for other in there):
-            refusal = Refusal(one.constraint, str(one), "another pod has it")
-            found[one.constraint] = refusal
-    return tuple(found.values())
+def get_exclusive_resources(pod: Pod) -> tuple[ExclusiveResource, ...]:
+    """Return all exclusive resources of a pod."""
+    exclusive: tuple[ExclusiveResource, ...] = ()
+    for getter in RESOURCE_GETTERS:
+        exclusive += getter(pod)
+    return exclusive
+
+
+def find_conflicts(
+    requested: Iterable[ExclusiveResource], in_use: Iterable[ExclusiveResource]
+) -> tuple[FilterFailure, ...]:
+    """Return a failure for the first conflict of each kind."""
+    used = tuple(in_use)
+    failures: dict[Constraint, FilterFailure] = {}
+    for resource in requested:
+        if resource.constraint not in failures and any(
+            resource.conflicts_with(other) for other in used
+        ):
+            failure = FilterFailure(resource.constraint, str(resource), "another pod has it")
+            failures[resource.constraint] = failure
+    return tuple(failures.values())

@@ -1,63 +1,72 @@
-"""Which integers of a pod are none that its field can hold?
+"""Computes a pod's resource requests and usage, and checks its int32 fields.
 
-The API allows 32 bits where the engine counts with what stands there. A server never tells more; a
-file may, or a server of another make. Such a pod is refused by itself, so that nobody counts on.
+Requests are summed as kube-scheduler does: containers, sidecars, init containers, pod-level
+resources and overhead. A limit substitutes for a missing request.
 
-Must not: judge values that a field can hold.
+The API server never returns an out-of-range integer, but a file or another server may. Such a pod
+is rejected individually, so that the value never reaches the arithmetic.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from unmoor.engine.refusal import Constraint, Refusal
+from unmoor.engine.refusal import Constraint, FilterFailure
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import Affinity
 
-LEAST, MOST = -(2**31), 2**31 - 1
-DIGITS_MAX = 20
-"""So many digits of a number are shown; there may be thousands."""
+MIN_INT32, MAX_INT32 = -(2**31), 2**31 - 1
+MAX_SHOWN_DIGITS = 20
+"""An invalid number may have thousands of digits."""
 
 
-def excess_of(pod: Pod, affinity: Affinity) -> Iterator[Refusal]:
-    """Refuse what no field can hold, but in containers. ``affinity``: of the pod."""
-    for at, spread in enumerate(pod.spec.topology_spread_constraints):
-        field = f"topologySpreadConstraints[{at}]"
-        yield from _checked(f"{field}.maxSkew", spread.max_skew)
-        yield from _checked(f"{field}.minDomains", spread.min_domains)
-    nodes, near, apart = affinity.node_affinity, affinity.pod_affinity, affinity.pod_anti_affinity
+def check_int32_fields(pod: Pod, affinity: Affinity) -> Iterator[FilterFailure]:
+    """Yield a failure for each out-of-range integer outside the containers."""
+    for index, spread in enumerate(pod.spec.topology_spread_constraints):
+        field = f"topologySpreadConstraints[{index}]"
+        yield from _check_int32(f"{field}.maxSkew", spread.max_skew)
+        yield from _check_int32(f"{field}.minDomains", spread.min_domains)
+    node_affinity, pod_affinity, pod_anti_affinity = (
+        affinity.node_affinity,
+        affinity.pod_affinity,
+        affinity.pod_anti_affinity,
+    )
     weights = {
-        "nodeAffinity": [one.weight for one in nodes.preferred] if nodes else (),
-        "podAffinity": [one.weight for one in near.preferred] if near else (),
-        "podAntiAffinity": [one.weight for one in apart.preferred] if apart else (),
+        "nodeAffinity": [term.weight for term in node_affinity.preferred] if node_affinity else (),
+        "podAffinity": [term.weight for term in pod_affinity.preferred] if pod_affinity else (),
+        "podAntiAffinity": [term.weight for term in pod_anti_affinity.preferred]
+        if pod_anti_affinity
+        else (),
     }
-    for field, listed in weights.items():
-        for at, weight in enumerate(listed):
-            where = f"affinity.{field}.preferredDuringSchedulingIgnoredDuringExecution[{at}].weight"
-            yield from _checked(where, weight)
+    for field, values in weights.items():
+        for index, weight in enumerate(values):
+            path = (
+                f"affinity.{field}.preferredDuringSchedulingIgnoredDuringExecution[{index}].weight"
+            )
+            yield from _check_int32(path, weight)
 
 
-def excess_of_containers(pod: Pod) -> Iterator[Refusal]:
-    """Refuse ports that no field can hold."""
+def check_int32_ports(pod: Pod) -> Iterator[FilterFailure]:
+    """Yield a failure for each out-of-range container port."""
     for field, containers in (
         ("containers", pod.spec.containers),
         ("initContainers", pod.spec.init_containers),
     ):
-        for at, container in enumerate(containers):
+        for index, container in enumerate(containers):
             for number, port in enumerate(container.ports):
-                where = f"{field}[{at}].ports[{number}]"
-                yield from _checked(f"{where}.hostPort", port.host_port)
-                yield from _checked(f"{where}.containerPort", port.container_port)
+                path = f"{field}[{index}].ports[{number}]"
+                yield from _check_int32(f"{path}.hostPort", port.host_port)
+                yield from _check_int32(f"{path}.containerPort", port.container_port)
 
 
-def _checked(field: str, value: int | None) -> Iterator[Refusal]:
-    if value is not None and not LEAST <= value <= MOST:
-        words = f"it is {_shown(value)}: use {LEAST} to {MOST}"
-        yield Refusal(Constraint.INVALID, f"spec.{field}", words)
+def _check_int32(field: str, value: int | None) -> Iterator[FilterFailure]:
+    if value is not None and not MIN_INT32 <= value <= MAX_INT32:
+        message = f"it is {_format_int(value)}: use {MIN_INT32} to {MAX_INT32}"
+        yield FilterFailure(Constraint.INVALID, f"spec.{field}", message)
 
 
-def _shown(value: int) -> str:
-    """The number, or how large it is: Python does not write down any number."""
-    if abs(value) < 10**DIGITS_MAX:
+def _format_int(value: int) -> str:
+    """Show only the magnitude of a huge number; Python limits int-to-str conversion."""
+    if abs(value) < 10**MAX_SHOWN_DIGITS:
         return str(value)
     return f"{'-' if value < 0 else ''}2^{value.bit_length() - 1} or more"

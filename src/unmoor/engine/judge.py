@@ -1,14 +1,8 @@
-"""May this pod run on that node, now? And if not: what refuses it, and by how much.
+"""The node filters: whether a pod fits a node and, if not, why.
 
-Plain Python, one question per function, in the order in which a person would look: is the node
-open, does the pod put up with its taints, does it want such a node, can its volumes be reached
-there, can they be attached, is there room. Every reason is given, not only the first, because "no"
-has to be explained. Whoever places pods in bulk must agree with this file.
-
-What pods on the same node hold (host ports) is judged in ``held``, other pods elsewhere (spreading,
-affinity) in ``company``.
-
-Must not: choose between nodes.
+They check schedulability, taints, node selector and affinity, volume topology, attach limits and
+resources. Every failure is returned, not only the first. The bin packer must agree with this
+module. Host ports and inter-pod constraints are checked elsewhere.
 """
 
 from __future__ import annotations
@@ -18,10 +12,10 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.scene import Place, Started, Template
-from unmoor.engine.volumes import Need
-from unmoor.engine.wish import Wish
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.scene import InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.volumes import VolumeRequirement
+from unmoor.engine.wish import PodInfo
 from unmoor.model import resources, taint
 from unmoor.model.node import Node
 from unmoor.model.node_selector import FIELD_NAME, NodeSelectorTerm
@@ -29,233 +23,277 @@ from unmoor.model.pod import Pod
 from unmoor.model.resources import Resources
 from unmoor.model.selector import SelectorError
 from unmoor.model.taint import Taint, Toleration
-from unmoor.model.wording import joined
+from unmoor.model.wording import join_limited
 
-EVERY_EFFECT = (*taint.KEEPS_OUT, taint.PREFER_NO_SCHEDULE)
-"""A taint that says "rather not" keeps a pod away until the pod gives up that preference."""
+ALL_EFFECTS = (*taint.HARD_EFFECTS, taint.PREFER_NO_SCHEDULE)
+"""A PreferNoSchedule taint filters too, until the pod relaxes that preference."""
 
 
-def placement_refusals(pod: Pod, node: Node) -> tuple[Refusal, ...]:
-    """Return the reasons that no amount of room would change (a DaemonSet asks only for these)."""
+def filter_daemon_pod(pod: Pod, node: Node) -> tuple[FilterFailure, ...]:
+    """Return the failures that capacity cannot fix; a DaemonSet checks only these."""
     affinity = pod.spec.affinity
     required = affinity.node_affinity.required if affinity and affinity.node_affinity else None
-    there = Place(
+    state_node = StateNode(
         name=node.name,
         labels=node.metadata.labels,
         taints=node.spec.taints,
         is_cordoned=node.is_cordoned,
     )
     return (
-        *_closed(pod.spec.tolerations, there),
-        *_taints(pod.spec.tolerations, there, taint.KEEPS_OUT),
-        *_selector(pod.spec.node_selector, there),
-        *_affinity(None if required is None else required.node_selector_terms, there),
+        *_filter_unschedulable(pod.spec.tolerations, state_node),
+        *_filter_node_taints(pod.spec.tolerations, state_node, taint.HARD_EFFECTS),
+        *_filter_node_selector(pod.spec.node_selector, state_node),
+        *_filter_node_affinity(
+            None if required is None else required.node_selector_terms, state_node
+        ),
     )
 
 
-def node_refusals(wish: Wish, place: Place) -> tuple[Refusal, ...]:
-    """Return what the node itself has against the pod, however empty it is."""
-    return tuple(one for rule in NODE_RULES for one in rule.refusals(wish, place))
-
-
-def base_refusals(wish: Wish, base: Template | Started) -> tuple[Refusal, ...]:
-    """Return what a machine to come has against the pod, whatever its type and requirements."""
-    return tuple(one for rule in NODE_RULES for one in rule.ahead(wish, base))
-
-
-def is_wanted(wish: Wish, place: Place) -> bool:
-    """True when the pod asks for such a node, preferences aside: it counts for spreading."""
-    return not any((*_selector(wish.pod.spec.node_selector, place), *_affinity(wish.terms, place)))
-
-
-def room_refusals(requests: Resources, free: Resources) -> tuple[Refusal, ...]:
-    """Return the reasons that more room would remove, sorted by resource."""
+def filter_node(pod_info: PodInfo, node: StateNode) -> tuple[FilterFailure, ...]:
+    """Return the failures that do not depend on the node's pods."""
     return tuple(
-        Refusal(Constraint.RESOURCES, name, f"{resources.said(name, short, up=True)} short", short)
-        for name, short in sorted(resources.lacking(requests, free).items())
+        failure for node_filter in NODE_FILTERS for failure in node_filter.check(pod_info, node)
     )
 
 
-def attach_refusals(
-    needs: Iterable[Need], attached: Mapping[str, AbstractSet[str]], room: Mapping[str, int]
-) -> tuple[Refusal, ...]:
-    """Return the drivers that cannot attach so many volumes; the same volume counts once."""
-    wanted: dict[str, set[str]] = {}
-    for need in needs:
-        if need.driver in room:
-            wanted.setdefault(need.driver, set()).add(need.handle)
-    found = []
-    for driver, handles in sorted(wanted.items()):
-        there = attached.get(driver, set())
-        # Kubernetes looks only when there is something new to attach.
-        over = len(there | handles) - room[driver]
-        if over > 0 and handles - there:
-            words = f"takes {room[driver]} volumes, {over} too many"
-            found.append(Refusal(Constraint.VOLUME_LIMIT, driver, words, over))
-    return tuple(found)
+def filter_machine_base(
+    pod_info: PodInfo, base: MachineTemplate | InFlightMachine
+) -> tuple[FilterFailure, ...]:
+    """Return the failures on a pending machine that do not depend on its requirements."""
+    return tuple(
+        failure
+        for node_filter in NODE_FILTERS
+        for failure in node_filter.check_machine(pod_info, base)
+    )
 
 
-def own_refusals(wish: Wish) -> tuple[Refusal, ...]:
-    """Return what keeps the pod from running anywhere at all."""
+def matches_node_affinity(pod_info: PodInfo, node: StateNode) -> bool:
+    """Check the node selector and required node affinity, as topology spread does."""
+    return not any(
+        (
+            *_filter_node_selector(pod_info.pod.spec.node_selector, node),
+            *_filter_node_affinity(pod_info.required_terms, node),
+        )
+    )
+
+
+def filter_resources(requests: Resources, free: Resources) -> tuple[FilterFailure, ...]:
+    """Return a failure for each insufficient resource, sorted by name."""
+    return tuple(
+        FilterFailure(
+            Constraint.RESOURCES,
+            name,
+            f"{resources.humanize(name, shortfall, up=True)} short",
+            shortfall,
+        )
+        for name, shortfall in sorted(resources.shortfall(requests, free).items())
+    )
+
+
+def filter_volume_limits(
+    volumes: Iterable[VolumeRequirement],
+    attached: Mapping[str, AbstractSet[str]],
+    limits: Mapping[str, int],
+) -> tuple[FilterFailure, ...]:
+    """Return a failure for each driver whose attach limit is exceeded; a volume counts once."""
+    requested: dict[str, set[str]] = {}
+    for volume in volumes:
+        if volume.driver in limits:
+            requested.setdefault(volume.driver, set()).add(volume.handle)
+    failures = []
+    for driver, handles in sorted(requested.items()):
+        in_use = attached.get(driver, set())
+        # Kubernetes checks the limit only if there is a new volume to attach.
+        over = len(in_use | handles) - limits[driver]
+        if over > 0 and handles - in_use:
+            message = f"takes {limits[driver]} volumes, {over} too many"
+            failures.append(FilterFailure(Constraint.VOLUME_LIMIT, driver, message, over))
+    return tuple(failures)
+
+
+def prefilter_pod(pod_info: PodInfo) -> tuple[FilterFailure, ...]:
+    """Return the failures that make the pod unschedulable on every node."""
     broken = tuple(
-        Refusal(Constraint.VOLUME, need.claim, need.problem) for need in wish.needs if need.problem
+        FilterFailure(Constraint.VOLUME, volume.claim, volume.problem)
+        for volume in pod_info.volumes
+        if volume.problem
     )
-    return (*wish.problems, *broken)
+    return (*pod_info.problems, *broken)
 
 
-def taint_refusals(
+def filter_taints(
     tolerations: tuple[Toleration, ...],
     taints: Iterable[Taint],
-    effects: tuple[str, ...] = EVERY_EFFECT,
-) -> tuple[Refusal, ...]:
-    """Return a refusal for each taint that the pod does not put up with."""
+    effects: tuple[str, ...] = ALL_EFFECTS,
+) -> tuple[FilterFailure, ...]:
+    """Return a failure for each untolerated taint."""
     return tuple(
-        Refusal(Constraint.TAINT, one.identity_text, f"no toleration for {one}")
-        for one in taints
-        if not taint.tolerates_all(tolerations, (one,), effects=effects)
+        FilterFailure(Constraint.TAINT, node_taint.identity_text, f"no toleration for {node_taint}")
+        for node_taint in taints
+        if not taint.tolerates_all(tolerations, (node_taint,), effects=effects)
     )
 
 
-def _closed(tolerations: tuple[Toleration, ...], place: Place) -> Iterable[Refusal]:
-    if place.is_going:
-        words = "the node is being deleted" if place.is_up else "the node is not ready for pods"
-        yield Refusal(Constraint.UNSCHEDULABLE, place.name, words)
-    elif place.is_cordoned and not taint.tolerates_all(tolerations, (taint.CORDON,)):
-        yield Refusal(Constraint.UNSCHEDULABLE, place.name, "the node is cordoned")
+def _filter_unschedulable(
+    tolerations: tuple[Toleration, ...], node: StateNode
+) -> Iterable[FilterFailure]:
+    if node.is_marked_for_deletion:
+        message = "the node is being deleted" if node.is_up else "the node is not ready for pods"
+        yield FilterFailure(Constraint.UNSCHEDULABLE, node.name, message)
+    elif node.is_cordoned and not taint.tolerates_all(tolerations, (taint.CORDON,)):
+        yield FilterFailure(Constraint.UNSCHEDULABLE, node.name, "the node is cordoned")
 
 
-def _taints(
-    tolerations: tuple[Toleration, ...], place: Place, effects: tuple[str, ...]
-) -> tuple[Refusal, ...]:
-    """The cordon's own taint says nothing new about a cordoned node."""
+def _filter_node_taints(
+    tolerations: tuple[Toleration, ...], node: StateNode, effects: tuple[str, ...]
+) -> tuple[FilterFailure, ...]:
+    """The cordon taint is not reported again for a cordoned node."""
     counted = [
-        one for one in place.taints if not (place.is_cordoned and taint.is_same(one, taint.CORDON))
+        node_taint
+        for node_taint in node.taints
+        if not (node.is_cordoned and taint.is_same(node_taint, taint.CORDON))
     ]
-    return taint_refusals(tolerations, counted, effects)
+    return filter_taints(tolerations, counted, effects)
 
 
-def _selector(wanted: Mapping[str, str], place: Place) -> Iterable[Refusal]:
-    for key, value in sorted(wanted.items()):
-        found = place.labels.get(key)
-        if found != value:
-            has = "no such label" if found is None else f"has {found}"
-            yield Refusal(Constraint.NODE_SELECTOR, key, f"wants {value}, {has}")
+def _filter_node_selector(selector: Mapping[str, str], node: StateNode) -> Iterable[FilterFailure]:
+    for key, value in sorted(selector.items()):
+        actual = node.labels.get(key)
+        if actual != value:
+            detail = "no such label" if actual is None else f"has {actual}"
+            yield FilterFailure(Constraint.NODE_SELECTOR, key, f"wants {value}, {detail}")
 
 
-def _affinity(terms: tuple[NodeSelectorTerm, ...] | None, place: Place) -> Iterable[Refusal]:
-    """A selector that cannot be evaluated matches no node."""
+def _filter_node_affinity(
+    terms: tuple[NodeSelectorTerm, ...] | None, node: StateNode
+) -> Iterable[FilterFailure]:
+    """An invalid selector matches no node."""
     if terms is None:
         return
-    missing = _unmatched(terms, place)
+    missing = _describe_mismatch(terms, node)
     if missing is not None:
-        wanted = f"wants {missing or 'no node at all'}"
-        yield Refusal(Constraint.NODE_AFFINITY, place.name, wanted)
+        message = f"wants {missing or 'no node at all'}"
+        yield FilterFailure(Constraint.NODE_AFFINITY, node.name, message)
 
 
-def _reach(needs: Iterable[Need], place: Place) -> Iterable[Refusal]:
-    for need in needs:
-        for terms in need.where:
-            missing = _unmatched(terms, place)
-            if missing is not None:
-                yield Refusal(Constraint.VOLUME, need.claim, f"can be reached from {missing}")
+def _filter_volume_topology(
+    volumes: Iterable[VolumeRequirement], node: StateNode
+) -> Iterable[FilterFailure]:
+    for volume in volumes:
+        for terms in volume.topologies:
+            expected = _describe_mismatch(terms, node)
+            if expected is not None:
+                yield FilterFailure(
+                    Constraint.VOLUME, volume.claim, f"can be reached from {expected}"
+                )
 
 
-def _unmatched(terms: tuple[NodeSelectorTerm, ...], place: Place) -> str | None:
-    """What none of the terms found on the node, None when one matches."""
+def _describe_mismatch(terms: tuple[NodeSelectorTerm, ...], node: StateNode) -> str | None:
+    """Describe the terms if none matches the node; None if one does."""
     problem = ""
     for term in terms:
         try:
-            if term.matches(place.labels, place.name):
+            if term.matches(node.labels, node.name):
                 return None
         except SelectorError as error:
             problem = problem or str(error)
-    wanted = (
-        joined(str(one) for one in (*term.match_expressions, *term.match_fields)) for term in terms
+    descriptions = (
+        join_limited(
+            str(expression) for expression in (*term.match_expressions, *term.match_fields)
+        )
+        for term in terms
     )
-    return problem or joined(wanted, " or ")
+    return problem or join_limited(descriptions, " or ")
 
 
-# ------------------------------------------------------------------------------- the node by itself
+# Filters that depend only on the node
 
 
-def _nothing(*looked_at: object) -> tuple[()]:
-    del looked_at
+def _nothing(*inputs: object) -> tuple[()]:
+    del inputs
     return ()
 
 
-class NodeRule(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that a node decides by itself, however full it is and whoever is there.
+class NodeFilter(msgspec.Struct, frozen=True, kw_only=True):
+    """A filter that does not depend on the node's pods, with a description of its inputs.
 
-    ``refusals`` is the rule. The other fields say what it looks at: pods that ask the same get the
-    same answer from nodes that show the same, so that the fast engine asks once for all of them.
-    ``asks``: of the wish. ``shows``: of the place, labels and name aside. ``labels``: keys of the
-    node's labels, FIELD_NAME for its name. ``ahead``: the rule for a machine to come, beyond its
-    requirements.
+    Equal inputs give equal results, so the bin packer runs ``check`` once per group.
+
+    ``pod_inputs``: what it reads of the pod.
+    ``node_inputs``: what it reads of the node, except labels and name.
+    ``label_keys``: the node labels that it reads; FIELD_NAME for the name.
+    ``check_machine``: the same filter for a pending machine, beyond its requirements.
     """
 
-    refusals: Callable[[Wish, Place], Iterable[Refusal]]
-    asks: Callable[[Wish], object]
-    shows: Callable[[Place], Hashable] = _nothing
-    labels: Callable[[Wish], Iterable[str]] = _nothing
-    ahead: Callable[[Wish, Template | Started], Iterable[Refusal]] = _nothing
+    check: Callable[[PodInfo, StateNode], Iterable[FilterFailure]]
+    pod_inputs: Callable[[PodInfo], object]
+    node_inputs: Callable[[StateNode], Hashable] = _nothing
+    label_keys: Callable[[PodInfo], Iterable[str]] = _nothing
+    check_machine: Callable[
+        [PodInfo, MachineTemplate | InFlightMachine], Iterable[FilterFailure]
+    ] = _nothing
 
 
-def _wanted(wish: Wish) -> tuple[tuple[NodeSelectorTerm, ...], ...]:
-    """What is required and what is preferred, each in the form of what is required."""
-    terms = () if wish.terms is None else (wish.terms,)
-    return terms if wish.preference is None else (*terms, (wish.preference,))
+def _affinity_terms(pod_info: PodInfo) -> tuple[tuple[NodeSelectorTerm, ...], ...]:
+    """Return the required terms and the preferred term, each as a list of alternatives."""
+    terms = () if pod_info.required_terms is None else (pod_info.required_terms,)
+    return terms if pod_info.preferred_term is None else (*terms, (pod_info.preferred_term,))
 
 
-def _looked_at(terms: Iterable[tuple[NodeSelectorTerm, ...]]) -> Iterator[str]:
-    for term in (one for alternatives in terms for one in alternatives):
-        yield from (one.key for one in term.match_expressions)
+def _term_keys(terms: Iterable[tuple[NodeSelectorTerm, ...]]) -> Iterator[str]:
+    for term in (term for alternatives in terms for term in alternatives):
+        yield from (expression.key for expression in term.match_expressions)
         if term.match_fields:
             yield FIELD_NAME
 
 
-NODE_RULES: tuple[NodeRule, ...] = (
-    NodeRule(
-        refusals=lambda wish, place: _closed(wish.tolerations, place),
-        asks=lambda wish: wish.tolerations,
-        shows=lambda place: (place.is_cordoned, place.is_going),
+NODE_FILTERS: tuple[NodeFilter, ...] = (
+    NodeFilter(
+        check=lambda pod_info, node: _filter_unschedulable(pod_info.tolerations, node),
+        pod_inputs=lambda pod_info: pod_info.tolerations,
+        node_inputs=lambda node: (node.is_cordoned, node.is_marked_for_deletion),
     ),
-    NodeRule(
-        refusals=lambda wish, place: _taints(wish.tolerations, place, EVERY_EFFECT),
-        asks=lambda wish: wish.tolerations,
-        shows=lambda place: place.taints,
-        ahead=lambda wish, base: taint_refusals(wish.tolerations, base.taints),
+    NodeFilter(
+        check=lambda pod_info, node: _filter_node_taints(pod_info.tolerations, node, ALL_EFFECTS),
+        pod_inputs=lambda pod_info: pod_info.tolerations,
+        node_inputs=lambda node: node.taints,
+        check_machine=lambda pod_info, base: filter_taints(pod_info.tolerations, base.taints),
     ),
-    NodeRule(
-        refusals=lambda wish, place: _selector(wish.pod.spec.node_selector, place),
-        asks=lambda wish: wish.pod.spec.node_selector,
-        labels=lambda wish: wish.pod.spec.node_selector,
+    NodeFilter(
+        check=lambda pod_info, node: _filter_node_selector(pod_info.pod.spec.node_selector, node),
+        pod_inputs=lambda pod_info: pod_info.pod.spec.node_selector,
+        label_keys=lambda pod_info: pod_info.pod.spec.node_selector,
     ),
-    NodeRule(
-        refusals=lambda wish, place: (
-            one for terms in _wanted(wish) for one in _affinity(terms, place)
+    NodeFilter(
+        check=lambda pod_info, node: (
+            failure
+            for terms in _affinity_terms(pod_info)
+            for failure in _filter_node_affinity(terms, node)
         ),
-        asks=lambda wish: (wish.terms, wish.preference),
-        labels=lambda wish: _looked_at(_wanted(wish)),
+        pod_inputs=lambda pod_info: (pod_info.required_terms, pod_info.preferred_term),
+        label_keys=lambda pod_info: _term_keys(_affinity_terms(pod_info)),
     ),
-    NodeRule(
-        refusals=lambda wish, place: _reach(wish.needs, place),
-        asks=lambda wish: [need.where for need in wish.needs],
-        labels=lambda wish: _looked_at(where for need in wish.needs for where in need.where),
+    NodeFilter(
+        check=lambda pod_info, node: _filter_volume_topology(pod_info.volumes, node),
+        pod_inputs=lambda pod_info: [volume.topologies for volume in pod_info.volumes],
+        label_keys=lambda pod_info: _term_keys(
+            where for volume in pod_info.volumes for where in volume.topologies
+        ),
     ),
 )
-"""Every such rule, in the order in which a person would look."""
+"""In the order in which failures are reported."""
 
 
-def asked_of_a_node(wish: Wish) -> list[object]:
-    """Return all of a wish that decides what nodes have against it."""
-    return [rule.asks(wish) for rule in NODE_RULES]
+def pod_filter_inputs(pod_info: PodInfo) -> list[object]:
+    """Return everything that the node filters read of a pod."""
+    return [node_filter.pod_inputs(pod_info) for node_filter in NODE_FILTERS]
 
 
-def labels_looked_at(wish: Wish) -> set[str]:
-    """Return the keys of the labels that decide it, FIELD_NAME among them for the node's name."""
-    return {key for rule in NODE_RULES for key in rule.labels(wish)}
+def filter_label_keys(pod_info: PodInfo) -> set[str]:
+    """Return the node labels that the filters read for a pod; FIELD_NAME for the name."""
+    return {key for node_filter in NODE_FILTERS for key in node_filter.label_keys(pod_info)}
 
 
-def shown_by(place: Place) -> Hashable:
-    """Return all of a place that decides what it has against pods, labels and name aside."""
-    return tuple(rule.shows(place) for rule in NODE_RULES)
+def node_filter_inputs(node: StateNode) -> Hashable:
+    """Return everything that the filters read of a node, except labels and name."""
+    return tuple(node_filter.node_inputs(node) for node_filter in NODE_FILTERS)

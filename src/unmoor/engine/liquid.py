@@ -1,11 +1,9 @@
-"""What does it cost at the least to run these pods, if pods were a liquid and nodes divisible?
+"""Lower bound on cluster cost: the LP relaxation of bin packing.
 
-Some nodes may go, the others stay and are paid; machines may be bought. Whoever stays keeps its own
-pods; the others flow to where they are allowed and would fit as they are, into what is free. Whole
-pods on whole nodes do not cost less. Two answers: ``bulk.flow`` has the exact one, by linear
-programming; :func:`by_resources` one that is never above it, from cpu and memory alone.
-
-Must not: know why a node may go, or who may run where.
+Pods and nodes may be fractional, so no real packing is cheaper. A remaining node keeps its pods;
+the others flow to free capacity where they are allowed and would fit whole. ``lp`` solves the
+relaxation exactly; :func:`bound_by_resources` gives a weaker bound from CPU and memory alone and
+needs no solver.
 """
 
 from __future__ import annotations
@@ -18,151 +16,167 @@ import msgspec
 
 from unmoor.model.resources import CPU, MEMORY, Resources, total
 
-STEPS = 32
-"""Of a search for the best price of a core, and as many for each of a byte."""
-WIDTH = 0.25
-"""Each step leaves all but so much of the range."""
+SEARCH_STEPS = 32
+"""Iterations of the search for the CPU price, and of each nested one for the memory price."""
+SEARCH_SHRINK = 0.25
+"""The fraction of the range that each iteration discards."""
 
 
-class Kind(msgspec.Struct, frozen=True):
-    """Where pods that ask the same of nodes may run: numbers of sites, and of offers."""
+class AllowedDestinations(msgspec.Struct, frozen=True):
+    """The ids of the node groups and offerings that pods with equal constraints may use."""
 
-    sites: frozenset[int] = frozenset()
-    offers: frozenset[int] = frozenset()
+    node_groups: frozenset[int] = frozenset()
+    offerings: frozenset[int] = frozenset()
 
 
-class Group(msgspec.Struct, frozen=True):
-    """Pods of one kind and one size. ``kind``: its number."""
+class RelaxedPodGroup(msgspec.Struct, frozen=True):
+    """Pods with the same constraints and requests."""
 
-    kind: int
+    constraint_id: int
     requests: Resources
 
 
-class Home(msgspec.Struct, frozen=True, kw_only=True):
-    """A node. ``pods``: of each group by number, how many of it would move.
+class RelaxedNode(msgspec.Struct, frozen=True, kw_only=True):
+    """A node. ``pods`` counts its reschedulable pods by group id.
 
-    ``free``: beside its own pods, for others. ``may_be_replaced``: a machine may be bought for it,
-    which needs ``may_go``.
+    ``free`` is the capacity left for other pods. ``is_replaceable`` allows launching a machine in
+    its place, and requires ``is_removable``.
     """
 
     price_usd_per_h: float
-    site: int
+    node_group: int
     free: Resources
     pods: Mapping[int, int] = {}
-    may_go: bool = True
-    may_be_replaced: bool = True
+    is_removable: bool = True
+    is_replaceable: bool = True
 
 
-class Offer(msgspec.Struct, frozen=True):
-    """A machine that may be had. ``room``: for pods that move."""
+class RelaxedOffering(msgspec.Struct, frozen=True):
+    """A launchable offering. ``capacity`` is what remains for rescheduled pods."""
 
     price_usd_per_h: float
-    room: Resources
+    capacity: Resources
 
 
-class Liquid(msgspec.Struct, frozen=True, kw_only=True):
-    """The whole question. What is bought costs no more than what it is bought for."""
+class Relaxation(msgspec.Struct, frozen=True, kw_only=True):
+    """The relaxed problem. New machines cost no more than the nodes that they replace."""
 
-    kinds: tuple[Kind, ...]
-    groups: tuple[Group, ...]
-    homes: tuple[Home, ...]
-    offers: tuple[Offer, ...]
-
-    @property
-    def kept_usd_per_h(self) -> float:
-        """What those cost that may not go."""
-        return sum(one.price_usd_per_h for one in self.homes if not one.may_go)
+    constraints: tuple[AllowedDestinations, ...]
+    groups: tuple[RelaxedPodGroup, ...]
+    nodes: tuple[RelaxedNode, ...]
+    offerings: tuple[RelaxedOffering, ...]
 
     @property
-    def without_offers(self) -> Liquid:
-        """The same where nothing may be bought."""
-        kinds = tuple(Kind(one.sites) for one in self.kinds)
-        return msgspec.structs.replace(self, kinds=kinds, offers=())
+    def fixed_usd_per_h(self) -> float:
+        """The cost of the nodes that cannot be removed."""
+        return sum(node.price_usd_per_h for node in self.nodes if not node.is_removable)
+
+    @property
+    def without_offerings(self) -> Relaxation:
+        """The same problem with no machines to launch."""
+        constraints = tuple(
+            AllowedDestinations(constraint.node_groups) for constraint in self.constraints
+        )
+        return msgspec.structs.replace(self, constraints=constraints, offerings=())
 
 
-class _Part(NamedTuple):
-    """Something with a price that has so much cpu and memory."""
-
+class _PricedCapacity(NamedTuple):
     price: float
     cpu: float
     memory: float
 
-    def worth(self, cpu: float, memory: float) -> float:
-        """At these prices of a core and a byte."""
+    def value(self, cpu: float, memory: float) -> float:
+        """Return the value at these unit prices of cpu and memory."""
         return cpu * self.cpu + memory * self.memory
 
 
-def by_resources(asked: Liquid) -> float:
-    """Return a bound from cpu and memory alone, wherever pods may run, in USD per hour.
+def bound_by_resources(problem: Relaxation) -> float:
+    """Return a bound in USD per hour from cpu and memory alone, ignoring node constraints.
 
-    By duality: whatever is paid for cpu and memory such that no machine on sale is worth more than
-    its price, pods are worth what they use; what a node is worth above its price is taken off.
-    That is concave in both prices, and below the optimum for all of them, so where the search for
-    the best ones stops, it is a bound all the same.
+    By duality: choose unit prices at which no offering is worth more than it costs. Pods are then
+    worth their requests, minus any value that a node has above its price. This is concave in both
+    prices and never above the optimum, so it is a valid bound wherever the search stops.
     """
-    homes = Counter(
-        _part(one.price_usd_per_h, _whole(asked, one)) for one in asked.homes if one.may_go
+    nodes = Counter(
+        _to_priced_capacity(item.price_usd_per_h, _usable_capacity(problem, item))
+        for item in problem.nodes
+        if item.is_removable
     )
-    moving = (_moving(asked, one) for one in asked.homes if one.may_go)
-    there = total(one.free for one in asked.homes if not one.may_go)
-    wanted, free = _part(0.0, total(moving)), _part(0.0, there)
-    offers = _useful(_part(one.price_usd_per_h, one.room) for one in asked.offers)
+    moving = (_movable_requests(problem, item) for item in problem.nodes if item.is_removable)
+    fixed_free = total(item.free for item in problem.nodes if not item.is_removable)
+    demand, free = _to_priced_capacity(0.0, total(moving)), _to_priced_capacity(0.0, fixed_free)
+    offerings = _drop_dominated(
+        _to_priced_capacity(item.price_usd_per_h, item.capacity) for item in problem.offerings
+    )
 
-    def worth(cpu: float, memory: float) -> float:
-        over = (many * min(one.price - one.worth(cpu, memory), 0.0) for one, many in homes.items())
-        return wanted.worth(cpu, memory) - free.worth(cpu, memory) + sum(over)
+    def dual_value(cpu: float, memory: float) -> float:
+        surplus = (
+            count * min(item.price - item.value(cpu, memory), 0.0) for item, count in nodes.items()
+        )
+        return demand.value(cpu, memory) - free.value(cpu, memory) + sum(surplus)
 
     def best_for(cpu: float) -> float:
-        most = min(
-            ((one.price - cpu * one.cpu) / one.memory for one in offers if one.memory > 0),
-            default=memory_most,
+        max_price = min(
+            ((item.price - cpu * item.cpu) / item.memory for item in offerings if item.memory > 0),
+            default=max_memory_price,
         )
-        return _highest(lambda memory: worth(cpu, memory), max(min(most, memory_most), 0.0))
+        return _maximize(
+            lambda memory: dual_value(cpu, memory), max(min(max_price, max_memory_price), 0.0)
+        )
 
-    known = [*homes, *offers]
-    memory_most = max((one.price / one.memory for one in known if one.memory > 0), default=0.0)
-    most = max((one.price / one.cpu for one in known if one.cpu > 0), default=0.0)
-    fair = min((one.price / one.cpu for one in offers if one.cpu > 0), default=most)
-    return asked.kept_usd_per_h + max(_highest(best_for, min(most, fair)), 0.0)
-
-
-def _moving(asked: Liquid, home: Home) -> Resources:
-    """What its pods ask together."""
-    found = {CPU: 0, MEMORY: 0}
-    for group, count in home.pods.items():
-        requests = asked.groups[group].requests
-        for name in found:
-            found[name] += requests.get(name, 0) * count
-    return found
+    priced = [*nodes, *offerings]
+    max_memory_price = max(
+        (item.price / item.memory for item in priced if item.memory > 0), default=0.0
+    )
+    max_price = max((item.price / item.cpu for item in priced if item.cpu > 0), default=0.0)
+    max_offering_price = min(
+        (item.price / item.cpu for item in offerings if item.cpu > 0), default=max_price
+    )
+    return problem.fixed_usd_per_h + max(
+        _maximize(best_for, min(max_price, max_offering_price)), 0.0
+    )
 
 
-def _whole(asked: Liquid, home: Home) -> Resources:
-    """What it has for pods that move, its own included."""
-    return total((home.free, _moving(asked, home)))
+def _movable_requests(problem: Relaxation, node: RelaxedNode) -> Resources:
+    """Return the total requests of the node's reschedulable pods."""
+    totals = {CPU: 0, MEMORY: 0}
+    for group, count in node.pods.items():
+        requests = problem.groups[group].requests
+        for name in totals:
+            totals[name] += requests.get(name, 0) * count
+    return totals
 
 
-def _part(price: float, room: Resources) -> _Part:
-    return _Part(price, float(room.get(CPU, 0)), float(room.get(MEMORY, 0)))
+def _usable_capacity(problem: Relaxation, node: RelaxedNode) -> Resources:
+    """Return the node's capacity for reschedulable pods, including its own."""
+    return total((node.free, _movable_requests(problem, node)))
 
 
-def _useful(offers: Iterable[_Part]) -> list[_Part]:
-    """Those that no other beats at both, by price."""
+def _to_priced_capacity(price: float, capacity: Resources) -> _PricedCapacity:
+    return _PricedCapacity(price, float(capacity.get(CPU, 0)), float(capacity.get(MEMORY, 0)))
+
+
+def _drop_dominated(offerings: Iterable[_PricedCapacity]) -> list[_PricedCapacity]:
+    """Return the offerings that no other beats in both cpu and memory per dollar."""
     best = 0.0
-    kept: list[_Part] = []
-    for one in sorted(offers, key=lambda one: (-one.cpu / one.price, -one.memory / one.price)):
-        if one.memory / one.price > best or not kept:
-            best = one.memory / one.price
-            kept.append(one)
+    kept: list[_PricedCapacity] = []
+    for offering in sorted(
+        offerings,
+        key=lambda offering: (-offering.cpu / offering.price, -offering.memory / offering.price),
+    ):
+        if offering.memory / offering.price > best or not kept:
+            best = offering.memory / offering.price
+            kept.append(offering)
     return kept
 
 
-def _highest(of: Callable[[float], float], most: float) -> float:
-    """The highest value of a concave function from 0 to ``most``, nearly."""
-    low, high = 0.0, most
-    for _ in range(STEPS):
-        step = (high - low) * WIDTH
-        if of(low + step) < of(high - step):
+def _maximize(func: Callable[[float], float], upper: float) -> float:
+    """Approximate the maximum of a concave function on [0, ``upper``]."""
+    low, high = 0.0, upper
+    for _ in range(SEARCH_STEPS):
+        step = (high - low) * SEARCH_SHRINK
+        if func(low + step) < func(high - step):
             low += step
         else:
             high -= step
-    return max(of(0.0), of(low), of((low + high) / 2), of(high))
+    return max(func(0.0), func(low), func((low + high) / 2), func(high))

@@ -15,9 +15,14 @@ from unmoor.model.machine import Machine
 from unmoor.model.node import Node
 from unmoor.model.node_class import NodeClass
 from unmoor.model.node_template import AWSNodeTemplate, validate
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.provisioner import Provisioner
-from unmoor.model.selection import Selection, empty_selectors, selection_in_status, wish_of
+from unmoor.model.selection import (
+    Selection,
+    find_empty_selectors,
+    selection_from_status,
+    template_selectors,
+)
 from unmoor.model.snapshot import View
 
 
@@ -86,8 +91,8 @@ def lowest_volume_limits(
     lowest: dict[str, dict[str, int]] = {}
     for kind, by_driver in nodes:
         for driver, limit in by_driver.items():
-            known = lowest.setdefault(kind, {})
-            known[driver] = min(limit, known.get(driver, limit))
+            limits = lowest.setdefault(kind, {})
+            limits[driver] = min(limit, limits.get(driver, limit))
     return lowest
 
 
@@ -145,7 +150,7 @@ def for_machine(view: View, machine: Machine, pool: PoolClass | None = None) -> 
 
 def resolve_for_pool(view: View, provisioner: str) -> dict[str, InstanceType]:
     """Return the cloud's types by name, as the node class of this provisioner makes them."""
-    answer = view.answer(Asked.INSTANCE_TYPES, view.identity.scheme)
+    answer = view.observation(QueryKind.INSTANCE_TYPES, view.identity.scheme)
     types = answer.result or () if answer is not None else ()
     if (owner := view.provisioner(provisioner)) is not None:
         types = for_provisioner(view, owner).resolve(types)
@@ -159,17 +164,19 @@ def _referenced_name(provisioner: Provisioner) -> str:
 
 def _last_selection(view: View, template: AWSNodeTemplate) -> Selection | None:
     """The last successful discovery; after a restart, the one in the template's status."""
-    answer: Answer[Selection] | None = view.answer(Asked.SELECTION, wish_of(template).subject)
+    answer: Observation[Selection] | None = view.observation(
+        QueryKind.SELECTION, template_selectors(template).subject
+    )
     if answer is not None and (selection := answer.result or answer.previous) is not None:
         return selection
-    return selection_in_status(template)
+    return selection_from_status(template)
 
 
 def _explain_missing(view: View, name: str) -> tuple[str, str]:
     """Only EC2 needs a node template: the simulated cloud accepts any ``providerRef``."""
     if not name or view.identity.scheme != AWS_SCHEME:
         return "", ""
-    if error := view.broken(NODE_TEMPLATES).get(("", name)):
+    if error := view.decode_errors(NODE_TEMPLATES).get(("", name)):
         return f"awsnodetemplate/{name} cannot be decoded: {error}", "correct that field"
     return f"awsnodetemplate/{name} does not exist", "create it, or correct spec.providerRef"
 
@@ -181,16 +188,16 @@ def _check_template(
         return f"{errors[0].field}: {errors[0].problem}", errors[0].remedy
     is_ec2 = view.identity.scheme == AWS_SCHEME
     if is_ec2 and (
-        found := user_data.find_problem(template.ami_family, template.spec.user_data or "")
+        problem := user_data.find_problem(template.ami_family, template.spec.user_data or "")
     ):
-        return found
-    wish, status = wish_of(template), template.status
-    answer = view.answer(Asked.SELECTION, wish.subject)
+        return problem
+    selectors, status = template_selectors(template), template.status
+    answer = view.observation(QueryKind.SELECTION, selectors.subject)
     if selection is None:
         if answer is None or answer.problem is None:
             return "", ""
         return f"discovery failed: {answer.problem.message}", "it is retried"
-    empty = empty_selectors(wish, selection)
+    empty = find_empty_selectors(selectors, selection)
     if answer is None:  # A status may leave a list out, which does not mean that it is empty.
         listed = {"spec.subnetSelector": (), "spec.securityGroupSelector": status.security_groups}
         empty = [path for path in empty if listed.get(path, status.amis) is not None]

@@ -1,15 +1,10 @@
-"""Where do these pods go? The reference: plain, and slow where it has to be.
+"""The reference scheduler: simple, slow, and the specification of the bin packer.
 
-Whom an earlier plan has promised a place goes there, as far as that still takes them. Then the
-largest pods first; each to the first standing node that takes it, else to the opened machine with
-the fewest pods, else to a new machine of the heaviest provisioner that can have it (spec 9.3, 9.4).
-A pod that finds no place gives up one preference and goes to the end of the queue. When a whole
-round has neither placed a pod nor given anything up, what is left is refused.
-
-The fast engine's greedy answer equals this one, and whatever it improves is judged by the same
-functions.
-
-Must not: be clever.
+Nominated pods go to their nominees first, if they still fit. The rest go largest first: to the
+first feasible existing node, else to the pending machine with the fewest pods, else to a new
+machine of the highest-weight provisioner that fits. A pod that does not fit relaxes one preference
+and is requeued. After a full round without a placement or relaxation, the remaining pods are
+unschedulable.
 """
 
 from __future__ import annotations
@@ -23,28 +18,37 @@ import msgspec
 
 from unmoor.engine import blame, judge
 from unmoor.engine import company as companies
-from unmoor.engine.company import Company, Potential, Site
-from unmoor.engine.defaulted import by_default, no_type, with_all_types
-from unmoor.engine.held import collisions
-from unmoor.engine.limits import Left
-from unmoor.engine.plan import NewMachine, Plan, name_of
+from unmoor.engine.company import PotentialDomains, SchedulingNode, Topology
+from unmoor.engine.defaulted import (
+    explain_defaults,
+    no_instance_type_failure,
+    without_type_defaults,
+)
+from unmoor.engine.held import find_conflicts
+from unmoor.engine.limits import RemainingLimits
+from unmoor.engine.plan import NewMachine, SchedulingResult, placeholder_name
 from unmoor.engine.pricing import cheapest_first
 from unmoor.engine.refusal import (
-    STOCK,
+    INSUFFICIENT_CAPACITY,
     Constraint,
-    Refusal,
-    Refusals,
-    at_place,
-    distance,
-    distance_of_offer,
-    excess,
+    FilterFailure,
+    FilterFailures,
+    rank_failures,
+    rank_limit_failures,
+    rank_provisioner_failures,
+    with_destination,
 )
-from unmoor.engine.scene import Scene, Template
-from unmoor.engine.selection import Term
-from unmoor.engine.sites import Opened, Standing, types_left, values_of
-from unmoor.engine.turns import in_turn
+from unmoor.engine.scene import ClusterState, MachineTemplate
+from unmoor.engine.selection import AffinityTerm
+from unmoor.engine.sites import (
+    ExistingNode,
+    PendingMachine,
+    filter_instance_types,
+    possible_label_values,
+)
+from unmoor.engine.turns import nominated_pods_in_order
 from unmoor.engine.volumes import count_by_driver
-from unmoor.engine.wish import Wish, levels_of, wish_of
+from unmoor.engine.wish import PodInfo, build_pod_info, max_relaxation
 from unmoor.model import names, resources
 from unmoor.model.base import Key
 from unmoor.model.instance import InstanceType
@@ -53,82 +57,93 @@ from unmoor.model.requirement import IN, Requirement, Requirements
 from unmoor.model.resources import CPU, MEMORY, Resources
 
 _NEVER = datetime.max.replace(tzinfo=UTC)
-ROUNDS_KEPT_MAX = 3
-"""So many times promised places are tried: the first of two pods may be let in by the second."""
+MAX_NOMINATION_ROUNDS = 3
+"""Nominations are retried, since a later pod may unblock an earlier one."""
 
 
-class Fit(msgspec.Struct, frozen=True):
-    """What a machine is narrowed down to when it takes a pod."""
+class MachineFit(msgspec.Struct, frozen=True):
+    """A machine's requirements and types after it takes a pod."""
 
     requirements: Requirements
     types: tuple[InstanceType, ...]
 
 
-def solve(scene: Scene, pods: Iterable[Pod]) -> Plan:
-    """Place ``pods``. Never raises: a pod that means nothing is refused by field and value."""
-    return Run(scene).solve(pods)
+def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+    """Place ``pods``. Never raises: an invalid pod is reported with field and value."""
+    return ReferenceScheduler(state).solve(pods)
 
 
-def order_of(pod: Pod, wish: Wish) -> tuple[int, int, datetime, Key, str]:
-    """The largest first, then the oldest (spec 9.3, R78). ``wish``: of it, or of an equal pod."""
+def queue_key(pod: Pod, pod_info: PodInfo) -> tuple[int, int, datetime, Key, str]:
+    """Sort largest first, then oldest (R78). ``pod_info`` may be that of an identical pod."""
     created = pod.metadata.creation_timestamp or _NEVER
-    requests = wish.requests
+    requests = pod_info.requests
     return (-requests.get(CPU, 0), -requests.get(MEMORY, 0), created, pod.key, pod.uid)
 
 
-def standing_refusals(wish: Wish, company: Company, site: Standing) -> Refusals:
-    """Return every reason against a pod on a standing node; () means it may run there."""
+def filter_existing_node(
+    pod_info: PodInfo, pod_topology: Topology, node: ExistingNode
+) -> FilterFailures:
+    """Return all failures of a pod on an existing node; () if it fits."""
     return (
-        *judge.node_refusals(wish, site.place),
-        *judge.attach_refusals(wish.needs, site.attached, site.place.volume_room),
-        *collisions(wish.held, site.held),
-        *judge.room_refusals(wish.requests, site.free),
-        *companies.site_refusals(company, site),
+        *judge.filter_node(pod_info, node.state_node),
+        *judge.filter_volume_limits(pod_info.volumes, node.attached, node.state_node.volume_limits),
+        *find_conflicts(pod_info.exclusive_resources, node.exclusive_resources),
+        *judge.filter_resources(pod_info.requests, node.free),
+        *companies.filter_topology(pod_topology, node),
     )
 
 
-def fit(wish: Wish, company: Company, machine: Opened) -> Fit | Refusals:
-    """Return what the machine becomes when it takes the pod, or why it does not."""
-    against = (
-        *judge.base_refusals(wish, machine.base),
-        *collisions(wish.held, machine.held),
-        *company.taken,
+def fit_machine(
+    pod_info: PodInfo, pod_topology: Topology, machine: PendingMachine
+) -> MachineFit | FilterFailures:
+    """Return the narrowed machine if it can take the pod, otherwise the failures."""
+    failures = (
+        *judge.filter_machine_base(pod_info, machine.base),
+        *find_conflicts(pod_info.exclusive_resources, machine.exclusive_resources),
+        *pod_topology.claim_conflicts,
     )
-    if against:
-        return against
-    refused: Refusals = wish.no_way
-    for way in wish.ways:
-        found = _fit(wish, company, machine, way)
-        if isinstance(found, Fit):
-            return found
-        refused = refused or found
-    return refused
+    if failures:
+        return failures
+    first_failures: FilterFailures = pod_info.new_node_failures
+    for alternative in pod_info.alternatives:
+        fit = _fit_alternative(pod_info, pod_topology, machine, alternative)
+        if isinstance(fit, MachineFit):
+            return fit
+        first_failures = first_failures or fit
+    return first_failures
 
 
-def _fit(wish: Wish, company: Company, machine: Opened, way: Requirements) -> Fit | Refusals:
-    conflict = machine.requirements.first_incompatibility(way, undefined=names.PROVIDER_LABELS)
+def _fit_alternative(
+    pod_info: PodInfo, pod_topology: Topology, machine: PendingMachine, alternative: Requirements
+) -> MachineFit | FilterFailures:
+    conflict = machine.requirements.first_incompatibility(
+        alternative, undefined=names.PROVIDER_LABELS
+    )
     if conflict is not None:
-        return (Refusal(Constraint.REQUIREMENTS, conflict.key, str(conflict)),)
-    requests = resources.add(machine.requests, wish.requests)
-    wanted = machine.requirements.intersection(way)
-    types = types_left(machine.types, wanted, requests)
+        return (FilterFailure(Constraint.REQUIREMENTS, conflict.key, str(conflict)),)
+    requests = resources.add(machine.requests, pod_info.requests)
+    requirements = machine.requirements.intersection(alternative)
+    types = filter_instance_types(machine.types, requirements, requests)
     if not types:
-        return (no_type(machine.types, wanted, requests),)
-    if wish.needs:
-        limits, counts = machine.base.volume_limits, count_by_driver((*machine.needs, *wish.needs))
+        return (no_instance_type_failure(machine.types, requirements, requests),)
+    if pod_info.volumes:
+        limits, counts = (
+            machine.base.volume_limits,
+            count_by_driver((*machine.volumes, *pod_info.volumes)),
+        )
         attaching = tuple(kind for kind in types if limits.allows(kind, counts))
         if not attaching:
-            return _too_many_volumes([limits.for_type(kind) for kind in types], counts)
+            return _volume_limit_failures([limits.for_type(kind) for kind in types], counts)
         types = attaching
-    found: Fit | Refusals = Fit(wanted, types)
-    for key in company.keys:
-        if isinstance(found, Fit):
-            found = _in_a_domain(company, machine, found, key, requests)
-    return found
+    fit: MachineFit | FilterFailures = MachineFit(requirements, types)
+    for key in pod_topology.keys:
+        if isinstance(fit, MachineFit):
+            fit = _narrow_to_domains(pod_topology, machine, fit, key, requests)
+    return fit
 
 
-def _too_many_volumes(limits: list[dict[str, int]], counts: dict[str, int]) -> Refusals:
-    """Report the drivers that the nearest type is short on. ``limits``: of each type."""
+def _volume_limit_failures(limits: list[dict[str, int]], counts: dict[str, int]) -> FilterFailures:
+    """Report the exceeded drivers of the closest type. ``limits`` has one entry per type."""
 
     def excesses(by_driver: dict[str, int]) -> dict[str, int]:
         over = {name: counts.get(name, 0) - limit for name, limit in sorted(by_driver.items())}
@@ -136,7 +151,7 @@ def _too_many_volumes(limits: list[dict[str, int]], counts: dict[str, int]) -> R
 
     nearest = min(map(excesses, limits), key=lambda over: (sum(over.values()), [*over.items()]))
     return tuple(
-        Refusal(
+        FilterFailure(
             Constraint.VOLUME_LIMIT,
             driver,
             f"a new node attaches {counts[driver] - over} volumes, {over} too many",
@@ -146,279 +161,339 @@ def _too_many_volumes(limits: list[dict[str, int]], counts: dict[str, int]) -> R
     )
 
 
-def _in_a_domain(
-    company: Company, machine: Opened, so_far: Fit, key: str, requests: Resources
-) -> Fit | Refusals:
-    """Narrow a machine down to domains of ``key`` in which nobody minds the pod."""
+def _narrow_to_domains(
+    pod_topology: Topology,
+    machine: PendingMachine,
+    current: MachineFit,
+    key: str,
+    requests: Resources,
+) -> MachineFit | FilterFailures:
+    """Narrow a machine to the domains of ``key`` that satisfy the pod's topology."""
     is_host = key == names.HOSTNAME
-    wanted, types = so_far.requirements, so_far.types
-    domains = machine.domains(key) if is_host else values_of(key, wanted, types)
+    requirements, types = current.requirements, current.types
+    domains = machine.domains(key) if is_host else possible_label_values(key, requirements, types)
     if not domains:
-        if not company.needs_domain(key):
-            return so_far
-        return (company.no_domain(key, "a new node has no known value for it"),)
-    ranked = sorted(domains, key=lambda domain: company.rank(key, domain))
-    allowed = [domain for domain in ranked if not company.refusals(key, domain)]
+        if not pod_topology.requires_label(key):
+            return current
+        return (pod_topology.missing_label_failure(key, "a new node has no known value for it"),)
+    ranked = sorted(domains, key=lambda domain: pod_topology.rank(key, domain))
+    allowed = [domain for domain in ranked if not pod_topology.filter_domains(key, domain)]
     if not allowed:
-        return company.refusals(key, *ranked)
-    pins = company.pins(key)
-    if is_host or (len(allowed) == len(domains) and not pins):
-        return so_far
-    for choice in [(one,) for one in allowed] if pins else [tuple(allowed)]:
-        narrowed = wanted.intersection(_one_of(key, *choice))
-        left = types_left(types, narrowed, requests)
-        if left:
-            return Fit(narrowed, left)
-    return (no_type(types, wanted, requests),)
+        return pod_topology.filter_domains(key, *ranked)
+    must_pin = pod_topology.must_pin(key)
+    if is_host or (len(allowed) == len(domains) and not must_pin):
+        return current
+    for choice in [(domain,) for domain in allowed] if must_pin else [tuple(allowed)]:
+        narrowed = requirements.intersection(_one_of(key, *choice))
+        remaining = filter_instance_types(types, narrowed, requests)
+        if remaining:
+            return MachineFit(narrowed, remaining)
+    return (no_instance_type_failure(types, requirements, requests),)
 
 
 def _one_of(key: str, *values: str) -> Requirements:
-    return Requirements.all_of((Requirement.of(key, IN, values),))
+    return Requirements.all_of((Requirement.parse(key, IN, values),))
 
 
-class Run:
-    """One simulation: what has been promised so far."""
+class ReferenceScheduler:
+    """The state of one simulation."""
 
-    def __init__(self, scene: Scene, standing: list[Standing] | None = None) -> None:
-        """Start with the scene as it stands, or with its places as in ``standing``."""
-        self.scene = scene
-        self.standing = standing or [Standing(place, scene.view) for place in scene.places]
-        self.opened = [Opened(one.name, one, one.types) for one in scene.started]
-        self.remaining = {one.provisioner: one.remaining for one in scene.templates}
-        self.has_soft_taints = scene.has_soft_taints
-        self.watched: tuple[Term, ...] = ()
+    def __init__(self, state: ClusterState, existing: list[ExistingNode] | None = None) -> None:
+        """Start from ``state``, or with ``existing`` in place of its nodes."""
+        self.state = state
+        self.existing = existing or [
+            ExistingNode(state_node, state.view) for state_node in state.nodes
+        ]
+        self.machines = [
+            PendingMachine(machine.name, machine, machine.types) for machine in state.in_flight
+        ]
+        self.remaining = {template.provisioner: template.remaining for template in state.templates}
+        self.has_soft_taints = state.has_soft_taints
+        self.watched: tuple[AffinityTerm, ...] = ()
         self.placements: dict[Key, str] = {}
-        self.given_up: dict[Key, tuple[str, ...]] = {}
+        self.relaxed: dict[Key, tuple[str, ...]] = {}
 
-    def solve(self, pods: Iterable[Pod]) -> Plan:
-        """Run the queue down."""
-        refused: dict[Key, Refusals] = {}
-        first = {pod.key: self.wish(pod, 0) for pod in pods}
-        for key, wish in first.items():
-            if own := judge.own_refusals(wish):
-                refused[key] = own
-        sound = (one for key, one in first.items() if key not in refused)
-        queue = deque(sorted(sound, key=lambda wish: order_of(wish.pod, wish)))
-        self.watched = companies.watched_by(queue)
-        self._keep_promises(queue)
+    def solve(self, pods: Iterable[Pod]) -> SchedulingResult:
+        """Process the queue and return the result."""
+        unschedulable: dict[Key, FilterFailures] = {}
+        initial = {pod.key: self.get_pod_info(pod, 0) for pod in pods}
+        for key, pod_info in initial.items():
+            if failures := judge.prefilter_pod(pod_info):
+                unschedulable[key] = failures
+        valid = (pod_info for key, pod_info in initial.items() if key not in unschedulable)
+        queue = deque(sorted(valid, key=lambda pod_info: queue_key(pod_info.pod, pod_info)))
+        self.watched = companies.collect_watched_terms(queue)
+        self._place_nominated(queue)
         failed = 0
         while queue and failed < len(queue):
-            wish = queue.popleft()
-            if self._place(wish):
+            pod_info = queue.popleft()
+            if self._place(pod_info):
                 failed = 0
-            elif wish.level < levels_of(wish.pod, has_soft_taints=self.has_soft_taints):
-                queue.append(self.wish(wish.pod, wish.level + 1))
+            elif pod_info.relaxation < max_relaxation(
+                pod_info.pod, has_soft_taints=self.has_soft_taints
+            ):
+                queue.append(self.get_pod_info(pod_info.pod, pod_info.relaxation + 1))
                 failed = 0
             else:
-                queue.append(wish)
+                queue.append(pod_info)
                 failed += 1
-        refused |= {wish.pod.key: self.explain(wish) for wish in queue}
-        return Plan(
+        unschedulable |= {pod_info.pod.key: self.explain(pod_info) for pod_info in queue}
+        return SchedulingResult(
             placements=self.placements,
-            machines=tuple(self._machines()),
-            refused=refused,
-            given_up=self.given_up,
+            machines=tuple(self._build_new_machines()),
+            unschedulable=unschedulable,
+            relaxed=self.relaxed,
         )
 
-    def _keep_promises(self, queue: deque[Wish]) -> None:
-        """Put where they were promised to go all who may; one may make way for another."""
-        for _ in range(ROUNDS_KEPT_MAX):
-            wishes = {wish.pod.key: wish for wish in queue}
-            waiting = [wishes[key] for key in in_turn(wishes, self.scene.promised)]
-            kept = {wish.pod.key for wish in waiting if self._kept(wish)}
-            left = [wish for wish in queue if wish.pod.key not in kept]
+    def _place_nominated(self, queue: deque[PodInfo]) -> None:
+        """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
+        for _ in range(MAX_NOMINATION_ROUNDS):
+            pod_infos = {pod_info.pod.key: pod_info for pod_info in queue}
+            waiting = [
+                pod_infos[key] for key in nominated_pods_in_order(pod_infos, self.state.nominations)
+            ]
+            placed = {pod_info.pod.key for pod_info in waiting if self._try_nomination(pod_info)}
+            remaining = [pod_info for pod_info in queue if pod_info.pod.key not in placed]
             queue.clear()
-            queue.extend(left)
+            queue.extend(remaining)
 
-    def _kept(self, wish: Wish) -> bool:
-        """There it gives up whatever it has to, rather than have another machine made."""
-        name = self.scene.promised[wish.pod.key]
-        sites: Iterator[Standing | Opened] = chain(self.standing, self.opened)
-        site = next((one for one in sites if one.name == name), None)
-        levels = range(levels_of(wish.pod, has_soft_taints=self.has_soft_taints) + 1)
-        wishes = (self.wish(wish.pod, level) for level in levels)
-        return site is not None and any(self._put(one, self.company(one), site) for one in wishes)
+    def _try_nomination(self, pod_info: PodInfo) -> bool:
+        """The pod relaxes as far as needed to fit its nominee, to avoid launching another
+        machine.
+        """
+        name = self.state.nominations[pod_info.pod.key]
+        nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, self.machines)
+        node = next((candidate for candidate in nodes if candidate.name == name), None)
+        levels = range(max_relaxation(pod_info.pod, has_soft_taints=self.has_soft_taints) + 1)
+        pod_infos = (self.get_pod_info(pod_info.pod, relaxation) for relaxation in levels)
+        return node is not None and any(
+            self._try_add(pod_info, self.get_topology(pod_info), node) for pod_info in pod_infos
+        )
 
     def watch(self, pods: Iterable[Pod]) -> None:
-        """Know whom these pods are spread among; those that may not run at all do not matter."""
-        wishes = (self.wish(pod, 0) for pod in pods)
-        sound = (one for one in wishes if not judge.own_refusals(one))
-        ordered = sorted(sound, key=lambda wish: order_of(wish.pod, wish))
-        self.watched = companies.watched_by(ordered)
+        """Record the spread selectors of these pods, ignoring invalid pods."""
+        pod_infos = (self.get_pod_info(pod, 0) for pod in pods)
+        valid = (pod_info for pod_info in pod_infos if not judge.prefilter_pod(pod_info))
+        ordered = sorted(valid, key=lambda pod_info: queue_key(pod_info.pod, pod_info))
+        self.watched = companies.collect_watched_terms(ordered)
 
-    def wish(self, pod: Pod, level: int) -> Wish:
-        """Return what a pod wants that has given up ``level`` preferences."""
-        return wish_of(pod, self.scene.view, level, has_soft_taints=self.has_soft_taints)
+    def get_pod_info(self, pod: Pod, relaxation: int) -> PodInfo:
+        """Return the PodInfo with ``relaxation`` preferences dropped."""
+        return build_pod_info(
+            pod, self.state.view, relaxation, has_soft_taints=self.has_soft_taints
+        )
 
     @property
-    def sites(self) -> list[Site]:
-        """Everything where a pod may be."""
-        return [*self.standing, *self.opened]
+    def nodes(self) -> list[SchedulingNode]:
+        """All existing nodes and pending machines."""
+        return [*self.existing, *self.machines]
 
-    def company(self, wish: Wish) -> Company:
-        """Return what all others have to say to a pod as things stand."""
-        potential = self._potential(wish)
-        return companies.company_of(wish, self.scene.view, self.sites, potential, self.watched)
+    def get_topology(self, pod_info: PodInfo) -> Topology:
+        """Count the pod's topology constraints on the current placements."""
+        potential = self._find_potential_domains(pod_info)
+        return companies.build_topology(
+            pod_info, self.state.view, self.nodes, potential, self.watched
+        )
 
-    def _potential(self, wish: Wish) -> Potential:
-        """Where a machine for this pod may yet be opened, by the keys that it is spread over."""
-        keys = {spread.key for spread in wish.spreads}
-        found: dict[str, frozenset[str]] = {}
-        for template in self.scene.templates if keys else ():
-            for way in wish.musts if self._may_open(template, wish) else ():
-                if not template.requirements.compatible(way, undefined=names.PROVIDER_LABELS):
+    def _find_potential_domains(self, pod_info: PodInfo) -> PotentialDomains:
+        """Return the domains where a machine for this pod could be launched, by spread key."""
+        keys = {spread.key for spread in pod_info.spreads}
+        by_key: dict[str, frozenset[str]] = {}
+        for template in self.state.templates if keys else ():
+            for alternative in (
+                pod_info.strict_alternatives if self._can_launch_for(template, pod_info) else ()
+            ):
+                if not template.requirements.is_compatible(
+                    alternative, undefined=names.PROVIDER_LABELS
+                ):
                     continue
-                wanted = template.requirements.intersection(way)
-                requests = resources.add(template.daemons, wish.requests)
-                types = types_left(template.types, wanted, requests)
+                requirements = template.requirements.intersection(alternative)
+                requests = resources.add(template.daemon_overhead, pod_info.requests)
+                types = filter_instance_types(template.types, requirements, requests)
                 for key in sorted(keys) if types else ():
                     new = frozenset((companies.NEW_HOST,))
-                    values = new if key == names.HOSTNAME else values_of(key, wanted, types)
-                    found[key] = found.get(key, frozenset()) | values
-        return found
+                    values = (
+                        new
+                        if key == names.HOSTNAME
+                        else possible_label_values(key, requirements, types)
+                    )
+                    by_key[key] = by_key.get(key, frozenset()) | values
+        return by_key
 
-    def _may_open(self, template: Template, wish: Wish) -> bool:
-        against = collisions(wish.held, template.held) or judge.base_refusals(wish, template)
-        return template.machines_max != 0 and not against
+    def _can_launch_for(self, template: MachineTemplate, pod_info: PodInfo) -> bool:
+        failures = find_conflicts(
+            pod_info.exclusive_resources, template.exclusive_resources
+        ) or judge.filter_machine_base(pod_info, template)
+        return template.max_machines != 0 and not failures
 
-    def may_have_one_more(self, template: Template) -> bool:
-        """True when there is to be another machine of this provisioner, whatever its limits say."""
-        most = template.machines_max
-        made = (one for one in self.opened if not one.is_started)
-        return most is None or sum(one.provisioner == template.provisioner for one in made) < most
+    def can_add_machine(self, template: MachineTemplate) -> bool:
+        """Check the template's ``max_machines``, ignoring resource limits."""
+        max_machines = template.max_machines
+        new_machines = (machine for machine in self.machines if not machine.is_in_flight)
+        return (
+            max_machines is None
+            or sum(machine.provisioner == template.provisioner for machine in new_machines)
+            < max_machines
+        )
 
-    def _place(self, wish: Wish) -> bool:
-        company = self.company(wish)
-        order = sorted(range(len(self.opened)), key=lambda at: (len(self.opened[at].pods), at))
-        opened = (self.opened[at] for at in order)
-        sites: Iterator[Standing | Opened] = chain(self.standing, opened)
-        if any(self._put(wish, company, site) for site in sites):
+    def _place(self, pod_info: PodInfo) -> bool:
+        pod_topology = self.get_topology(pod_info)
+        order = sorted(
+            range(len(self.machines)), key=lambda index: (len(self.machines[index].pods), index)
+        )
+        machines = (self.machines[index] for index in order)
+        nodes: Iterator[ExistingNode | PendingMachine] = chain(self.existing, machines)
+        if any(self._try_add(pod_info, pod_topology, node) for node in nodes):
             return True
-        for template in filter(self.may_have_one_more, self.scene.templates):
+        for template in filter(self.can_add_machine, self.state.templates):
             machine = self.next_machine(template)
-            found = fit(wish, company, machine)
-            if isinstance(found, Fit):
-                machine.put(wish, found.requirements, found.types)
-                self.opened.append(machine)
-                self._spend(template, found.types)
-                return self._promised(wish, machine.name)
+            fit = fit_machine(pod_info, pod_topology, machine)
+            if isinstance(fit, MachineFit):
+                machine.add_pod(pod_info, fit.requirements, fit.types)
+                self.machines.append(machine)
+                self._subtract_limits(template, fit.types)
+                return self._record_placement(pod_info, machine.name)
         return False
 
-    def _put(self, wish: Wish, company: Company, site: Standing | Opened) -> bool:
-        """Let the pod be there, if it may."""
-        if isinstance(site, Standing):
-            if standing_refusals(wish, company, site):
+    def _try_add(
+        self, pod_info: PodInfo, pod_topology: Topology, node: ExistingNode | PendingMachine
+    ) -> bool:
+        """Add the pod to the node or machine if it fits."""
+        if isinstance(node, ExistingNode):
+            if filter_existing_node(pod_info, pod_topology, node):
                 return False
-            site.put(wish)
-            return self._promised(wish, site.name)
-        found = fit(wish, company, site)
-        if not isinstance(found, Fit):
+            node.add_pod(pod_info)
+            return self._record_placement(pod_info, node.name)
+        fit = fit_machine(pod_info, pod_topology, node)
+        if not isinstance(fit, MachineFit):
             return False
-        site.put(wish, found.requirements, found.types)
-        return self._promised(wish, site.name)
+        node.add_pod(pod_info, fit.requirements, fit.types)
+        return self._record_placement(pod_info, node.name)
 
-    def _promised(self, wish: Wish, where: str) -> bool:
-        self.placements[wish.pod.key] = where
-        if wish.given_up:
-            self.given_up[wish.pod.key] = wish.given_up
+    def _record_placement(self, pod_info: PodInfo, destination: str) -> bool:
+        self.placements[pod_info.pod.key] = destination
+        if pod_info.relaxed:
+            self.relaxed[pod_info.pod.key] = pod_info.relaxed
         return True
 
-    def next_machine(self, template: Template) -> Opened:
-        """Return what a provisioner would launch next, without pods."""
+    def next_machine(self, template: MachineTemplate) -> PendingMachine:
+        """Return the provisioner's next machine, without pods."""
         remaining = self.remaining[template.provisioner]
         types = (
-            one
-            for one in template.types
-            if all(one.capacity.get(name, 0) <= most for name, most in remaining.items())
+            instance_type
+            for instance_type in template.types
+            if all(
+                instance_type.capacity.get(name, 0) <= limit for name, limit in remaining.items()
+            )
         )
-        return Opened(self._next_name(), template, tuple(types))
+        return PendingMachine(self._next_name(), template, tuple(types))
 
     def _next_name(self) -> str:
-        return name_of(sum(not one.is_started for one in self.opened))
+        return placeholder_name(sum(not machine.is_in_flight for machine in self.machines))
 
-    def _spend(self, template: Template, types: Iterable[InstanceType]) -> None:
-        """The largest that it may become counts against the limits."""
-        largest = resources.largest(*(one.capacity for one in types))
+    def _subtract_limits(self, template: MachineTemplate, types: Iterable[InstanceType]) -> None:
+        """Charge the machine's largest possible capacity against the limits."""
+        largest = resources.max_resources(*(instance_type.capacity for instance_type in types))
         limits = self.remaining[template.provisioner]
         spent = {name: largest.get(name, 0) for name in limits}
         self.remaining[template.provisioner] = resources.subtract(limits, spent)
 
-    def explain(self, wish: Wish) -> Refusals:
-        """Return why the pod has no place: what each provisioner says, the nearest first.
+    def explain(self, pod_info: PodInfo) -> FilterFailures:
+        """Return why the pod is unschedulable: each provisioner's failures, nearest first.
 
-        A node or machine that says less than any of them comes before.
+        Those of a node or machine come first if it is nearer than any provisioner.
         """
-        answers, offers = self.destinations(wish)
-        there = min(answers, key=distance, default=None)
-        if there is not None and (not offers or distance(there) < min(map(distance, offers))):
-            offers.insert(0, there)
-        if not offers:
-            nothing = "there is no node, and no provisioner that could launch one"
-            return (Refusal(Constraint.PROVISIONER, "", nothing),)
-        return tuple(chain.from_iterable(offers))
+        by_node, by_provisioner = self.destinations(pod_info)
+        nearest = min(by_node, key=rank_failures, default=None)
+        if nearest is not None and (
+            not by_provisioner or rank_failures(nearest) < min(map(rank_failures, by_provisioner))
+        ):
+            by_provisioner.insert(0, nearest)
+        if not by_provisioner:
+            message = "there is no node, and no provisioner that could launch one"
+            return (FilterFailure(Constraint.PROVISIONER, "", message),)
+        return tuple(chain.from_iterable(by_provisioner))
 
-    def destinations(self, wish: Wish) -> tuple[list[Refusals], list[Refusals]]:
-        """Return what each node or machine says, and each provisioner, the nearest first."""
-        company = self.company(wish)
-        offers = sorted(self._offers(wish, company), key=distance_of_offer)
-        return list(self._answers(wish, company)), offers
+    def destinations(self, pod_info: PodInfo) -> tuple[list[FilterFailures], list[FilterFailures]]:
+        """Return the failures of each node or machine, and of each provisioner, nearest first."""
+        pod_topology = self.get_topology(pod_info)
+        by_provisioner = sorted(
+            self._provisioner_failures(pod_info, pod_topology), key=rank_provisioner_failures
+        )
+        return list(self._node_failures(pod_info, pod_topology)), by_provisioner
 
-    def _offers(self, wish: Wish, company: Company) -> list[Refusals]:
-        """What provisioners say; those that the pod itself leaves out do not matter."""
-        called = [one.provisioner for one in self.scene.templates]
-        if called and (unknown := blame.no_such_provisioner(wish, called)) is not None:
+    def _provisioner_failures(
+        self, pod_info: PodInfo, pod_topology: Topology
+    ) -> list[FilterFailures]:
+        """Provisioners that the pod excludes by name are skipped."""
+        provisioners = [template.provisioner for template in self.state.templates]
+        if (
+            provisioners
+            and (unknown := blame.check_provisioner_exists(pod_info, provisioners)) is not None
+        ):
             return [(unknown,)]
         return [
-            at_place(one.provisioner, self._template_refusals(wish, company, one))
-            for one in blame.meant_by(wish, self.scene.templates)
+            with_destination(
+                template.provisioner, self._template_failures(pod_info, pod_topology, template)
+            )
+            for template in blame.filter_selected_templates(pod_info, self.state.templates)
         ]
 
-    def _answers(self, wish: Wish, company: Company) -> Iterator[Refusals]:
-        for machine in self.opened:
-            found = fit(wish, company, machine)
-            if not isinstance(found, Fit):  # One that was made cheaper may have room by now.
-                yield at_place(machine.name, found)
-        for site in self.standing:
-            yield at_place(site.name, standing_refusals(wish, company, site))
+    def _node_failures(self, pod_info: PodInfo, pod_topology: Topology) -> Iterator[FilterFailures]:
+        for machine in self.machines:
+            fit = fit_machine(pod_info, pod_topology, machine)
+            if not isinstance(fit, MachineFit):  # The cost optimizer may have freed capacity on it.
+                yield with_destination(machine.name, fit)
+        for node in self.existing:
+            yield with_destination(node.name, filter_existing_node(pod_info, pod_topology, node))
 
-    def _template_refusals(self, wish: Wish, company: Company, template: Template) -> Refusals:
+    def _template_failures(
+        self, pod_info: PodInfo, pod_topology: Topology, template: MachineTemplate
+    ) -> FilterFailures:
         if template.problem:
-            subject = STOCK if template.is_in_order else template.provisioner
-            return (Refusal(Constraint.PROVISIONER, subject, template.problem),)
-        # What no limit would change comes first: who raises a limit for nothing is not helped.
-        machine = Opened(self._next_name(), template, template.types)
-        found = fit(wish, company, machine)
-        if not isinstance(found, Fit):
-            if any(one.constraint is Constraint.TAINT for one in found):
-                # To tolerate a taint is a remedy only where nothing else is in the way.
-                bare = msgspec.structs.replace(template, taints=())
-                more = self._template_refusals(wish, company, bare)
-                return tuple(dict.fromkeys((*found, *more)))
-            wider = with_all_types(template)
-            still = () if wider is None else self._template_refusals(wish, company, wider)
-            return by_default(found, template, wish, still)
-        if template.hold is not None and not self.may_have_one_more(template):
-            return (Refusal(Constraint.ON_HOLD, template.provisioner, template.hold.words),)
-        left = Left(
+            subject = INSUFFICIENT_CAPACITY if template.is_config_valid else template.provisioner
+            return (FilterFailure(Constraint.PROVISIONER, subject, template.problem),)
+        # Report other failures before limits, since raising a limit would not fix them.
+        machine = PendingMachine(self._next_name(), template, template.types)
+        fit = fit_machine(pod_info, pod_topology, machine)
+        if not isinstance(fit, MachineFit):
+            if any(failure.constraint is Constraint.TAINT for failure in fit):
+                # A toleration helps only if nothing else fails, so report the rest too.
+                untainted = msgspec.structs.replace(template, taints=())
+                more = self._template_failures(pod_info, pod_topology, untainted)
+                return tuple(dict.fromkeys((*fit, *more)))
+            wider = without_type_defaults(template)
+            remaining_failures = (
+                () if wider is None else self._template_failures(pod_info, pod_topology, wider)
+            )
+            return explain_defaults(fit, template, pod_info, remaining_failures)
+        if template.hold is not None and not self.can_add_machine(template):
+            return (FilterFailure(Constraint.ON_HOLD, template.provisioner, template.hold.message),)
+        limits = RemainingLimits(
             provisioner=template.provisioner,
             amounts=self.remaining[template.provisioner],
             limits=template.limits,
-            is_on_order=any(one.provisioner == template.provisioner for one in self.opened),
+            has_in_flight=any(
+                machine.provisioner == template.provisioner for machine in self.machines
+            ),
         )
-        return min((left.refusals(one.capacity) for one in found.types), key=excess)
+        return min(
+            (limits.check(instance_type.capacity) for instance_type in fit.types),
+            key=rank_limit_failures,
+        )
 
-    def _machines(self) -> Iterator[NewMachine]:
-        for machine in self.opened:
-            if machine.is_started:
+    def _build_new_machines(self) -> Iterator[NewMachine]:
+        for machine in self.machines:
+            if machine.is_in_flight:
                 continue
             ranked = cheapest_first(machine.types, machine.requirements)
             yield NewMachine(
                 name=machine.name,
                 provisioner=machine.provisioner,
                 requirements=machine.requirements,
-                instance_types=tuple(one.type.name for one in ranked),
+                instance_types=tuple(choice.type.name for choice in ranked),
                 requests=machine.requests,
                 pods=tuple(pod.key for pod in machine.pods),
                 price_usd_per_h=ranked[0].offering.price_usd_per_h,
-                price_book=ranked[0].book,
+                price_book=ranked[0].price_book,
             )

@@ -1,8 +1,7 @@
-"""What others see of a pod: its namespace, its labels, whom it keeps away, whether it is leaving.
+"""Pod signatures: what other pods' constraints can observe of a pod.
 
-Pods that agree in these are one person, and are counted together.
-
-Must not: keep a view.
+A signature is the namespace, labels, required anti-affinity and terminating state. Pods with the
+same signature are counted together.
 """
 
 from __future__ import annotations
@@ -11,59 +10,65 @@ from collections.abc import Hashable
 
 import msgspec
 
-from unmoor.engine.scene import Place
-from unmoor.engine.selection import Term, content_of
-from unmoor.engine.wish import required_apart
+from unmoor.engine.scene import StateNode
+from unmoor.engine.selection import AffinityTerm, content_key
+from unmoor.engine.wish import required_anti_affinity
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
 
-class Person(msgspec.Struct, frozen=True, gc=False):
-    """What others see of a pod; ``sample`` is one of those who look like this."""
+class PodSignature(msgspec.Struct, frozen=True, gc=False):
+    """An interned signature; ``sample`` is one pod that has it."""
 
     number: int
     sample: Pod
-    holds: tuple[Term, ...]
-    held: tuple[Hashable, ...] = ()
-    """The content of each term that it holds."""
+    anti_affinity: tuple[AffinityTerm, ...]
+    anti_affinity_keys: tuple[Hashable, ...] = ()
+    """The ``content`` of each term."""
 
 
-class Persons:
-    """Numbers persons. All views that it is given must have the same Namespaces."""
+class PodSignatures:
+    """Interns signatures. All views passed to it must have the same Namespaces."""
 
     def __init__(self) -> None:
-        """Know nobody."""
-        self.all: list[Person] = []
+        """Start empty."""
+        self.all: list[PodSignature] = []
         """By number."""
         self.pods: list[Pod] = []
         """Kept so that the ids of their parts are not reused."""
-        self._by_content: dict[Hashable, Person] = {}
-        self._by_identity: dict[Hashable, Person] = {}
-        self._places: dict[str, tuple[tuple[Pod, ...], list[int]]] = {}
+        self._by_content: dict[Hashable, PodSignature] = {}
+        self._by_identity: dict[Hashable, PodSignature] = {}
+        self._by_node: dict[str, tuple[tuple[Pod, ...], list[int]]] = {}
 
-    def of(self, pod: Pod, view: View) -> Person:
-        """Return what others see of a pod."""
+    def for_pod(self, pod: Pod, view: View) -> PodSignature:
+        """Return the pod's signature."""
         meta, affinity = pod.metadata, pod.spec.affinity
-        face = (meta.namespace, id(meta.labels), id(affinity), meta.deletion_timestamp is None)
-        found = self._by_identity.get(face)
-        if found is None:
-            apart = affinity.pod_anti_affinity if affinity is not None else None
-            holds = content_of(apart.required) if apart is not None and apart.required else b""
-            content = (pod.namespace, content_of(meta.labels), holds, pod.is_deleting)
-            found = self._by_content.get(content)
-            if found is None:
-                terms = required_apart(pod, view)
-                found = Person(len(self.all), pod, terms, tuple(term.content for term in terms))
-                self.all.append(found)
-                self._by_content[content] = found
+        identity = (meta.namespace, id(meta.labels), id(affinity), meta.deletion_timestamp is None)
+        signature = self._by_identity.get(identity)
+        if signature is None:
+            pod_anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
+            terms_key = (
+                content_key(pod_anti_affinity.required)
+                if pod_anti_affinity is not None and pod_anti_affinity.required
+                else b""
+            )
+            content = (pod.namespace, content_key(meta.labels), terms_key, pod.is_deleting)
+            signature = self._by_content.get(content)
+            if signature is None:
+                terms = required_anti_affinity(pod, view)
+                signature = PodSignature(
+                    len(self.all), pod, terms, tuple(term.content for term in terms)
+                )
+                self.all.append(signature)
+                self._by_content[content] = signature
             self.pods.append(pod)
-            self._by_identity[face] = found
-        return found
+            self._by_identity[identity] = signature
+        return signature
 
-    def on(self, place: Place, view: View) -> list[int]:
-        """Return the person's number for each pod of a place."""
-        found = self._places.get(place.name)
-        if found is None or found[0] is not place.pods:
-            numbers = [self.of(pod, view).number for pod in place.pods]
-            found = self._places[place.name] = (place.pods, numbers)
-        return found[1]
+    def for_node(self, state_node: StateNode, view: View) -> list[int]:
+        """Return the signature id of each pod on the node."""
+        cached = self._by_node.get(state_node.name)
+        if cached is None or cached[0] is not state_node.pods:
+            numbers = [self.for_pod(pod, view).number for pod in state_node.pods]
+            cached = self._by_node[state_node.name] = (state_node.pods, numbers)
+        return cached[1]

@@ -1,14 +1,10 @@
-"""What a node, or a machine without one, is worth to pods: its effective data (spec 9.5).
+"""Builds a StateNode: the effective labels, taints and resources of a node or machine.
 
-That changes while it comes up. Until a node is registered, its machine's labels and taints hold;
-until it is initialized, its machine fills in what the kubelet has not reported yet, and taints that
-only mark the start are overlooked. Those that go away by themselves are, too, unless they should be
-gone by now.
+Until a node is registered, its machine's labels and taints apply. Until it is initialized, the
+machine fills in resources that the kubelet has not reported, and startup taints are ignored.
+Ephemeral taints are ignored unless they are overdue.
 
-A place whose quantities cannot be read offers nothing, as does one with a pod on it that cannot be
-read: nobody knows what is left.
-
-Must not: look around; a place is made of what is handed in.
+A node with unparsable quantities, or with an undecodable pod, has no allocatable capacity.
 """
 
 from __future__ import annotations
@@ -18,8 +14,14 @@ from operator import attrgetter
 
 import msgspec
 
-from unmoor.engine.daemons import Daemon, daemon_sets_of, held_for, meant_for, reserved_for
-from unmoor.engine.scene import Place, differing, site_of_machine
+from unmoor.engine.daemons import (
+    DaemonSetInfo,
+    daemon_set_uids,
+    matching_daemon_sets,
+    missing_daemon_exclusive_resources,
+    missing_daemon_requests,
+)
+from unmoor.engine.scene import StateNode, to_state_name, trim_common_pods
 from unmoor.model import names, resources, taint
 from unmoor.model.machine import Machine
 from unmoor.model.node import Node
@@ -34,103 +36,117 @@ _IS_TERMINAL = attrgetter("is_terminal")
 _EPHEMERAL = tuple(Taint(key=key, effect=effect) for key, effect in names.EPHEMERAL_TAINTS)
 
 
-class Sources(msgspec.Struct, frozen=True):
-    """All that a place is made of, DaemonSets aside; a node, a machine, or both."""
+class NodeSources(msgspec.Struct, frozen=True):
+    """The inputs of a StateNode, except DaemonSets: a node, a machine, or both."""
 
     node: Node | None
     machine: Machine | None
     pods: tuple[Pod, ...]
-    volumes: CSINode | None = None
+    csi_node: CSINode | None = None
     has_unreadable_pods: bool = False
-    is_late: bool = False
-    is_lingering: bool = False
-    is_namesake: bool = False
-    """There is a node that has the name of this machine, and is another."""
+    has_overdue_taints: bool = False
+    is_externally_drained: bool = False
+    has_name_conflict: bool = False
+    """An unrelated node has this machine's name."""
 
-    def is_same_node(self, other: Sources) -> bool:
-        """True when the two differ in their pods at most; may be False all the same."""
+    def is_same_node(self, other: NodeSources) -> bool:
+        """Check by identity that the two differ at most in their pods."""
         return (
             self.node is other.node
             and self.machine is other.machine
-            and self.volumes is other.volumes
+            and self.csi_node is other.csi_node
             and self.has_unreadable_pods == other.has_unreadable_pods
-            and self.is_late == other.is_late
-            and self.is_lingering == other.is_lingering
-            and self.is_namesake == other.is_namesake
+            and self.has_overdue_taints == other.has_overdue_taints
+            and self.is_externally_drained == other.is_externally_drained
+            and self.has_name_conflict == other.has_name_conflict
         )
 
-    def is_called(self, called: Collection[str]) -> bool:
-        """True when the node or the machine has one of these names."""
-        return any(one is not None and one.name in called for one in (self.node, self.machine))
+    def is_named(self, candidates: Collection[str]) -> bool:
+        """Check whether the node or the machine has one of these names."""
+        return any(obj is not None and obj.name in candidates for obj in (self.node, self.machine))
 
 
-class Made(msgspec.Struct, frozen=True):
-    """A place and what it was made of. ``daemons``: those that have a pod there."""
+class CachedStateNode(msgspec.Struct, frozen=True):
+    """A StateNode with its sources and the DaemonSets that match it."""
 
-    sources: Sources
-    daemons: tuple[Daemon, ...]
-    place: Place
+    sources: NodeSources
+    daemons: tuple[DaemonSetInfo, ...]
+    state_node: StateNode
 
 
-def made_of(sources: Sources, daemons: tuple[Daemon, ...], before: Made | None = None) -> Made:
-    """Return the place that these make: a pure function, whose answers may be kept.
+def build_state_node(
+    sources: NodeSources, daemons: tuple[DaemonSetInfo, ...], before: CachedStateNode | None = None
+) -> CachedStateNode:
+    """Build a StateNode. This is a pure function, so the result can be cached.
 
-    ``before``: what was made earlier with the same ``daemons``. Where only the pods are others, the
-    rest is taken from there.
+    ``before`` is an earlier result for the same ``daemons``, reused if only the pods differ.
     """
     if before is not None and before.sources.is_same_node(sources):
-        bare, mine = before.place, before.daemons
-        old, new = differing(before.sources.pods, sources.pods)
-        are_live = len(bare.pods) == len(before.sources.pods) and not any(map(_IS_TERMINAL, new))
-        if are_live and not any(map(daemon_sets_of, (*old, *new))):  # As nearly always.
-            return Made(sources, mine, msgspec.structs.replace(bare, pods=sources.pods))
+        base, matching = before.state_node, before.daemons
+        old, new = trim_common_pods(before.sources.pods, sources.pods)
+        are_live = len(base.pods) == len(before.sources.pods) and not any(map(_IS_TERMINAL, new))
+        if are_live and not any(map(daemon_set_uids, (*old, *new))):  # The common case.
+            return CachedStateNode(
+                sources, matching, msgspec.structs.replace(base, pods=sources.pods)
+            )
     else:
-        bare = _without_pods(sources)
-        mine = meant_for(daemons, bare.name, bare.labels, bare.taints)
+        base = _without_pods(sources)
+        matching = matching_daemon_sets(daemons, base.name, base.labels, base.taints)
     pods = tuple([pod for pod in sources.pods if not pod.is_terminal])
-    reserved, held = reserved_for(mine, pods), held_for(mine, pods)
-    place = msgspec.structs.replace(bare, pods=pods, reserved=reserved, held=held)
-    return Made(sources, mine, place)
+    reserved, exclusive = (
+        missing_daemon_requests(matching, pods),
+        missing_daemon_exclusive_resources(matching, pods),
+    )
+    state_node = msgspec.structs.replace(
+        base, pods=pods, daemon_reserved=reserved, exclusive_resources=exclusive
+    )
+    return CachedStateNode(sources, matching, state_node)
 
 
-def _without_pods(sources: Sources) -> Place:
+def _without_pods(sources: NodeSources) -> StateNode:
     node, machine = sources.node, sources.machine
-    place = _standing(sources, node) if node is not None else _to_come(sources)
+    state_node = _from_node(sources, node) if node is not None else _from_machine(sources)
     return msgspec.structs.replace(
-        place,
-        volume_room=volume_room_of(sources.volumes),
-        allocatable={} if sources.has_unreadable_pods else place.allocatable,
-        # What goes counts against no limit (R36).
-        capacity={} if sources.is_lingering else capacity_of(node, machine),
+        state_node,
+        volume_limits=get_volume_limits(sources.csi_node),
+        allocatable={} if sources.has_unreadable_pods else state_node.allocatable,
+        # A deleting node counts against no limit (R36).
+        capacity={} if sources.is_externally_drained else effective_capacity(node, machine),
         replacement_since=machine.replacement_since if machine else 0.0,
     )
 
 
-def _standing(sources: Sources, node: Node) -> Place:
+def _from_node(sources: NodeSources, node: Node) -> StateNode:
     machine = sources.machine
     is_managed = machine is not None or bool(node.provisioner_name)
     is_initialized = node.is_initialized or not is_managed
     is_registered = is_initialized or node.metadata.labels.get(names.REGISTERED) == names.TRUE
-    labels, taints, starting = node.metadata.labels, node.spec.taints, _EPHEMERAL
+    labels, taints, ignored_taints = node.metadata.labels, node.spec.taints, _EPHEMERAL
     if machine is not None and not is_registered:
-        # What it will have once it is registered.
-        labels, taints = {**labels, **_labels_of(machine)}, machine.spec.taints
+        # The labels and taints that it will have after registration.
+        labels, taints = {**labels, **_machine_labels(machine)}, machine.spec.taints
     if machine is not None and not is_initialized:
-        starting = (*starting, *machine.spec.startup_taints)
-        labels = {**names.with_aliases(labels), **labels}  # a CSI driver sets its own late
-    # Who may run there is the same, and whoever finds no place elsewhere buys nothing for it.
-    taints = tuple(one for one in taint.without(taints, starting) if not taint.is_going_soon(one))
-    if sources.is_late:
-        taints += tuple(one for one in node.spec.taints if taint.has(_EPHEMERAL, one))
-    allocatable = _amounts(node.status.allocatable)
+        ignored_taints = (*ignored_taints, *machine.spec.startup_taints)
+        labels = {**names.with_aliases(labels), **labels}  # A CSI driver sets its own labels late.
+    # The soft taint of likely candidates is ignored, so that no machine is launched to avoid it.
+    taints = tuple(
+        node_taint
+        for node_taint in taint.without(taints, ignored_taints)
+        if not taint.is_soft_taint(node_taint)
+    )
+    if sources.has_overdue_taints:
+        taints += tuple(
+            node_taint for node_taint in node.spec.taints if taint.has(_EPHEMERAL, node_taint)
+        )
+    allocatable = _try_parse(node.status.allocatable)
     if machine is not None and not is_initialized and allocatable is not None:
-        allocatable = filled(allocatable, _amounts(machine.status.allocatable))
-    return Place(
+        allocatable = fill_missing(allocatable, _try_parse(machine.status.allocatable))
+    return StateNode(
         name=node.name,
         labels=labels,
         taints=taints,
         is_cordoned=node.is_cordoned,
-        is_going=sources.is_lingering,
+        is_marked_for_deletion=sources.is_externally_drained,
         allocatable=allocatable or {},
         is_initialized=is_initialized,
         is_ready=node.is_ready,
@@ -138,15 +154,15 @@ def _standing(sources: Sources, node: Node) -> Place:
     )
 
 
-def _to_come(sources: Sources) -> Place:
+def _from_machine(sources: NodeSources) -> StateNode:
     machine = sources.machine
     assert machine is not None, "a place has a node or a machine"
-    name = site_of_machine(machine.name, is_namesake=sources.is_namesake)
-    return Place(
+    name = to_state_name(machine.name, has_name_conflict=sources.has_name_conflict)
+    return StateNode(
         name=name,
-        labels={**names.with_aliases(_labels_of(machine)), names.HOSTNAME: name},
+        labels={**names.with_aliases(_machine_labels(machine)), names.HOSTNAME: name},
         taints=taint.without(machine.spec.taints, _EPHEMERAL),
-        allocatable=_amounts(machine.status.allocatable) or {},
+        allocatable=_try_parse(machine.status.allocatable) or {},
         is_initialized=False,
         is_ready=False,
         is_node=False,
@@ -154,56 +170,55 @@ def _to_come(sources: Sources) -> Place:
     )
 
 
-def _labels_of(machine: Machine) -> dict[str, str]:
-    """What its node will be labelled: as the machine is, and where only one value is allowed."""
+def _machine_labels(machine: Machine) -> dict[str, str]:
+    """Return the node's future labels: the machine's, plus single-valued requirements."""
     certain = {}
-    for one in machine.spec.requirements:
+    for expression in machine.spec.requirements:
         try:
-            wanted = Requirement.of(one.key, one.operator, one.values)
+            requirement = Requirement.parse(expression.key, expression.operator, expression.values)
         except RequirementError:
             continue
-        if wanted.only_value is not None:
-            certain[wanted.key] = wanted.only_value
+        if requirement.only_value is not None:
+            certain[requirement.key] = requirement.only_value
     labels = {**certain, **machine.metadata.labels}
     labels.pop(names.HOSTNAME, None)
     return labels
 
 
-def _amounts(quantities: Quantities) -> dict[str, int] | None:
-    """Return the amounts, None when one of them cannot be read."""
+def _try_parse(quantities: Quantities) -> dict[str, int] | None:
+    """Return the amounts, or None if any is unparsable."""
     try:
         return resources.parse_resources(quantities)
     except QuantityError:
         return None
 
 
-def filled(reported: dict[str, int], promised: Resources | None) -> dict[str, int]:
-    """What is missing or zero on the node is taken from its machine."""
+def fill_missing(reported: dict[str, int], expected: Resources | None) -> dict[str, int]:
+    """Fill the node's missing or zero resources from its machine's."""
     return {
-        **(promised or {}),
+        **(expected or {}),
         **{name: amount for name, amount in reported.items() if amount},
     }
 
 
-def capacity_of(node: Node | None, machine: Machine | None) -> dict[str, int]:
-    """Return what counts against the limits of a provisioner, and what its status says it has.
+def effective_capacity(node: Node | None, machine: Machine | None) -> dict[str, int]:
+    """Return the capacity that counts against a provisioner's limits and in its status.
 
-    What cannot be read on the node is taken from its machine; until it is initialized, so is what
-    is missing or zero. What cannot be read on either counts as nothing, and so does less than
-    nothing: no machine makes room for others within a limit.
+    Unparsable node values come from the machine, as do missing or zero ones until the node is
+    initialized. Values that are negative or unparsable on both count as zero.
     """
-    written = node.status.capacity if node is not None else {}
-    reported, unreadable = _readable(written)
-    promised, _ = _readable(machine.status.capacity if machine is not None else {})
+    quantities = node.status.capacity if node is not None else {}
+    reported, unreadable = _parse_valid(quantities)
+    expected, _ = _parse_valid(machine.status.capacity if machine is not None else {})
     if node is not None and node.is_initialized:
-        promised = {name: promised[name] for name in unreadable if name in promised}
-    return {name: amount for name, amount in filled(reported, promised).items() if amount > 0}
+        expected = {name: expected[name] for name in unreadable if name in expected}
+    return {name: amount for name, amount in fill_missing(reported, expected).items() if amount > 0}
 
 
-def _readable(written: Quantities) -> tuple[dict[str, int], list[str]]:
-    """The amounts that can be read, and the names of the others."""
+def _parse_valid(quantities: Quantities) -> tuple[dict[str, int], list[str]]:
+    """Return the parsable amounts, and the names of the others."""
     amounts, unreadable = {}, []
-    for name, value in written.items():
+    for name, value in quantities.items():
         try:
             amounts[name] = resources.parse_amount(name, value)
         except QuantityError:
@@ -211,6 +226,6 @@ def _readable(written: Quantities) -> tuple[dict[str, int], list[str]]:
     return amounts, unreadable
 
 
-def volume_room_of(volumes: CSINode | None) -> dict[str, int]:
-    """Return driver to the number of volumes; those that say none take as many as one likes."""
-    return volumes.volume_limits if volumes is not None else {}
+def get_volume_limits(csi_node: CSINode | None) -> dict[str, int]:
+    """Return the attach limit by driver; drivers without one are unlimited."""
+    return csi_node.volume_limits if csi_node is not None else {}

@@ -1,7 +1,4 @@
-"""What the engine answers: where each pod goes, which machines that takes, and who is left over.
-
-Must not: say how it was found. The oracle and the fast engine answer in these same words.
-"""
+"""The result of a simulation: placements, new machines and unschedulable pods."""
 
 from __future__ import annotations
 
@@ -9,16 +6,16 @@ from collections.abc import Mapping
 
 import msgspec
 
-from unmoor.engine.refusal import Refusal
+from unmoor.engine.refusal import FilterFailure
 from unmoor.model.base import Key
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 
 
-def name_of(number: int) -> str:
-    """Return what a plan calls its machine of this number.
+def placeholder_name(number: int) -> str:
+    """Return the name of a result's new machine with this number.
 
-    No object of the API can have such a name: it would be taken for the machine, and be its host.
+    It is not a valid object name, so it cannot collide with a real node or hostname.
     """
     return f"machine#{number}"
 
@@ -26,11 +23,11 @@ def name_of(number: int) -> str:
 class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
     """A machine to launch.
 
-    ``name`` is good within one plan only (``machine#0``). ``requirements`` hold for node and
-    machine, without the list of types. ``instance_types``: the cheapest suitable ones, cheapest
-    first. ``requests``: of its pods and of the DaemonSets that will come (cpu in milli-cores, the
-    rest in whole units). ``price_usd_per_h``: of the cheapest offering, None when unknown;
-    ``price_book``: the name of the prices it is of.
+    ``name`` is valid only within one result (``machine#0``). ``requirements`` apply to node and
+    machine, and omit the type list. ``instance_types`` are the cheapest compatible ones, cheapest
+    first. ``requests`` cover its pods and DaemonSet overhead (cpu in millicores, the rest in whole
+    units). ``price_usd_per_h`` is that of the cheapest offering, None if unknown; ``price_book``
+    names its source.
     """
 
     name: str
@@ -43,24 +40,23 @@ class NewMachine(msgspec.Struct, frozen=True, kw_only=True):
     price_book: str = ""
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
-    """Where everything goes. Each pod asked about is in ``placements`` or in ``refused``.
+class SchedulingResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome for each pod, which is in either ``placements`` or ``unschedulable``.
 
-    ``placements``: pod key to the name of an existing place (``Place.name``) or of a new machine,
-    in the order in which the pods were placed: created in this order, each may run where it is put.
-    ``refused``: pod key to the reasons of each provisioner, the nearest first, and before them
-    those of a node or machine that has fewer; () where too many were asked for to work out this
-    one, too. ``given_up``: pod key to the preferences that were not kept, in words.
+    ``placements`` maps a pod key to the name of a ``StateNode`` or machine, in placement order;
+    pods created in that order all fit. ``unschedulable`` maps a pod key to each provisioner's
+    failures, nearest first, preceded by those of a node or machine that is nearer; () once the
+    diagnosis budget is spent. ``relaxed`` describes the preferences that each pod dropped.
     """
 
     placements: dict[Key, str] = {}
     machines: tuple[NewMachine, ...] = ()
-    refused: Mapping[Key, tuple[Refusal, ...]] = {}
-    given_up: dict[Key, tuple[str, ...]] = {}
+    unschedulable: Mapping[Key, tuple[FilterFailure, ...]] = {}
+    relaxed: dict[Key, tuple[str, ...]] = {}
 
     @property
     def price_usd_per_h(self) -> float | None:
-        """What the new machines cost together; None when the price of one is unknown."""
-        prices = [one.price_usd_per_h for one in self.machines]
-        known = [price for price in prices if price is not None]
-        return sum(known) if len(known) == len(prices) else None
+        """The total price of the new machines; None if any price is unknown."""
+        prices = [machine.price_usd_per_h for machine in self.machines]
+        known_prices = [price for price in prices if price is not None]
+        return sum(known_prices) if len(known_prices) == len(prices) else None

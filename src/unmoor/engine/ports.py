@@ -1,10 +1,4 @@
-"""Host ports: two pods on one node that want the same one (API reference: v1.ContainerPort).
-
-An address of "", "0.0.0.0" or "::" stands for all of them. For kube-scheduler "::" is an address
-like any other; here it keeps clear of the same port on every address, too (T383).
-
-Must not: know nodes.
-"""
+"""Host ports."""
 
 from __future__ import annotations
 
@@ -15,11 +9,11 @@ import msgspec
 from unmoor.engine.refusal import Constraint
 from unmoor.model.pod import Pod
 
-EVERY_ADDRESS = ("", "0.0.0.0", "::")  # noqa: S104 - compared with, never listened on
+WILDCARD_ADDRESSES = ("", "0.0.0.0", "::")  # noqa: S104 - compared with, never listened on
 
 
 class HostPort(msgspec.Struct, frozen=True, order=True):
-    """One port of the node."""
+    """A port on the node."""
 
     constraint: ClassVar[Constraint] = Constraint.HOST_PORT
 
@@ -27,33 +21,37 @@ class HostPort(msgspec.Struct, frozen=True, order=True):
     protocol: str = "TCP"
     address: str = ""
 
-    def collides(self, other: object) -> bool:
-        """True when the two cannot be on one node."""
+    def conflicts_with(self, other: object) -> bool:
+        """Check whether the two cannot share a node."""
         if not isinstance(other, HostPort):
             return False
         if (self.port, self.protocol) != (other.port, other.protocol):
             return False
         return (
             self.address == other.address
-            or self.address in EVERY_ADDRESS
-            or other.address in EVERY_ADDRESS
+            or self.address in WILDCARD_ADDRESSES
+            or other.address in WILDCARD_ADDRESSES
         )
 
     def __str__(self) -> str:
         """``TCP 8080`` or ``UDP 10.0.0.1:53``."""
-        where = f"{self.address}:{self.port}" if self.address else str(self.port)
-        return f"{self.protocol} {where}"
+        endpoint = f"{self.address}:{self.port}" if self.address else str(self.port)
+        return f"{self.protocol} {endpoint}"
 
 
-def ports_of(pod: Pod) -> tuple[HostPort, ...]:
-    """Return the host ports that a pod takes, sorted. Sidecars run beside; init containers end."""
+def get_host_ports(pod: Pod) -> tuple[HostPort, ...]:
+    """Return the pod's host ports, sorted. Sidecars count; other init containers do not."""
     running = pod.spec.containers
     if pod.spec.init_containers:
-        running += tuple(one for one in pod.spec.init_containers if one.restart_policy == "Always")
-    found = set()
+        running += tuple(
+            container
+            for container in pod.spec.init_containers
+            if container.restart_policy == "Always"
+        )
+    host_ports = set()
     for container in running:
-        for one in container.ports:
-            number = one.host_port or (one.container_port if pod.spec.host_network else 0)
+        for port in container.ports:
+            number = port.host_port or (port.container_port if pod.spec.host_network else 0)
             if number > 0:
-                found.add(HostPort(number, one.protocol or "TCP", one.host_ip))
-    return tuple(sorted(found)) if found else ()
+                host_ports.add(HostPort(number, port.protocol or "TCP", port.host_ip))
+    return tuple(sorted(host_ports)) if host_ports else ()

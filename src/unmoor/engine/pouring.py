@@ -1,10 +1,8 @@
-"""A scene as a liquid: which pods are alike, which nodes are alike to them, what may be bought.
+"""Builds the bin packing relaxation from a cluster state.
 
-Pods are told apart by what they ask of nodes, and by their size; nodes by which pods may use them,
-and by what their free room is like, as a liquid would else fill the memory of one node and the cpu
-of another with the same pod.
-
-Must not: know why a node may go (``Fate`` says whether), or look at what other pods say.
+Pods are grouped by node constraints and size. Nodes are grouped by the pods that they accept and by
+their free memory-to-cpu ratio; otherwise one fractional pod could use the memory of one node and
+the cpu of another. Inter-pod constraints are ignored.
 """
 
 from __future__ import annotations
@@ -15,12 +13,18 @@ from math import log2
 import msgspec
 
 from unmoor.engine import judge
-from unmoor.engine.liquid import Group, Home, Kind, Liquid, Offer
-from unmoor.engine.requests import Requests
-from unmoor.engine.scene import Place, Scene, Started, Template
-from unmoor.engine.selection import content_of
-from unmoor.engine.sites import all_suiting, offerings_of
-from unmoor.engine.wish import Wish, outline_of
+from unmoor.engine.liquid import (
+    AllowedDestinations,
+    Relaxation,
+    RelaxedNode,
+    RelaxedOffering,
+    RelaxedPodGroup,
+)
+from unmoor.engine.requests import RequestsCache
+from unmoor.engine.scene import ClusterState, InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.selection import content_key
+from unmoor.engine.sites import available_offerings, filter_compatible
+from unmoor.engine.wish import PodInfo, build_base_info
 from unmoor.model import names, resources
 from unmoor.model.node_selector import FIELD_NAME
 from unmoor.model.pod import Pod, PodSpec
@@ -30,227 +34,260 @@ from unmoor.model.scheduling import Affinity, NodeAffinity
 from unmoor.model.snapshot import View
 
 RATIO_STEPS = 2
-"""So many kinds of free room for each doubling of memory by cpu."""
-CLOSED = -1
-"""The room of a node that takes nobody."""
+"""Buckets per doubling of the memory-to-cpu ratio."""
+NO_CAPACITY = -1
+"""The bucket of a node without free cpu or memory."""
 
 
-class Fate(msgspec.Struct, frozen=True):
-    """What may become of a node. ``price_usd_per_h`` 0: nobody knows it."""
+class NodeOptions(msgspec.Struct, frozen=True):
+    """What may happen to a node. ``price_usd_per_h`` is 0 if unknown."""
 
     price_usd_per_h: float
-    may_go: bool = True
-    may_be_replaced: bool = True
-    may_be_open: bool = False
-    """It is cordoned, and need not stay so."""
+    is_removable: bool = True
+    is_replaceable: bool = True
+    can_uncordon: bool = False
+    """The node is cordoned, but may be uncordoned."""
 
 
-def liquid_of(scene: Scene, fates: Mapping[str, Fate], moves: Callable[[Pod], bool]) -> Liquid:
-    """Return the question. ``fates``: by place. ``moves``: who looks for a place when it goes."""
-    crowd = _Crowd(scene.view)
-    homes = [_home(place, fates[place.name], crowd, moves) for place in scene.places]
-    sites = _Sites(crowd.wishes)
-    placed = [
-        msgspec.structs.replace(home, site=sites.of(_ground(place, fates), home.free))
-        for home, place in zip(homes, scene.places, strict=True)
+def build_relaxation(
+    state: ClusterState, options: Mapping[str, NodeOptions], is_reschedulable: Callable[[Pod], bool]
+) -> Relaxation:
+    """Build the relaxation. ``options`` is keyed by node name."""
+    pod_groups = _PodGroups(state.view)
+    nodes = [
+        _relax_node(state_node, options[state_node.name], pod_groups, is_reschedulable)
+        for state_node in state.nodes
     ]
-    placed += [_to_come(started, sites) for started in scene.started]
-    offers, open_to = _offers(scene.templates, crowd.wishes)
-    return Liquid(
-        kinds=tuple(Kind(sites.open_to(at), offered) for at, offered in enumerate(open_to)),
-        groups=tuple(crowd.groups),
-        homes=tuple(placed),
-        offers=offers,
+    node_groups = _NodeGroups(pod_groups.pod_infos)
+    grouped = [
+        msgspec.structs.replace(
+            node, node_group=node_groups.get_id(_apply_uncordon(state_node, options), node.free)
+        )
+        for node, state_node in zip(nodes, state.nodes, strict=True)
+    ]
+    grouped += [_relax_in_flight(machine, node_groups) for machine in state.in_flight]
+    offerings, allowed = _build_offerings(state.templates, pod_groups.pod_infos)
+    return Relaxation(
+        constraints=tuple(
+            AllowedDestinations(node_groups.allowed_groups(index), offered)
+            for index, offered in enumerate(allowed)
+        ),
+        groups=tuple(pod_groups.groups),
+        nodes=tuple(grouped),
+        offerings=offerings,
     )
 
 
-def _ground(place: Place, fates: Mapping[str, Fate]) -> Place:
-    is_cordoned = place.is_cordoned and not fates[place.name].may_be_open
-    return msgspec.structs.replace(place, is_cordoned=is_cordoned)
+def _apply_uncordon(state_node: StateNode, options: Mapping[str, NodeOptions]) -> StateNode:
+    is_cordoned = state_node.is_cordoned and not options[state_node.name].can_uncordon
+    return msgspec.structs.replace(state_node, is_cordoned=is_cordoned)
 
 
-def _home(place: Place, fate: Fate, crowd: _Crowd, moves: Callable[[Pod], bool]) -> Home:
-    """A node that stays keeps its pods, but for those that are leaving it."""
+def _relax_node(
+    state_node: StateNode,
+    node_options: NodeOptions,
+    pod_groups: _PodGroups,
+    is_reschedulable: Callable[[Pod], bool],
+) -> RelaxedNode:
+    """A remaining node keeps its pods, except terminating ones."""
     moving: dict[int, int] = {}
-    there = [place.reserved]
-    for pod in place.pods:
+    used = [state_node.daemon_reserved]
+    for pod in state_node.pods:
         if not pod.is_deleting:
-            there.append(crowd.used_by(pod))
-        if fate.may_go and moves(pod):
-            group = crowd.group_of(pod)
+            used.append(pod_groups.get_usage(pod))
+        if node_options.is_removable and is_reschedulable(pod):
+            group = pod_groups.get_group_id(pod)
             moving[group] = moving.get(group, 0) + 1
-    free = resources.subtract(place.allocatable, resources.total(there))
-    return Home(
-        price_usd_per_h=fate.price_usd_per_h,
-        site=0,
+    free = resources.subtract(state_node.allocatable, resources.total(used))
+    return RelaxedNode(
+        price_usd_per_h=node_options.price_usd_per_h,
+        node_group=0,
         free={} if min(free.values(), default=0) < 0 else free,
         pods=moving,
-        may_go=fate.may_go,
-        may_be_replaced=fate.may_go and fate.may_be_replaced,
+        is_removable=node_options.is_removable,
+        is_replaceable=node_options.is_removable and node_options.is_replaceable,
     )
 
 
-def _to_come(started: Started, sites: _Sites) -> Home:
-    """A machine of which nobody knows yet what it will be: all that it may be, for the least, and
-    open to everybody.
-    """
-    rooms = [resources.subtract(one.allocatable, started.daemons) for one in started.types]
-    offered = (each for one in started.types for each in offerings_of(one, started.requirements))
-    prices = (each.price_usd_per_h or 0.0 for each in offered)
-    room = resources.largest(*rooms) if rooms else {}
-    return Home(price_usd_per_h=min(prices, default=0.0), site=sites.open_site(room), free=room)
+def _relax_in_flight(machine: InFlightMachine, node_groups: _NodeGroups) -> RelaxedNode:
+    """Model an in-flight machine optimistically: largest size, lowest price, open to all pods."""
+    capacities = [
+        resources.subtract(instance_type.allocatable, machine.daemon_overhead)
+        for instance_type in machine.types
+    ]
+    offered = (
+        offering
+        for instance_type in machine.types
+        for offering in available_offerings(instance_type, machine.requirements)
+    )
+    prices = (offering.price_usd_per_h or 0.0 for offering in offered)
+    capacity = resources.max_resources(*capacities) if capacities else {}
+    return RelaxedNode(
+        price_usd_per_h=min(prices, default=0.0),
+        node_group=node_groups.get_unrestricted_id(capacity),
+        free=capacity,
+    )
 
 
-class _Crowd:
-    """Pods by what they ask of nodes, and by their size."""
+class _PodGroups:
+    """Groups pods by node constraints and size."""
 
     def __init__(self, view: View) -> None:
         self._view = view
-        self._requests = Requests()
-        self._kinds: dict[bytes, int] = {}
+        self._requests = RequestsCache()
+        self._constraint_ids: dict[bytes, int] = {}
         self._groups: dict[tuple[int, tuple[tuple[str, int], ...]], int] = {}
-        self._known: dict[bytes, int] = {}
-        self.wishes: list[Wish] = []
-        self.groups: list[Group] = []
+        self._by_spec: dict[bytes, int] = {}
+        self.pod_infos: list[PodInfo] = []
+        self.groups: list[RelaxedPodGroup] = []
 
-    def group_of(self, pod: Pod) -> int:
-        """Return the number of its group. Who cannot be read asks for nothing here."""
-        kind = self._kind_of(pod)
+    def get_group_id(self, pod: Pod) -> int:
+        """Return the pod's group id. Unparsable requests count as zero."""
+        constraint_id = self._get_constraint_id(pod)
         try:
-            asked = self._requests.of(pod)
+            requests = self._requests.get(pod)
         except QuantityError:
-            asked = {}
-        size = tuple(sorted((name, amount) for name, amount in asked.items() if amount > 0))
-        found = self._groups.setdefault((kind, size), len(self.groups))
-        if found == len(self.groups):
-            self.groups.append(Group(kind, dict(size)))
-        return found
+            requests = {}
+        size = tuple(sorted((name, amount) for name, amount in requests.items() if amount > 0))
+        group_id = self._groups.setdefault((constraint_id, size), len(self.groups))
+        if group_id == len(self.groups):
+            self.groups.append(RelaxedPodGroup(constraint_id, dict(size)))
+        return group_id
 
-    def used_by(self, pod: Pod) -> Resources:
-        """Return what it uses of its node; who cannot be read takes its place and no more."""
+    def get_usage(self, pod: Pod) -> Resources:
+        """Return the pod's usage; with unparsable requests, only a pod slot."""
         try:
-            return self._requests.used_by(pod)
+            return self._requests.get_usage(pod)
         except QuantityError:
             return {resources.PODS: 1}
 
-    def _kind_of(self, pod: Pod) -> int:
-        bare = _bare(pod)
-        spec = bare.spec
-        asks = content_of((spec.node_selector, spec.affinity, spec.tolerations))
-        if spec.volumes:  # Where they can be reached is for each pod to find out.
-            return self._kind(bare)
-        if asks not in self._known:
-            self._known[asks] = self._kind(bare)
-        return self._known[asks]
+    def _get_constraint_id(self, pod: Pod) -> int:
+        stripped = _strip_to_node_constraints(pod)
+        spec = stripped.spec
+        cache_key = content_key((spec.node_selector, spec.affinity, spec.tolerations))
+        if spec.volumes:  # Volume topology differs per pod.
+            return self._intern_constraints(stripped)
+        if cache_key not in self._by_spec:
+            self._by_spec[cache_key] = self._intern_constraints(stripped)
+        return self._by_spec[cache_key]
 
-    def _kind(self, bare: Pod) -> int:
-        # At this level it puts up with taints that say "rather not".
-        wish = outline_of(bare, self._view, 1, has_soft_taints=True)
-        can_run = not judge.own_refusals(wish)
-        content = content_of((can_run, judge.asked_of_a_node(wish)))
-        found = self._kinds.setdefault(content, len(self.wishes))
-        if found == len(self.wishes):
-            self.wishes.append(wish)
-        return found
+    def _intern_constraints(self, stripped: Pod) -> int:
+        # At this level the pod tolerates PreferNoSchedule taints.
+        pod_info = build_base_info(stripped, self._view, 1, has_soft_taints=True)
+        can_run = not judge.prefilter_pod(pod_info)
+        content = content_key((can_run, judge.pod_filter_inputs(pod_info)))
+        constraint_id = self._constraint_ids.setdefault(content, len(self.pod_infos))
+        if constraint_id == len(self.pod_infos):
+            self.pod_infos.append(pod_info)
+        return constraint_id
 
 
-def _bare(pod: Pod) -> Pod:
-    """It with nothing but what it requires of a node."""
+def _strip_to_node_constraints(pod: Pod) -> Pod:
+    """Return the pod with only its required node constraints."""
     spec = pod.spec
     node = spec.affinity.node_affinity if spec.affinity is not None else None
     required = node.required if node is not None else None
     affinity = None if required is None else Affinity(node_affinity=NodeAffinity(required=required))
     kept = PodSpec(
-        node_name=spec.node_name if any(one.ephemeral for one in spec.volumes) else "",
+        node_name=spec.node_name if any(volume.ephemeral for volume in spec.volumes) else "",
         node_selector=spec.node_selector,
         affinity=affinity,
         tolerations=spec.tolerations,
-        volumes=tuple(one for one in spec.volumes if one.persistent_volume_claim or one.ephemeral),
+        volumes=tuple(
+            volume for volume in spec.volumes if volume.persistent_volume_claim or volume.ephemeral
+        ),
     )
     return msgspec.structs.replace(pod, spec=kept)
 
 
-class _Sites:
-    """Nodes that are open to the same kinds of pods, with free room of the same sort."""
+class _NodeGroups:
+    """Groups nodes that accept the same pods and have a similar free memory-to-cpu ratio."""
 
-    def __init__(self, wishes: list[Wish]) -> None:
-        self._wishes = wishes
-        self._keys = sorted({key for one in wishes for key in judge.labels_looked_at(one)})
-        self._open: dict[tuple[object, ...], tuple[bool, ...]] = {}
-        self._numbers: dict[tuple[tuple[bool, ...], int], int] = {}
+    def __init__(self, pod_infos: list[PodInfo]) -> None:
+        self._pod_infos = pod_infos
+        self._keys = sorted(
+            {key for pod_info in pod_infos for key in judge.filter_label_keys(pod_info)}
+        )
+        self._accepted: dict[tuple[object, ...], tuple[bool, ...]] = {}
+        self._ids: dict[tuple[tuple[bool, ...], int], int] = {}
 
-    def of(self, place: Place, free: Resources) -> int:
-        """Return the number of its site."""
-        return self._number((self._open_to(place), _sort_of(free)))
+    def get_id(self, state_node: StateNode, free: Resources) -> int:
+        """Return the node's group id."""
+        return self._intern((self._filter_pods(state_node), _ratio_bucket(free)))
 
-    def open_site(self, free: Resources) -> int:
-        """Return the number of a site for everybody."""
-        return self._number(((True,) * len(self._wishes), _sort_of(free)))
+    def get_unrestricted_id(self, free: Resources) -> int:
+        """Return the id of a group that accepts all pods."""
+        return self._intern(((True,) * len(self._pod_infos), _ratio_bucket(free)))
 
-    def _number(self, site: tuple[tuple[bool, ...], int]) -> int:
-        return self._numbers.setdefault(site, len(self._numbers))
+    def _intern(self, key: tuple[tuple[bool, ...], int]) -> int:
+        return self._ids.setdefault(key, len(self._ids))
 
-    def open_to(self, kind: int) -> frozenset[int]:
-        """Return the sites that a kind of pods may use."""
-        return frozenset(at for (is_open, _), at in self._numbers.items() if is_open[kind])
+    def allowed_groups(self, constraint_id: int) -> frozenset[int]:
+        """Return the node groups that pods with these constraints may use."""
+        return frozenset(
+            index for (accepts, _), index in self._ids.items() if accepts[constraint_id]
+        )
 
-    def _open_to(self, place: Place) -> tuple[bool, ...]:
-        labels = (_label(place, key) for key in self._keys)
-        shown = (judge.shown_by(place), *labels)
-        if shown not in self._open:
-            self._open[shown] = tuple(
-                not judge.own_refusals(one) and not judge.node_refusals(one, place)
-                for one in self._wishes
+    def _filter_pods(self, state_node: StateNode) -> tuple[bool, ...]:
+        labels = (_label(state_node, key) for key in self._keys)
+        cache_key = (judge.node_filter_inputs(state_node), *labels)
+        if cache_key not in self._accepted:
+            self._accepted[cache_key] = tuple(
+                not judge.prefilter_pod(pod_info) and not judge.filter_node(pod_info, state_node)
+                for pod_info in self._pod_infos
             )
-        return self._open[shown]
+        return self._accepted[cache_key]
 
 
-def _label(place: Place, key: str) -> str | None:
-    return place.name if key == FIELD_NAME else place.labels.get(key)
+def _label(state_node: StateNode, key: str) -> str | None:
+    return state_node.name if key == FIELD_NAME else state_node.labels.get(key)
 
 
-def _sort_of(free: Resources) -> int:
-    """What its free room is like: how much memory there is for each core."""
+def _ratio_bucket(free: Resources) -> int:
+    """Bucket free capacity by memory per core."""
     cpu, memory = free.get(resources.CPU, 0), free.get(resources.MEMORY, 0)
     if cpu <= 0 or memory <= 0:
-        return CLOSED
+        return NO_CAPACITY
     return max(round(log2(memory / cpu) * RATIO_STEPS), 0)
 
 
-def _offers(
-    templates: Iterable[Template], wishes: list[Wish]
-) -> tuple[tuple[Offer, ...], list[frozenset[int]]]:
-    """What may be bought, and which of it each kind of pods may use."""
-    offers: list[Offer] = []
-    open_to: list[set[int]] = [set() for _ in wishes]
+def _build_offerings(
+    templates: Iterable[MachineTemplate], pod_infos: list[PodInfo]
+) -> tuple[tuple[RelaxedOffering, ...], list[frozenset[int]]]:
+    """Return the launchable offerings, and those allowed for each set of pod constraints."""
+    offerings: list[RelaxedOffering] = []
+    allowed: list[set[int]] = [set() for _ in pod_infos]
     for template in templates:
         if template.problem:
             continue
         numbers: dict[tuple[str, str, str], int] = {}
-        for one in template.types:
-            room = resources.subtract(one.allocatable, template.daemons)
-            if min(room.values(), default=-1) < 0:
+        for instance_type in template.types:
+            capacity = resources.subtract(instance_type.allocatable, template.daemon_overhead)
+            if min(capacity.values(), default=-1) < 0:
                 continue
-            for each in offerings_of(one, template.requirements):
-                if each.price_usd_per_h:  # Nothing is bought at a price that nobody knows (R34).
-                    numbers[one.name, each.zone, each.capacity_type] = len(offers)
-                    offers.append(Offer(each.price_usd_per_h, room))
-        for wish, found in zip(wishes, open_to, strict=True):
-            found.update(_open_to(template, wish, numbers))
-    return tuple(offers), [frozenset(one) for one in open_to]
+            for offering in available_offerings(instance_type, template.requirements):
+                # An offering with an unknown price is never launched (R34).
+                if offering.price_usd_per_h:
+                    numbers[instance_type.name, offering.zone, offering.capacity_type] = len(
+                        offerings
+                    )
+                    offerings.append(RelaxedOffering(offering.price_usd_per_h, capacity))
+        for pod_info, offering_ids in zip(pod_infos, allowed, strict=True):
+            offering_ids.update(_allowed_offerings(template, pod_info, numbers))
+    return tuple(offerings), [frozenset(offering_ids) for offering_ids in allowed]
 
 
-def _open_to(
-    template: Template, wish: Wish, numbers: Mapping[tuple[str, str, str], int]
+def _allowed_offerings(
+    template: MachineTemplate, pod_info: PodInfo, numbers: Mapping[tuple[str, str, str], int]
 ) -> Iterator[int]:
-    if judge.own_refusals(wish) or judge.base_refusals(wish, template):
+    if judge.prefilter_pod(pod_info) or judge.filter_machine_base(pod_info, template):
         return
-    for way in wish.musts:
-        if not template.requirements.compatible(way, undefined=names.PROVIDER_LABELS):
+    for alternative in pod_info.strict_alternatives:
+        if not template.requirements.is_compatible(alternative, undefined=names.PROVIDER_LABELS):
             continue
-        wanted = template.requirements.intersection(way)
-        for one in all_suiting(template.types, wanted):
-            for each in offerings_of(one, wanted):
-                number = numbers.get((one.name, each.zone, each.capacity_type))
+        requirements = template.requirements.intersection(alternative)
+        for instance_type in filter_compatible(template.types, requirements):
+            for offering in available_offerings(instance_type, requirements):
+                number = numbers.get((instance_type.name, offering.zone, offering.capacity_type))
                 if number is not None:
                     yield number

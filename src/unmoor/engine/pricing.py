@@ -1,10 +1,7 @@
-"""Which types may a new machine be, and in which order? The cheapest first.
+"""Selects and orders the instance types of a new machine, cheapest first.
 
-A type counts with its cheapest offering that the requirements allow and that is to be had. A price
-that nobody knows is not low (R34): such types come last, and of them the
-smallest first: it likely costs the least.
-
-Must not: make prices (``model.prices``), or know pods, nodes and limits.
+A type is priced by its cheapest allowed, available offering. Types with an unknown price come last,
+smallest first (R34).
 """
 
 from __future__ import annotations
@@ -16,51 +13,51 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.engine.sites import offerings_of, types_left
+from unmoor.engine.sites import available_offerings, filter_instance_types
 from unmoor.model import names
 from unmoor.model.instance import InstanceType, Offering, OfferingName
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import CPU, MEMORY, Resources
 
-TYPES_PER_MACHINE_MAX = 60
-"""More types than these are not asked of a cloud for one machine (spec 9.9)."""
-NOTHING: Resources = MappingProxyType({})
+MAX_INSTANCE_TYPES = 60
+"""The most instance types in one launch request."""
+NO_REQUESTS: Resources = MappingProxyType({})
 Size: TypeAlias = tuple[int, int]
 NO_SIZE: Size = (0, 0)
 METAL = "metal"
-"""How the sizes of bare machines begin."""
+"""The size prefix of bare metal types."""
 
 
-class Choice(msgspec.Struct, frozen=True):
-    """A type, and one of its offerings."""
+class OfferingChoice(msgspec.Struct, frozen=True):
+    """An instance type and one of its offerings."""
 
     type: InstanceType
     offering: Offering
 
     @property
     def name(self) -> OfferingName:
-        """Which offering it is."""
+        """The offering's name."""
         return OfferingName(self.type.name, self.offering.zone, self.offering.capacity_type)
 
     @property
-    def book(self) -> str:
-        """The name of the prices that it has."""
+    def price_book(self) -> str:
+        """The name of the price source."""
         return self.type.book_of(self.offering.capacity_type)
 
     @property
-    def order(self) -> tuple[float, Size, str, str, str]:
-        """The cheapest first, unknown prices last and among them the smallest; ties by name."""
+    def sort_key(self) -> tuple[float, Size, str, str, str]:
+        """Cheapest first; unknown prices last, smallest first; ties by name."""
         price = self.offering.price_usd_per_h
-        size = NO_SIZE if price is not None else size_of(self.type)
-        where = (self.offering.zone, self.offering.capacity_type)
-        return (inf if price is None else price, size, self.type.name, *where)
+        size = NO_SIZE if price is not None else get_size(self.type)
+        location = (self.offering.zone, self.offering.capacity_type)
+        return (inf if price is None else price, size, self.type.name, *location)
 
     @property
     def launch_order(self) -> tuple[bool, float, Size, str, str, str]:
-        """As a cloud tries them: by ``order``, but bare metal and devices last (spec 9.9)."""
-        return (is_special(self.type), *self.order)
+        """The order in which a cloud tries offerings: ``sort_key``, with exotic types last."""
+        return (is_exotic(self.type), *self.sort_key)
 
-    def labels_on(self, hostname: str) -> dict[str, str]:
+    def node_labels(self, hostname: str) -> dict[str, str]:
         """Return the labels that a node of this name gets from its type and offering."""
         return {
             **self.type.labels,
@@ -73,42 +70,54 @@ class Choice(msgspec.Struct, frozen=True):
 
 
 def cheapest_first(
-    types: Iterable[InstanceType], requirements: Requirements, requests: Resources = NOTHING
-) -> tuple[Choice, ...]:
-    """Return the types that a cloud is asked for, for a machine with these requirements.
+    types: Iterable[InstanceType], requirements: Requirements, requests: Resources = NO_REQUESTS
+) -> tuple[OfferingChoice, ...]:
+    """Return the types to request for a machine, each with its cheapest allowed offering.
 
-    Each has room for ``requests`` (cpu in milli-cores, the rest in whole units) and comes with the
-    cheapest of its offerings that would do. Bare metal, GPUs and accelerators are left out while
-    anything else would do. At most TYPES_PER_MACHINE_MAX are left.
+    All fit ``requests`` (cpu in millicores, the rest in whole units). Exotic types are dropped if
+    any other remains. At most MAX_INSTANCE_TYPES are returned.
     """
-    left = types_left(types, requirements, requests)
-    left = tuple(one for one in left if not is_special(one)) or left
-    ranked = [cheapest_of(one, requirements) for one in left]
-    return tuple(sorted(ranked, key=_order)[:TYPES_PER_MACHINE_MAX])
+    remaining = filter_instance_types(types, requirements, requests)
+    remaining = (
+        tuple(instance_type for instance_type in remaining if not is_exotic(instance_type))
+        or remaining
+    )
+    ranked = [cheapest_offering(instance_type, requirements) for instance_type in remaining]
+    return tuple(sorted(ranked, key=_sort_key)[:MAX_INSTANCE_TYPES])
 
 
-def cheapest_of(one: InstanceType, requirements: Requirements) -> Choice:
-    """Return the type with the cheapest of its offerings that would do; there is one."""
-    return min((Choice(one, each) for each in offerings_of(one, requirements)), key=_order)
+def cheapest_offering(instance_type: InstanceType, requirements: Requirements) -> OfferingChoice:
+    """Return the type's cheapest allowed, available offering, which must exist."""
+    return min(
+        (
+            OfferingChoice(instance_type, offering)
+            for offering in available_offerings(instance_type, requirements)
+        ),
+        key=_sort_key,
+    )
 
 
-def expected_of(types: Iterable[InstanceType], requirements: Requirements) -> Choice:
-    """Return what a cloud would launch. Raises ValueError when no offering of these would do."""
-    offered = (Choice(one, each) for one in types for each in offerings_of(one, requirements))
-    return min(offered, key=lambda one: one.launch_order)
+def predict_launch(types: Iterable[InstanceType], requirements: Requirements) -> OfferingChoice:
+    """Return the offering that a cloud would launch. Raises ValueError if there is none."""
+    offered = (
+        OfferingChoice(instance_type, offering)
+        for instance_type in types
+        for offering in available_offerings(instance_type, requirements)
+    )
+    return min(offered, key=lambda choice: choice.launch_order)
 
 
-def is_special(one: InstanceType) -> bool:
-    """True for bare metal, and for what has devices that somebody may need more."""
-    size = one.labels.get(names.INSTANCE_SIZE) or one.name.partition(".")[2]
-    has_devices = any(one.capacity.get(name) for name in names.DEVICE_RESOURCES)
+def is_exotic(instance_type: InstanceType) -> bool:
+    """Check for bare metal, GPUs or accelerators, which are kept for pods that need them."""
+    size = instance_type.labels.get(names.INSTANCE_SIZE) or instance_type.name.partition(".")[2]
+    has_devices = any(instance_type.capacity.get(name) for name in names.DEVICE_RESOURCES)
     return has_devices or size.startswith(METAL)
 
 
-def size_of(one: InstanceType) -> Size:
-    """Return what a machine of this type has: cpu, and where that is the same, memory."""
-    return (one.capacity.get(CPU, 0), one.capacity.get(MEMORY, 0))
+def get_size(instance_type: InstanceType) -> Size:
+    """Return the type's (cpu, memory) capacity, for sorting."""
+    return (instance_type.capacity.get(CPU, 0), instance_type.capacity.get(MEMORY, 0))
 
 
-def _order(one: Choice) -> tuple[float, Size, str, str, str]:
-    return one.order
+def _sort_key(choice: OfferingChoice) -> tuple[float, Size, str, str, str]:
+    return choice.sort_key

@@ -1,8 +1,6 @@
-"""Why a pod may not run somewhere: which constraint refuses, what about it, and by how much.
+"""Filter failures: which constraint rejects a pod, for what, and by how much.
 
-A refusal is a value. Events, verdicts and log lines render it; nothing else is said about why.
-
-Must not: judge.
+Events, verdicts and log lines are all rendered from these values.
 """
 
 from __future__ import annotations
@@ -12,24 +10,24 @@ from typing import Self, TypeAlias
 
 import msgspec
 
-from unmoor.model.wording import joined
+from unmoor.model.wording import join_limited
 
 
 class Constraint(StrEnum):
-    """What can refuse a pod. Closed; the values are the words that people read.
+    """The closed set of constraints that can reject a pod. Values appear in messages.
 
-    ``said``: what kube-scheduler says of a node that refuses for this; "" where no node does, or
-    where what it says names the resource.
+    ``scheduler_message`` is kube-scheduler's message for such a node; "" if no node fails this way,
+    or if the message names the resource.
     """
 
-    said: str
+    scheduler_message: str
 
-    def __new__(cls, value: str, said: str = "") -> Self:
-        """One kind: our words, and kube-scheduler's."""
-        found = str.__new__(cls, value)
-        found._value_ = value
-        found.said = said
-        return found
+    def __new__(cls, value: str, scheduler_message: str = "") -> Self:
+        """Create a member from its value and kube-scheduler's message."""
+        member = str.__new__(cls, value)
+        member._value_ = value
+        member.scheduler_message = scheduler_message
+        return member
 
     UNSCHEDULABLE = "unschedulable", "node(s) were unschedulable"
     TAINT = "taint", "node(s) had untolerated taint(s)"
@@ -38,30 +36,30 @@ class Constraint(StrEnum):
     RESOURCES = "resources"
     HOST_PORT = "host port", "node(s) didn't have free ports for the requested pod ports"
     VOLUME = "volume", "node(s) didn't match PersistentVolume's node affinity"
-    """A claim, class or volume that is missing, not bound yet, in use, or elsewhere."""
+    """A claim, class or volume is missing, unbound, in use, or in another topology."""
     VOLUME_LIMIT = "volume limit", "node(s) exceed max volume count"
     DISK = "disk", "node(s) had no available disk"
-    """A disk without a claim, that another pod on the node has."""
+    """Another pod on the node uses the same inline disk."""
     DEVICE = "device"
-    """A claim for devices; nobody here knows where there are any."""
+    """The pod has a ResourceClaim, which is not simulated."""
     SPREAD = "topology spread", "node(s) didn't match pod topology spread constraints"
     POD_AFFINITY = "pod affinity", "node(s) didn't match pod affinity rules"
     POD_ANTI_AFFINITY = "pod anti-affinity", "node(s) didn't match pod anti-affinity rules"
     REQUIREMENTS = "requirements"
-    """What the pod wants of a new node and what its provisioner allows do not go together."""
+    """The pod's requirements are incompatible with the provisioner's."""
     INSTANCE_TYPE = "instance type"
-    """No instance type is left that suits, is large enough and is to be had."""
+    """No instance type is compatible, large enough and available."""
     LIMITS = "limits"
     PROVISIONER = "provisioner"
-    """It cannot be used at all, or there is none."""
+    """The provisioner is unusable, or there is none."""
     ON_HOLD = "provisioner on hold"
-    """It could take the pod, and makes no machine for now."""
+    """The provisioner could host the pod, but launches nothing for now."""
     GATE = "scheduling gate"
     INVALID = "invalid"
-    """The pod asks for something that means nothing; field and value are named."""
+    """The pod spec is invalid; the failure names the field and value."""
 
 
-NEVER = frozenset(
+UNRESOLVABLE = frozenset(
     (
         Constraint.UNSCHEDULABLE,
         Constraint.TAINT,
@@ -71,56 +69,58 @@ NEVER = frozenset(
         Constraint.PROVISIONER,
     )
 )
-"""What neither more room nor other pods would change: such a destination is none."""
+"""Constraints that neither more capacity nor moving other pods would satisfy."""
 
 
-class Refusal(msgspec.Struct, frozen=True):
-    """One reason why not.
+class FilterFailure(msgspec.Struct, frozen=True):
+    """One reason why a pod does not fit.
 
-    ``subject``: the taint, label, resource, port, claim or topology key. ``short``: by how much, in
-    the unit of its resource (``model.resources``) or in pods for spreading; 0 for all others.
-    ``where``: the node, machine or provisioner that refuses, "" when it is the pod's own fault.
+    ``subject``: the taint, label, resource, port, claim or topology key.
+    ``shortfall``: in the resource's unit, or in pods for topology spread; otherwise 0.
+    ``destination``: the node, machine or provisioner; "" if the pod itself is the cause.
     """
 
     constraint: Constraint
     subject: str
-    missing: str
-    short: int = 0
-    where: str = ""
+    message: str
+    shortfall: int = 0
+    destination: str = ""
 
     def __str__(self) -> str:
-        """``resources: cpu: 500m short``; what is wrong with a provisioner names it itself."""
-        if self.constraint is Constraint.PROVISIONER and self.missing.startswith("provisioner/"):
-            return self.missing
-        subject = f"{joined((self.subject,))}: " if self.subject else ""
-        return f"{self.constraint}: {subject}{self.missing}"
+        """``resources: cpu: 500m short``; a provisioner's problem already names the provisioner."""
+        if self.constraint is Constraint.PROVISIONER and self.message.startswith("provisioner/"):
+            return self.message
+        subject = f"{join_limited((self.subject,))}: " if self.subject else ""
+        return f"{self.constraint}: {subject}{self.message}"
 
 
-STOCK = "stock"
-"""The subject where a provisioner is in order, and the cloud has nothing for it now."""
+INSUFFICIENT_CAPACITY = "stock"
+"""The subject when a provisioner is valid but the cloud has no capacity for it."""
 
 
-Refusals: TypeAlias = tuple[Refusal, ...]
-"""Why not, of one destination."""
+FilterFailures: TypeAlias = tuple[FilterFailure, ...]
+"""The failures of one destination."""
 
 
-def distance(refusals: Refusals) -> tuple[int, int]:
-    """How far a destination is from taking the pod; what is only on hold is the nearest."""
-    others = [one.constraint for one in refusals if one.constraint is not Constraint.ON_HOLD]
-    return (sum(one in NEVER for one in others), len(others))
+def rank_failures(failures: FilterFailures) -> tuple[int, int]:
+    """Rank how far a destination is from fitting the pod; one that is only on hold is nearest."""
+    others = [
+        failure.constraint for failure in failures if failure.constraint is not Constraint.ON_HOLD
+    ]
+    return (sum(constraint in UNRESOLVABLE for constraint in others), len(others))
 
 
-def distance_of_offer(refusals: Refusals) -> tuple[bool, tuple[int, int]]:
-    """Who minds nothing but its taint was made for such pods: to tolerate it is the remedy."""
-    is_for_others = any(one.constraint is not Constraint.TAINT for one in refusals)
-    return (is_for_others, distance(refusals))
+def rank_provisioner_failures(failures: FilterFailures) -> tuple[bool, tuple[int, int]]:
+    """Rank first a provisioner that fails only on taints, since a toleration fixes that."""
+    has_other_failures = any(failure.constraint is not Constraint.TAINT for failure in failures)
+    return (has_other_failures, rank_failures(failures))
 
 
-def excess(refusals: Refusals) -> tuple[int, int]:
-    """How far a type is from what limits leave."""
-    return (len(refusals), sum(one.short for one in refusals))
+def rank_limit_failures(failures: FilterFailures) -> tuple[int, int]:
+    """Rank how far an instance type exceeds the remaining limits."""
+    return (len(failures), sum(failure.shortfall for failure in failures))
 
 
-def at_place(where: str, refusals: Refusals) -> Refusals:
-    """Return them as said by the place, or provisioner, of this name."""
-    return tuple(msgspec.structs.replace(one, where=where) for one in refusals)
+def with_destination(destination: str, failures: FilterFailures) -> FilterFailures:
+    """Return the failures attributed to this node, machine or provisioner."""
+    return tuple(msgspec.structs.replace(failure, destination=destination) for failure in failures)

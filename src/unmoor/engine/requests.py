@@ -1,10 +1,4 @@
-"""What a pod asks of a node, and what it uses of the one that it is on, in amounts.
-
-Requests as the scheduler sums them up: containers, sidecars and init containers, the pod's own
-resources, overhead. A limit stands in for a missing request.
-
-Must not: compare; ``model.resources`` does.
-"""
+"""Pod requests."""
 
 from __future__ import annotations
 
@@ -17,179 +11,196 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.resources import Quantities, Resources
 from unmoor.model.scheduling import Container, ContainerStatus, ResourceRequirements
 
-Asked: TypeAlias = Callable[[Container], Resources]
-"""What one container counts for. Raises QuantityError naming resource and value."""
+ContainerResourcesFunc: TypeAlias = Callable[[Container], Resources]
+"""Returns one container's resources. Raises QuantityError with resource and value."""
 
 _POD_LEVEL = (resources.CPU, resources.MEMORY)
 _HUGE_PAGES = "hugepages-"
 _SIDECAR = "Always"
 
 
-def requests_of(pod: Pod) -> dict[str, int]:
-    """Return what a pod asks of a node: max(init, sum of containers) + overhead, and one pod.
+def pod_requests(pod: Pod) -> dict[str, int]:
+    """Return max(init containers, sum of containers) + overhead, plus one pod slot.
 
-    A sidecar (an init container that restarts always) runs beside everything that starts after it.
-    What the pod asks as a whole (``spec.resources``: cpu, memory, huge pages) takes the place of
-    what its containers ask. Raises QuantityError naming resource and value, also for less than
-    nothing: nobody makes room for others by asking.
+    A sidecar runs alongside everything that starts after it. Pod-level resources (cpu, memory, huge
+    pages) replace the containers' requests. Raises QuantityError for an unparsable or negative
+    quantity.
     """
     spec = pod.spec
-    if not (spec.init_containers or spec.overhead) and spec.resources is None:  # As most pods.
-        return resources.total((*map(_requests, spec.containers), {resources.PODS: 1}))
-    asked = _of_containers(pod, _requests)
-    return _with_overhead(pod, asked | _of_the_whole(pod.spec.resources, asked))
+    if not (spec.init_containers or spec.overhead) and spec.resources is None:  # The common case.
+        return resources.total((*map(_container_requests, spec.containers), {resources.PODS: 1}))
+    requests = _sum_containers(pod, _container_requests)
+    return _with_overhead(pod, requests | _pod_level_requests(pod.spec.resources, requests))
 
 
-def used_by(pod: Pod) -> dict[str, int]:
-    """Return what a pod uses of the node that it is on. Raises as ``requests_of`` does.
+def pod_usage(pod: Pod) -> dict[str, int]:
+    """Return what a pod uses on its node. Raises QuantityError.
 
-    A pod that is resized in place uses the most of what it asks for, what its kubelet has granted
-    and what it runs with, each resource for itself; where the node will never give it what it asks
-    for, what it asks for counts for nothing (KEP 1287). Its successor asks for the new amounts.
+    During an in-place resize, this is the per-resource maximum of desired, allocated and actual
+    requests. The desired requests are ignored if the resize is infeasible (KEP 1287). A replacement
+    pod has the desired requests.
     """
     if not is_resized(pod):
-        return requests_of(pod)
+        return pod_requests(pod)
     status = pod.status
-    given = {one.name: one for one in (*status.container_statuses, *status.init_container_statuses)}
-    is_refused = pod.is_resize_infeasible
+    statuses = {
+        entry.name: entry for entry in (*status.container_statuses, *status.init_container_statuses)
+    }
+    is_infeasible = pod.is_resize_infeasible
 
-    def has(container: Container) -> Resources:
-        found = given.get(container.name)
-        if found is None or found.resources is None:
-            return _requests(container)
-        if _is_as_asked(container.resources, found):
-            return _requests(container)
-        granted = (found.resources.requests, found.allocated_resources)
-        return _most(_requests(container), granted, is_refused=is_refused)
+    def container_usage(container: Container) -> Resources:
+        container_status = statuses.get(container.name)
+        if container_status is None or container_status.resources is None:
+            return _container_requests(container)
+        if _matches_spec(container.resources, container_status):
+            return _container_requests(container)
+        granted = (container_status.resources.requests, container_status.allocated_resources)
+        return _effective_requests(
+            _container_requests(container), granted, is_infeasible=is_infeasible
+        )
 
-    held = _of_containers(pod, has)
+    used = _sum_containers(pod, container_usage)
     if pod.spec.resources is None:
-        return _with_overhead(pod, held)
-    whole = _of_the_whole(pod.spec.resources, _of_containers(pod, _requests))
+        return _with_overhead(pod, used)
+    pod_level = _pod_level_requests(pod.spec.resources, _sum_containers(pod, _container_requests))
     if status.resources is not None:
         granted = (status.resources.requests, status.allocated_resources)
-        most = _most(whole, granted, is_refused=is_refused)
-        whole = {name: most.get(name, 0) for name in whole}
-    return _with_overhead(pod, held | whole)
+        effective = _effective_requests(pod_level, granted, is_infeasible=is_infeasible)
+        pod_level = {name: effective.get(name, 0) for name in pod_level}
+    return _with_overhead(pod, used | pod_level)
 
 
-def limits_of(pod: Pod) -> dict[str, int]:
-    """Return what a pod may use at most, of those resources of which it says so.
-
-    Raises as ``requests_of`` does.
-    """
-    return _of_containers(pod, _limits, once=_limits)
+def pod_limits(pod: Pod) -> dict[str, int]:
+    """Return the pod's limits for the resources that have one. Raises QuantityError."""
+    return _sum_containers(pod, _container_limits, for_init=_container_limits)
 
 
 def is_resized(pod: Pod) -> bool:
-    """True when a kubelet has granted something else than what is asked for."""
-    status, whole = pod.status, pod.spec.resources
-    asked = None
-    for one in status.container_statuses + status.init_container_statuses:
-        if one.resources is not None:
-            asked = asked or {c.name: c for c in pod.spec.containers + pod.spec.init_containers}
-            if one.name in asked and not _is_as_asked(asked[one.name].resources, one):
+    """Check whether the allocated or actual requests differ from the spec."""
+    status, pod_level = pod.status, pod.spec.resources
+    containers = None
+    for container_status in status.container_statuses + status.init_container_statuses:
+        if container_status.resources is not None:
+            containers = containers or {
+                c.name: c for c in pod.spec.containers + pod.spec.init_containers
+            }
+            if container_status.name in containers and not _matches_spec(
+                containers[container_status.name].resources, container_status
+            ):
                 return True
-    return whole is not None and status.resources is not None and not _is_as_asked(whole, status)
+    return (
+        pod_level is not None
+        and status.resources is not None
+        and not _matches_spec(pod_level, status)
+    )
 
 
-def _is_as_asked(asked: ResourceRequirements, status: ContainerStatus | PodStatus) -> bool:
-    runs_with = status.resources.requests if status.resources is not None else {}
-    return asked.requests == runs_with == status.allocated_resources
+def _matches_spec(desired: ResourceRequirements, status: ContainerStatus | PodStatus) -> bool:
+    actual = status.resources.requests if status.resources is not None else {}
+    return desired.requests == actual == status.allocated_resources
 
 
-def _most(
-    asked: Resources, granted: tuple[Quantities, Quantities], *, is_refused: bool
+def _effective_requests(
+    requests: Resources, granted: tuple[Quantities, Quantities], *, is_infeasible: bool
 ) -> Resources:
-    amounts = [_amounts(one) for one in granted]
-    return resources.largest(*amounts) if is_refused else resources.largest(asked, *amounts)
+    amounts = [_parse_amounts(quantities) for quantities in granted]
+    return (
+        resources.max_resources(*amounts)
+        if is_infeasible
+        else resources.max_resources(requests, *amounts)
+    )
 
 
-def _of_containers(pod: Pod, asked: Asked, once: Asked | None = None) -> dict[str, int]:
-    """What is resized in place are containers and sidecars; other init containers run ``once``."""
-    once = once or _requests
-    beside: dict[str, int] = {}
+def _sum_containers(
+    pod: Pod, for_running: ContainerResourcesFunc, for_init: ContainerResourcesFunc | None = None
+) -> dict[str, int]:
+    """Only containers and sidecars can be resized; other init containers use ``for_init``."""
+    for_init = for_init or _container_requests
+    sidecars: dict[str, int] = {}
     highest: dict[str, int] = {}
     for container in pod.spec.init_containers:
         is_sidecar = container.restart_policy == _SIDECAR
-        needed = resources.add(beside, asked(container) if is_sidecar else once(container))
-        highest = resources.largest(highest, needed)
+        needed = resources.add(
+            sidecars, for_running(container) if is_sidecar else for_init(container)
+        )
+        highest = resources.max_resources(highest, needed)
         if is_sidecar:
-            beside = needed
-    running = resources.total((beside, *(asked(one) for one in pod.spec.containers)))
-    return {**resources.largest(highest, running)}
+            sidecars = needed
+    running = resources.total(
+        (sidecars, *(for_running(container) for container in pod.spec.containers))
+    )
+    return {**resources.max_resources(highest, running)}
 
 
-def _with_overhead(pod: Pod, asked: Resources) -> dict[str, int]:
-    return resources.add(asked, _amounts(pod.spec.overhead), {resources.PODS: 1})
+def _with_overhead(pod: Pod, requests: Resources) -> dict[str, int]:
+    return resources.add(requests, _parse_amounts(pod.spec.overhead), {resources.PODS: 1})
 
 
-def _of_the_whole(given: ResourceRequirements | None, asked: resources.Resources) -> dict[str, int]:
-    """A limit of the whole counts only where neither the pod nor a container says more."""
-    if given is None:
+def _pod_level_requests(
+    declared: ResourceRequirements | None, requests: resources.Resources
+) -> dict[str, int]:
+    """A pod-level limit applies only if neither the pod nor a container requests the resource."""
+    if declared is None:
         return {}
-    limits = _amounts(given.limits)
-    whole = {name: amount for name, amount in limits.items() if not asked.get(name)}
-    whole |= _amounts(given.requests)
-    return {name: amount for name, amount in whole.items() if _is_for_the_whole(name)}
+    limits = _parse_amounts(declared.limits)
+    pod_level = {name: amount for name, amount in limits.items() if not requests.get(name)}
+    pod_level |= _parse_amounts(declared.requests)
+    return {name: amount for name, amount in pod_level.items() if _is_pod_level(name)}
 
 
-def _is_for_the_whole(name: str) -> bool:
+def _is_pod_level(name: str) -> bool:
     return name in _POD_LEVEL or name.startswith(_HUGE_PAGES)
 
 
-def _requests(container: Container) -> dict[str, int]:
+def _container_requests(container: Container) -> dict[str, int]:
     """A limit without a request is a request (the API server's default)."""
-    given = container.resources
-    return _amounts({**given.limits, **given.requests})
+    declared = container.resources
+    return _parse_amounts({**declared.limits, **declared.requests})
 
 
-def _limits(container: Container) -> dict[str, int]:
-    return _amounts(container.resources.limits)
+def _container_limits(container: Container) -> dict[str, int]:
+    return _parse_amounts(container.resources.limits)
 
 
-def _amounts(given: Quantities) -> dict[str, int]:
-    amounts = resources.parse_resources(given)
+def _parse_amounts(quantities: Quantities) -> dict[str, int]:
+    amounts = resources.parse_resources(quantities)
     for name, amount in amounts.items():
         if amount < 0:
-            raise QuantityError(given[name], f"resource {name}; ask for 0 or more")
+            raise QuantityError(quantities[name], f"resource {name}; ask for 0 or more")
     return amounts
 
 
-class Requests:
-    """Remembers what pods ask for: those of a workload share what decides it.
-
-    Dropping it costs time only.
-    """
+class RequestsCache:
+    """Caches pod requests by the identity of the spec parts, which a workload's pods share."""
 
     def __init__(self) -> None:
-        """Know nothing."""
+        """Start empty."""
         self.names: set[str] = set()
-        """Every resource that one of them asks for."""
-        self._known: dict[tuple[int, int, int, int], tuple[PodSpec, Resources]] = {}
+        """Every resource name seen so far."""
+        self._cache: dict[tuple[int, int, int, int], tuple[PodSpec, Resources]] = {}
 
     @property
     def count(self) -> int:
-        """How many specs it keeps."""
-        return len(self._known)
+        """The number of cached specs."""
+        return len(self._cache)
 
-    def of(self, pod: Pod) -> Resources:
-        """Return what ``requests_of`` does, and raise as it does."""
+    def get(self, pod: Pod) -> Resources:
+        """Return ``pod_requests``, cached. Raises QuantityError."""
         spec = pod.spec
-        face = (
+        identity = (
             id(spec.containers),
             id(spec.init_containers),
             id(spec.resources),
             id(spec.overhead),
         )
-        found = self._known.get(face)
-        if found is None:
-            # The spec is kept, so that nothing else can be where its parts are.
-            found = self._known[face] = (spec, requests_of(pod))
-            self.names |= found[1].keys()
-        return found[1]
+        cached = self._cache.get(identity)
+        if cached is None:
+            # The entry keeps the spec alive, so the ids of its parts are not reused.
+            cached = self._cache[identity] = (spec, pod_requests(pod))
+            self.names |= cached[1].keys()
+        return cached[1]
 
-    def used_by(self, pod: Pod) -> Resources:
-        """Return what ``used_by`` does, and raise as it does."""
-        asked = self.of(pod)
-        return used_by(pod) if is_resized(pod) else asked
+    def get_usage(self, pod: Pod) -> Resources:
+        """Return ``pod_usage``, cached unless the pod is resized. Raises QuantityError."""
+        requests = self.get(pod)
+        return pod_usage(pod) if is_resized(pod) else requests

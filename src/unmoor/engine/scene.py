@@ -1,10 +1,8 @@
-"""What the engine looks at: places where pods may run, and templates of machines to come.
+"""The cluster as the scheduler sees it: nodes, in-flight machines and machine templates.
 
-A place is a node, or a launched machine whose node has not joined yet, with its effective data
-(spec 9.5). A started machine is one that exists and is not launched yet: nobody knows its zone or
-type, only what it may become. A template is what a provisioner's next machine would be.
-
-Must not: place anything. ``scenery`` builds a scene from a view.
+A ``StateNode`` is a node, or a launched machine whose node has not joined. An ``InFlightMachine``
+exists but is not launched, so its zone and type are still open. A ``MachineTemplate`` describes a
+provisioner's next machine.
 """
 
 from __future__ import annotations
@@ -15,7 +13,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from unmoor.engine.held import Held
+from unmoor.engine.held import ExclusiveResource
 from unmoor.engine.node_classes import VolumeLimits
 from unmoor.model import resources, taint
 from unmoor.model.base import Key
@@ -32,83 +30,85 @@ from unmoor.model.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
-from unmoor.model.table import Past
+from unmoor.model.table import TableSnapshot
 from unmoor.model.taint import Taint
 
-ASKED_FOR = (
+VIEW_KINDS = (
     NAMESPACES.kind,
     CLAIMS.kind,
     VOLUMES.kind,
     ATTACHMENTS.kind,
     STORAGE_CLASSES.kind,
 )
-"""The kinds that a simulation asks its view for; the rest of what it reads is in the scene."""
+"""The kinds that a simulation reads from the view; everything else is in the state."""
 
 
-_MACHINE = "machine/"
+_MACHINE_PREFIX = "machine/"
 
 
-def site_of_machine(name: str, *, is_namesake: bool) -> str:
-    """Return how a machine without a node is called in a scene: as it is, or, where a node has the
-    same name, as no object can be.
+def to_state_name(name: str, *, has_name_conflict: bool) -> str:
+    """Return the state's name for a machine without a node.
+
+    If a node has the same name, it gets a prefix that no object name can have.
     """
-    return f"{_MACHINE}{name}" if is_namesake else name
+    return f"{_MACHINE_PREFIX}{name}" if has_name_conflict else name
 
 
-def machine_of_site(name: str) -> str:
-    """Return the name of a machine that is called so in a scene."""
-    return name.removeprefix(_MACHINE)
+def to_machine_name(name: str) -> str:
+    """Return the Machine name for a name from ``to_state_name``."""
+    return name.removeprefix(_MACHINE_PREFIX)
 
 
-class Hold(msgspec.Struct, frozen=True):
-    """Why a provisioner makes no machine for now, in words.
+class ProvisionerHold(msgspec.Struct, frozen=True):
+    """The reason a provisioner launches no machines for now.
 
-    ``is_on_trial``: it makes one all the same, to see whether the reason is gone.
-    """
-
-    words: str
-    is_on_trial: bool = False
-
-
-class Doubts(msgspec.Struct, frozen=True):
-    """What is not counted on.
-
-    ``late``: names of nodes whose taints that go by themselves should be gone by now, so that they
-    count. ``lingering``: names of nodes that are being deleted and that others are to drain: nobody
-    knows when their pods leave, so these count where they are. ``avoided``: by provisioner, the
-    offerings (as they write themselves) of which its next machine is not to be, and until when.
-    ``sold_out``: offerings that are marked as such, and until when they are taken for it; for the
-    words alone. ``held``: by provisioner, why it makes no machine now.
+    With ``allows_probe`` it launches one, to test whether the problem persists.
     """
 
-    late: frozenset[str] = frozenset()
-    lingering: frozenset[str] = frozenset()
+    message: str
+    allows_probe: bool = False
+
+
+class Exclusions(msgspec.Struct, frozen=True):
+    """Nodes, offerings and provisioners that a simulation must not rely on.
+
+    ``overdue_taint_nodes``: nodes whose ephemeral taints should be gone by now, and therefore
+    count.
+    ``externally_drained``: deleting nodes that something else drains; their pods count in place.
+    ``avoided``: by provisioner, the offering names that it must not launch, and until when.
+    ``unavailable``: offerings without capacity, and until when; used only in messages.
+    ``holds``: by provisioner, why it launches nothing now.
+    """
+
+    overdue_taint_nodes: frozenset[str] = frozenset()
+    externally_drained: frozenset[str] = frozenset()
     avoided: Mapping[str, Mapping[str, str]] = MappingProxyType({})
-    sold_out: Mapping[str, str] = MappingProxyType({})
-    held: Mapping[str, Hold] = MappingProxyType({})
+    unavailable: Mapping[str, str] = MappingProxyType({})
+    holds: Mapping[str, ProvisionerHold] = MappingProxyType({})
 
 
-class Place(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """A node as far as pods are concerned.
+class StateNode(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """A node, or a launched machine without one, with its pods.
 
-    ``name``: of the node, or of the machine while there is no node (:func:`site_of_machine`).
-    ``labels``: those of the node. ``allocatable`` in the units of ``model.resources``. ``pods``:
-    bound to it, finished ones aside, without those that are to be placed anew. ``reserved``: for
-    DaemonSet pods that are still to come, and ``held``: what these will have for themselves alone.
-    ``volume_room``: driver to the number of volumes it takes in all. ``capacity``: what counts
-    against the limits of its provisioner. ``is_going``: it takes nobody, as when it is deleted.
+    ``name``: the node's, or else the machine's (:func:`to_state_name`).
+    ``allocatable``: in the units of ``model.resources``.
+    ``pods``: bound and not terminal, without those that are being rescheduled.
+    ``daemon_reserved``, ``exclusive_resources``: for DaemonSet pods that do not exist yet.
+    ``volume_limits``: the attach limit by CSI driver.
+    ``capacity``: what counts against the provisioner's limits.
+    ``is_marked_for_deletion``: the node accepts no pods.
     """
 
     name: str
     labels: dict[str, str]
     taints: tuple[Taint, ...] = ()
     is_cordoned: bool = False
-    is_going: bool = False
+    is_marked_for_deletion: bool = False
     allocatable: Resources = {}
-    reserved: Resources = {}
-    held: tuple[Held, ...] = ()
+    daemon_reserved: Resources = {}
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
     pods: tuple[Pod, ...] = ()
-    volume_room: dict[str, int] = {}
+    volume_limits: dict[str, int] = {}
     is_initialized: bool = True
     is_ready: bool = True
     is_node: bool = True
@@ -119,30 +119,31 @@ class Place(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
     @property
     def is_up(self) -> bool:
-        """A pod would start there at once."""
+        """Whether a pod could start here immediately."""
         return self.is_node and self.is_initialized and self.is_ready
 
     @property
-    def is_open(self) -> bool:
-        """Pods may come to it, taints aside."""
-        return not (self.is_cordoned or self.is_going)
+    def is_schedulable(self) -> bool:
+        """Whether the node accepts pods, ignoring taints."""
+        return not (self.is_cordoned or self.is_marked_for_deletion)
 
     @property
-    def order(self) -> tuple[bool, float, str]:
-        """Initialised ones are tried first, then by name (spec 9.4); replacements last, by age."""
+    def sort_key(self) -> tuple[bool, float, str]:
+        """Initialized nodes first, then by name; replacements last, by age."""
         return (not self.is_initialized, self.replacement_since, self.name)
 
 
-class Template(msgspec.Struct, frozen=True, kw_only=True):
-    """What a provisioner's next machine would be.
+class MachineTemplate(msgspec.Struct, frozen=True, kw_only=True):
+    """A provisioner's next machine.
 
-    ``requirements``: its own, its labels and its name. ``types``: those that suit them and are to
-    be had. ``daemons``: what DaemonSets will ask there, and ``held``: what they will have for
-    themselves alone. ``limits``: its limits, by resource, and ``remaining``: what they leave.
-    ``problem``: why it cannot be used, "" when it can; ``is_in_order``: it is not its own fault.
-    ``hold``: why it is not used for now, although it could be. ``defaults``: labels that it says
-    nothing of, so that they have the values that are usual; ``left_out``: types that these alone
-    keep out.
+    ``requirements``: the provisioner's requirements, labels and name.
+    ``types``: the compatible, available instance types.
+    ``daemon_overhead``, ``exclusive_resources``: what DaemonSet pods will use.
+    ``limits``, ``remaining``: the provisioner's limits, and what is left of them.
+    ``problem``: why it is unusable, or ""; ``is_config_valid``: the spec is not the cause.
+    ``hold``: why it is not used for now.
+    ``defaults``: label keys with defaulted requirements; ``excluded_types``: excluded only by
+    those.
     """
 
     provisioner: str
@@ -150,15 +151,15 @@ class Template(msgspec.Struct, frozen=True, kw_only=True):
     requirements: Requirements
     taints: tuple[Taint, ...] = ()
     types: tuple[InstanceType, ...] = ()
-    daemons: Resources = {}
-    held: tuple[Held, ...] = ()
+    daemon_overhead: Resources = {}
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
     limits: Resources = {}
     remaining: Resources = {}
     defaults: frozenset[str] = frozenset()
-    left_out: tuple[InstanceType, ...] = ()
+    excluded_types: tuple[InstanceType, ...] = ()
     problem: str = ""
-    is_in_order: bool = False
-    hold: Hold | None = None
+    is_config_valid: bool = False
+    hold: ProvisionerHold | None = None
     remedy: str = ""
     """Set when the problem is in the node class."""
     resolved: Mapping[str, InstanceType] = {}
@@ -166,25 +167,25 @@ class Template(msgspec.Struct, frozen=True, kw_only=True):
     volume_limits: VolumeLimits = VolumeLimits()
 
     @property
-    def machines_max(self) -> int | None:
-        """How many machines of it one plan may have, None without a bound."""
+    def max_machines(self) -> int | None:
+        """The most machines that one plan may have from this template; None is unlimited."""
         if self.problem:
             return 0
-        return None if self.hold is None else int(self.hold.is_on_trial)
+        return None if self.hold is None else int(self.hold.allows_probe)
 
     @property
-    def order(self) -> tuple[int, str]:
-        """The heaviest first, then by name (spec 9.4)."""
+    def sort_key(self) -> tuple[int, str]:
+        """Highest weight first, then by name."""
         return (-self.weight, self.provisioner)
 
 
-class Started(msgspec.Struct, frozen=True, kw_only=True):
-    """A machine that exists and is not launched yet: what it may become.
+class InFlightMachine(msgspec.Struct, frozen=True, kw_only=True):
+    """A Machine that exists and is not launched yet.
 
-    ``types``: those that its requirements name and that still are to be had; where none is, all of
-    them, as if they were: the cloud has not been asked yet. ``daemons`` and ``held`` as in a
-    template, ``capacity`` as of a place: the most that it may come to. What it was made for is
-    pending and looks for a place like everybody else. ``name``: see :func:`site_of_machine`.
+    ``types`` are the available types that its requirements allow; if none is available, all allowed
+    types, since the launch has not been tried yet. ``capacity`` is the largest it can become. The
+    pods it was created for are still pending and are scheduled like any other. For ``name``, see
+    :func:`to_state_name`.
     """
 
     name: str
@@ -192,105 +193,110 @@ class Started(msgspec.Struct, frozen=True, kw_only=True):
     requirements: Requirements
     taints: tuple[Taint, ...] = ()
     types: tuple[InstanceType, ...] = ()
-    daemons: Resources = {}
-    held: tuple[Held, ...] = ()
+    daemon_overhead: Resources = {}
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
     capacity: Resources = {}
     volume_limits: VolumeLimits = VolumeLimits()
 
 
-class Scene(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that a simulation reads. ``view`` answers for namespaces and storage.
+class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a simulation reads. ``view`` provides namespaces and storage.
 
-    ``places`` by :attr:`Place.order`, ``started`` by name, ``templates`` by :attr:`Template.order`.
-    ``promised``: pod key to the place or started machine that an earlier plan has for it. Whoever
-    still may go there does, in this order, before anybody else is placed.
+    ``nodes`` and ``templates`` are ordered by their ``sort_key``, ``in_flight`` by name.
+    ``nominations`` maps a pod key to the node or in-flight machine that an earlier plan chose.
+    Nominated pods that still fit are placed first, in this order.
     """
 
     view: View
-    places: tuple[Place, ...] = ()
-    started: tuple[Started, ...] = ()
-    templates: tuple[Template, ...] = ()
-    promised: Mapping[Key, str] = MappingProxyType({})
+    nodes: tuple[StateNode, ...] = ()
+    in_flight: tuple[InFlightMachine, ...] = ()
+    templates: tuple[MachineTemplate, ...] = ()
+    nominations: Mapping[Key, str] = MappingProxyType({})
 
-    def soft_grounds(self) -> Iterator[Place | Started | Template]:
-        """Yield where pods are not welcome, and may run all the same."""
-        grounds: tuple[Iterable[Place | Started | Template], ...]
-        grounds = (self.places, self.started, self.templates)
-        yield from (one for some in grounds for one in some if _has_soft_taint(one))
+    def iter_soft_tainted(self) -> Iterator[StateNode | InFlightMachine | MachineTemplate]:
+        """Yield the nodes, machines and templates that have a PreferNoSchedule taint."""
+        collections: tuple[Iterable[StateNode | InFlightMachine | MachineTemplate], ...]
+        collections = (self.nodes, self.in_flight, self.templates)
+        yield from (
+            target for targets in collections for target in targets if _has_soft_taint(target)
+        )
 
     @property
     def has_soft_taints(self) -> bool:
-        """True when there is such a place, machine or template."""
-        return any(True for _ in self.soft_grounds())
+        """Whether any node, machine or template has a PreferNoSchedule taint."""
+        return any(True for _ in self.iter_soft_tainted())
 
-    def without(self, gone: Collection[str]) -> Scene:
-        """Return the scene when these places and started machines are gone, and their pods.
+    def without(self, removed: Collection[str]) -> ClusterState:
+        """Return the state without these nodes and in-flight machines, and without their pods.
 
-        What limits leave grows by their capacity.
+        Their capacity is returned to the provisioners' limits.
         """
         freed: dict[str, list[Resources]] = {}
-        for place in self.places:
-            if place.name in gone:
-                freed.setdefault(place.provisioner, []).append(place.capacity)
-        for started in self.started:
-            if started.name in gone:
-                freed.setdefault(started.provisioner, []).append(started.capacity)
+        for node in self.nodes:
+            if node.name in removed:
+                freed.setdefault(node.provisioner, []).append(node.capacity)
+        for machine in self.in_flight:
+            if machine.name in removed:
+                freed.setdefault(machine.provisioner, []).append(machine.capacity)
         return msgspec.structs.replace(
             self,
-            places=tuple(one for one in self.places if one.name not in gone),
-            started=tuple(one for one in self.started if one.name not in gone),
+            nodes=tuple(node for node in self.nodes if node.name not in removed),
+            in_flight=tuple(machine for machine in self.in_flight if machine.name not in removed),
             templates=tuple(
                 msgspec.structs.replace(
-                    one, remaining=freed_by(one.remaining, freed.get(one.provisioner, ()))
+                    template,
+                    remaining=release_capacity(
+                        template.remaining, freed.get(template.provisioner, ())
+                    ),
                 )
-                for one in self.templates
+                for template in self.templates
             ),
         )
 
 
-def is_same(now: Scene, then: Scene) -> bool:
-    """True when a simulation finds the same in both."""
+def is_same_state(current: ClusterState, previous: ClusterState) -> bool:
+    """Check that a simulation would give the same result for both states."""
     return (
-        len(now.places) == len(then.places)
-        and all(map(is_, now.places, then.places))
-        and now.started == then.started
-        and now.templates == then.templates
-        and now.promised == then.promised
-        and looks_alike(now.view, then.view)
+        len(current.nodes) == len(previous.nodes)
+        and all(map(is_, current.nodes, previous.nodes))
+        and current.in_flight == previous.in_flight
+        and current.templates == previous.templates
+        and current.nominations == previous.nominations
+        and is_view_unchanged(current.view, previous.view)
     )
 
 
-def looks_alike(now: View, then: View) -> bool:
-    """True when nothing has changed in all that a simulation asks its view for."""
-    return now is then or all(_is_unchanged(now, then, kind) for kind in ASKED_FOR)
+def is_view_unchanged(current: View, previous: View) -> bool:
+    """Check that no object of VIEW_KINDS differs between the views."""
+    return current is previous or all(_is_unchanged(current, previous, kind) for kind in VIEW_KINDS)
 
 
-def _is_unchanged(now: View, then: View, kind: str) -> bool:
-    changed = now.changed_since(then, KINDS[kind])
+def _is_unchanged(current: View, previous: View, kind: str) -> bool:
+    changed = current.changed_since(previous, KINDS[kind])
     if changed is not None:
         return not changed
-    # Views of different stores are compared; a live one does not show what it had then.
-    before = then.all(KINDS[kind])
-    return isinstance(before, Past) and before == now.all(KINDS[kind])
+    # The views come from different stores. A live view does not retain its earlier content.
+    before = previous.all(KINDS[kind])
+    return isinstance(before, TableSnapshot) and before == current.all(KINDS[kind])
 
 
-def differing(
+def trim_common_pods(
     before: tuple[Pod, ...], after: tuple[Pod, ...]
 ) -> tuple[tuple[Pod, ...], tuple[Pod, ...]]:
-    """Return both without the very same pods that they begin and end with."""
-    alike = bytes(map(is_, before, after)).find(0)
-    start = min(len(before), len(after)) if alike < 0 else alike
+    """Return both tuples without their common prefix and suffix, compared by identity."""
+    mismatch = bytes(map(is_, before, after)).find(0)
+    start = min(len(before), len(after)) if mismatch < 0 else mismatch
     before, after = before[start:], after[start:]
-    alike = bytes(map(is_, reversed(before), reversed(after))).find(0)
-    end = min(len(before), len(after)) if alike < 0 else alike
+    mismatch = bytes(map(is_, reversed(before), reversed(after))).find(0)
+    end = min(len(before), len(after)) if mismatch < 0 else mismatch
     return before[: len(before) - end], after[: len(after) - end]
 
 
-def _has_soft_taint(ground: Place | Started | Template) -> bool:
-    return any(one.effect == taint.PREFER_NO_SCHEDULE for one in ground.taints)
+def _has_soft_taint(target: StateNode | InFlightMachine | MachineTemplate) -> bool:
+    return any(node_taint.effect == taint.PREFER_NO_SCHEDULE for node_taint in target.taints)
 
 
-def freed_by(remaining: Resources, gone: Iterable[Resources]) -> dict[str, int]:
-    """Return what limits leave when machines of these capacities are gone."""
-    freed = resources.total(gone)
+def release_capacity(remaining: Resources, capacities: Iterable[Resources]) -> dict[str, int]:
+    """Return the remaining limits after machines with these capacities are removed."""
+    freed = resources.total(capacities)
     return {name: amount + freed.get(name, 0) for name, amount in remaining.items()}

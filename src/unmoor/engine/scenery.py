@@ -1,22 +1,20 @@
-"""A view as the engine looks at it: places, started machines and templates.
+"""Builds a ClusterState from a view, incrementally.
 
-Bad input makes nothing else bad: a place whose quantities cannot be read offers nothing; a machine
-whose requirements mean nothing is left out; a provisioner that cannot be used says why in
-``Template.problem``. Nothing here raises for what an API object holds.
-
-Must not: place anything, or decide what is to go; whoever asks says so in ``without``.
+Invalid input affects only its own object: a node with unparsable quantities has no capacity, a
+machine with invalid requirements is omitted, and an unusable provisioner has
+``MachineTemplate.problem``. Nothing here raises for the content of an API object.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
-from unmoor.engine.ahead import Ahead
-from unmoor.engine.daemons import Daemons
-from unmoor.engine.places import capacity_of
-from unmoor.engine.roll import Roll
-from unmoor.engine.scene import Doubts, Scene
-from unmoor.engine.shelf import Shelf
+from unmoor.engine.ahead import TemplateBuilder
+from unmoor.engine.daemons import DaemonSetTracker
+from unmoor.engine.places import effective_capacity
+from unmoor.engine.roll import ChangeTracker
+from unmoor.engine.scene import ClusterState, Exclusions
+from unmoor.engine.shelf import StateNodeCache
 from unmoor.model import resources
 from unmoor.model.base import Key
 from unmoor.model.instance import InstanceType
@@ -32,7 +30,7 @@ from unmoor.model.kinds import (
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
 
-MADE_OF = (
+STATE_KINDS = (
     NODES.kind,
     PODS.kind,
     MACHINES.kind,
@@ -41,97 +39,113 @@ MADE_OF = (
     PROVISIONERS.kind,
     NODE_TEMPLATES.kind,
 )
-"""The kinds that a scene is made of."""
+"""The kinds that a state is built from."""
 
 
-def scene_of(
+def build_cluster_state(
     view: View,
     types: Sequence[InstanceType],
     *,
     without: Collection[str] = (),
-    placing: Collection[Key] = (),
-    doubts: Doubts = Doubts(),
-) -> Scene:
-    """Return what a simulation looks at.
+    rescheduling: Collection[Key] = (),
+    exclusions: Exclusions = Exclusions(),
+) -> ClusterState:
+    """Build the state for a simulation. ``types`` are the cloud's current instance types.
 
-    ``types``: what the cloud offers, as it is now. ``without``: names of nodes and machines that
-    are to go; their pods are nowhere, like those of nodes that are being deleted, unless these
-    linger (``doubts``). ``placing``: keys of pods that are to be placed anew, so that
-    they count nowhere. ``doubts``: what is not counted on.
+    ``without`` names nodes and machines to omit, with their pods. Deleting nodes are omitted too,
+    unless ``exclusions`` lists them as externally drained. Pods in ``rescheduling`` count on no
+    node.
     """
-    return Scenery().scene_of(view, types, without=without, placing=placing, doubts=doubts)
+    return ClusterStateBuilder().build(
+        view, types, without=without, rescheduling=rescheduling, exclusions=exclusions
+    )
 
 
-class Scenery:
-    """Keeps what was found out for the last scene, as far as nothing has changed since.
+class ClusterStateBuilder:
+    """Builds states, reusing what has not changed since the last one. Not thread-safe.
 
-    Dropping it costs time only. It keeps the last view, too, from which a later one of the same
-    store tells what has changed. Not to be used by two threads at a time.
+    It keeps the last view, to diff it against a later view of the same store.
     """
 
     def __init__(self) -> None:
-        """Start knowing nothing."""
-        self._last: tuple[View, Roll, Daemons] | None = None
-        self._shelf = Shelf()
-        self._ahead = Ahead()
+        """Start with empty caches."""
+        self._last: tuple[View, ChangeTracker, DaemonSetTracker] | None = None
+        self._nodes = StateNodeCache()
+        self._templates = TemplateBuilder()
 
     @property
-    def kept(self) -> int:
-        """How many places are kept."""
-        return len(self._shelf.made)
+    def cached_node_count(self) -> int:
+        """The number of cached nodes."""
+        return len(self._nodes.entries)
 
-    def rest(self) -> None:
-        """Let the last view go, as nobody will ask for a while: an old view grows with time."""
+    def release_view(self) -> None:
+        """Drop the cached view before an idle period, since an old view keeps growing."""
         self._last = None
 
-    def scene_of(
+    def build(
         self,
         view: View,
         types: Sequence[InstanceType],
         *,
         without: Collection[str] = (),
-        placing: Collection[Key] = (),
-        doubts: Doubts = Doubts(),
-    ) -> Scene:
-        """Return what a simulation looks at (see :func:`scene_of`)."""
-        last, self._last = self._last, None  # What is left half done is not used again.
-        shelf, self._shelf = self._shelf, Shelf()
-        ahead, self._ahead = self._ahead, Ahead()
-        gone = frozenset(without)
-        news = last[1].follow(last[0], view, placing, doubts) if last is not None else None
-        if last is None or news is None:
-            roll, asking = Roll.of(view, placing, doubts), Daemons(view)
-            shelf.renew(roll.sources, asking.all)
+        rescheduling: Collection[Key] = (),
+        exclusions: Exclusions = Exclusions(),
+    ) -> ClusterState:
+        """Build the state (see :func:`build_cluster_state`)."""
+        last, self._last = self._last, None  # Taken out, so that an exception discards them.
+        node_cache, self._nodes = self._nodes, StateNodeCache()
+        builder, self._templates = self._templates, TemplateBuilder()
+        removed = frozenset(without)
+        changes = (
+            last[1].update(last[0], view, rescheduling, exclusions) if last is not None else None
+        )
+        if last is None or changes is None:
+            tracker, daemon_sets = (
+                ChangeTracker.from_view(view, rescheduling, exclusions),
+                DaemonSetTracker(view),
+            )
+            node_cache.rebuild(tracker.sources, daemon_sets.all)
         else:
-            _, roll, asking = last
-            asking.follow(last[0], view, news.left, news.come)
-            shelf.follow(roll.sources, news.places, asking.all)
-        begun = [one for _, one in sorted(roll.begun.items()) if one.name not in gone]
-        ahead.look(view, types, asking.all, shelf.volume_limits())
-        started = ahead.started_of(view, begun)
-        lost = [one for one in roll.lost.values() if one.name not in gone]
-        places = ahead.with_volume_limits(shelf.places(gone))
-        provisioners = [one for one in view.sorted(PROVISIONERS) if not one.is_deleting]
-        used = _used(
-            frozenset(one.name for one in provisioners if one.limits),
+            _, tracker, daemon_sets = last
+            daemon_sets.update(last[0], view, changes.old_pods, changes.new_pods)
+            node_cache.update(tracker.sources, changes.nodes, daemon_sets.all)
+        unlaunched = [
+            machine
+            for _, machine in sorted(tracker.unlaunched.items())
+            if machine.name not in removed
+        ]
+        builder.update(view, types, daemon_sets.all, node_cache.volume_limits())
+        in_flight = builder.build_in_flight(view, unlaunched)
+        lost = [machine for machine in tracker.lost.values() if machine.name not in removed]
+        nodes = builder.with_volume_limits(node_cache.list_nodes(removed))
+        provisioners = [
+            provisioner for provisioner in view.sorted(PROVISIONERS) if not provisioner.is_deleting
+        ]
+        used = _sum_limited_capacity(
+            frozenset(provisioner.name for provisioner in provisioners if provisioner.limits),
             [
-                *shelf.capacity(gone).items(),
-                *((one.provisioner, one.capacity) for one in started),
-                *((one.provisioner_name, capacity_of(None, one)) for one in lost),
+                *node_cache.capacity(removed).items(),
+                *((machine.provisioner, machine.capacity) for machine in in_flight),
+                *(
+                    (machine.provisioner_name, effective_capacity(None, machine))
+                    for machine in lost
+                ),
             ],
         )
-        templates = ahead.templates_of(provisioners, used, doubts)
-        self._last, self._shelf, self._ahead = (view, roll, asking), shelf, ahead
-        return Scene(
+        templates = builder.build_templates(provisioners, used, exclusions)
+        self._last, self._nodes, self._templates = (view, tracker, daemon_sets), node_cache, builder
+        return ClusterState(
             view=view,
-            places=places,
-            started=tuple(started),
-            templates=tuple(sorted(templates, key=lambda template: template.order)),
+            nodes=nodes,
+            in_flight=tuple(in_flight),
+            templates=tuple(sorted(templates, key=lambda template: template.sort_key)),
         )
 
 
-def _used(limited: frozenset[str], parts: Iterable[tuple[str, Resources]]) -> dict[str, Resources]:
-    """Capacity by provisioner, of those that have limits."""
+def _sum_limited_capacity(
+    limited: frozenset[str], parts: Iterable[tuple[str, Resources]]
+) -> dict[str, Resources]:
+    """Sum the capacity of each provisioner that has limits."""
     by_provisioner: dict[str, list[Resources]] = {name: [] for name in sorted(limited)}
     for provisioner, capacity in parts:
         if provisioner in by_provisioner:

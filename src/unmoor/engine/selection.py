@@ -1,10 +1,8 @@
-"""Which other pods are meant: namespaces and label selectors of spreading and pod affinity.
+"""The pod selectors of topology spread constraints and inter-pod affinity terms.
 
-A selector that cannot be read selects nobody; who wrote it hears so from whoever judges the pod. No
-selector (None) selects nobody, an empty one everybody. ``matchLabelKeys`` and ``mismatchLabelKeys``
-add the pod's own values to it; where the API server has merged them already, that changes nothing.
-
-Must not: look for pods.
+A missing or invalid selector matches no pod, and an empty one matches all. ``matchLabelKeys`` and
+``mismatchLabelKeys`` are merged in with the pod's own values, which is a no-op if the API server
+has already done so.
 """
 
 from __future__ import annotations
@@ -26,26 +24,26 @@ from unmoor.model.snapshot import View
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 _NO_MSGPACK = b"\xc1"
-"""No value begins like this."""
+"""A byte that never starts a msgpack value."""
 
 
-def content_of(value: object) -> bytes:
-    """Equal content, equal bytes."""
+def content_key(value: object) -> bytes:
+    """Encode a value so that equal values give equal bytes."""
     try:
         return _encode(value)
-    except OverflowError:  # An integer that no field of the API holds: slower, and right.
+    except OverflowError:  # An integer beyond 64 bits: use a slower encoding.
         plain: object = msgspec.to_builtins(value, order="deterministic")
         return _NO_MSGPACK + repr(plain).encode()
 
 
-class Selection(msgspec.Struct, frozen=True, gc=False):
+class PodSelector(msgspec.Struct, frozen=True, gc=False):
     """Pods with these labels in these namespaces; ``namespaces`` None means all of them."""
 
     namespaces: frozenset[str] | None
     selector: LabelSelector | None
 
     def selects(self, namespace: str, labels: Mapping[str, str]) -> bool:
-        """True when a pod in ``namespace`` with these ``labels`` is meant."""
+        """Check whether a pod in ``namespace`` with these ``labels`` matches."""
         if self.namespaces is not None and namespace not in self.namespaces:
             return False
         try:
@@ -53,73 +51,85 @@ class Selection(msgspec.Struct, frozen=True, gc=False):
         except SelectorError:
             return False
 
-    def has(self, pod: Pod) -> bool:
-        """True when this pod is meant."""
+    def matches_pod(self, pod: Pod) -> bool:
+        """Check whether this pod matches."""
         return self.selects(pod.namespace, pod.metadata.labels)
 
     @property
     def content(self) -> Hashable:
-        """What makes two selections the same."""
-        named = self.namespaces
-        return (None if named is None else tuple(sorted(named)), content_of(self.selector))
+        """A hashable key that is equal for equal selectors."""
+        namespaces = self.namespaces
+        return (
+            None if namespaces is None else tuple(sorted(namespaces)),
+            content_key(self.selector),
+        )
 
 
-class Term(msgspec.Struct, frozen=True, gc=False):
-    """Pods that are meant, and what "near" is: the same value of the node label ``key``."""
+class AffinityTerm(msgspec.Struct, frozen=True, gc=False):
+    """A pod selector and a topology ``key``."""
 
     key: str
-    selection: Selection
+    pod_selector: PodSelector
 
     @property
     def content(self) -> Hashable:
-        """What makes two terms the same."""
-        return (self.key, self.selection.content)
+        """A hashable key that is equal for equal terms."""
+        return (self.key, self.pod_selector.content)
 
 
-def selection_of_spread(pod: Pod, one: TopologySpreadConstraint) -> Selection:
-    """Return which pods a spread constraint counts: of the pod's own namespace."""
-    selector = _narrowed(one.label_selector, pod, one.match_label_keys, ())
-    return Selection(frozenset((pod.namespace,)), selector)
+def build_spread_selector(pod: Pod, constraint: TopologySpreadConstraint) -> PodSelector:
+    """Return the selector of a spread constraint, limited to the pod's namespace."""
+    selector = _merge_label_keys(constraint.label_selector, pod, constraint.match_label_keys, ())
+    return PodSelector(frozenset((pod.namespace,)), selector)
 
 
-def term_of(pod: Pod, one: PodAffinityTerm, view: View) -> Term:
-    """Return whom a term of the pod's affinity or anti-affinity means."""
-    selector = _narrowed(one.label_selector, pod, one.match_label_keys, one.mismatch_label_keys)
-    return Term(one.topology_key, Selection(_namespaces(pod, one, view), selector))
+def build_term(pod: Pod, term: PodAffinityTerm, view: View) -> AffinityTerm:
+    """Resolve one of the pod's affinity or anti-affinity terms."""
+    selector = _merge_label_keys(
+        term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys
+    )
+    return AffinityTerm(
+        term.topology_key, PodSelector(_resolve_namespaces(pod, term, view), selector)
+    )
 
 
-def group_of(pod: Pod, terms: Iterable[PodAffinityTerm], view: View) -> tuple[Term, ...]:
-    """Return terms that one and the same pod must match."""
-    return tuple(term_of(pod, one, view) for one in terms)
+def build_terms(pod: Pod, terms: Iterable[PodAffinityTerm], view: View) -> tuple[AffinityTerm, ...]:
+    """Resolve terms that a single pod must match together."""
+    return tuple(build_term(pod, term, view) for term in terms)
 
 
-def _namespaces(pod: Pod, one: PodAffinityTerm, view: View) -> frozenset[str] | None:
-    """The pod's own when none is named; an empty namespaceSelector means all."""
-    if one.namespace_selector is None:
-        return frozenset(one.namespaces) or frozenset((pod.namespace,))
-    if one.namespace_selector.is_empty:
+def _resolve_namespaces(pod: Pod, term: PodAffinityTerm, view: View) -> frozenset[str] | None:
+    """Default to the pod's namespace; an empty namespaceSelector means all (None)."""
+    if term.namespace_selector is None:
+        return frozenset(term.namespaces) or frozenset((pod.namespace,))
+    if term.namespace_selector.is_empty:
         return None
-    found = set(one.namespaces)
+    selected = set(term.namespaces)
     for namespace in view.all(NAMESPACES).values():
         try:
-            if one.namespace_selector.matches(namespace.metadata.labels):
-                found.add(namespace.name)
+            if term.namespace_selector.matches(namespace.metadata.labels):
+                selected.add(namespace.name)
         except SelectorError:
             break
-    return frozenset(found)
+    return frozenset(selected)
 
 
-def _narrowed(
-    selector: LabelSelector | None, pod: Pod, alike: Iterable[str], unlike: Iterable[str]
+def _merge_label_keys(
+    selector: LabelSelector | None,
+    pod: Pod,
+    match_keys: Iterable[str],
+    mismatch_keys: Iterable[str],
 ) -> LabelSelector | None:
-    """A key that the pod does not have narrows nothing (API reference: matchLabelKeys)."""
+    """Keys that the pod does not have are ignored."""
     labels = pod.metadata.labels
-    more = [
+    extra = [
         LabelSelectorRequirement(key=key, operator=operator, values=(labels[key],))
-        for keys, operator in ((alike, "In"), (unlike, "NotIn"))
+        for keys, operator in ((match_keys, "In"), (mismatch_keys, "NotIn"))
         for key in keys
         if key in labels
     ]
-    if selector is None or not more:
+    if selector is None or not extra:
         return selector
-    return msgspec.structs.replace(selector, match_expressions=(*selector.match_expressions, *more))
+    return msgspec.structs.replace(
+        selector, match_expressions=(*selector.match_expressions, *extra)
+    )

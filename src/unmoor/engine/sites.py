@@ -1,10 +1,7 @@
-"""Where pods can be put while a plan is made: standing nodes, and machines that the plan opens.
+"""The destinations of a solve: existing nodes and pending machines.
 
-Both know which pods they have and in which domain they lie. A standing node lies in one; a machine
-to come may still lie in several (zones, say), until something narrows it down. Who counts pods by
-domain counts those on such a machine as possible in each of them, and certain in none.
-
-Must not: decide whether a pod may be put there.
+An existing node is in one domain per label. A pending machine may be in several until it is
+narrowed; its pods count as possible in each of them and certain in none.
 """
 
 from __future__ import annotations
@@ -15,11 +12,11 @@ from functools import cached_property
 import msgspec
 
 from unmoor.engine import volumes
-from unmoor.engine.held import Held, held_by
-from unmoor.engine.persons import Persons
-from unmoor.engine.requests import Requests
-from unmoor.engine.scene import Place, Started, Template
-from unmoor.engine.wish import Wish
+from unmoor.engine.held import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.persons import PodSignatures
+from unmoor.engine.requests import RequestsCache
+from unmoor.engine.scene import InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.wish import PodInfo
 from unmoor.model import names, resources
 from unmoor.model.base import Object
 from unmoor.model.instance import InstanceType, Offering
@@ -30,179 +27,195 @@ from unmoor.model.requirement import Requirement, Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
 
-OF_OFFERINGS = (names.ZONE, names.CAPACITY_TYPE)
-"""Labels of a machine that its type leaves open."""
-OFFERING_KEYS = (*OF_OFFERINGS, names.ZONE_ID)
+ZONE_AND_CAPACITY_TYPE = (names.ZONE, names.CAPACITY_TYPE)
+"""The machine labels that the instance type does not determine."""
+OFFERING_KEYS = (*ZONE_AND_CAPACITY_TYPE, names.ZONE_ID)
 """Every label that follows from the offering, in the order of :func:`offering_values`."""
-OF_NO_TYPE = frozenset((names.PROVISIONER_NAME, names.HOSTNAME))
-"""Labels that no type has and every type may get."""
+NON_TYPE_LABELS = frozenset((names.PROVISIONER_NAME, names.HOSTNAME))
+"""Labels that no instance type has and that any may get."""
 
 
-class Tenant(msgspec.Struct, frozen=True, gc=False):
-    """A pod, what it uses of its node, and what it holds there."""
+class PodUsage(msgspec.Struct, frozen=True, gc=False):
+    """A bound pod's resource usage and exclusive resources."""
 
     pod: Pod
     used: Resources
-    held: tuple[Held, ...]
+    exclusive_resources: tuple[ExclusiveResource, ...]
 
 
-class Occupancy:
-    """A place, and what its pods and the DaemonSet pods to come use, leave free and hold."""
+class NodeUsage:
+    """A node's used and free resources, including those reserved for DaemonSet pods."""
 
-    def __init__(self, place: Place, used: Iterable[Resources]) -> None:
-        """``used``: by each of its pods."""
-        self.place = place
-        self.used: Resources = resources.exact_total([place.reserved, *used])
-        self.free: Resources = resources.subtract(place.allocatable, resources.bounded(self.used))
+    def __init__(self, state_node: StateNode, used: Iterable[Resources]) -> None:
+        """Sum ``used``, which has one entry per pod."""
+        self.state_node = state_node
+        self.used: Resources = resources.exact_total([state_node.daemon_reserved, *used])
+        self.free: Resources = resources.subtract(
+            state_node.allocatable, resources.clamp(self.used)
+        )
 
     @cached_property
-    def held(self) -> tuple[Held, ...]:
-        """Of most places nobody asks this."""
-        return (*self.place.held, *[one for pod in self.place.pods for one in held_by(pod)])
+    def exclusive_resources(self) -> tuple[ExclusiveResource, ...]:
+        """The exclusive resources in use; computed lazily, since they are rarely needed."""
+        return (
+            *self.state_node.exclusive_resources,
+            *[
+                resource
+                for pod in self.state_node.pods
+                for resource in get_exclusive_resources(pod)
+            ],
+        )
 
 
-class Tenants:
-    """Remembers what pods use and hold on their nodes. Dropping it costs time only.
-
-    It keeps every pod that it was asked about.
-    """
+class PodUsageCache:
+    """Caches the usage of pods and nodes. It keeps every queried pod alive."""
 
     def __init__(self) -> None:
-        """Know nobody."""
-        self.requests = Requests()
-        self._known: dict[int, Tenant] = {}
-        self._places: dict[str, Occupancy] = {}
-        self._on_places = 0
-        self._persons = Persons()
+        """Start empty."""
+        self.requests = RequestsCache()
+        self._by_pod: dict[int, PodUsage] = {}
+        self._by_node: dict[str, NodeUsage] = {}
+        self._node_pod_count = 0
+        self._signatures = PodSignatures()
         self._namespaces: tuple[Object, ...] = ()
 
     @property
     def count(self) -> int:
-        """How many pods it keeps, at least."""
-        return max(len(self._known), len(self._persons.pods), self.requests.count, self._on_places)
+        """A lower bound on the number of pods kept alive."""
+        return max(
+            len(self._by_pod), len(self._signatures.pods), self.requests.count, self._node_pod_count
+        )
 
-    def persons_in(self, view: View) -> Persons:
-        """Return the persons met so far; none once Namespaces differ, which terms select."""
+    def get_signatures(self, view: View) -> PodSignatures:
+        """Return the signature cache, reset if the Namespaces have changed, since terms select
+        them.
+        """
         if (namespaces := tuple(view.all(NAMESPACES).values())) != self._namespaces:
-            self._persons, self._namespaces = Persons(), namespaces
-        return self._persons
+            self._signatures, self._namespaces = PodSignatures(), namespaces
+        return self._signatures
 
-    def of(self, pod: Pod) -> Tenant:
-        """Return what is known of a pod on its node."""
-        found = self._known.get(id(pod))
-        if found is None:
-            found = self._known[id(pod)] = Tenant(pod, self._used_by(pod), held_by(pod))
-        return found
+    def for_pod(self, pod: Pod) -> PodUsage:
+        """Return a bound pod's usage."""
+        cached = self._by_pod.get(id(pod))
+        if cached is None:
+            cached = self._by_pod[id(pod)] = PodUsage(
+                pod, self._safe_usage(pod), get_exclusive_resources(pod)
+            )
+        return cached
 
-    def _used_by(self, pod: Pod) -> Resources:
-        """A pod whose requests nobody can read takes its place and no more."""
+    def _safe_usage(self, pod: Pod) -> Resources:
+        """A pod with unparsable requests uses only a pod slot."""
         try:
-            return self.requests.used_by(pod)
+            return self.requests.get_usage(pod)
         except QuantityError:
             return {resources.PODS: 1}
 
-    def on(self, place: Place) -> Occupancy:
-        """Return the sums over a place; they are kept until another of its name is asked about."""
-        found = self._places.get(place.name)
-        if found is None or found.place is not place:
-            self._on_places += len(place.pods) - (len(found.place.pods) if found else 0)
-            found = self._places[place.name] = Occupancy(place, map(self._used_by, place.pods))
-        return found
+    def for_node(self, state_node: StateNode) -> NodeUsage:
+        """Return a node's usage, cached until another node object of that name is passed."""
+        cached = self._by_node.get(state_node.name)
+        if cached is None or cached.state_node is not state_node:
+            self._node_pod_count += len(state_node.pods) - (
+                len(cached.state_node.pods) if cached else 0
+            )
+            cached = self._by_node[state_node.name] = NodeUsage(
+                state_node, map(self._safe_usage, state_node.pods)
+            )
+        return cached
 
 
-class Standing:
-    """A place, with what has been promised away on it."""
+class ExistingNode:
+    """An existing node with the pods placed on it during a solve."""
 
     def __init__(
         self,
-        place: Place,
+        state_node: StateNode,
         view: View,
-        known: Tenants | None = None,
+        usage_cache: PodUsageCache | None = None,
         attached: dict[str, set[str]] | None = None,
     ) -> None:
-        """Start with the pods that are there.
-
-        ``known``: what was found out about pods. ``attached``: which volumes are, by driver; None:
-        it is to be found out.
-        """
-        there = (known or Tenants()).on(place)
-        self.place = place
-        self.name = place.name
-        self.pods: list[Pod] = list(place.pods)
-        self.used = there.used
-        """By those who were there at first; exact, so that they can be taken away again."""
-        self.free = there.free
-        self.held = list(there.held)
+        """Start with the bound pods. ``attached`` (handles by driver) is computed if None."""
+        usage = (usage_cache or PodUsageCache()).for_node(state_node)
+        self.state_node = state_node
+        self.name = state_node.name
+        self.pods: list[Pod] = list(state_node.pods)
+        self.used = usage.used
+        """The usage of the initial pods; exact, so that it can be subtracted again."""
+        self.free = usage.free
+        self.exclusive_resources = list(usage.exclusive_resources)
         self.attached = (
-            volumes.attached_on(place.name, place.pods, view)
-            if attached is None and place.volume_room
+            volumes.get_attached_volumes(state_node.name, state_node.pods, view)
+            if attached is None and state_node.volume_limits
             else attached or {}
         )
 
-    def followed(
-        self, place: Place, come: Iterable[Pod], gone: Iterable[Pod], known: Tenants
-    ) -> Standing | None:
-        """Return what it is with other pods, nobody being promised anything; None: make it anew.
+    def with_pod_changes(
+        self,
+        state_node: StateNode,
+        added: Iterable[Pod],
+        removed: Iterable[Pod],
+        usage_cache: PodUsageCache,
+    ) -> ExistingNode | None:
+        """Return a copy updated for changed pods, or None if the node must be rebuilt.
 
-        ``place``: the same node as it is now. ``come``, ``gone``: by whom its pods differ from
-        those that were there; none of them has volumes. Costs as much as these.
+        No pods may have been placed on it, and ``added`` and ``removed`` must have no volumes. The
+        cost is proportional to the change.
         """
-        if place.held != self.place.held:
+        if state_node.exclusive_resources != self.state_node.exclusive_resources:
             return None
         used = dict(self.used)
-        if place.reserved != self.place.reserved:
-            _count(used, place.reserved, 1)
-            _count(used, self.place.reserved, -1)
-        for pods, sign in ((come, 1), (gone, -1)):
+        if state_node.daemon_reserved != self.state_node.daemon_reserved:
+            _accumulate(used, state_node.daemon_reserved, 1)
+            _accumulate(used, self.state_node.daemon_reserved, -1)
+        for pods, sign in ((added, 1), (removed, -1)):
             for pod in pods:
-                tenant = known.of(pod)
-                if tenant.held:
+                usage = usage_cache.for_pod(pod)
+                if usage.exclusive_resources:
                     return None
-                _count(used, tenant.used, sign)
-        if not all(used.values()):  # Nobody may be left who names it.
+                _accumulate(used, usage.used, sign)
+        if not all(used.values()):  # A rebuild might not have this resource key.
             return None
-        found = self.copy()
-        found.place, found.pods = place, list(place.pods)
-        if used != self.used or place.allocatable != self.place.allocatable:
-            found.used = used
-            found.free = resources.subtract(place.allocatable, resources.bounded(used))
-        return found
+        clone = self.copy()
+        clone.state_node, clone.pods = state_node, list(state_node.pods)
+        if used != self.used or state_node.allocatable != self.state_node.allocatable:
+            clone.used = used
+            clone.free = resources.subtract(state_node.allocatable, resources.clamp(used))
+        return clone
 
     def domains(self, key: str) -> frozenset[str]:
-        """Return the one domain of the label ``key`` that it lies in, or none."""
-        value = self.place.labels.get(key)
+        """Return the node's value of the label ``key`` as a set, empty if it has none."""
+        value = self.state_node.labels.get(key)
         return frozenset() if value is None else frozenset((value,))
 
-    def copy(self) -> Standing:
-        """Return one that can be filled without this one noticing."""
-        found: Standing = Standing.__new__(Standing)
-        found.__dict__.update(self.__dict__)
-        found.pods, found.held = list(self.pods), list(self.held)
-        found.attached = {driver: set(handles) for driver, handles in self.attached.items()}
-        return found
+    def copy(self) -> ExistingNode:
+        """Return a copy that can take pods independently."""
+        clone: ExistingNode = ExistingNode.__new__(ExistingNode)
+        clone.__dict__.update(self.__dict__)
+        clone.pods, clone.exclusive_resources = list(self.pods), list(self.exclusive_resources)
+        clone.attached = {driver: set(handles) for driver, handles in self.attached.items()}
+        return clone
 
-    def put(self, wish: Wish) -> None:
-        """Promise room to a pod."""
-        self.pods.append(wish.pod)
-        self.free = resources.subtract(self.free, wish.requests)
-        self.held += wish.held
-        for need in wish.needs:
-            if need.driver in self.place.volume_room:
-                there = self.attached.setdefault(need.driver, set())
-                there.add(need.handle)
-                there.discard(volumes.left_behind(need.handle))
+    def add_pod(self, pod_info: PodInfo) -> None:
+        """Reserve capacity for a pod."""
+        self.pods.append(pod_info.pod)
+        self.free = resources.subtract(self.free, pod_info.requests)
+        self.exclusive_resources += pod_info.exclusive_resources
+        for volume in pod_info.volumes:
+            if volume.driver in self.state_node.volume_limits:
+                handles = self.attached.setdefault(volume.driver, set())
+                handles.add(volume.handle)
+                handles.discard(volumes.orphaned_handle(volume.handle))
 
 
-def _count(used: dict[str, int], part: Resources, sign: int) -> None:
+def _accumulate(used: dict[str, int], part: Resources, sign: int) -> None:
     for name, amount in part.items():
         used[name] = used.get(name, 0) + sign * amount
 
 
-class Opened:
-    """A machine to come: what it may still become, and the pods promised to it."""
+class PendingMachine:
+    """A new or in-flight machine during a solve: its remaining options and its pods."""
 
     def __init__(
-        self, name: str, base: Template | Started, types: tuple[InstanceType, ...]
+        self, name: str, base: MachineTemplate | InFlightMachine, types: tuple[InstanceType, ...]
     ) -> None:
         """Start without pods, as one of ``types``."""
         self.name = name
@@ -210,84 +223,93 @@ class Opened:
         self.provisioner = base.provisioner
         self.requirements = base.requirements
         self.types = types
-        self.requests = base.daemons
-        self.is_started = isinstance(base, Started)
+        self.requests = base.daemon_overhead
+        self.is_in_flight = isinstance(base, InFlightMachine)
         self.pods: list[Pod] = []
-        self.held: list[Held] = list(base.held)
-        self.needs: tuple[volumes.Need, ...] = ()
+        self.exclusive_resources: list[ExclusiveResource] = list(base.exclusive_resources)
+        self.volumes: tuple[volumes.VolumeRequirement, ...] = ()
 
     def domains(self, key: str) -> frozenset[str]:
-        """Return the domains of the label ``key`` that it may still lie in."""
+        """Return the machine's possible values of the label ``key``."""
         if key == names.HOSTNAME:
             return frozenset((self.name,))
-        return values_of(key, self.requirements, self.types)
+        return possible_label_values(key, self.requirements, self.types)
 
-    def put(self, wish: Wish, narrowed: Requirements, types: tuple[InstanceType, ...]) -> None:
-        """Promise room to a pod, for which the machine is narrowed down."""
-        self.pods.append(wish.pod)
-        self.held += wish.held
-        self.needs += wish.needs
-        self.requests = resources.add(self.requests, wish.requests)
+    def add_pod(
+        self, pod_info: PodInfo, narrowed: Requirements, types: tuple[InstanceType, ...]
+    ) -> None:
+        """Add a pod, and narrow the machine's requirements and types."""
+        self.pods.append(pod_info.pod)
+        self.exclusive_resources += pod_info.exclusive_resources
+        self.volumes += pod_info.volumes
+        self.requests = resources.add(self.requests, pod_info.requests)
         self.requirements = narrowed
         self.types = types
 
 
-def values_of(
+def possible_label_values(
     key: str, requirements: Requirements, types: Iterable[InstanceType]
 ) -> frozenset[str]:
-    """Return the values that the label ``key`` may get on a machine of one of these types.
+    """Return the values that the label ``key`` can have on a machine of these types.
 
-    A label that the types do not have gets what the requirements list; where they list nothing, the
-    value that is given to it, if any.
+    For a label that the types lack, the values come from the requirements.
     """
-    wanted = requirements.get(key)
+    requirement = requirements.get(key)
     if key in OFFERING_KEYS:
-        sold = (offering for one in types for offering in offerings_of(one, requirements))
-        return label_values(key, sold)
-    of_types = {label for one in types if (label := type_label(one, key)) is not None}
-    if of_types:
-        return frozenset(value for value in of_types if wanted.allows(value))
-    return listed_values(wanted)
+        offerings = (
+            offering
+            for instance_type in types
+            for offering in available_offerings(instance_type, requirements)
+        )
+        return label_values(key, offerings)
+    type_values = {
+        label for instance_type in types if (label := type_label(instance_type, key)) is not None
+    }
+    if type_values:
+        return frozenset(value for value in type_values if requirement.allows(value))
+    return custom_label_values(requirement)
 
 
-def listed_values(wanted: Requirement) -> frozenset[str]:
-    """Return the values that a label may get that no type has."""
-    if not wanted.is_complement:
-        return wanted.values
-    value = given_value(wanted)
+def custom_label_values(requirement: Requirement) -> frozenset[str]:
+    """Return the possible values of a label that no instance type has."""
+    if not requirement.is_complement:
+        return requirement.values
+    value = pick_label_value(requirement)
     return frozenset((value,)) if value else frozenset()
 
 
-def given_value(wanted: Requirement) -> str:
-    """The first allowed value of a label that is the user's own; "" when it may be absent."""
-    is_users = wanted.key not in names.PROVIDER_LABELS
-    if not is_users or wanted.may_be_absent or names.restricted_label_problem(wanted.key):
+def pick_label_value(requirement: Requirement) -> str:
+    """Return the first allowed value of a custom label; "" if the label may be absent."""
+    is_custom = requirement.key not in names.PROVIDER_LABELS
+    if not is_custom or requirement.may_be_absent or names.check_restricted_label(requirement.key):
         return ""
-    if not wanted.is_complement:
-        return min(wanted.values, default="")
-    numbers = map(str, range(*_bounds(wanted)))
-    return next((number for number in numbers if wanted.allows(number)), "")
+    if not requirement.is_complement:
+        return min(requirement.values, default="")
+    numbers = map(str, range(*_bounds(requirement)))
+    return next((number for number in numbers if requirement.allows(number)), "")
 
 
-def _bounds(wanted: Requirement) -> tuple[int, int]:
-    least = max(0 if wanted.greater_than is None else wanted.greater_than + 1, 0)
-    most = least + len(wanted.values) + 1
-    return least, most if wanted.less_than is None else min(most, wanted.less_than)
+def _bounds(requirement: Requirement) -> tuple[int, int]:
+    start = max(0 if requirement.greater_than is None else requirement.greater_than + 1, 0)
+    stop = start + len(requirement.values) + 1
+    return start, stop if requirement.less_than is None else min(stop, requirement.less_than)
 
 
-def type_label(one: InstanceType, key: str) -> str | None:
-    """Return the label that every machine of this type has, None when it has no such label."""
+def type_label(instance_type: InstanceType, key: str) -> str | None:
+    """Return the label's value on every machine of this type, or None."""
     if key == names.INSTANCE_TYPE:
-        return one.name
-    return one.arch if key == names.ARCH else one.labels.get(key)
+        return instance_type.name
+    return instance_type.arch if key == names.ARCH else instance_type.labels.get(key)
 
 
-def offerings_of(one: InstanceType, requirements: Requirements) -> tuple[Offering, ...]:
-    """Return the offerings of a type that the requirements allow and that are to be had."""
+def available_offerings(
+    instance_type: InstanceType, requirements: Requirements
+) -> tuple[Offering, ...]:
+    """Return the type's available offerings that the requirements allow."""
     allows = offering_filter(requirements)
     return tuple(
         offering
-        for offering in one.offerings
+        for offering in instance_type.offerings
         if offering.is_available and allows(offering.zone, offering.capacity_type, offering.zone_id)
     )
 
@@ -304,8 +326,8 @@ def label_values(key: str, offerings: Iterable[Offering]) -> frozenset[str]:
 
 
 def offering_filter(requirements: Requirements) -> Callable[[str, str, str], bool]:
-    """Return a test of :func:`offering_values`. An unknown zone id meets no requirement on it."""
-    zones, capacity_types = (requirements.get(key) for key in OF_OFFERINGS)
+    """Return a predicate on :func:`offering_values`. An unknown zone id fails any requirement."""
+    zones, capacity_types = (requirements.get(key) for key in ZONE_AND_CAPACITY_TYPE)
     zone_ids = requirements.by_key.get(names.ZONE_ID)
 
     def allows(zone: str, capacity_type: str, zone_id: str) -> bool:
@@ -318,62 +340,77 @@ def offering_filter(requirements: Requirements) -> Callable[[str, str, str], boo
     return allows
 
 
-def suits(one: InstanceType, requirements: Requirements) -> bool:
-    """True when a machine of this type can satisfy the requirements, stock aside.
+def is_compatible(instance_type: InstanceType, requirements: Requirements) -> bool:
+    """Check whether a type can satisfy the requirements, ignoring offerings.
 
-    A well-known label that the type does not have is one that the machine will not have.
+    A well-known label that the type lacks is absent on the machine too.
     """
-    return all(_agrees(one, wanted) for wanted in requirements)
+    return all(_type_satisfies(instance_type, requirement) for requirement in requirements)
 
 
-def all_suiting(
+def filter_compatible(
     types: Iterable[InstanceType], requirements: Requirements
 ) -> tuple[InstanceType, ...]:
-    """Return the types that :func:`suits`; each value of a label is looked at once."""
-    left = tuple(types)
-    for wanted in requirements:
-        if wanted.key not in OFFERING_KEYS and wanted.key not in OF_NO_TYPE:
-            labels = [type_label(one, wanted.key) for one in left]
-            agreed = {label: _agrees_with(wanted, label) for label in dict.fromkeys(labels)}
-            left = tuple(one for one, label in zip(left, labels, strict=True) if agreed[label])
-    return left
+    """Return the types for which :func:`is_compatible` holds, checking each label value once."""
+    remaining = tuple(types)
+    for requirement in requirements:
+        if requirement.key not in OFFERING_KEYS and requirement.key not in NON_TYPE_LABELS:
+            labels = [type_label(instance_type, requirement.key) for instance_type in remaining]
+            matches = {
+                label: _label_satisfies(requirement, label) for label in dict.fromkeys(labels)
+            }
+            remaining = tuple(
+                instance_type
+                for instance_type, label in zip(remaining, labels, strict=True)
+                if matches[label]
+            )
+    return remaining
 
 
-def all_sold(types: Iterable[InstanceType], requirements: Requirements) -> tuple[InstanceType, ...]:
-    """Return the types with :func:`offerings_of`; each zone and capacity type is looked at once."""
+def filter_available(
+    types: Iterable[InstanceType], requirements: Requirements
+) -> tuple[InstanceType, ...]:
+    """Return the types with :func:`available_offerings`, checking each offering key once."""
     allows = offering_filter(requirements)
     allowed: dict[tuple[str, str, str], bool] = {}
-    left = []
-    for one in types:
-        for each in one.offerings:
-            if not each.is_available:
+    remaining = []
+    for instance_type in types:
+        for offering in instance_type.offerings:
+            if not offering.is_available:
                 continue
-            at = (each.zone, each.capacity_type, each.zone_id)
-            is_allowed = allowed.get(at)
+            key = (offering.zone, offering.capacity_type, offering.zone_id)
+            is_allowed = allowed.get(key)
             if is_allowed is None:
-                is_allowed = allowed[at] = allows(*at)
+                is_allowed = allowed[key] = allows(*key)
             if is_allowed:
-                left.append(one)
+                remaining.append(instance_type)
                 break
-    return tuple(left)
+    return tuple(remaining)
 
 
-def _agrees(one: InstanceType, wanted: Requirement) -> bool:
-    key = wanted.key
-    if key in OFFERING_KEYS or key in OF_NO_TYPE:
+def _type_satisfies(instance_type: InstanceType, requirement: Requirement) -> bool:
+    key = requirement.key
+    if key in OFFERING_KEYS or key in NON_TYPE_LABELS:
         return True
-    return _agrees_with(wanted, type_label(one, key))
+    return _label_satisfies(requirement, type_label(instance_type, key))
 
 
-def _agrees_with(wanted: Requirement, label: str | None) -> bool:
-    return (label is None and wanted.key not in names.PROVIDER_LABELS) or wanted.allows(label)
+def _label_satisfies(requirement: Requirement, label: str | None) -> bool:
+    return (label is None and requirement.key not in names.PROVIDER_LABELS) or requirement.allows(
+        label
+    )
 
 
-def types_left(
+def filter_instance_types(
     types: Iterable[InstanceType], requirements: Requirements, requests: Resources
 ) -> tuple[InstanceType, ...]:
-    """Return the types that suit, have room for ``requests`` and are to be had."""
-    suiting = all_suiting(types, requirements)
-    return all_sold(
-        (one for one in suiting if resources.fits(requests, one.allocatable)), requirements
+    """Return the types that are compatible, fit ``requests`` and are available."""
+    compatible = filter_compatible(types, requirements)
+    return filter_available(
+        (
+            instance_type
+            for instance_type in compatible
+            if resources.fits(requests, instance_type.allocatable)
+        ),
+        requirements,
     )

@@ -1,9 +1,6 @@
-"""Where do these pods go, and with which machines? The one question that others ask the engine.
+"""The engine's entry point: schedules pods onto existing nodes and new machines.
 
-The fast engine answers, with machines made cheaper where that is in nobody's way. numpy is loaded
-when the first question comes, not before.
-
-Must not: know how.
+It runs the bin packer and then the cost optimizer. numpy is imported on the first solve.
 """
 
 from __future__ import annotations
@@ -12,69 +9,67 @@ from collections.abc import Iterable
 from operator import is_
 from typing import TYPE_CHECKING, NamedTuple
 
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene, is_same
-from unmoor.engine.sites import Tenants
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState, is_same_state
+from unmoor.engine.sites import PodUsageCache
 from unmoor.model.pod import Pod
 
 if TYPE_CHECKING:
-    from unmoor.engine.bulk.shapes import Market
+    from unmoor.engine.bulk.shapes import InstanceTypeCache
 
 
 class Solver:
-    """Answers, and keeps the last answer for as long as the question is the same.
+    """Solves scheduling problems and caches the last result. Not thread-safe."""
 
-    Dropping it costs time only. Not to be used by two threads at a time.
-    """
+    def __init__(self, usage_cache: PodUsageCache | None = None) -> None:
+        """Use ``usage_cache`` if one is shared; by default the solver keeps its own."""
+        self._usage_cache = usage_cache or PodUsageCache()
+        self._owns_cache = usage_cache is None
+        self._type_cache: InstanceTypeCache | None = None
+        self._last: _CachedSolve | None = None
 
-    def __init__(self, tenants: Tenants | None = None) -> None:
-        """``tenants``: a cache of pod usage to share; by default the solver keeps its own."""
-        self._tenants = tenants or Tenants()
-        self._owns_cache = tenants is None
-        self._market: Market | None = None
-        self._last: _Answered | None = None
-
-    def rest(self) -> None:
-        """Let the last view go, as nobody will ask for a while: an old view grows with time."""
+    def release_view(self) -> None:
+        """Drop the cached view before an idle period, since an old view keeps growing."""
         self._last = None
 
-    def solve(self, scene: Scene, pods: Iterable[Pod]) -> Plan:
-        """Return a plan that the oracle finds feasible, and that costs no more than the oracle's.
+    def solve(self, state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+        """Return a feasible result that costs no more than the reference scheduler's.
 
-        Never raises for what an API object says: a pod that means nothing is refused by field and
-        value, and no other pod is planned differently for it.
+        Never raises for the content of an API object: an invalid pod is reported as unschedulable,
+        with field and value, and does not affect other pods.
         """
         from unmoor.engine.bulk import answers, greedy, shapes  # noqa: PLC0415 - numpy takes a tenth of a second
 
         last, self._last = self._last, None
-        asked = tuple(pods)
-        if last is not None and last.is_of(scene, asked):
-            plan = answers.once_more(last.plan)
+        pending = tuple(pods)
+        if last is not None and last.matches(state, pending):
+            result = answers.reuse_result(last.result)
         else:
-            self._market = self._market or shapes.Market()
-            pod_count = len(asked) + sum(len(place.pods) for place in scene.places)
-            if self._owns_cache and self._tenants.count > 2 * pod_count:
-                self._tenants = Tenants()  # Most cached pods no longer exist.
-            plan = greedy.solve(
-                scene, asked, is_improved=True, market=self._market, tenants=self._tenants
+            self._type_cache = self._type_cache or shapes.InstanceTypeCache()
+            pod_count = len(pending) + sum(len(node.pods) for node in state.nodes)
+            if self._owns_cache and self._usage_cache.count > 2 * pod_count:
+                self._usage_cache = PodUsageCache()  # Most cached pods no longer exist.
+            result = greedy.solve(
+                state,
+                pending,
+                optimize=True,
+                type_cache=self._type_cache,
+                usage_cache=self._usage_cache,
             )
-        self._last = _Answered(scene, asked, plan)
-        return plan
+        self._last = _CachedSolve(state, pending, result)
+        return result
 
 
-class _Answered(NamedTuple):
-    """A question and its answer."""
-
-    scene: Scene
+class _CachedSolve(NamedTuple):
+    state: ClusterState
     pods: tuple[Pod, ...]
-    plan: Plan
+    result: SchedulingResult
 
-    def is_of(self, scene: Scene, pods: tuple[Pod, ...]) -> bool:
-        """True when the question is the same."""
-        is_alike = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
-        return is_alike and is_same(scene, self.scene)
+    def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
+        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
+        return has_same_pods and is_same_state(state, self.state)
 
 
-def solve(scene: Scene, pods: Iterable[Pod]) -> Plan:
-    """Answer once (see :meth:`Solver.solve`)."""
-    return Solver().solve(scene, pods)
+def solve(state: ClusterState, pods: Iterable[Pod]) -> SchedulingResult:
+    """Solve once, without caching (see :meth:`Solver.solve`)."""
+    return Solver().solve(state, pods)

@@ -1,7 +1,4 @@
-"""In which order are promised places taken?
-
-Must not: know why they were promised.
-"""
+"""Nomination order."""
 
 from __future__ import annotations
 
@@ -12,22 +9,23 @@ from heapq import heapify, heappop, heapreplace
 from unmoor.model.base import Key
 
 
-def in_turn(queue: Iterable[Key], promised: Mapping[Key, str]) -> Iterator[Key]:
-    """Yield who was promised a place: those of each place as they were put there, so that nobody
-    finds there whom he did not meet then; of who is next at each place the first in the queue.
+def nominated_pods_in_order(queue: Iterable[Key], nominations: Mapping[Key, str]) -> Iterator[Key]:
+    """Yield nominated pods, keeping the nomination order per node and the queue order across nodes.
+
+    Each pod is then filtered against the same neighbours as when it was nominated.
     """
-    order = {key: at for at, key in enumerate(queue) if key in promised}
-    lines: dict[str, deque[Key]] = {}
-    for key in promised:
+    order = {key: index for index, key in enumerate(queue) if key in nominations}
+    by_node: dict[str, deque[Key]] = {}
+    for key in nominations:
         if key in order:
-            lines.setdefault(promised[key], deque()).append(key)
-    heads = [(order[line[0]], name) for name, line in lines.items()]
+            by_node.setdefault(nominations[key], deque()).append(key)
+    heads = [(order[node_queue[0]], name) for name, node_queue in by_node.items()]
     heapify(heads)
     while heads:
         _, name = heads[0]
-        line = lines[name]
-        yield line.popleft()
-        if line:
-            heapreplace(heads, (order[line[0]], name))
+        node_queue = by_node[name]
+        yield node_queue.popleft()
+        if node_queue:
+            heapreplace(heads, (order[node_queue[0]], name))
         else:
             heappop(heads)

@@ -1,9 +1,8 @@
-"""How hard is it to find a place for a pod, in steps: each asks for twice as much as the last?
+"""Size classes that rank how hard a pod is to place.
 
-By cpu or memory, whichever is more of a machine. Of equals it is harder for who may go to some
-nodes only. Small pods are all alike: there is a little room everywhere.
-
-Must not: look for a place.
+Each class is twice as large as the previous, by cpu or memory, whichever takes more of a machine.
+Within a class, pods with node constraints rank higher. All small pods rank equally, since they fit
+almost anywhere.
 """
 
 from __future__ import annotations
@@ -13,21 +12,20 @@ from unmoor.model.pod import Pod
 from unmoor.model.resources import Resources
 
 BYTES_PER_MILLICORE = 4 * 1024 * 1024
-"""4 GiB weigh as much as a core: most machines have about as much."""
-SMALL_MILLICORES = 511
-"""What asks for no more is small."""
+"""4 GiB count as one core, the ratio of most instance types."""
+MAX_SMALL_MILLICORES = 511
 
 
-def weight_of(pod: Pod, requests: Resources) -> int:
-    """Return 2 more for each doubling, 0 for what is small; ``requests``: of the pod."""
+def size_class(pod: Pod, requests: Resources) -> int:
+    """Return 0 for a small pod, otherwise 2 per doubling, plus 1 if it is constrained."""
     memory = requests.get(resources.MEMORY, 0) // BYTES_PER_MILLICORE
-    asked = max(requests.get(resources.CPU, 0), memory)
-    return 2 * asked.bit_length() + _is_choosy(pod) if asked > SMALL_MILLICORES else 0
+    size = max(requests.get(resources.CPU, 0), memory)
+    return 2 * size.bit_length() + _is_constrained(pod) if size > MAX_SMALL_MILLICORES else 0
 
 
-def _is_choosy(pod: Pod) -> bool:
-    """It asks for certain nodes, or has a disk, which mostly lies in one zone."""
+def _is_constrained(pod: Pod) -> bool:
+    """Check for node constraints or a claim, whose volume is usually zonal."""
     affinity = pod.spec.affinity
-    asks = affinity is not None and affinity.node_affinity is not None
-    has_disk = any(one.persistent_volume_claim is not None for one in pod.spec.volumes)
-    return bool(pod.spec.node_selector) or asks or has_disk
+    has_node_affinity = affinity is not None and affinity.node_affinity is not None
+    has_claim = any(volume.persistent_volume_claim is not None for volume in pod.spec.volumes)
+    return bool(pod.spec.node_selector) or has_node_affinity or has_claim

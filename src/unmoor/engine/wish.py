@@ -1,15 +1,4 @@
-"""What a pod wants, worked out once: of its node, of other pods, and how much of it is a must.
-
-A preference counts as a must until it is given up (001:68, spec 9.3). A pod that finds no place
-gives up one at a time, in a fixed order: preferred pod affinity, then preferred pod anti-affinity,
-each the heaviest first; preferred node affinity, of which only the heaviest counts at a time; soft
-spreading in the order written; last, it puts up with taints that say "rather not".
-
-Whatever means nothing (a selector that cannot be read, an absurd number of terms) becomes a problem
-that names it; nothing here raises.
-
-Must not: know places. Whom it would meet there is for ``company`` to say.
-"""
+"""PodInfo."""
 
 from __future__ import annotations
 
@@ -18,12 +7,18 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from unmoor.engine import integers, volumes
-from unmoor.engine.held import Held, held_by
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.requests import Requests, requests_of
-from unmoor.engine.selection import Selection, Term, group_of, selection_of_spread, term_of
-from unmoor.engine.volumes import Need
-from unmoor.engine.ways import ways_of
+from unmoor.engine.held import ExclusiveResource, get_exclusive_resources
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.requests import RequestsCache, pod_requests
+from unmoor.engine.selection import (
+    AffinityTerm,
+    PodSelector,
+    build_spread_selector,
+    build_term,
+    build_terms,
+)
+from unmoor.engine.volumes import VolumeRequirement
+from unmoor.engine.ways import build_alternatives
 from unmoor.model import scheduling, taint
 from unmoor.model.node_selector import NodeSelectorTerm
 from unmoor.model.pod import Pod, PodSpec
@@ -33,25 +28,24 @@ from unmoor.model.resources import Resources
 from unmoor.model.scheduling import Affinity, NodeAffinity, PodAffinity, TopologySpreadConstraint
 from unmoor.model.snapshot import View
 from unmoor.model.taint import Toleration
-from unmoor.model.wording import joined
+from unmoor.model.wording import join_limited
 
-TERMS_MAX = 64
-"""Node selector terms, pod affinity terms and spread constraints of one pod, of each kind."""
-OF_SIZE = ("containers", "init_containers", "overhead", "resources")
-"""Fields of a pod's spec that are its size: pods that differ in nothing else share an outline."""
-_NO_SIZE = {name: getattr(PodSpec(), name) for name in OF_SIZE}
-_EVERYTHING = Toleration(operator=taint.EXISTS, effect=taint.PREFER_NO_SCHEDULE)
+MAX_TERMS = 64
+"""The most node selector terms, pod affinity terms or spread constraints of one pod."""
+SIZE_FIELDS = ("containers", "init_containers", "overhead", "resources")
+"""The pod spec fields that make up its size. Pods equal in all others share a base PodInfo."""
+_NO_SIZE = {name: getattr(PodSpec(), name) for name in SIZE_FIELDS}
+_TOLERATE_SOFT_TAINTS = Toleration(operator=taint.EXISTS, effect=taint.PREFER_NO_SCHEDULE)
 
 
-class Spread(msgspec.Struct, frozen=True, gc=False):
-    """One topology spread constraint that counts.
+class SpreadConstraint(msgspec.Struct, frozen=True, gc=False):
+    """A topology spread constraint that is in effect.
 
-    ``honors_affinity`` and ``honors_taints``: whether nodes that the pod could not use anyway are
-    left out of the count.
+    ``honors_affinity`` and ``honors_taints`` are its node inclusion policies.
     """
 
     key: str
-    selection: Selection
+    pod_selector: PodSelector
     max_skew: int
     min_domains: int
     is_hard: bool
@@ -59,247 +53,299 @@ class Spread(msgspec.Struct, frozen=True, gc=False):
     honors_taints: bool
 
     def counts(self, pod: Pod) -> bool:
-        """True when a pod that has a place is counted; one that is on its way out is not.
+        """Check whether a placed pod is counted. Terminating pods are not.
 
-        An empty selector selects everything everywhere in Kubernetes, but here nothing.
+        Unlike elsewhere in Kubernetes, an empty selector matches nothing here.
         """
-        selector = self.selection.selector
+        selector = self.pod_selector.selector
         is_empty = selector is None or selector.is_empty
-        return not is_empty and not pod.is_deleting and self.selection.has(pod)
+        return not is_empty and not pod.is_deleting and self.pod_selector.matches_pod(pod)
 
 
-class Wish(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """All that a pod wants, at one level of giving up.
+class PodInfo(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """A pod's requests and constraints at one relaxation level.
 
-    ``ways``: the alternatives, each in full, that a node to come may satisfy. For a node that is
-    there: ``terms`` of its required node affinity, one of which must match, None when it has none;
-    ``preference``, the preferred node affinity term that counts. ``no_way``: why no node to come
-    can suit, where there are no ``ways``. ``musts``: the ways without the preference; ``asked``:
-    those without volumes either, as kube-scheduler counts nodes for spreading. ``near``: groups of
-    terms; of each group, one pod must match all terms together. ``apart``: pods to keep away from.
-    ``given_up``: what no longer counts, in words.
+    ``alternatives``: the requirement sets, one of which a new node must satisfy.
+    ``new_node_failures``: why there are no alternatives.
+    ``strict_alternatives``: the alternatives without ``preferred_term``.
+    ``spread_alternatives``: also without volumes, as kube-scheduler selects nodes for spreading.
+    ``required_terms``: required node affinity for existing nodes, or None; one must match.
+    ``preferred_term``: the preferred node affinity term in effect.
+    ``pod_affinity``: groups of terms; a single pod must match all terms of a group.
+    ``relaxed``: descriptions of the dropped preferences.
     """
 
     pod: Pod
-    level: int
+    relaxation: int
     requests: Resources
     tolerations: tuple[Toleration, ...]
-    ways: tuple[Requirements, ...] = ()
-    no_way: tuple[Refusal, ...] = ()
-    musts: tuple[Requirements, ...] = ()
-    asked: tuple[Requirements, ...] = ()
-    terms: tuple[NodeSelectorTerm, ...] | None = None
-    preference: NodeSelectorTerm | None = None
-    spreads: tuple[Spread, ...] = ()
-    near: tuple[tuple[Term, ...], ...] = ()
-    apart: tuple[Term, ...] = ()
-    held: tuple[Held, ...] = ()
-    needs: tuple[Need, ...] = ()
-    problems: tuple[Refusal, ...] = ()
-    given_up: tuple[str, ...] = ()
+    alternatives: tuple[Requirements, ...] = ()
+    new_node_failures: tuple[FilterFailure, ...] = ()
+    strict_alternatives: tuple[Requirements, ...] = ()
+    spread_alternatives: tuple[Requirements, ...] = ()
+    required_terms: tuple[NodeSelectorTerm, ...] | None = None
+    preferred_term: NodeSelectorTerm | None = None
+    spreads: tuple[SpreadConstraint, ...] = ()
+    pod_affinity: tuple[tuple[AffinityTerm, ...], ...] = ()
+    pod_anti_affinity: tuple[AffinityTerm, ...] = ()
+    exclusive_resources: tuple[ExclusiveResource, ...] = ()
+    volumes: tuple[VolumeRequirement, ...] = ()
+    problems: tuple[FilterFailure, ...] = ()
+    relaxed: tuple[str, ...] = ()
 
 
-def wish_of(pod: Pod, view: View, level: int = 0, *, has_soft_taints: bool = False) -> Wish:
-    """Return what ``pod`` wants once it has given up ``level`` preferences.
+def build_pod_info(
+    pod: Pod, view: View, relaxation: int = 0, *, has_soft_taints: bool = False
+) -> PodInfo:
+    """Build the PodInfo of ``pod`` with ``relaxation`` preferences dropped.
 
-    At ``levels_of(pod)`` only what is required is left. ``has_soft_taints``: some place or template
-    has a PreferNoSchedule taint, so that there is one more thing to give up.
+    At ``max_relaxation(pod)`` only required constraints remain. ``has_soft_taints`` means that some
+    node or template has a PreferNoSchedule taint, which adds one level.
     """
-    return with_size(outline_of(pod, view, level, has_soft_taints=has_soft_taints), pod)
+    return with_size(build_base_info(pod, view, relaxation, has_soft_taints=has_soft_taints), pod)
 
 
-def with_size(outline: Wish, pod: Pod, known: Requests | None = None) -> Wish:
-    """Return the same for ``pod``: all that its containers, and its resources as a whole, add.
-
-    Pods that differ in nothing else share an outline. ``known``: what pods were found to ask.
-    """
-    problems = (*outline.problems, *integers.excess_of_containers(pod))
+def with_size(base_info: PodInfo, pod: Pod, requests_cache: RequestsCache | None = None) -> PodInfo:
+    """Add the requests and exclusive resources of ``pod`` to a base PodInfo."""
+    problems = (*base_info.problems, *integers.check_int32_ports(pod))
     try:
-        requests: Resources = requests_of(pod) if known is None else known.of(pod)
+        requests: Resources = (
+            pod_requests(pod) if requests_cache is None else requests_cache.get(pod)
+        )
     except QuantityError as error:
         requests = {}
-        problems = (*problems, Refusal(Constraint.INVALID, "resources", str(error)))
+        problems = (*problems, FilterFailure(Constraint.INVALID, "resources", str(error)))
     return msgspec.structs.replace(
-        outline, pod=pod, requests=requests, held=held_by(pod), problems=problems
+        base_info,
+        pod=pod,
+        requests=requests,
+        exclusive_resources=get_exclusive_resources(pod),
+        problems=problems,
     )
 
 
-def outline_of(pod: Pod, view: View, level: int = 0, *, has_soft_taints: bool = False) -> Wish:
-    """Return what a pod wants, whatever its size: it asks for nothing and holds nothing.
+def build_base_info(
+    pod: Pod, view: View, relaxation: int = 0, *, has_soft_taints: bool = False
+) -> PodInfo:
+    """Build a PodInfo without requests and exclusive resources.
 
-    Nothing that is asked here sees its containers, lest others be taken to want what they say.
+    The size fields are cleared first, so nothing from them leaks to other pods that share the
+    result.
     """
     pod = msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, **_NO_SIZE))
-    steps = _steps(pod, has_soft_taints=has_soft_taints)
-    given_up = steps[: min(level, len(steps))]
-    kept = steps[len(given_up) :]
+    preferences = _list_preferences(pod, has_soft_taints=has_soft_taints)
+    relaxed = preferences[: min(relaxation, len(preferences))]
+    kept = preferences[len(relaxed) :]
     affinity = pod.spec.affinity or Affinity()
-    node = affinity.node_affinity or NodeAffinity()
-    spreads, problems = _spreads(pod, kept)
-    near, apart = _terms(pod, view, affinity, kept)
-    problems += _keyless((*near, apart))
-    terms = None if node.required is None else node.required.node_selector_terms
-    preferred = [one.index for one in kept if one.kind == _NODE]
-    preference = node.preferred[preferred[0]].preference if preferred else None
-    needs = volumes.needs_of(pod, view)
+    node_affinity = affinity.node_affinity or NodeAffinity()
+    spreads, problems = _build_spreads(pod, kept)
+    pod_affinity, pod_anti_affinity = _build_affinity_terms(pod, view, affinity, kept)
+    problems += _check_topology_keys((*pod_affinity, pod_anti_affinity))
+    terms = None if node_affinity.required is None else node_affinity.required.node_selector_terms
+    preferred = [item.index for item in kept if item.kind == _NODE_AFFINITY]
+    preference = node_affinity.preferred[preferred[0]].preference if preferred else None
+    needs = volumes.get_volume_requirements(pod, view)
     selector = pod.spec.node_selector
-    ways, no_way = ways_of(selector, terms, preference, needs)
-    soft = any(one.kind == _SOFT_TAINT for one in given_up)
-    problems += _excess(pod, affinity, terms)
-    return Wish(
+    alternatives, new_node_failures = build_alternatives(selector, terms, preference, needs)
+    tolerates_soft_taints = any(item.kind == _SOFT_TAINT for item in relaxed)
+    problems += _check_term_counts(pod, affinity, terms)
+    return PodInfo(
         pod=pod,
-        level=level,
+        relaxation=relaxation,
         requests={},
-        tolerations=(*pod.spec.tolerations, _EVERYTHING) if soft else pod.spec.tolerations,
-        ways=ways,
-        no_way=no_way,
-        musts=ways if preference is None else ways_of(selector, terms, None, needs)[0],
-        asked=ways_of(selector, terms, None, ())[0],
-        terms=terms,
-        preference=preference,
+        tolerations=(*pod.spec.tolerations, _TOLERATE_SOFT_TAINTS)
+        if tolerates_soft_taints
+        else pod.spec.tolerations,
+        alternatives=alternatives,
+        new_node_failures=new_node_failures,
+        strict_alternatives=alternatives
+        if preference is None
+        else build_alternatives(selector, terms, None, needs)[0],
+        spread_alternatives=build_alternatives(selector, terms, None, ())[0],
+        required_terms=terms,
+        preferred_term=preference,
         spreads=spreads,
-        near=near,
-        apart=apart,
-        needs=needs,
-        problems=(*_gates(pod), *_devices(pod), *integers.excess_of(pod, affinity), *problems),
-        given_up=tuple(one.words for one in given_up),
+        pod_affinity=pod_affinity,
+        pod_anti_affinity=pod_anti_affinity,
+        volumes=needs,
+        problems=(
+            *_check_gates(pod),
+            *_check_resource_claims(pod),
+            *integers.check_int32_fields(pod, affinity),
+            *problems,
+        ),
+        relaxed=tuple(item.description for item in relaxed),
     )
 
 
-def levels_of(pod: Pod, *, has_soft_taints: bool = False) -> int:
-    """Return how many preferences a pod can give up, one after the other."""
-    return len(_steps(pod, has_soft_taints=has_soft_taints))
+def max_relaxation(pod: Pod, *, has_soft_taints: bool = False) -> int:
+    """Return the number of preferences that the pod can relax."""
+    return len(_list_preferences(pod, has_soft_taints=has_soft_taints))
 
 
-_NEAR, _APART, _NODE, _SPREAD, _SOFT_TAINT = "near", "apart", "node", "spread", "taint"
+_POD_AFFINITY, _POD_ANTI_AFFINITY, _NODE_AFFINITY, _SPREAD, _SOFT_TAINT = (
+    "near",
+    "apart",
+    "node",
+    "spread",
+    "taint",
+)
 
 
-class _Step(msgspec.Struct, frozen=True):
-    """One preference: which list it is in, where, and how to call it."""
+class _Preference(msgspec.Struct, frozen=True):
+    """A preference: its kind, its index in that list, and a description."""
 
     kind: str
     index: int
-    words: str
+    description: str
 
 
-def _steps(pod: Pod, *, has_soft_taints: bool) -> tuple[_Step, ...]:
-    """Every preference of the pod, in the order in which they are given up."""
+def _list_preferences(pod: Pod, *, has_soft_taints: bool) -> tuple[_Preference, ...]:
+    """Return the pod's preferences in relaxation order."""
     affinity = pod.spec.affinity or Affinity()
-    found: list[_Step] = []
-    for kind, terms, called in (
-        (_NEAR, affinity.pod_affinity, "preferred pod affinity"),
-        (_APART, affinity.pod_anti_affinity, "preferred pod anti-affinity"),
+    preferences: list[_Preference] = []
+    for kind, terms, label in (
+        (_POD_AFFINITY, affinity.pod_affinity, "preferred pod affinity"),
+        (_POD_ANTI_AFFINITY, affinity.pod_anti_affinity, "preferred pod anti-affinity"),
     ):
         preferred = terms.preferred if terms is not None else ()
-        for index in _heaviest_first([one.weight for one in preferred]):
+        for index in _heaviest_first([term.weight for term in preferred]):
             key = preferred[index].pod_affinity_term.topology_key
-            found.append(_Step(kind, index, f"{called} on {key}"))
-    node = affinity.node_affinity or NodeAffinity()
-    for index in _heaviest_first([one.weight for one in node.preferred]):
-        wanted = node.preferred[index].preference
-        listed = joined(str(one) for one in wanted.match_expressions)
-        found.append(_Step(_NODE, index, f"preferred node affinity {listed}"))
+            preferences.append(_Preference(kind, index, f"{label} on {key}"))
+    node_affinity = affinity.node_affinity or NodeAffinity()
+    for index in _heaviest_first([term.weight for term in node_affinity.preferred]):
+        selector_term = node_affinity.preferred[index].preference
+        expressions = join_limited(
+            str(expression) for expression in selector_term.match_expressions
+        )
+        preferences.append(
+            _Preference(_NODE_AFFINITY, index, f"preferred node affinity {expressions}")
+        )
     for index, spread in enumerate(pod.spec.topology_spread_constraints):
         if spread.when_unsatisfiable == scheduling.SCHEDULE_ANYWAY:
-            found.append(_Step(_SPREAD, index, f"spreading over {spread.topology_key}"))
+            preferences.append(_Preference(_SPREAD, index, f"spreading over {spread.topology_key}"))
     if has_soft_taints:
-        found.append(_Step(_SOFT_TAINT, 0, "keeping off nodes with PreferNoSchedule taints"))
-    return tuple(found)
+        preferences.append(
+            _Preference(_SOFT_TAINT, 0, "keeping off nodes with PreferNoSchedule taints")
+        )
+    return tuple(preferences)
 
 
 def _heaviest_first(weights: list[int]) -> list[int]:
     return sorted(range(len(weights)), key=lambda index: (-weights[index], index))
 
 
-def _spreads(pod: Pod, kept: Iterable[_Step]) -> tuple[tuple[Spread, ...], list[Refusal]]:
-    soft = {one.index for one in kept if one.kind == _SPREAD}
-    found, problems = [], []
-    for index, one in enumerate(pod.spec.topology_spread_constraints):
-        is_hard = one.when_unsatisfiable != scheduling.SCHEDULE_ANYWAY
+def _build_spreads(
+    pod: Pod, kept: Iterable[_Preference]
+) -> tuple[tuple[SpreadConstraint, ...], list[FilterFailure]]:
+    soft = {preference.index for preference in kept if preference.kind == _SPREAD}
+    spreads, problems = [], []
+    for index, constraint in enumerate(pod.spec.topology_spread_constraints):
+        is_hard = constraint.when_unsatisfiable != scheduling.SCHEDULE_ANYWAY
         if not is_hard and index not in soft:
             continue
-        if one.max_skew < 1 or not one.topology_key:
-            field, wrong = (
-                ("maxSkew", f"it is {one.max_skew}: use at least 1")
-                if one.topology_key
+        if constraint.max_skew < 1 or not constraint.topology_key:
+            field, message = (
+                ("maxSkew", f"it is {constraint.max_skew}: use at least 1")
+                if constraint.topology_key
                 else ("topologyKey", "there is none: name a label")
             )
             field = f"spec.topologySpreadConstraints[{index}].{field}"
-            problems.append(Refusal(Constraint.INVALID, field, wrong))
+            problems.append(FilterFailure(Constraint.INVALID, field, message))
             continue
-        found.append(spread_of(pod, one, is_hard=is_hard))
-    return tuple(found), problems
+        spreads.append(build_spread(pod, constraint, is_hard=is_hard))
+    return tuple(spreads), problems
 
 
-def spread_of(pod: Pod, one: TopologySpreadConstraint, *, is_hard: bool) -> Spread:
-    """Return a spread constraint of ``pod`` as it counts."""
-    return Spread(
-        key=one.topology_key,
-        selection=selection_of_spread(pod, one),
-        max_skew=one.max_skew,
-        min_domains=max(one.min_domains or 1, 1),
+def build_spread(
+    pod: Pod, constraint: TopologySpreadConstraint, *, is_hard: bool
+) -> SpreadConstraint:
+    """Resolve one of the pod's spread constraints."""
+    return SpreadConstraint(
+        key=constraint.topology_key,
+        pod_selector=build_spread_selector(pod, constraint),
+        max_skew=constraint.max_skew,
+        min_domains=max(constraint.min_domains or 1, 1),
         is_hard=is_hard,
-        honors_affinity=one.node_affinity_policy != scheduling.IGNORE,
-        honors_taints=one.node_taints_policy == scheduling.HONOR,
+        honors_affinity=constraint.node_affinity_policy != scheduling.IGNORE,
+        honors_taints=constraint.node_taints_policy == scheduling.HONOR,
     )
 
 
-def _terms(
-    pod: Pod, view: View, affinity: Affinity, kept: tuple[_Step, ...]
-) -> tuple[tuple[tuple[Term, ...], ...], tuple[Term, ...]]:
-    near = affinity.pod_affinity or PodAffinity()
-    apart = affinity.pod_anti_affinity or PodAffinity()
-    required = [near.required] if near.required else []
-    kept_near = sorted(one.index for one in kept if one.kind == _NEAR)
-    kept_apart = sorted(one.index for one in kept if one.kind == _APART)
-    groups = (*required, *((near.preferred[index].pod_affinity_term,) for index in kept_near))
-    away = (*apart.required, *(apart.preferred[index].pod_affinity_term for index in kept_apart))
+def _build_affinity_terms(
+    pod: Pod, view: View, affinity: Affinity, kept: tuple[_Preference, ...]
+) -> tuple[tuple[tuple[AffinityTerm, ...], ...], tuple[AffinityTerm, ...]]:
+    pod_affinity = affinity.pod_affinity or PodAffinity()
+    pod_anti_affinity = affinity.pod_anti_affinity or PodAffinity()
+    required = [pod_affinity.required] if pod_affinity.required else []
+    kept_affinity = sorted(
+        preference.index for preference in kept if preference.kind == _POD_AFFINITY
+    )
+    kept_anti_affinity = sorted(
+        preference.index for preference in kept if preference.kind == _POD_ANTI_AFFINITY
+    )
+    groups = (
+        *required,
+        *((pod_affinity.preferred[index].pod_affinity_term,) for index in kept_affinity),
+    )
+    anti_terms = (
+        *pod_anti_affinity.required,
+        *(pod_anti_affinity.preferred[index].pod_affinity_term for index in kept_anti_affinity),
+    )
     return (
-        tuple(group_of(pod, one, view) for one in groups),
-        tuple(term_of(pod, one, view) for one in away),
+        tuple(build_terms(pod, group, view) for group in groups),
+        tuple(build_term(pod, term, view) for term in anti_terms),
     )
 
 
-def _keyless(groups: Iterable[tuple[Term, ...]]) -> Iterator[Refusal]:
-    """The API server lets no such term in."""
+def _check_topology_keys(groups: Iterable[tuple[AffinityTerm, ...]]) -> Iterator[FilterFailure]:
+    """The API server rejects such terms, but a file may contain them."""
     if any(not term.key for group in groups for term in group):
-        words = "a pod affinity term has no topologyKey: name a label"
-        yield Refusal(Constraint.INVALID, "spec.affinity", words)
+        message = "a pod affinity term has no topologyKey: name a label"
+        yield FilterFailure(Constraint.INVALID, "spec.affinity", message)
 
 
-def required_apart(pod: Pod, view: View) -> tuple[Term, ...]:
-    """Return whom a running pod keeps away: its required anti-affinity, which is symmetric."""
+def required_anti_affinity(pod: Pod, view: View) -> tuple[AffinityTerm, ...]:
+    """Return a pod's required anti-affinity terms, which also apply to incoming pods."""
     affinity = pod.spec.affinity
-    apart = affinity.pod_anti_affinity if affinity is not None else None
-    return () if apart is None else tuple(term_of(pod, one, view) for one in apart.required)
+    pod_anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
+    return (
+        ()
+        if pod_anti_affinity is None
+        else tuple(build_term(pod, term, view) for term in pod_anti_affinity.required)
+    )
 
 
-def _gates(pod: Pod) -> Iterator[Refusal]:
+def _check_gates(pod: Pod) -> Iterator[FilterFailure]:
     for gate in pod.spec.scheduling_gates:
-        words = "the pod is not to be scheduled yet"
-        yield Refusal(Constraint.GATE, gate.name, words)
+        message = "the pod is not to be scheduled yet"
+        yield FilterFailure(Constraint.GATE, gate.name, message)
 
 
-def _devices(pod: Pod) -> Iterator[Refusal]:
+def _check_resource_claims(pod: Pod) -> Iterator[FilterFailure]:
     for claim in pod.spec.resource_claims:
-        words = (
+        message = (
             "spec.resourceClaims are not counted, so no node can be promised; "
             "ask for the devices as a resource"
         )
-        yield Refusal(Constraint.DEVICE, claim.name, words)
+        yield FilterFailure(Constraint.DEVICE, claim.name, message)
 
 
-def _excess(
+def _check_term_counts(
     pod: Pod, affinity: Affinity, terms: tuple[NodeSelectorTerm, ...] | None
-) -> Iterator[Refusal]:
-    near, apart = affinity.pod_affinity, affinity.pod_anti_affinity
+) -> Iterator[FilterFailure]:
+    pod_affinity, pod_anti_affinity = affinity.pod_affinity, affinity.pod_anti_affinity
     counts = {
         "required node affinity terms": len(terms or ()),
-        "pod affinity terms": len((*near.required, *near.preferred)) if near else 0,
-        "pod anti-affinity terms": len((*apart.required, *apart.preferred)) if apart else 0,
+        "pod affinity terms": len((*pod_affinity.required, *pod_affinity.preferred))
+        if pod_affinity
+        else 0,
+        "pod anti-affinity terms": len((*pod_anti_affinity.required, *pod_anti_affinity.preferred))
+        if pod_anti_affinity
+        else 0,
         "topologySpreadConstraints": len(pod.spec.topology_spread_constraints),
     }
-    for what, count in counts.items():
-        if count > TERMS_MAX:
-            words = f"the pod has {count} {what}, more than {TERMS_MAX}: use fewer"
-            yield Refusal(Constraint.INVALID, what, words)
+    for field, count in counts.items():
+        if count > MAX_TERMS:
+            message = f"the pod has {count} {field}, more than {MAX_TERMS}: use fewer"
+            yield FilterFailure(Constraint.INVALID, field, message)

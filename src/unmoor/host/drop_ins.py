@@ -1,9 +1,9 @@
-"""Which file sets logind's ``InhibitDelayMaxSec``, and how do we raise it?
+"""Reads and raises logind's ``InhibitDelayMaxSec`` through drop-in files.
 
 logind reads its main file and then the drop-ins of four directories, ordered by file name alone.
-The last valid assignment wins. Of drop-ins with the same name only one is read.
+The last valid assignment wins, and only one drop-in per name is read.
 
-Must not: change a file that is not ours, or fail because of one.
+Files that unmoor did not write are never changed and never cause a failure.
 """
 
 from __future__ import annotations
@@ -45,16 +45,16 @@ _UNITS_S = {
 _TERM = r"([0-9]*+\.[0-9]++|[0-9]++)(?!\.)\s*+([^\W\d]*+)\s*+"
 
 
-class Assignment(msgspec.Struct, frozen=True, rename="camel"):
-    """The limit that one file sets. ``is_after_ours``: it overrides our drop-in."""
+class LimitAssignment(msgspec.Struct, frozen=True, rename="camel"):
+    """The limit that one file sets. ``is_after_ours``: it overrides unmoor's drop-in."""
 
     path: str
     limit_s: float
     is_after_ours: bool
 
 
-def timespan_s(text: str) -> float | None:
-    """Read a systemd time span such as ``90`` or ``1min 30s``; None if it is invalid."""
+def parse_timespan_s(text: str) -> float | None:
+    """Parse a systemd time span such as ``90`` or ``1min 30s``; None if it is invalid."""
     if text == "infinity":
         return INFINITY_S
     if not re.fullmatch(f"(?:{_TERM})+", text):
@@ -66,27 +66,27 @@ def timespan_s(text: str) -> float | None:
     return total_s if total_s < INFINITY_S else None
 
 
-def limit_in(content: bytes) -> float | None:
+def parse_limit_s(content: bytes) -> float | None:
     """Return the seconds of the last valid assignment under ``[Login]``, None without one."""
     lines = (line.strip() for line in content.decode("utf-8-sig", "replace").split("\n"))
     text = "\n".join(line for line in lines if not line.startswith(("#", ";")))
-    section, found = "", None
+    section, limit_s = "", None
     for line in text.replace("\\\n", " ").split("\n"):
         key, _, value = line.partition("=")
         if line.startswith("["):
             section = line
         elif (section, key.strip()) == ("[Login]", KEY):
-            read_s = timespan_s(value.strip())
-            found = found if read_s is None else read_s
-    return found
+            parsed_s = parse_timespan_s(value.strip())
+            limit_s = limit_s if parsed_s is None else parsed_s
+    return limit_s
 
 
 class DropIns:
-    """The configuration of logind. ``ours``: the path of our drop-in."""
+    """logind's configuration files. ``ours`` is the path of unmoor's drop-in."""
 
     def __init__(self, root: Path = Path("/")) -> None:
         """``root``: where the node's file system is mounted."""
-        self._directories = [root / one for one in DIRECTORIES]
+        self._directories = [root / directory for directory in DIRECTORIES]
         self.ours = self._directories[0] / "logind.conf.d" / NAME
 
     def write(self, limit_s: float) -> None:
@@ -95,29 +95,29 @@ class DropIns:
         write_atomically(self.ours, f"{comment}\n[Login]\n{KEY}={limit_s:.0f}\n".encode())
 
     def remove(self) -> bool:
-        """Remove our drop-in; False if there was none. Raises OSError."""
+        """Remove unmoor's drop-in; False if there was none. Raises OSError."""
         try:
             self.ours.unlink()
         except FileNotFoundError:
             return False
         return True
 
-    def assignments(self) -> tuple[Assignment, ...]:
+    def assignments(self) -> tuple[LimitAssignment, ...]:
         """Return the readable files that set the limit, in logind's order: the last one wins."""
-        found = []
+        assignments = []
         for path, is_after_ours in self._files():
             with suppress(OSError):
-                if (limit_s := limit_in(read_small(path))) is not None:
-                    shown = os.fsencode(path).decode(errors="replace")
-                    found.append(Assignment(shown, limit_s, is_after_ours))
-        return tuple(found)
+                if (limit_s := parse_limit_s(read_small(path))) is not None:
+                    display_path = os.fsencode(path).decode(errors="replace")
+                    assignments.append(LimitAssignment(display_path, limit_s, is_after_ours))
+        return tuple(assignments)
 
-    def overriding(self) -> Assignment | None:
-        """Return the assignment that wins even with our drop-in in place, if there is one."""
-        return next((one for one in reversed(self.assignments()) if one.is_after_ours), None)
+    def overriding(self) -> LimitAssignment | None:
+        """Return the assignment that overrides unmoor's drop-in, if there is one."""
+        return next((entry for entry in reversed(self.assignments()) if entry.is_after_ours), None)
 
     def conflict(self, wanted_s: int) -> str:
-        """Say which file keeps the limit below ``wanted_s`` and what to do; "" if none does."""
+        """Describe the file that keeps the limit below ``wanted_s`` and the fix; "" if none."""
         other = self.overriding()
         if other is None or other.limit_s >= wanted_s:
             return ""
@@ -135,6 +135,6 @@ class DropIns:
         by_name: dict[str, Path] = {}
         for directory in reversed(self._directories):
             with suppress(OSError):
-                by_name |= {one.name: one for one in directory.glob("logind.conf.d/[!.]*.conf")}
+                by_name |= {path.name: path for path in directory.glob("logind.conf.d/[!.]*.conf")}
         for name in sorted(by_name):
             yield by_name[name], name > NAME

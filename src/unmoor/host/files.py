@@ -1,7 +1,4 @@
-"""How are small files of the node read and replaced? Bounded, and atomically.
-
-Must not: know what is in them.
-"""
+"""Bounded reads and atomic writes of small files on the node."""
 
 from __future__ import annotations
 
@@ -9,14 +6,14 @@ import os
 import tempfile
 from pathlib import Path
 
-READ_LIMIT_BYTES = 2**20
+MAX_READ_BYTES = 2**20
 
 
 def read_small(path: Path) -> bytes:
     """Return at most the first MiB of a file; a FIFO does not block. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     try:
-        return os.read(descriptor, READ_LIMIT_BYTES)
+        return os.read(descriptor, MAX_READ_BYTES)
     finally:
         os.close(descriptor)
 

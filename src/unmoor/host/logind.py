@@ -1,9 +1,9 @@
-"""How do we speak to systemd-logind? The port ``Logind`` over D-Bus.
+"""The ``Logind`` port over D-Bus.
 
-Any local user can address a signal to our connection, whatever our match rules say. So a signal
-counts only if it comes from the connection that owns logind's name.
+Any local user can send a signal to this connection regardless of its match rules, so only signals
+from the owner of logind's bus name are accepted.
 
-Must not: retry (``lifecycle.shutdown.inhibitor`` does), or leak a descriptor, which may be a lock.
+Calls are not retried here. A file descriptor must never leak, since it may be an inhibitor lock.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from dbus_fast.aio import MessageBus
 from unmoor.host.drop_ins import DropIns
 from unmoor.runtime.shutdown_ports import LogindError
 
-WHO = "unmoor"
-WHY = "Pods need time to stop before the node shuts down"
+INHIBITOR_NAME = "unmoor"
+INHIBITOR_REASON = "Pods need time to stop before the node shuts down"
 _LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
 _PROPERTIES = (*_LOGIND[:2], "org.freedesktop.DBus.Properties")
 _BUS = ("org.freedesktop.DBus", "/org/freedesktop/DBus", "org.freedesktop.DBus")
@@ -45,7 +45,7 @@ class _Connection:
         self.descriptors: list[int] = []
         self._is_closed = False
         bus.add_message_handler(self._receive)
-        self._watcher = asyncio.create_task(self._close_when_lost())
+        self._watcher = asyncio.create_task(self._close_on_disconnect())
 
     def close(self) -> None:
         self._is_closed = True
@@ -54,8 +54,8 @@ class _Connection:
         while self.descriptors:
             os.close(self.descriptors.pop())
 
-    async def _close_when_lost(self) -> None:
-        with suppress(Exception):  # whatever has broken the connection
+    async def _close_on_disconnect(self) -> None:
+        with suppress(Exception):  # any connection error
             await self.bus.wait_for_disconnect()  # type: ignore[no-untyped-call]
         self.close()
 
@@ -71,7 +71,7 @@ class _Connection:
         if origin == (self.owner, *_LOGIND[1:], "PrepareForShutdown"):
             self.signals.put_nowait(message.body[0] if message.signature == "b" else message.body)
         elif origin == (*_BUS, "NameOwnerChanged") and message.body[1] == self.owner:
-            self.signals.put_nowait(_END)  # its successor may have another limit and state
+            self.signals.put_nowait(_END)  # a restarted logind may have another limit and state
 
     async def stream(self) -> AsyncIterator[object]:
         while (value := await self.signals.get()) is not _END:
@@ -79,10 +79,10 @@ class _Connection:
 
 
 class DbusLogind:
-    """A client of the node's logind. Coroutines raise LogindError; callers bound the time."""
+    """A client of the node's logind. Coroutines raise LogindError; callers set timeouts."""
 
     def __init__(self, drop_ins: DropIns, address: str | None = None) -> None:
-        """``address``: of the bus; by default ``DBUS_SYSTEM_BUS_ADDRESS``, else the system's."""
+        """``address`` defaults to ``DBUS_SYSTEM_BUS_ADDRESS``, then to the system bus."""
         self._drop_ins, self._address = drop_ins, address
         self._connection: _Connection | None = None
 
@@ -105,11 +105,11 @@ class DbusLogind:
             self._connection = None
 
     async def subscribe(self) -> AsyncIterator[object]:
-        """A bool for each signal, a list for a malformed one; ends with the bus or with logind."""
-        connection = self._connected()
-        owners = _MATCH.format(*_BUS, "NameOwnerChanged") + f",arg0='{_LOGIND[0]}'"
-        await self._call(_BUS, "AddMatch", owners)
-        # The bus starts logind for this call if it does not run yet.
+        """Yield a bool per signal (a list if malformed) until the bus or logind goes away."""
+        connection = self._require_connection()
+        owner_rule = _MATCH.format(*_BUS, "NameOwnerChanged") + f",arg0='{_LOGIND[0]}'"
+        await self._call(_BUS, "AddMatch", owner_rule)
+        # This call activates logind if it is not running yet.
         pong = await self._call((*_LOGIND[:2], "org.freedesktop.DBus.Peer"), "Ping")
         connection.owner = pong.sender or ""
         await self._call(_BUS, "AddMatch", _MATCH.format(*_LOGIND, "PrepareForShutdown"))
@@ -120,14 +120,14 @@ class DbusLogind:
 
     async def delay_limit_s(self) -> float:
         """``InhibitDelayMaxUSec``, in seconds."""
-        return int(await self._property("InhibitDelayMaxUSec", "t")) / 1e6
+        return int(await self._get_property("InhibitDelayMaxUSec", "t")) / 1e6
 
     async def is_preparing(self) -> bool:
         """``PreparingForShutdown``."""
-        return bool(await self._property("PreparingForShutdown", "b"))
+        return bool(await self._get_property("PreparingForShutdown", "b"))
 
     async def override(self, limit_s: int) -> None:
-        """Write our drop-in; the error names a later one that would make it useless."""
+        """Write unmoor's drop-in. Fails, naming the file, if a later drop-in overrides it."""
         if conflict := self._drop_ins.conflict(limit_s):
             raise LogindError(conflict)
         try:
@@ -144,8 +144,10 @@ class DbusLogind:
 
     async def inhibit(self) -> int:
         """Take a delay lock and return its file descriptor."""
-        received = self._connected().descriptors
-        reply = await self._call(_LOGIND, "Inhibit", "shutdown", WHO, WHY, "delay", returns="h")
+        received = self._require_connection().descriptors
+        reply = await self._call(
+            _LOGIND, "Inhibit", "shutdown", INHIBITOR_NAME, INHIBITOR_REASON, "delay", returns="h"
+        )
         lock = dict(enumerate(reply.unix_fds)).get(reply.body[0], -1)
         if lock not in received:
             raise LogindError("Inhibit: the reply has no file descriptor")
@@ -158,17 +160,21 @@ class DbusLogind:
         os.close(lock)
 
     async def lock_holders(self) -> list[str]:
-        """The names of those who delay a shutdown, as ``systemd-inhibit --list`` shows them."""
+        """Return the holders of shutdown delay locks, as in ``systemd-inhibit --list``."""
         reply = await self._call(_LOGIND, "ListInhibitors", returns="a(ssssuu)")
         locks = reply.body[0]
-        return [who for what, who, _, mode, *_ in locks if "shutdown" in what and mode == "delay"]
+        return [
+            holder
+            for operations, holder, _, mode, *_ in locks
+            if "shutdown" in operations and mode == "delay"
+        ]
 
-    def _connected(self) -> _Connection:
+    def _require_connection(self) -> _Connection:
         if self._connection is None or not self._connection.bus.connected:
             raise LogindError("not connected to the system bus")
         return self._connection
 
-    async def _property(self, name: str, signature: str) -> Any:
+    async def _get_property(self, name: str, signature: str) -> Any:
         (variant,) = (await self._call(_PROPERTIES, "Get", _LOGIND[2], name, returns="v")).body
         if variant.signature != signature:
             raise LogindError(f"{name} has D-Bus type {variant.signature!r}, not {signature!r}")
@@ -177,15 +183,17 @@ class DbusLogind:
     async def _call(
         self, target: tuple[str, str, str], member: str, *body: str | int, returns: str = ""
     ) -> Message:
-        bus, called = self._connected().bus, f"{target[0]}: {member}{list(body)}"
-        signature = "".join("s" if isinstance(one, str) else "i" for one in body)
+        bus, description = self._require_connection().bus, f"{target[0]}: {member}{list(body)}"
+        signature = "".join("s" if isinstance(arg, str) else "i" for arg in body)
         try:
             reply = await bus.call(Message(*target, member, signature=signature, body=list(body)))
             is_error = reply.message_type is MessageType.ERROR
         except Exception as error:
-            raise LogindError(f"{called}: the connection was lost ({error!r})") from error
+            raise LogindError(f"{description}: the connection was lost ({error!r})") from error
         if is_error:
-            raise LogindError(": ".join(map(str, (called, reply.error_name, *reply.body[:1]))))
+            raise LogindError(": ".join(map(str, (description, reply.error_name, *reply.body[:1]))))
         if reply.signature != returns:
-            raise LogindError(f"{called} returned D-Bus type {reply.signature!r}, not {returns!r}")
+            raise LogindError(
+                f"{description} returned D-Bus type {reply.signature!r}, not {returns!r}"
+            )
         return reply

@@ -1,7 +1,4 @@
-"""How do we speak to the API server?
+"""Kubernetes API client: the HTTP adapter for the ``Api`` port.
 
-The Kubernetes port over HTTP: client, list and watch, credentials, patches.
-
-May import: runtime and below.
-Must not: know any other adapter, decide anything.
+Covers requests, list and watch, patches, kubeconfig loading and authentication.
 """

@@ -1,7 +1,4 @@
-"""One way into one cluster, complete, as a value.
-
-Must not: look anything up; ``unmoor.kube.config`` does.
-"""
+"""Connection settings for one cluster, like client-go's ``rest.Config``."""
 
 from __future__ import annotations
 
@@ -9,28 +6,28 @@ from pathlib import Path
 
 import msgspec
 
-from unmoor.kube.auth import Anonymous, Auth, Secret
+from unmoor.kube.auth import AnonymousAuth, Auth, Secret
 from unmoor.kube.impersonation import Impersonation
 from unmoor.kube.proxy import Proxy
 from unmoor.kube.refusal import ConfigError
 
-__all__ = ["Config", "ConfigError"]
+__all__ = ["ConfigError", "RestConfig"]
 
 
-class Config(msgspec.Struct, frozen=True, kw_only=True):
-    """One way into one cluster, complete.
+class RestConfig(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything needed to connect to one cluster.
 
-    ``server``: URL, perhaps with a path. ``authority``, ``certificate`` and ``key``: PEM. What was
-    read from a file is read again from there, as files rotate. ``origin``: where all this was
-    found, for error texts.
+    ``server`` is a URL and may have a path. ``ca_data``, ``certificate`` and ``key`` are PEM; the
+    ``*_file`` paths are reloaded to pick up rotation. ``origin`` names the source in error
+    messages.
     """
 
     server: str
     origin: str = "config"
     namespace: str = "default"
-    auth: Auth = Anonymous()
-    authority: str = ""
-    authority_file: Path | None = None
+    auth: Auth = AnonymousAuth()
+    ca_data: str = ""
+    ca_file: Path | None = None
     is_insecure: bool = False
     tls_server_name: str = ""
     certificate: str = ""

@@ -1,9 +1,6 @@
-"""Who are we? Identities as values, as a configuration names them.
+"""Authentication methods and impersonation, as configured in a kubeconfig.
 
-Secrets are wrapped: they appear in no repr, no log and no error text.
-
-Must not: know kubeconfig files, or speak to anybody. :mod:`unmoor.kube.credentials` turns an
-identity into what a request carries.
+Secrets are wrapped so that they never appear in a repr, log or error message.
 """
 
 from __future__ import annotations
@@ -14,21 +11,21 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from unmoor.kube.proxy import Proxy
-from unmoor.kube.rotating import read_small
+from unmoor.kube.rotating import read_small_file
 from unmoor.kube.secret import Secret
 
 __all__ = [
-    "Anonymous",
+    "AnonymousAuth",
     "Auth",
     "AuthError",
-    "Basic",
-    "Exec",
+    "BasicAuth",
+    "ExecAuth",
     "InteractiveMode",
-    "Oidc",
+    "OidcAuth",
     "Secret",
-    "Token",
-    "TokenFile",
-    "is_token",
+    "TokenAuth",
+    "TokenFileAuth",
+    "is_valid_token",
     "read_token",
 ]
 
@@ -36,38 +33,37 @@ InteractiveMode: TypeAlias = Literal["Never", "IfAvailable", "Always"]
 
 
 class AuthError(Exception):
-    """Credentials that cannot be had, in words a person can act on and without the secret."""
+    """Credentials could not be obtained. The message has a remedy and no secrets."""
 
 
-class Anonymous(msgspec.Struct, frozen=True):
-    """No header: a client certificate, or nobody."""
+class AnonymousAuth(msgspec.Struct, frozen=True):
+    """No Authorization header: a client certificate, or anonymous access."""
 
 
-class Token(msgspec.Struct, frozen=True):
-    """A bearer token that stays."""
+class TokenAuth(msgspec.Struct, frozen=True):
+    """A static bearer token."""
 
     token: Secret
 
 
-class TokenFile(msgspec.Struct, frozen=True):
-    """A bearer token that rotates in a file."""
+class TokenFileAuth(msgspec.Struct, frozen=True):
+    """A bearer token in a file that may rotate."""
 
     path: Path
 
 
-class Basic(msgspec.Struct, frozen=True):
-    """Name and password, for a proxy in front of the API server; it takes none itself."""
+class BasicAuth(msgspec.Struct, frozen=True):
+    """Basic auth for a proxy in front of kube-apiserver, which does not support it."""
 
     username: str
     password: Secret
 
 
-class Exec(msgspec.Struct, frozen=True, kw_only=True):
-    """A program that is asked for credentials.
+class ExecAuth(msgspec.Struct, frozen=True, kw_only=True):
+    """An exec credential plugin.
 
-    ``origin``: the file, context and user that name it, for error texts. ``cluster``: JSON about
-    the cluster that the program gets to see, "" for none. Arguments and environment often hold
-    secrets.
+    ``origin`` names the file, context and user in error messages. ``cluster_info`` is the JSON
+    passed to the plugin, or empty. Arguments and environment often contain secrets.
     """
 
     origin: str
@@ -75,16 +71,17 @@ class Exec(msgspec.Struct, frozen=True, kw_only=True):
     api_version: str
     arguments: tuple[Secret, ...] = ()
     environment: tuple[tuple[str, Secret], ...] = ()
-    interactive: InteractiveMode = "IfAvailable"
-    hint: str = ""
-    cluster: Secret = Secret("")
+    interactive_mode: InteractiveMode = "IfAvailable"
+    install_hint: str = ""
+    cluster_info: Secret = Secret("")
 
 
-class Oidc(msgspec.Struct, frozen=True, kw_only=True):
-    """An id token of an OpenID Connect issuer, which the issuer renews for a refresh token.
+class OidcAuth(msgspec.Struct, frozen=True, kw_only=True):
+    """An OpenID Connect ID token and the settings to refresh it.
 
-    ``file`` and ``user``: where the tokens stand. Others may renew them there, and so do we.
-    ``authority``: PEM; ``authority_file`` is read again. Neither means what the system trusts.
+    ``file`` and ``user`` locate the tokens in the kubeconfig, where other processes may also
+    refresh them. ``ca_data`` is PEM and is reloaded from ``ca_file``; with neither, the system
+    roots are used.
     """
 
     origin: str
@@ -93,25 +90,25 @@ class Oidc(msgspec.Struct, frozen=True, kw_only=True):
     client_secret: Secret = Secret("")
     id_token: Secret = Secret("")
     refresh_token: Secret = Secret("")
-    authority: str = ""
-    authority_file: Path | None = None
+    ca_data: str = ""
+    ca_file: Path | None = None
     proxy: Proxy | None = None
     file: Path | None = None
     user: str = ""
 
 
-Auth: TypeAlias = Anonymous | Token | TokenFile | Basic | Exec | Oidc
+Auth: TypeAlias = AnonymousAuth | TokenAuth | TokenFileAuth | BasicAuth | ExecAuth | OidcAuth
 
 
-def is_token(text: str) -> bool:
-    """It can stand in a header after ``Bearer``."""
+def is_valid_token(text: str) -> bool:
+    """Check that the text can be sent as a bearer token."""
     return bool(text) and text.isascii() and text.isprintable() and " " not in text
 
 
 def read_token(path: Path) -> str:
-    """The token in a file. Raises AuthError that names the file and the remedy."""
+    """Read a token file. Raises AuthError with the file name and a remedy."""
     try:
-        token = read_small(path, "ascii").strip()
+        token = read_small_file(path, "ascii").strip()
     except OSError as error:
         raise AuthError(
             f"token file {path}: {error.strerror}: check the path and its mode"
@@ -120,6 +117,6 @@ def read_token(path: Path) -> str:
         raise AuthError(f"token file {path}: not a token: it is not plain text") from None
     if not token:
         raise AuthError(f"token file {path}: it is empty: write a token into it")
-    if not is_token(token):
+    if not is_valid_token(token):
         raise AuthError(f"token file {path}: not a token: it has spaces or line breaks inside")
     return token

@@ -1,11 +1,8 @@
-"""What do the server's bytes mean? From JSON straight into frozen structs, one codec for each kind.
+"""Decodes API responses from JSON into frozen structs, with one codec per kind.
 
-The fast path decodes a whole page, or one watch event, in one go. Only when that fails is the text
-looked at again, object by object: servers do send ``null`` where the API reference promises a list
-(``"drivers": null``), which means "nothing there"; and an object that still does not fit is
-``Broken``, reported and passed over, so that one odd object cannot blind us to the rest.
-
-Must not: keep objects, but for parts that many of them have in common (``sharing``).
+The fast path decodes a whole page or watch event at once. On failure, objects are decoded one by
+one with nulls dropped, because servers send ``null`` for empty lists (``"drivers": null``). An
+object that still fails is reported and skipped, so that it cannot hide the others.
 """
 
 from __future__ import annotations
@@ -15,24 +12,24 @@ from typing import Any, Generic, Literal, TypeVar
 
 import msgspec
 
-from unmoor.kube.sharing import Sharing
+from unmoor.kube.sharing import ObjectInterner
 from unmoor.model.base import JSON, without_nulls
 from unmoor.model.kinds import Resource
-from unmoor.runtime.broken import broken_of
-from unmoor.runtime.ports import Bookmark, Broken, Change, Page, WatchEvent
+from unmoor.runtime.broken import to_undecodable
+from unmoor.runtime.ports import Bookmark, ListPage, ObjectChange, Undecodable, WatchEvent
 
 T = TypeVar("T")
 
 
-class Malformed(ValueError):
-    """Text that is not what an API server sends at all: cut off, or somebody else's."""
+class MalformedResponseError(ValueError):
+    """The response is truncated or does not come from an API server."""
 
 
-class ServerSaid(Exception):
-    """An ERROR event in a watch; ``status`` is its Status."""
+class WatchStatusError(Exception):
+    """A watch delivered an ERROR event; ``status`` is its Status object."""
 
     def __init__(self, status: JSON) -> None:
-        """Carry the Status to whoever knows what errors look like."""
+        """Store the Status for conversion to an ApiError."""
         super().__init__("the watch ended with an ERROR event")
         self.status = status
 
@@ -43,7 +40,7 @@ class _ListMeta(msgspec.Struct, frozen=True, rename="camel"):
 
 
 class _List(msgspec.Struct, Generic[T], frozen=True, gc=False):
-    # No default: an answer without items is not a list. A null is one without objects.
+    # No default: a response without items is not a list. Null means an empty list.
     items: tuple[T, ...] | None
     metadata: _ListMeta | None = None
     kind: str = ""
@@ -67,131 +64,146 @@ _RAW_LIST = msgspec.json.Decoder(_List[msgspec.Raw])
 _RAW_EVENT = msgspec.json.Decoder(_RawEvent)
 _KIND = msgspec.json.Decoder(_Kind)
 _OBJECT = msgspec.json.Decoder(dict[str, Any])
-_FAILURES = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+_DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 @functools.cache
-def codec_of(resource: Resource[T]) -> Codec[T]:
-    """The codec of a kind; building its decoders takes a millisecond, so it is done once."""
+def get_codec(resource: Resource[T]) -> Codec[T]:
+    """Return the codec for a kind. Cached, since building it takes about 1 ms."""
     return Codec(resource)
 
 
 class Codec(Generic[T]):
-    """Decodes what the server says about one kind."""
+    """Decodes API responses for one kind."""
 
     def __init__(self, resource: Resource[T]) -> None:
         """Build the decoders for ``resource.type``."""
         self._kind = resource.kind
         self._type = resource.type
-        # The parameters exist at run time only, so no type checker can follow.
-        item: Any = resource.type
-        self._one: msgspec.json.Decoder[T] = msgspec.json.Decoder(item)
-        self._list: msgspec.json.Decoder[_List[T]] = msgspec.json.Decoder(_List[item])
-        self._event: msgspec.json.Decoder[_Event[T]] = msgspec.json.Decoder(_Event[item])
-        self._share = Sharing(resource.type).share
+        # The type parameter is only known at run time.
+        item_type: Any = resource.type
+        self._object_decoder: msgspec.json.Decoder[T] = msgspec.json.Decoder(item_type)
+        self._list_decoder: msgspec.json.Decoder[_List[T]] = msgspec.json.Decoder(_List[item_type])
+        self._event_decoder: msgspec.json.Decoder[_Event[T]] = msgspec.json.Decoder(
+            _Event[item_type]
+        )
+        self._intern = ObjectInterner(resource.type).intern
 
-    def page(self, text: bytes) -> Page[T]:
-        """One page of a list. Raises Malformed."""
+    def decode_page(self, text: bytes) -> ListPage[T]:
+        """Decode one page of a list. Raises MalformedResponseError."""
         try:
-            page = self._list.decode(text)
-        except _FAILURES:
-            return self._page_by_item(text)
-        return self._checked(page, page.items or (), ())
+            page = self._list_decoder.decode(text)
+        except _DECODE_ERRORS:
+            return self._decode_page_by_item(text)
+        return self._build_page(page, page.items or (), ())
 
-    def _page_by_item(self, text: bytes) -> Page[T]:
+    def _decode_page_by_item(self, text: bytes) -> ListPage[T]:
         try:
             page = _RAW_LIST.decode(text)
-        except _FAILURES as error:
-            raise Malformed(f"the list of {self._kind} cannot be read: {error}") from None
-        decoded = [self._object(bytes(item)) for item in page.items or ()]
-        items = tuple(one for one in decoded if not isinstance(one, Broken))
-        broken = tuple(one for one in decoded if isinstance(one, Broken))
-        return self._checked(page, items, broken)
+        except _DECODE_ERRORS as error:
+            raise MalformedResponseError(
+                f"the list of {self._kind} cannot be read: {error}"
+            ) from None
+        decoded = [self._decode_item(bytes(item)) for item in page.items or ()]
+        items = tuple(entry for entry in decoded if not isinstance(entry, Undecodable))
+        broken = tuple(entry for entry in decoded if isinstance(entry, Undecodable))
+        return self._build_page(page, items, broken)
 
-    def _checked(
-        self, page: _List[Any], items: tuple[T, ...], broken: tuple[Broken, ...]
-    ) -> Page[T]:
+    def _build_page(
+        self, page: _List[Any], items: tuple[T, ...], broken: tuple[Undecodable, ...]
+    ) -> ListPage[T]:
         if page.kind not in {"", "List", f"{self._kind}List"}:
-            raise Malformed(f"a list of {self._kind} was asked for, and a {page.kind[:40]} came")
+            raise MalformedResponseError(
+                f"a list of {self._kind} was asked for, and a {page.kind[:40]} came"
+            )
         for item in items:
-            self._share(item)
+            self._intern(item)
         meta = page.metadata or _ListMeta()
-        return Page(items, broken, meta.resource_version or "", meta.next or "")
+        return ListPage(items, broken, meta.resource_version or "", meta.next or "")
 
     def check_kind(self, line: bytes) -> None:
-        """Raise Malformed when this line of a watch is about another kind."""
+        """Raise MalformedResponseError if this watch event is for another kind."""
         try:
             event = _RAW_EVENT.decode(line)
             kind = _KIND.decode(event.object).kind
-        except _FAILURES:
-            return  # to read it will fail, too, and say why
+        except _DECODE_ERRORS:
+            return  # decode_event reports the error
         if event.type != "ERROR" and kind not in {"", self._kind}:
-            raise Malformed(f"a watch of {self._kind} was asked for, and a {kind[:40]} came")
+            raise MalformedResponseError(
+                f"a watch of {self._kind} was asked for, and a {kind[:40]} came"
+            )
 
-    def event(self, line: bytes) -> WatchEvent[T]:
-        """One line of a watch. Raises Malformed, and ServerSaid for an ERROR event."""
+    def decode_event(self, line: bytes) -> WatchEvent[T]:
+        """Decode one watch event.
+
+        Raises MalformedResponseError, or WatchStatusError for an ERROR event.
+        """
         try:
-            event = self._event.decode(line)
-        except _FAILURES:
-            return self._other_event(line)
-        self._share(event.object)
-        return Change(event.type, event.object)
+            event = self._event_decoder.decode(line)
+        except _DECODE_ERRORS:
+            return self._decode_event_slow(line)
+        self._intern(event.object)
+        return ObjectChange(event.type, event.object)
 
-    def _other_event(self, line: bytes) -> WatchEvent[T]:
+    def _decode_event_slow(self, line: bytes) -> WatchEvent[T]:
         try:
             event = _RAW_EVENT.decode(line)
-        except _FAILURES as error:
-            raise Malformed(f"a watch event of {self._kind} cannot be read: {error}") from None
+        except _DECODE_ERRORS as error:
+            raise MalformedResponseError(
+                f"a watch event of {self._kind} cannot be read: {error}"
+            ) from None
         text = bytes(event.object)
         match event.type:
             case "ADDED" | "MODIFIED" | "DELETED":
-                decoded = self._object(text)
-                if not isinstance(decoded, Broken):
-                    return Change(event.type, decoded)
+                decoded = self._decode_item(text)
+                if not isinstance(decoded, Undecodable):
+                    return ObjectChange(event.type, decoded)
                 return msgspec.structs.replace(decoded, is_deleted=event.type == "DELETED")
             case "BOOKMARK":
-                return Bookmark(_version(_lenient(text)))
+                return Bookmark(_get_resource_version(_decode_lenient(text)))
             case "ERROR":
-                raise ServerSaid(_lenient(text))
+                raise WatchStatusError(_decode_lenient(text))
             case _:
-                raise Malformed(f"a watch event of {self._kind} has type {event.type[:40]!r}")
+                raise MalformedResponseError(
+                    f"a watch event of {self._kind} has type {event.type[:40]!r}"
+                )
 
-    def one(self, text: bytes) -> T | Broken:
-        """One object outside a list or watch. Never raises."""
-        decoded = self._object(text)
-        if not isinstance(decoded, Broken):
-            self._share(decoded)
+    def decode_item(self, text: bytes) -> T | Undecodable:
+        """Decode a single object. Never raises."""
+        decoded = self._decode_item(text)
+        if not isinstance(decoded, Undecodable):
+            self._intern(decoded)
         return decoded
 
-    def _object(self, text: bytes) -> T | Broken:
-        """One object, with its nulls taken for "nothing there" if need be."""
+    def _decode_item(self, text: bytes) -> T | Undecodable:
+        """Decode one object, retrying with nulls dropped."""
         try:
-            return self._one.decode(text)
-        except _FAILURES:
+            return self._object_decoder.decode(text)
+        except _DECODE_ERRORS:
             pass
         try:
             return msgspec.convert(without_nulls(_OBJECT.decode(text)), self._type)
-        except _FAILURES as error:
-            return broken_of(self._kind, _lenient(text), error)
+        except _DECODE_ERRORS as error:
+            return to_undecodable(self._kind, _decode_lenient(text), error)
 
 
 def decode_object(text: bytes) -> JSON:
-    """Any one object as plain JSON. Raises Malformed."""
+    """Decode any object as plain JSON. Raises MalformedResponseError."""
     try:
         return _OBJECT.decode(text)
-    except _FAILURES as error:
-        raise Malformed(f"the answer is not a JSON object: {error}") from None
+    except _DECODE_ERRORS as error:
+        raise MalformedResponseError(f"the answer is not a JSON object: {error}") from None
 
 
-def _lenient(text: bytes) -> JSON:
-    """Whatever can be read of an object that does not decode, bad characters replaced."""
+def _decode_lenient(text: bytes) -> JSON:
+    """Decode as plain JSON with invalid UTF-8 replaced; return {} on failure."""
     try:
         return _OBJECT.decode(text.decode(errors="replace"))
-    except _FAILURES:
+    except _DECODE_ERRORS:
         return {}
 
 
-def _version(obj: JSON) -> str:
+def _get_resource_version(obj: JSON) -> str:
     meta = obj.get("metadata")
     value = meta.get("resourceVersion") if isinstance(meta, dict) else ""
     return value if isinstance(value, str) else ""

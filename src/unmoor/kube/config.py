@@ -1,12 +1,8 @@
-"""Where is the API server, whom do we trust, and who are we?
+"""Finds the client configuration.
 
-``load`` looks where a controller is expected to look: the file that was named, else the files in
-``KUBECONFIG``, else the service account of the pod we run in, else ``~/.kube/config``.
-
-What we do not support is refused by name, never ignored: a credential that is silently left out
-looks like a broken cluster.
-
-Must not: connect, or keep anything. What rotates is read again by :mod:`unmoor.kube.credentials`.
+The search order is: an explicit file, ``KUBECONFIG``, the pod's service account,
+``~/.kube/config``. Unsupported settings raise an error, because a silently ignored credential looks
+like a broken cluster.
 """
 
 from __future__ import annotations
@@ -16,15 +12,15 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from unmoor.kube import kubeconfig
-from unmoor.kube.access import Config, ConfigError
-from unmoor.kube.auth import AuthError, TokenFile, read_token
-from unmoor.kube.proxy import of_environment
-from unmoor.kube.rotating import read_small
+from unmoor.kube.access import ConfigError, RestConfig
+from unmoor.kube.auth import AuthError, TokenFileAuth, read_token
+from unmoor.kube.proxy import proxy_from_environment
+from unmoor.kube.rotating import read_small_file
 
-__all__ = ["Config", "ConfigError", "in_cluster", "load"]
+__all__ = ["ConfigError", "RestConfig", "load", "load_in_cluster"]
 
-SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-"""Where the kubelet puts a pod's token, authority and namespace."""
+SERVICE_ACCOUNT_DIR = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+"""Where the kubelet mounts the pod's token, CA and namespace."""
 
 
 def load(
@@ -32,11 +28,11 @@ def load(
     path: str = "",
     context: str = "",
     environ: Mapping[str, str] = os.environ,
-    service_account: Path = SERVICE_ACCOUNT,
-) -> Config:
-    """Find the configuration. ``path``: a kubeconfig; ``context``: which one of its contexts.
+    service_account: Path = SERVICE_ACCOUNT_DIR,
+) -> RestConfig:
+    """Load the configuration. Raises ConfigError.
 
-    Raises ConfigError.
+    ``path`` names a kubeconfig and ``context`` one of its contexts.
     """
     home = Path(environ.get("HOME", "/nonexistent")) / ".kube" / "config"
     if path:
@@ -45,7 +41,7 @@ def load(
         paths = [Path(part) for part in environ["KUBECONFIG"].split(os.pathsep) if part]
         return kubeconfig.load(paths, context, environ=environ, must_exist=False)
     if environ.get("KUBERNETES_SERVICE_HOST") and not context:
-        return in_cluster(environ, service_account)
+        return load_in_cluster(environ, service_account)
     if home.exists():
         return kubeconfig.load([home], context, environ=environ)
     raise ConfigError(
@@ -56,8 +52,10 @@ def load(
     )
 
 
-def in_cluster(environ: Mapping[str, str], directory: Path = SERVICE_ACCOUNT) -> Config:
-    """The service account of the pod that we run in. Raises ConfigError."""
+def load_in_cluster(
+    environ: Mapping[str, str], directory: Path = SERVICE_ACCOUNT_DIR
+) -> RestConfig:
+    """Load the configuration from the pod's service account. Raises ConfigError."""
     origin = "service account of this pod"
     host, port = environ.get("KUBERNETES_SERVICE_HOST"), environ.get("KUBERNETES_SERVICE_PORT")
     if not host or not port:
@@ -74,22 +72,24 @@ def in_cluster(environ: Mapping[str, str], directory: Path = SERVICE_ACCOUNT) ->
         raise ConfigError(
             origin, "token", str(error), "set automountServiceAccountToken: true on the pod"
         ) from None
-    name = _read(directory / "namespace").strip() if (directory / "namespace").exists() else ""
+    namespace = (
+        _read_file(directory / "namespace").strip() if (directory / "namespace").exists() else ""
+    )
     server = f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
-    return Config(
+    return RestConfig(
         server=server,
         origin=origin,
-        namespace=name or "default",
-        auth=TokenFile(token),
-        authority=_authority(directory / "ca.crt", origin),
-        authority_file=directory / "ca.crt",
-        proxy=of_environment(server, environ),
+        namespace=namespace or "default",
+        auth=TokenFileAuth(token),
+        ca_data=_read_ca(directory / "ca.crt", origin),
+        ca_file=directory / "ca.crt",
+        proxy=proxy_from_environment(server, environ),
     )
 
 
-def _authority(path: Path, origin: str) -> str:
+def _read_ca(path: Path, origin: str) -> str:
     try:
-        return _read(path)
+        return _read_file(path)
     except OSError as error:
         raise ConfigError(
             origin,
@@ -99,5 +99,5 @@ def _authority(path: Path, origin: str) -> str:
         ) from None
 
 
-def _read(path: Path) -> str:
-    return read_small(path, "latin-1")
+def _read_file(path: Path) -> str:
+    return read_small_file(path, "latin-1")

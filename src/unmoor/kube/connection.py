@@ -1,8 +1,6 @@
-"""How is a connection used, and when is it given up? Pools, bodies, lines, and hanging up.
+"""HTTP connection pooling and size-limited reading of bodies and watch streams.
 
-Everything that is read has a limit in bytes; limits of time are the caller's.
-
-Must not: know what is said on it.
+Every read has a byte limit. Deadlines are set by the caller.
 """
 
 from __future__ import annotations
@@ -17,126 +15,127 @@ from weakref import WeakSet
 
 import aiohttp
 
-from unmoor.kube.lines import Lines
+from unmoor.kube.lines import LineSplitter
 
 if TYPE_CHECKING:
     from aiohttp.client_reqrep import ConnectionKey
     from aiohttp.connector import Connection
     from aiohttp.tracing import Trace
 
-BEGINNING_BYTES = 2**20
-"""What is read of an answer that should be short."""
+MAX_SHORT_BODY_BYTES = 2**20
+"""Read limit for responses that are expected to be short, such as errors."""
 KEEPALIVE_IDLE_S, KEEPALIVE_INTERVAL_S, KEEPALIVE_PROBES = 30, 10, 3
-"""A watch may be silent for minutes; the kernel notices within one when the other side is gone."""
-CLOSING_TURNS_MAX = 100
-"""So many turns of the loop a pool waits for its sockets; one that was shut down needs a few."""
+"""A watch may be idle for minutes; TCP keepalive detects a dead peer within one."""
+MAX_CLOSE_ITERATIONS = 100
+"""Event loop iterations to wait for sockets to close; a shut-down socket needs a few."""
 
-UNTIMED = aiohttp.ClientTimeout(total=None)
-"""No limits of aiohttp's own: where one of them is over in the moment in which a task is cancelled,
-aiohttp takes the cancellation for its own, and the task goes on. asyncio's can tell them apart."""
-
-
-class TooLong(Exception):
-    """The other side sends more than an API server would."""
+NO_TIMEOUT = aiohttp.ClientTimeout(total=None)
+"""Disables aiohttp's timeouts in favour of asyncio's. aiohttp swallows a task cancellation that
+coincides with one of its own timeouts.
+"""
 
 
-class Pool(aiohttp.TCPConnector):
-    """Connections that are kept, but for those on which something came that nobody asked for.
+class ResponseTooLargeError(Exception):
+    """The response body exceeds the size limit."""
 
-    Some proxies say good-bye to an idle connection (``408``), and broken ones answer twice. Whoever
-    used that connection would take it for the answer to the next request.
+
+class ConnectionPool(aiohttp.TCPConnector):
+    """Connection pool that discards idle connections with unsolicited data.
+
+    Some proxies send a 408 on idle connections, and broken ones respond twice. That data would be
+    read as the response to the next request.
     """
 
     def __init__(self, *, limit: int, tls: ssl.SSLContext | bool = True) -> None:
-        """Keep ``limit`` connections at most. ``tls``: for requests that bring no context."""
+        """Allow up to ``limit`` connections. ``tls`` is the default TLS context."""
         super().__init__(limit=limit, ssl=tls, socket_factory=self._new_socket)
         self._sockets: WeakSet[socket.socket] = WeakSet()
 
     async def close(self, *, abort_ssl: bool = False) -> None:
-        """Close every socket that the pool has made.
+        """Close every socket that the pool has opened.
 
-        aiohttp forgets the connection of a cancelled request while TLS still waits for the peer's
-        ``close_notify``. If the loop ended before that came, the socket would stay open.
+        aiohttp drops the connection of a cancelled request while TLS still waits for the peer's
+        ``close_notify``. The socket would leak if the loop ended first.
         """
         await super().close(abort_ssl=abort_ssl)
-        for plug in self._sockets:
+        for sock in self._sockets:
             with suppress(OSError):
-                plug.shutdown(socket.SHUT_RDWR)  # its transport reads the end, and closes it
-        for _ in range(CLOSING_TURNS_MAX):
-            if all(plug.fileno() < 0 for plug in self._sockets):
+                sock.shutdown(socket.SHUT_RDWR)  # the transport reads EOF and closes it
+        for _ in range(MAX_CLOSE_ITERATIONS):
+            if all(sock.fileno() < 0 for sock in self._sockets):
                 break
             await asyncio.sleep(0)
 
     def _new_socket(self, address: aiohttp.AddrInfoType) -> socket.socket:
-        plug = socket.socket(*address[:3])
-        self._sockets.add(plug)
-        return plug
+        sock = socket.socket(*address[:3])
+        self._sockets.add(sock)
+        return sock
 
     async def _get(self, key: ConnectionKey, traces: list[Trace]) -> Connection | None:
-        while (found := await super()._get(key, traces)) is not None:
-            if found.protocol is None or not found.protocol.should_close:
-                return found
-            found.close()
+        while (connection := await super()._get(key, traces)) is not None:
+            if connection.protocol is None or not connection.protocol.should_close:
+                return connection
+            connection.close()
         return None
 
 
-async def whole(response: aiohttp.ClientResponse, limit_bytes: int, until: float) -> bytes:
-    """The body. Raises TooLong, and TimeoutError at ``until`` by the loop's clock."""
-    pieces: list[bytes] = []
+async def read_body(response: aiohttp.ClientResponse, max_bytes: int, deadline: float) -> bytes:
+    """Read the body. Raises ResponseTooLargeError, or TimeoutError at ``deadline``."""
+    chunks: list[bytes] = []
     size = 0
-    async with asyncio.timeout_at(until):
-        async for piece in response.content.iter_any():
-            size += len(piece)
-            if size > limit_bytes:
-                raise TooLong(f"the answer is longer than {limit_bytes / 2**20:g} MiB")
-            pieces.append(piece)
-    return b"".join(pieces)
+    async with asyncio.timeout_at(deadline):
+        async for chunk in response.content.iter_any():
+            size += len(chunk)
+            if size > max_bytes:
+                raise ResponseTooLargeError(f"the answer is longer than {max_bytes / 2**20:g} MiB")
+            chunks.append(chunk)
+    return b"".join(chunks)
 
 
-async def beginning(response: aiohttp.ClientResponse) -> bytes:
-    """The body, or so much of a long one that it shows: this is not what was to come."""
+async def read_short_body(response: aiohttp.ClientResponse) -> bytes:
+    """Read the body, stopping once it exceeds ``MAX_SHORT_BODY_BYTES``."""
     body = b""
-    async for piece in response.content.iter_any():
-        body += piece
-        if len(body) > BEGINNING_BYTES:
+    async for chunk in response.content.iter_any():
+        body += chunk
+        if len(body) > MAX_SHORT_BODY_BYTES:
             break
     return body
 
 
-async def lines_of(
-    response: aiohttp.ClientResponse, limit_bytes: int, until: float
+async def iter_lines(
+    response: aiohttp.ClientResponse, max_bytes: int, deadline: float
 ) -> AsyncIterator[bytes]:
-    """The body line by line, as it comes. Raises LineTooLong, and TimeoutError at ``until``."""
-    lines = Lines(limit_bytes)
+    """Stream the body's lines. Raises LineTooLongError, or TimeoutError at ``deadline``."""
+    splitter = LineSplitter(max_bytes)
     while True:
-        async with asyncio.timeout_at(until):  # not while somebody else has his turn
-            piece = await response.content.readany()
-        if not piece:
+        async with asyncio.timeout_at(deadline):  # must not span the yield
+            chunk = await response.content.readany()
+        if not chunk:
             break
-        for line in lines.feed(piece):
+        for line in splitter.feed(chunk):
             yield line
-    if rest := lines.rest():
-        yield rest
+    if remainder := splitter.remainder():
+        yield remainder
 
 
-def hang_up(response: aiohttp.ClientResponse) -> None:
-    """Give the connection back, or cut it when there is more on it that nobody will read."""
+def release_response(response: aiohttp.ClientResponse) -> None:
+    """Return the connection to the pool, or abort it if the body is not fully read."""
     if not response.content.at_eof():
         connection = response.connection
         if connection is not None and connection.transport is not None:
-            connection.transport.abort()  # a polite TLS good-bye waits for the other side
+            connection.transport.abort()  # a clean TLS shutdown would wait for the peer
         response.close()
     response.release()
 
 
-def probe_often(response: aiohttp.ClientResponse) -> None:
-    """Let the kernel look whether the other side of a silent connection is still there."""
+def enable_tcp_keepalive(response: aiohttp.ClientResponse) -> None:
+    """Enable TCP keepalive on the response's socket to detect a dead peer."""
     transport = response.connection.transport if response.connection else None
-    plug: socket.socket | None = transport.get_extra_info("socket") if transport else None
-    if plug is None:
+    sock: socket.socket | None = transport.get_extra_info("socket") if transport else None
+    if sock is None:
         return
     with suppress(OSError):
-        plug.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        plug.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
-        plug.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)
-        plug.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_IDLE_S)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_INTERVAL_S)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, KEEPALIVE_PROBES)

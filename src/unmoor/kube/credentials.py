@@ -1,10 +1,7 @@
-"""What does a request carry to prove who we are, at this moment?
+"""Credential sources that supply the current credentials for each request.
 
-Everything that proves an identity ends some day: a token in a file rotates, a program's answer
-expires, an id token wants to be renewed, a certificate is replaced. So the client asks before each
-request, and once more when the server has refused what it was given.
-
-Must not: know kubeconfig files or the API server.
+Token files rotate, exec credentials and ID tokens expire, and certificates are replaced. The client
+therefore queries its source before every request, and again after a 401.
 """
 
 from __future__ import annotations
@@ -16,65 +13,65 @@ from collections.abc import Mapping
 from typing import Protocol, assert_never
 
 from unmoor.kube import oidc, plugin
-from unmoor.kube.access import Config
+from unmoor.kube.access import RestConfig
 from unmoor.kube.auth import (
-    Anonymous,
+    AnonymousAuth,
     Auth,
     AuthError,
-    Basic,
-    Exec,
-    Oidc,
-    Token,
-    TokenFile,
+    BasicAuth,
+    ExecAuth,
+    OidcAuth,
+    TokenAuth,
+    TokenFileAuth,
     read_token,
 )
-from unmoor.kube.renewal import Proof, Renewal
-from unmoor.kube.rotating import REREAD_AFTER_S, Rotating
+from unmoor.kube.renewal import RefreshingSource, RequestCredentials
+from unmoor.kube.rotating import RELOAD_INTERVAL_S, ReloadingFiles
 from unmoor.kube.secret import Secret
-from unmoor.kube.tls import is_pair
+from unmoor.kube.tls import is_valid_key_pair
 from unmoor.runtime.ports import Clock
 
 
-class Credentials(Protocol):
-    """What the client asks before each request."""
+class CredentialSource(Protocol):
+    """Supplies credentials; queried before each request."""
 
-    async def proof(self) -> Proof:
-        """What the request carries. Raises AuthError."""
+    async def get(self) -> RequestCredentials:
+        """Return the current credentials. Raises AuthError."""
         ...
 
-    async def renew(self, rejected: Proof) -> bool:
-        """Look again after the server has refused ``rejected``; True when there is another one."""
+    async def refresh(self, rejected: RequestCredentials) -> bool:
+        """Refresh after a 401 for ``rejected``. Return True if the credentials changed."""
         ...
 
     async def close(self) -> None:
-        """Give up what is under way."""
+        """Cancel any refresh in progress."""
         ...
 
 
-def credentials(
-    config: Config, clock: Clock, environ: Mapping[str, str] = os.environ
-) -> Credentials:
-    """The credentials of a configuration. ``environ``: what a program inherits."""
-    bearer = _bearer(config.auth, clock, environ)
-    return _WithCertificate(bearer, config, clock) if config.certificate else bearer
+def new_credential_source(
+    config: RestConfig, clock: Clock, environ: Mapping[str, str] = os.environ
+) -> CredentialSource:
+    """Build the source for a configuration. Exec plugins inherit ``environ``."""
+    base = _new_base_source(config.auth, clock, environ)
+    return _ClientCertSource(base, config, clock) if config.certificate else base
 
 
-def _bearer(auth: Auth, clock: Clock, environ: Mapping[str, str]) -> Credentials:
+def _new_base_source(auth: Auth, clock: Clock, environ: Mapping[str, str]) -> CredentialSource:
     match auth:
-        case Anonymous():
-            return _Fixed("")
-        case Token():
-            return _Fixed(f"Bearer {auth.token.reveal()}")
-        case Basic():
+        case AnonymousAuth():
+            return _StaticSource("")
+        case TokenAuth():
+            return _StaticSource(f"Bearer {auth.token.reveal()}")
+        case BasicAuth():
             pair = f"{auth.username}:{auth.password.reveal()}"
-            return _Fixed("Basic " + base64.b64encode(pair.encode()).decode())
-        case TokenFile():
-            return _FromFile(auth, clock)
-        case Exec():
-            return Renewal(plugin.source(auth, environ, _is_terminal), clock)
-        case Oidc():
-            issuer = oidc.Issuer(auth, clock)
-            return Renewal(issuer.renewed, clock, issuer.first())
+            return _StaticSource("Basic " + base64.b64encode(pair.encode()).decode())
+        case TokenFileAuth():
+            return _TokenFileSource(auth, clock)
+        case ExecAuth():
+            return RefreshingSource(plugin.new_fetcher(auth, environ, _is_terminal), clock)
+        case OidcAuth():
+            token_source = oidc.OidcTokenSource(auth, clock)
+            return RefreshingSource(token_source.refresh, clock, token_source.initial_credentials())
         case never:
             assert_never(never)
 
@@ -83,76 +80,80 @@ def _is_terminal() -> bool:
     return sys.stdin is not None and not sys.stdin.closed and sys.stdin.isatty()
 
 
-class _Fixed:
-    """A header that never changes."""
+class _StaticSource:
+    """A fixed Authorization header."""
 
     def __init__(self, header: str) -> None:
-        self._proof = Proof(header=Secret(header))
+        self._credentials = RequestCredentials(header=Secret(header))
 
-    async def proof(self) -> Proof:
-        return self._proof
+    async def get(self) -> RequestCredentials:
+        return self._credentials
 
-    async def renew(self, rejected: Proof) -> bool:
-        return rejected != self._proof
+    async def refresh(self, rejected: RequestCredentials) -> bool:
+        return rejected != self._credentials
 
     async def close(self) -> None:
         pass
 
 
-class _FromFile:
-    """A bearer token from a file; the last good one serves while the file cannot be read."""
+class _TokenFileSource:
+    """A bearer token from a file. The last good token is used while it is unreadable."""
 
-    def __init__(self, auth: TokenFile, clock: Clock) -> None:
+    def __init__(self, auth: TokenFileAuth, clock: Clock) -> None:
         self._path = auth.path
         self._clock = clock
-        self._proof: Proof | None = None
+        self._credentials: RequestCredentials | None = None
         self._read_at_s = 0.0
 
-    async def proof(self) -> Proof:
+    async def get(self) -> RequestCredentials:
         age_s = self._clock.now().mono - self._read_at_s
-        if self._proof is None or age_s >= REREAD_AFTER_S:
+        if self._credentials is None or age_s >= RELOAD_INTERVAL_S:
             return self._read()
-        return self._proof
+        return self._credentials
 
-    async def renew(self, rejected: Proof) -> bool:
+    async def refresh(self, rejected: RequestCredentials) -> bool:
         return self._read() != rejected
 
     async def close(self) -> None:
         pass
 
-    def _read(self) -> Proof:
+    def _read(self) -> RequestCredentials:
         self._read_at_s = self._clock.now().mono
         try:
-            self._proof = Proof(header=Secret(f"Bearer {read_token(self._path)}"))
+            self._credentials = RequestCredentials(
+                header=Secret(f"Bearer {read_token(self._path)}")
+            )
         except AuthError:
-            if self._proof is None:
+            if self._credentials is None:
                 raise
-        return self._proof
+        return self._credentials
 
 
-class _WithCertificate:
-    """A client certificate beside what the other credentials give."""
+class _ClientCertSource:
+    """Adds a client certificate to another source's credentials."""
 
-    def __init__(self, bearer: Credentials, config: Config, clock: Clock) -> None:
+    def __init__(self, base: CredentialSource, config: RestConfig, clock: Clock) -> None:
         files = [path for path in (config.certificate_file, config.key_file) if path]
-        # A pair of which only one half has a file cannot rotate.
-        self._bearer = bearer
-        self._pair = Rotating(
+        # The pair is reloaded only if both certificate and key come from files.
+        self._base = base
+        self._key_pair = ReloadingFiles(
             (config.certificate, config.key.reveal()),
             files if len(files) == 2 else (),  # noqa: PLR2004
             clock,
-            lambda texts: is_pair(texts[0], Secret(texts[1])),
+            lambda contents: is_valid_key_pair(contents[0], Secret(contents[1])),
         )
 
-    async def proof(self) -> Proof:
-        proof = await self._bearer.proof()
-        certificate, key = self._pair.texts()
-        return Proof(header=proof.header, certificate=certificate, key=Secret(key))
+    async def get(self) -> RequestCredentials:
+        credentials = await self._base.get()
+        certificate, key = self._key_pair.get()
+        return RequestCredentials(
+            header=credentials.header, certificate=certificate, key=Secret(key)
+        )
 
-    async def renew(self, rejected: Proof) -> bool:
-        self._pair.read()
-        await self._bearer.renew(Proof(header=rejected.header))
-        return await self.proof() != rejected
+    async def refresh(self, rejected: RequestCredentials) -> bool:
+        self._key_pair.reload()
+        await self._base.refresh(RequestCredentials(header=rejected.header))
+        return await self.get() != rejected
 
     async def close(self) -> None:
-        await self._bearer.close()
+        await self._base.close()

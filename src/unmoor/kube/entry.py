@@ -1,9 +1,7 @@
-"""What does one named entry of a kubeconfig say, and how is it told when that is wrong?
+"""Reads the fields of a named kubeconfig entry.
 
-Every refusal names the file, the context, the entry and the field, and the value unless that is or
-may be a secret.
-
-Must not: know what the fields are for.
+Errors name the file, context, entry and field. They include the value only if it cannot be a
+secret.
 """
 
 from __future__ import annotations
@@ -18,14 +16,14 @@ from typing import Any, NoReturn, TypeVar
 import msgspec
 
 from unmoor.kube.refusal import ConfigError
-from unmoor.kube.rotating import read_small
+from unmoor.kube.rotating import read_small_file
 
 T = TypeVar("T")
 
-SHOWN_CHARS = 60
-"""How much of a value an error text shows."""
+MAX_VALUE_CHARS = 60
+"""Length limit for a value quoted in an error."""
 
-_PUBLIC = {
+_NON_SECRET_FIELDS = {
     "apiVersion",
     "as",
     "as-groups",
@@ -50,11 +48,11 @@ _PUBLIC = {
     "user",
     "username",
 }
-"""Fields whose values may be shown. Any other may be a secret, or hold one."""
+"""Fields whose values may appear in errors. Any other may contain a secret."""
 
 
-class Entry(msgspec.Struct, frozen=True):
-    """One named entry, and the file it stands in. ``section``: cluster, user or context."""
+class KubeconfigEntry(msgspec.Struct, frozen=True):
+    """A named entry and its file. ``section`` is cluster, user or context."""
 
     file: Path
     section: str
@@ -62,110 +60,114 @@ class Entry(msgspec.Struct, frozen=True):
     body: Any
 
     def __repr__(self) -> str:
-        """Without its body: it may hold secrets."""
+        """Omit the body, which may contain secrets."""
         return f"{self.file}: {self.name}"
 
 
-class Fields:
-    """The fields of an entry; ``origin`` is how errors name it."""
+class EntryReader:
+    """Reads and validates an entry's fields. ``origin`` names the entry in errors."""
 
-    def __init__(self, entry: Entry, origin: str) -> None:
-        """Nothing is read yet."""
+    def __init__(self, entry: KubeconfigEntry, origin: str) -> None:
+        """Wrap the entry without parsing it."""
         self._entry = entry
         self.origin = origin
 
     @property
     def file(self) -> Path:
-        """The file that says all this."""
+        """The kubeconfig file that contains the entry."""
         return self._entry.file
 
-    def refuse(self, field: str, problem: str, remedy: str, value: object = None) -> NoReturn:
-        """Say what is wrong with a field; with its ``value`` if that may be shown."""
-        shown = shown_of(field, value)
-        raise ConfigError(self.origin, field, f"{shown}: {problem}" if shown else problem, remedy)
+    def fail(self, field: str, problem: str, remedy: str, value: object = None) -> NoReturn:
+        """Raise ConfigError for a field, quoting ``value`` unless it may be secret."""
+        formatted = format_public_value(field, value)
+        raise ConfigError(
+            self.origin, field, f"{formatted}: {problem}" if formatted else problem, remedy
+        )
 
-    def typed(self, kind: type[T]) -> T:
-        """All fields at once; ``kind`` says which types they have."""
-        try:  # YAML has values over which whoever writes or sends them stumbles later.
+    def decode(self, struct_type: type[T]) -> T:
+        """Convert the whole entry to ``struct_type``."""
+        try:  # Reject YAML values that could not be encoded later.
             msgspec.json.encode(self._entry.body, enc_hook=str)
         except (UnicodeEncodeError, RecursionError):
-            self.refuse(
+            self.fail(
                 self._entry.section,
                 "it refers to itself, or has half a character in it",
                 "write it anew",
             )
         try:
-            return msgspec.convert(self._entry.body, kind)
+            return msgspec.convert(self._entry.body, struct_type)
         except msgspec.ValidationError as error:
-            # msgspec names types and the path, never the value.
+            # msgspec errors contain types and the path, never the value.
             problem, _, path = str(error).partition(" - at ")
             field = path.removeprefix("`key` in ").strip("`").lstrip("$.")
-            return self.refuse(
+            return self.fail(
                 field or self._entry.section,
                 problem,
                 "put texts in quotes" if field else "write a mapping of its fields",
-                _value_at(self._entry.body, field),
+                _get_value_at(self._entry.body, field),
             )
 
-    def path(self, field: str, written: str) -> Path:
-        """A path as it is meant: relative to the file that says it."""
-        if "\0" in written:
-            self.refuse(field, "no path has a NUL in it", "remove it")
-        return self._entry.file.parent / Path(written)
+    def resolve_path(self, field: str, raw_path: str) -> Path:
+        """Resolve a path relative to the kubeconfig file."""
+        if "\0" in raw_path:
+            self.fail(field, "no path has a NUL in it", "remove it")
+        return self._entry.file.parent / Path(raw_path)
 
-    def pem(self, field: str, within: Mapping[str, Any] | None = None, prefix: str = "") -> Pem:
-        """The PEM text of ``x-data`` (base64, inline), or else of the file that ``x`` names."""
-        body = self._entry.body if within is None else within
+    def read_pem(
+        self, field: str, source: Mapping[str, Any] | None = None, prefix: str = ""
+    ) -> PemData:
+        """Read PEM from ``<field>-data`` (base64), or else from the file in ``<field>``."""
+        body = self._entry.body if source is None else source
         if inline := body.get(f"{field}-data"):
-            return Pem(self._decoded(f"{prefix}{field}-data", inline))
-        if written := body.get(field):
-            path = self.path(f"{prefix}{field}", written)
-            return Pem(self._contents(f"{prefix}{field}", path), path)
-        return Pem()
+            return PemData(self._decode_base64(f"{prefix}{field}-data", inline))
+        if raw_path := body.get(field):
+            path = self.resolve_path(f"{prefix}{field}", raw_path)
+            return PemData(self._read_file(f"{prefix}{field}", path), path)
+        return PemData()
 
-    def _decoded(self, field: str, inline: str) -> str:
+    def _decode_base64(self, field: str, inline: str) -> str:
         try:
             return base64.b64decode("".join(inline.split()), validate=True).decode()
         except (binascii.Error, ValueError):
-            self.refuse(field, "it is not PEM in base64", "encode it: base64 -w0 file.pem")
+            self.fail(field, "it is not PEM in base64", "encode it: base64 -w0 file.pem")
 
-    def _contents(self, field: str, path: Path) -> str:
+    def _read_file(self, field: str, path: Path) -> str:
         try:
-            return read_small(path)
+            return read_small_file(path)
         except OSError as error:
-            self.refuse(field, f"{path}: {error.strerror}", "check the path and its mode")
+            self.fail(field, f"{path}: {error.strerror}", "check the path and its mode")
         except UnicodeDecodeError:
-            self.refuse(field, f"{path} is not PEM", "give a file in PEM")
+            self.fail(field, f"{path} is not PEM", "give a file in PEM")
 
 
-class Pem(msgspec.Struct, frozen=True):
-    """A text in PEM, "" for none, and the file it was read from."""
+class PemData(msgspec.Struct, frozen=True):
+    """PEM text (empty if unset) and the file it was read from, if any."""
 
     text: str = ""
     file: Path | None = None
 
     def base64(self) -> str:
-        """As a kubeconfig has it inline."""
+        """Encode the text for a kubeconfig ``-data`` field."""
         return base64.b64encode(self.text.encode()).decode()
 
     def __repr__(self) -> str:
-        """Without the text: it may be a key."""
+        """Omit the text, which may be a private key."""
         return f"<PEM of {self.file or 'the kubeconfig'}>"
 
 
-def shown_of(field: str, value: object) -> str:
-    """A value as an error may show it, "" for not at all."""
+def format_public_value(field: str, value: object) -> str:
+    """Format a value for an error message, or return "" if it may be secret."""
     name = re.sub(r"\[.*?\]$", "", field).rpartition(".")[2]
-    if name not in _PUBLIC or not isinstance(value, (str, int, float)):
+    if name not in _NON_SECRET_FIELDS or not isinstance(value, (str, int, float)):
         return ""
     text = repr(value)
     if "@" in text and "://" in text:
-        return ""  # a URL with a user in it
-    return text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "..."
+        return ""  # a URL with userinfo
+    return text if len(text) <= MAX_VALUE_CHARS else text[:MAX_VALUE_CHARS] + "..."
 
 
-def _value_at(body: Any, path: str) -> object:
-    """What stands at a path as msgspec writes it."""
+def _get_value_at(body: Any, path: str) -> object:
+    """Return the value at a path from a msgspec error."""
     for step in re.findall(r"[^.\[\]]+", path):
         if isinstance(body, dict) and step in body:
             body = body[step]

@@ -1,8 +1,8 @@
-"""Can this be the name or the address of a machine?
+"""Host name validation and HTTP proxy selection.
 
-Whatever cannot be is refused where it stands, before a resolver or a TLS library stumbles over it.
-
-Must not: resolve anything.
+An explicit proxy wins over the environment. ``HTTPS_PROXY``, ``HTTP_PROXY`` and ``NO_PROXY`` follow
+kubectl rather than curl: loopback is never proxied, and a name in ``NO_PROXY`` also matches its
+subdomains.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import re
 from ipaddress import IPv6Address
 
 
-def is_host(text: str) -> bool:
-    """A name in letters of any script, or an address; without a port."""
+def is_valid_host(text: str) -> bool:
+    """Check for a host name (IDNs included) or an IP address, without a port."""
     if ":" in text:
         try:
             IPv6Address(text)
@@ -23,6 +23,6 @@ def is_host(text: str) -> bool:
         return False
     try:
         text.encode("idna")
-    except UnicodeError:  # a part that is empty, too long, or of a strange script
+    except UnicodeError:  # a label is empty, too long, or invalid under IDNA
         return False
     return True

@@ -1,7 +1,4 @@
-"""Whom do we act as, beside who we are? Header lines that the API server understands.
-
-Must not: know kubeconfig files.
-"""
+"""Impersonation headers."""
 
 from __future__ import annotations
 
@@ -9,12 +6,12 @@ import string
 
 import msgspec
 
-_PLAIN = frozenset(string.ascii_letters + string.digits + "!#$&'*+-.^_`|~")
-"""What may stand in the name of a header, except the percent sign by which we escape."""
+_HEADER_NAME_CHARS = frozenset(string.ascii_letters + string.digits + "!#$&'*+-.^_`|~")
+"""Characters allowed in a header name, except "%", which is the escape character."""
 
 
 class Impersonation(msgspec.Struct, frozen=True, kw_only=True):
-    """Another user whom the API server should take us for, if we may."""
+    """The user to impersonate."""
 
     user: str
     uid: str = ""
@@ -22,18 +19,20 @@ class Impersonation(msgspec.Struct, frozen=True, kw_only=True):
     extra: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
     def headers(self) -> list[tuple[str, str]]:
-        """One line for each group, and for each value of an extra field."""
-        lines = [("Impersonate-User", self.user)]
+        """Return the Impersonate-* headers, one per group and per extra value."""
+        headers = [("Impersonate-User", self.user)]
         if self.uid:
-            lines.append(("Impersonate-Uid", self.uid))
-        lines += [("Impersonate-Group", group) for group in self.groups]
+            headers.append(("Impersonate-Uid", self.uid))
+        headers += [("Impersonate-Group", group) for group in self.groups]
         for name, values in self.extra:
-            lines += [(f"Impersonate-Extra-{_escaped(name)}", value) for value in values]
-        return lines
+            headers += [
+                (f"Impersonate-Extra-{_escape_header_name(name)}", value) for value in values
+            ]
+        return headers
 
 
-def _escaped(name: str) -> str:
+def _escape_header_name(name: str) -> str:
     return "".join(
-        char if char in _PLAIN else "".join(f"%{byte:02X}" for byte in char.encode())
+        char if char in _HEADER_NAME_CHARS else "".join(f"%{byte:02X}" for byte in char.encode())
         for char in name
     )

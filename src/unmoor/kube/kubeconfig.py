@@ -1,10 +1,7 @@
-"""What do kubeconfig files say? Several of them, merged, and one context picked out.
+"""Merges kubeconfig files and resolves one context.
 
-The first file that names a cluster, a user or a context wins, and so does the first one that sets
-``current-context``; relative paths are relative to the file they stand in (as kubectl has it).
-Only what the context needs is looked at, so a neighbour's broken entry does not hinder us.
-
-Must not: look for files; ``unmoor.kube.config`` does.
+As in kubectl, the first file to define a cluster, user, context or ``current-context`` wins, and
+paths are relative to their file. Only the entries that the context uses are validated.
 """
 
 from __future__ import annotations
@@ -17,12 +14,11 @@ import msgspec
 import yaml
 
 from unmoor.kube import cluster_entry, user_entry
-from unmoor.kube.access import Config, ConfigError
+from unmoor.kube.access import ConfigError, RestConfig
 from unmoor.kube.auth import Secret
-from unmoor.kube.entry import Entry, Fields
+from unmoor.kube.entry import EntryReader, KubeconfigEntry
 
-SIZE_LIMIT_BYTES = 16 * 2**20
-"""A larger file is no kubeconfig."""
+MAX_KUBECONFIG_BYTES = 16 * 2**20
 
 
 class _Context(msgspec.Struct, frozen=True, rename="kebab"):
@@ -31,13 +27,11 @@ class _Context(msgspec.Struct, frozen=True, rename="kebab"):
     namespace: str | None = None
 
 
-class _Merged(msgspec.Struct):
-    """What all files say together."""
-
-    clusters: dict[str, Entry] = {}
-    users: dict[str, Entry] = {}
-    contexts: dict[str, Entry] = {}
-    current: str = ""
+class _MergedConfig(msgspec.Struct):
+    clusters: dict[str, KubeconfigEntry] = {}
+    users: dict[str, KubeconfigEntry] = {}
+    contexts: dict[str, KubeconfigEntry] = {}
+    current_context: str = ""
 
 
 def load(
@@ -46,84 +40,84 @@ def load(
     *,
     environ: Mapping[str, str],
     must_exist: bool = True,
-) -> Config:
-    """The configuration of one context, ``current-context`` by default. Raises ConfigError.
+) -> RestConfig:
+    """Load one context, by default ``current-context``. Raises ConfigError.
 
-    With ``must_exist`` False missing files are passed over, as long as one is there. ``environ``
-    has the way to plugins and proxies.
+    If ``must_exist`` is False, missing files are skipped as long as one exists. ``environ``
+    supplies PATH for plugins and the proxy variables.
     """
-    present = [path for path in paths if must_exist or path.exists()]
-    where = ", ".join(str(path) for path in paths)
-    if not present:
-        raise ConfigError(where, "KUBECONFIG", "no such file", "name a file that exists")
-    merged = _Merged()
-    for path in present:
-        _merge(merged, path)
-    name = context or merged.current
+    existing = [path for path in paths if must_exist or path.exists()]
+    location = ", ".join(str(path) for path in paths)
+    if not existing:
+        raise ConfigError(location, "KUBECONFIG", "no such file", "name a file that exists")
+    merged = _MergedConfig()
+    for path in existing:
+        _merge_file(merged, path)
+    name = context or merged.current_context
     if not name:
         raise ConfigError(
-            where,
+            location,
             "current-context",
             "it is not set",
-            f"choose one with --context: {_listed(merged.contexts)}",
+            f"choose one with --context: {_format_names(merged.contexts)}",
         )
     if name not in merged.contexts:
         raise ConfigError(
-            where,
+            location,
             "context" if context else "current-context",
             f"there is no context {name!r}",
-            f"choose one of: {_listed(merged.contexts)}",
+            f"choose one of: {_format_names(merged.contexts)}",
         )
-    return _configure(merged, merged.contexts[name], environ)
+    return _resolve_context(merged, merged.contexts[name], environ)
 
 
-def _listed(names: Iterable[str]) -> str:
+def _format_names(names: Iterable[str]) -> str:
     return ", ".join(sorted(names)) or "there are none"
 
 
-# ----------------------------------------------------------------------------------------- reading
+# Parsing
 
 
-def _merge(merged: _Merged, path: Path) -> None:
-    document = _parse(path)
+def _merge_file(merged: _MergedConfig, path: Path) -> None:
+    document = _parse_file(path)
     for section, entries in (
         ("clusters", merged.clusters),
         ("users", merged.users),
         ("contexts", merged.contexts),
     ):
-        found: dict[str, Entry] = {}
-        for entry in _named(path, section, document.get(section)):
-            if entry.name in found:
+        file_entries: dict[str, KubeconfigEntry] = {}
+        for entry in _iter_entries(path, section, document.get(section)):
+            if entry.name in file_entries:
                 raise ConfigError(
                     str(path), section, f"{entry.name!r} is there twice", "remove or rename one"
                 )
-            found[entry.name] = entry
-        for name, entry in found.items():
+            file_entries[entry.name] = entry
+        for name, entry in file_entries.items():
             entries.setdefault(name, entry)
     current = document.get("current-context") or ""
     if not isinstance(current, str):
         raise ConfigError(str(path), "current-context", "it is not a text", "put it in quotes")
-    merged.current = merged.current or current
+    merged.current_context = merged.current_context or current
 
 
-def _parse(path: Path) -> dict[str, Any]:
+def _parse_file(path: Path) -> dict[str, Any]:
     try:
-        with path.open("rb") as opened:  # it may be a device that never ends
-            text = opened.read(SIZE_LIMIT_BYTES + 1)
+        with path.open("rb") as file:  # bounded read: it may be an endless device
+            text = file.read(MAX_KUBECONFIG_BYTES + 1)
     except OSError as error:
         raise ConfigError(
             str(path), "kubeconfig", str(error.strerror), "check the path and its mode"
         ) from None
-    if len(text) > SIZE_LIMIT_BYTES:
+    if len(text) > MAX_KUBECONFIG_BYTES:
         raise ConfigError(str(path), "kubeconfig", "it is too large", "is this the right file?")
     loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     try:
         document = yaml.load(text, loader)  # noqa: S506 - one of the two safe loaders
     except yaml.MarkedYAMLError as error:
-        # Only the place: the parser's own words may quote what stands there, a token perhaps.
+        # Report only the position: the parser's message may quote a token.
         mark = error.problem_mark
-        at = f"line {mark.line + 1}, column {mark.column + 1}" if mark else "some line"
-        raise ConfigError(str(path), at, "not YAML", "correct the file") from None
+        position = f"line {mark.line + 1}, column {mark.column + 1}" if mark else "some line"
+        raise ConfigError(str(path), position, "not YAML", "correct the file") from None
     except (yaml.YAMLError, ValueError, RecursionError):
         raise ConfigError(str(path), "kubeconfig", "not YAML", "correct the file") from None
     if document is None:
@@ -135,44 +129,50 @@ def _parse(path: Path) -> dict[str, Any]:
     return document
 
 
-def _named(path: Path, section: str, entries: object) -> Iterable[Entry]:
-    """The entries of ``clusters``, ``users`` or ``contexts``."""
+def _iter_entries(path: Path, section: str, entries: object) -> Iterable[KubeconfigEntry]:
+    """Yield the entries of ``clusters``, ``users`` or ``contexts``."""
     if entries is None:
         return
     if not isinstance(entries, list):
         raise ConfigError(str(path), section, "not a list", "write a list of named entries")
-    for number, entry in enumerate(entries):
+    for index, entry in enumerate(entries):
         name = entry.get("name") if isinstance(entry, dict) else None
         body = entry.get(section[:-1]) if isinstance(entry, dict) else None
         if not isinstance(name, str):
             raise ConfigError(
-                str(path), f"{section}[{number}].name", "it is not a text", "give it a name"
+                str(path), f"{section}[{index}].name", "it is not a text", "give it a name"
             )
-        yield Entry(path, section[:-1], name, {} if body is None else body)
+        yield KubeconfigEntry(path, section[:-1], name, {} if body is None else body)
 
 
-# ------------------------------------------------------------------------------------- one context
+# Context resolution
 
 
-def _configure(merged: _Merged, context: Entry, environ: Mapping[str, str]) -> Config:
+def _resolve_context(
+    merged: _MergedConfig, context: KubeconfigEntry, environ: Mapping[str, str]
+) -> RestConfig:
     origin = f"{context.file}: context {context.name!r}"
-    chosen = Fields(context, origin).typed(_Context)
-    entry = _find(merged.clusters, chosen.cluster, origin, "cluster")
-    fields = Fields(entry, f"{entry.file}: context {context.name!r}: cluster {chosen.cluster!r}")
-    cluster = cluster_entry.read(fields, environ)
-    if chosen.user:
-        entry = _find(merged.users, chosen.user, origin, "user")
+    context_spec = EntryReader(context, origin).decode(_Context)
+    entry = _find_entry(merged.clusters, context_spec.cluster, origin, "cluster")
+    reader = EntryReader(
+        entry, f"{entry.file}: context {context.name!r}: cluster {context_spec.cluster!r}"
+    )
+    cluster = cluster_entry.parse_cluster(reader, environ)
+    if context_spec.user:
+        entry = _find_entry(merged.users, context_spec.user, origin, "user")
     else:
-        entry = Entry(context.file, "user", "", {})
-    fields = Fields(entry, f"{entry.file}: context {context.name!r}: user {chosen.user!r}")
-    user = user_entry.read(fields, entry.name, cluster.told, environ)
-    return Config(
+        entry = KubeconfigEntry(context.file, "user", "", {})
+    reader = EntryReader(
+        entry, f"{entry.file}: context {context.name!r}: user {context_spec.user!r}"
+    )
+    user = user_entry.parse_auth_info(reader, entry.name, cluster.exec_info, environ)
+    return RestConfig(
         server=cluster.server,
         origin=origin,
-        namespace=chosen.namespace or "default",
+        namespace=context_spec.namespace or "default",
         auth=user.auth,
-        authority=cluster.authority.text,
-        authority_file=cluster.authority.file,
+        ca_data=cluster.ca.text,
+        ca_file=cluster.ca.file,
         is_insecure=cluster.is_insecure,
         tls_server_name=cluster.tls_server_name,
         certificate=user.certificate.text,
@@ -184,11 +184,18 @@ def _configure(merged: _Merged, context: Entry, environ: Mapping[str, str]) -> C
     )
 
 
-def _find(entries: dict[str, Entry], name: str | None, origin: str, field: str) -> Entry:
+def _find_entry(
+    entries: dict[str, KubeconfigEntry], name: str | None, origin: str, field: str
+) -> KubeconfigEntry:
     if not name:
-        raise ConfigError(origin, field, "it is not set", f"choose one of: {_listed(entries)}")
+        raise ConfigError(
+            origin, field, "it is not set", f"choose one of: {_format_names(entries)}"
+        )
     if name not in entries:
         raise ConfigError(
-            origin, field, f"there is no {field} {name!r}", f"choose one of: {_listed(entries)}"
+            origin,
+            field,
+            f"there is no {field} {name!r}",
+            f"choose one of: {_format_names(entries)}",
         )
     return entries[name]

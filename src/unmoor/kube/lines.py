@@ -1,44 +1,41 @@
-"""Where does one watch event end and the next begin? At each newline, however long the line.
-
-Must not: know what is in a line.
-"""
+"""Splits a watch stream into lines."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-LINE_LIMIT_BYTES = 64 * 2**20
-"""The API server refuses objects of a few MB; beyond this the other side is not one."""
+MAX_LINE_BYTES = 64 * 2**20
+"""kube-apiserver rejects objects above a few MB, so no valid event is this long."""
 
 
-class LineTooLong(Exception):
-    """The other side sends and sends, and no newline comes."""
+class LineTooLongError(Exception):
+    """A line exceeds the size limit."""
 
 
-class Lines:
-    """Splits a stream that arrives in pieces. Pieces of a long line are joined once, at its end."""
+class LineSplitter:
+    """Splits a chunked stream into lines. A long line is joined once, when it ends."""
 
-    def __init__(self, limit_bytes: int = LINE_LIMIT_BYTES) -> None:
-        """Nothing has come yet."""
-        self._limit_bytes = limit_bytes
-        self._pieces: list[bytes] = []
+    def __init__(self, max_bytes: int = MAX_LINE_BYTES) -> None:
+        """Start with an empty buffer."""
+        self._max_bytes = max_bytes
+        self._chunks: list[bytes] = []
         self._size = 0
 
     def feed(self, chunk: bytes) -> Iterator[bytes]:
-        """The lines that are complete with ``chunk``; empty ones are left out."""
-        *ends, rest = chunk.split(b"\n")
-        for end in ends:
-            line = b"".join((*self._pieces, end)).strip() if self._pieces else end.strip()
-            self._pieces.clear()
+        """Yield the non-empty lines that ``chunk`` completes."""
+        *line_ends, partial_line = chunk.split(b"\n")
+        for line_end in line_ends:
+            line = b"".join((*self._chunks, line_end)).strip() if self._chunks else line_end.strip()
+            self._chunks.clear()
             self._size = 0
             if line:
                 yield line
-        if rest:
-            self._pieces.append(rest)
-            self._size += len(rest)
-            if self._size > self._limit_bytes:
-                raise LineTooLong(f"a line is longer than {self._limit_bytes / 2**20:g} MiB")
+        if partial_line:
+            self._chunks.append(partial_line)
+            self._size += len(partial_line)
+            if self._size > self._max_bytes:
+                raise LineTooLongError(f"a line is longer than {self._max_bytes / 2**20:g} MiB")
 
-    def rest(self) -> bytes:
-        """What came after the last newline."""
-        return b"".join(self._pieces).strip()
+    def remainder(self) -> bytes:
+        """Return the data after the last newline."""
+        return b"".join(self._chunks).strip()

@@ -1,10 +1,9 @@
-"""How is an id token renewed? Its issuer gives another one for the refresh token.
+"""OIDC auth provider: refreshes ID tokens and saves them to the kubeconfig.
 
-An issuer may give a new refresh token with it and take the old one back. Therefore the new ones
-are written to where the old ones stand, as kubectl does, and looked for there before we ask:
-kubectl may have been first.
-
-Must not: decide when to renew.
+An issuer may rotate the refresh token. Like kubectl, this module writes new tokens back to the
+kubeconfig, and rereads it before a refresh in case kubectl refreshed first. Only the tokens change:
+comments, order, owner and mode are kept. The file is replaced atomically under kubectl's lock file.
+Tokens never appear in error messages.
 """
 
 from __future__ import annotations
@@ -22,17 +21,17 @@ import msgspec
 import structlog
 
 from unmoor.kube import token_store
-from unmoor.kube.auth import AuthError, Oidc, is_token
-from unmoor.kube.connection import UNTIMED, Pool, beginning
+from unmoor.kube.auth import AuthError, OidcAuth, is_valid_token
+from unmoor.kube.connection import NO_TIMEOUT, ConnectionPool, read_short_body
 from unmoor.kube.refusal import ConfigError
-from unmoor.kube.renewal import Grant, Proof
-from unmoor.kube.rotating import Rotating
+from unmoor.kube.renewal import IssuedCredentials, RequestCredentials
+from unmoor.kube.rotating import ReloadingFiles
 from unmoor.kube.secret import Secret
-from unmoor.kube.tls import is_authority, trusting
+from unmoor.kube.tls import is_valid_ca, new_verifying_context
 from unmoor.runtime.ports import Clock
 
 TIMEOUT_S = 30.0
-_AGAIN = "log in again with the tool that wrote the tokens"
+_LOGIN_REMEDY = "log in again with the tool that wrote the tokens"
 
 _log = structlog.get_logger()
 
@@ -41,22 +40,22 @@ class _Claims(msgspec.Struct, frozen=True):
     exp: float
 
 
-class _Metadata(msgspec.Struct, frozen=True):
+class _ProviderMetadata(msgspec.Struct, frozen=True):
     token_endpoint: str
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
 
 
-class _Tokens(msgspec.Struct, frozen=True):
+class _TokenResponse(msgspec.Struct, frozen=True):
     id_token: str = ""
     refresh_token: str = ""
 
 
-class _Problem(msgspec.Struct, frozen=True):
+class _ErrorResponse(msgspec.Struct, frozen=True):
     error: str = ""
 
 
-def expiry_of(token: Secret) -> datetime | None:
-    """When an id token expires; None when it is none."""
+def parse_jwt_expiry(token: Secret) -> datetime | None:
+    """Return an ID token's expiry, or None if it is not a JWT with one."""
     parts = token.reveal().split(".")
     if len(parts) != 3:  # noqa: PLR2004
         return None
@@ -68,72 +67,81 @@ def expiry_of(token: Secret) -> datetime | None:
         return None
 
 
-class Issuer:
-    """The tokens of one user, and their renewal."""
+class OidcTokenSource:
+    """Holds and refreshes the OIDC tokens of one kubeconfig user."""
 
-    def __init__(self, auth: Oidc, clock: Clock) -> None:
-        """Nothing is asked yet."""
+    def __init__(self, auth: OidcAuth, clock: Clock) -> None:
+        """Start with the configured tokens, without contacting the issuer."""
         self._auth = auth
         self._clock = clock
         self._id_token = auth.id_token
         self._refresh_token = auth.refresh_token
-        self._seen = auth.id_token, auth.refresh_token  # what the file said when we last looked
-        self._authority = Rotating(
-            [auth.authority],
-            [auth.authority_file] if auth.authority_file else [],
+        self._stored_tokens = auth.id_token, auth.refresh_token  # last seen in the kubeconfig
+        self._ca = ReloadingFiles(
+            [auth.ca_data],
+            [auth.ca_file] if auth.ca_file else [],
             clock,
-            lambda texts: is_authority(texts[0]),
+            lambda contents: is_valid_ca(contents[0]),
         )
 
-    def first(self) -> Grant | None:
-        """What there is without asking."""
-        return _grant(self._id_token) if self._id_token else None
+    def initial_credentials(self) -> IssuedCredentials | None:
+        """Return the configured ID token, if any, without a refresh."""
+        return _credentials_from_token(self._id_token) if self._id_token else None
 
-    async def renewed(self) -> Grant:
-        """Another id token. Raises AuthError."""
-        if (grant := self._found()) is not None:
-            return grant
+    async def refresh(self) -> IssuedCredentials:
+        """Obtain a new ID token. Raises AuthError."""
+        if (issued := self._load_from_kubeconfig()) is not None:
+            return issued
         if not self._refresh_token:
-            raise self._failure("id-token has expired, and there is no refresh-token", _AGAIN)
-        tokens = await self._asked()
-        if not is_token(tokens.id_token) or (grant := _grant(Secret(tokens.id_token))) is None:
-            raise self._failure(
+            raise self._auth_error(
+                "id-token has expired, and there is no refresh-token", _LOGIN_REMEDY
+            )
+        tokens = await self._request_tokens()
+        if (
+            not is_valid_token(tokens.id_token)
+            or (issued := _credentials_from_token(Secret(tokens.id_token))) is None
+        ):
+            raise self._auth_error(
                 f"{self._auth.issuer} renewed no id token",
                 "log in with the scope openid, or use an exec plugin for this issuer",
             )
-        self._keep(tokens)
-        return grant
+        self._save_tokens(tokens)
+        return issued
 
-    # ------------------------------------------------------------------------------------ the file
+    # Kubeconfig
 
-    def _found(self) -> Grant | None:
-        """What somebody else has renewed meanwhile."""
+    def _load_from_kubeconfig(self) -> IssuedCredentials | None:
+        """Adopt tokens that another process has refreshed in the meantime."""
         if self._auth.file is None:
             return None
-        found = token_store.read(self._auth.file, self._auth.user)
-        tokens = Secret(found.get("id-token", "")), Secret(found.get("refresh-token", ""))
-        if not any(tokens) or tokens == self._seen:
-            return None  # perhaps ours are newer, and could not be written
-        self._seen = tokens
+        stored = token_store.read_stored_tokens(self._auth.file, self._auth.user)
+        tokens = Secret(stored.get("id-token", "")), Secret(stored.get("refresh-token", ""))
+        if not any(tokens) or tokens == self._stored_tokens:
+            return None  # the in-memory tokens may be newer if saving failed
+        self._stored_tokens = tokens
         self._refresh_token = tokens[1] or self._refresh_token
-        grant = _grant(tokens[0])
-        if grant is None or grant.expires_at is None or grant.expires_at <= self._clock.now().wall:
+        issued = _credentials_from_token(tokens[0])
+        if (
+            issued is None
+            or issued.expires_at is None
+            or issued.expires_at <= self._clock.now().wall
+        ):
             return None
         self._id_token = tokens[0]
-        return grant
+        return issued
 
-    def _keep(self, tokens: _Tokens) -> None:
+    def _save_tokens(self, tokens: _TokenResponse) -> None:
         self._id_token = Secret(tokens.id_token)
         self._refresh_token = Secret(tokens.refresh_token) or self._refresh_token
         if self._auth.file is None:
             return
-        problem = token_store.write(
+        problem = token_store.write_stored_tokens(
             self._auth.file,
             self._auth.user,
             {"id-token": self._id_token, "refresh-token": self._refresh_token},
         )
         if not problem:
-            self._seen = self._id_token, self._refresh_token
+            self._stored_tokens = self._id_token, self._refresh_token
             return
         _log.warning(
             "renewed tokens were not written to the kubeconfig",
@@ -142,91 +150,104 @@ class Issuer:
             problem=problem,
         )
 
-    # ---------------------------------------------------------------------------------- the issuer
+    # Issuer
 
-    async def _asked(self) -> _Tokens:
+    async def _request_tokens(self) -> _TokenResponse:
         auth = self._auth
         try:
-            context = trusting(self._authority.texts()[0], auth.origin, "idp-certificate-authority")
-            connector = Pool(limit=1, tls=context)
-            async with aiohttp.ClientSession(connector=connector, timeout=UNTIMED) as session:
-                about = await self._metadata(session)
-                return await self._refreshed(session, about)
+            context = new_verifying_context(
+                self._ca.get()[0], auth.origin, "idp-certificate-authority"
+            )
+            connector = ConnectionPool(limit=1, tls=context)
+            async with aiohttp.ClientSession(connector=connector, timeout=NO_TIMEOUT) as session:
+                metadata = await self._discover(session)
+                return await self._redeem_refresh_token(session, metadata)
         except ConfigError as error:
             raise AuthError(str(error)) from None
         except (aiohttp.ClientError, TimeoutError, OSError) as error:
-            raise self._failure(
+            raise self._auth_error(
                 f"{auth.issuer} cannot be reached: {type(error).__name__}: {error}",
                 "check idp-issuer-url and idp-certificate-authority",
             ) from None
 
-    async def _metadata(self, session: aiohttp.ClientSession) -> _Metadata:
+    async def _discover(self, session: aiohttp.ClientSession) -> _ProviderMetadata:
         url = self._auth.issuer.rstrip("/") + "/.well-known/openid-configuration"
-        way = self._way({})
+        request_kwargs = self._build_request_kwargs({})
         async with (
             asyncio.timeout(TIMEOUT_S),
-            session.get(url, allow_redirects=False, **way) as response,
+            session.get(url, allow_redirects=False, **request_kwargs) as response,
         ):
-            body = await beginning(response)
+            body = await read_short_body(response)
             if response.status != 200:  # noqa: PLR2004
-                raise self._failure(f"{url} answers {response.status}", "check idp-issuer-url")
+                raise self._auth_error(f"{url} answers {response.status}", "check idp-issuer-url")
         try:
-            about = msgspec.json.decode(body, type=_Metadata)
+            metadata = msgspec.json.decode(body, type=_ProviderMetadata)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            raise self._failure(f"{url} names no token_endpoint", "check idp-issuer-url") from None
-        if urlsplit(about.token_endpoint).scheme != "https":
-            raise self._failure(
+            raise self._auth_error(
+                f"{url} names no token_endpoint", "check idp-issuer-url"
+            ) from None
+        if urlsplit(metadata.token_endpoint).scheme != "https":
+            raise self._auth_error(
                 f"{url} names a token_endpoint that is not https",
                 "a refresh token is not sent in the clear; mend the issuer",
             )
-        return about
+        return metadata
 
-    async def _refreshed(self, session: aiohttp.ClientSession, about: _Metadata) -> _Tokens:
+    async def _redeem_refresh_token(
+        self, session: aiohttp.ClientSession, metadata: _ProviderMetadata
+    ) -> _TokenResponse:
         form = {"grant_type": "refresh_token", "refresh_token": self._refresh_token.reveal()}
-        way = self._way(self._login(form, about))
-        url = about.token_endpoint
+        request_kwargs = self._build_request_kwargs(self._authenticate_client(form, metadata))
+        url = metadata.token_endpoint
         async with (
             asyncio.timeout(TIMEOUT_S),
-            session.post(url, data=form, allow_redirects=False, **way) as response,
+            session.post(url, data=form, allow_redirects=False, **request_kwargs) as response,
         ):
-            body = await beginning(response)
+            body = await read_short_body(response)
             if response.status != 200:  # noqa: PLR2004
-                raise self._failure(f"{url} answers {response.status}{_why(body)}", _AGAIN)
+                raise self._auth_error(
+                    f"{url} answers {response.status}{_format_oauth_error(body)}", _LOGIN_REMEDY
+                )
         try:
-            return msgspec.json.decode(body, type=_Tokens)
+            return msgspec.json.decode(body, type=_TokenResponse)
         except (msgspec.DecodeError, UnicodeDecodeError):
-            raise self._failure(f"{url} does not answer as an issuer", "check it") from None
+            raise self._auth_error(f"{url} does not answer as an issuer", "check it") from None
 
-    def _login(self, form: dict[str, str], about: _Metadata) -> Mapping[str, str]:
-        """How the client itself logs in: by a header, unless the issuer wants it in the form."""
-        name, secret = self._auth.client_id, self._auth.client_secret.reveal()
-        if secret and "client_secret_basic" in about.token_endpoint_auth_methods_supported:
-            pair = f"{quote_plus(name)}:{quote_plus(secret)}"
+    def _authenticate_client(
+        self, form: dict[str, str], metadata: _ProviderMetadata
+    ) -> Mapping[str, str]:
+        """Return Basic auth headers, or add the client credentials to ``form`` instead."""
+        client_id, secret = self._auth.client_id, self._auth.client_secret.reveal()
+        if secret and "client_secret_basic" in metadata.token_endpoint_auth_methods_supported:
+            pair = f"{quote_plus(client_id)}:{quote_plus(secret)}"
             return {"Authorization": "Basic " + base64.b64encode(pair.encode()).decode()}
-        form["client_id"] = name
+        form["client_id"] = client_id
         if secret:
             form["client_secret"] = secret
         return {}
 
-    def _way(self, headers: Mapping[str, str]) -> dict[str, Any]:
+    def _build_request_kwargs(self, headers: Mapping[str, str]) -> dict[str, Any]:
         proxy = self._auth.proxy
-        return proxy.options("https:", headers) if proxy else {"headers": headers}
+        return proxy.build_request_kwargs("https:", headers) if proxy else {"headers": headers}
 
-    def _failure(self, problem: str, remedy: str) -> AuthError:
+    def _auth_error(self, problem: str, remedy: str) -> AuthError:
         return AuthError(f"{self._auth.origin}: auth-provider: {problem}; {remedy}")
 
 
-def _grant(token: Secret) -> Grant | None:
-    expires_at = expiry_of(token)
+def _credentials_from_token(token: Secret) -> IssuedCredentials | None:
+    expires_at = parse_jwt_expiry(token)
     if expires_at is None:
         return None
-    return Grant(proof=Proof(header=Secret(f"Bearer {token.reveal()}")), expires_at=expires_at)
+    return IssuedCredentials(
+        credentials=RequestCredentials(header=Secret(f"Bearer {token.reveal()}")),
+        expires_at=expires_at,
+    )
 
 
-def _why(body: bytes) -> str:
-    """The code of an OAuth error; its description may quote what we sent."""
+def _format_oauth_error(body: bytes) -> str:
+    """Format the OAuth error code only; the description may quote the request."""
     try:
-        error = msgspec.json.decode(body, type=_Problem).error
+        error = msgspec.json.decode(body, type=_ErrorResponse).error
     except (msgspec.DecodeError, UnicodeDecodeError):
         return ""
     is_code = len(error) < 40 and error.replace("_", "").isalpha()  # noqa: PLR2004

@@ -1,32 +1,28 @@
-"""How is a bad configuration refused? Where, which field, what is wrong with it, what to do.
-
-Must not: look anything up.
-"""
+"""Configuration errors."""
 
 from __future__ import annotations
 
 import re
 
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 
-WHERE_CHARS, WORDS_CHARS = 600, 400
-"""What a configuration says may be long; what is said about it is not."""
+MAX_LOCATION_CHARS, MAX_DETAIL_CHARS = 600, 400
 
 
 class ConfigError(Exception):
-    """A configuration we cannot use: where, which field, what is wrong, and what to do."""
+    """An unusable client configuration, with location, field, problem and remedy."""
 
-    def __init__(self, where: str, field: str, problem: str, remedy: str) -> None:
-        """Never put a secret into ``problem``."""
-        where = _fit(where, WHERE_CHARS)
-        problem, remedy = _fit(problem, WORDS_CHARS), _fit(remedy, WORDS_CHARS)
-        super().__init__(f"{where}: {field}: {problem}; {remedy}")
-        self.where = where
+    def __init__(self, location: str, field: str, problem: str, remedy: str) -> None:
+        """Build the message. ``problem`` must never contain a secret."""
+        location = _sanitize(location, MAX_LOCATION_CHARS)
+        problem, remedy = _sanitize(problem, MAX_DETAIL_CHARS), _sanitize(remedy, MAX_DETAIL_CHARS)
+        super().__init__(f"{location}: {field}: {problem}; {remedy}")
+        self.location = location
         self.field = field
         self.problem = problem
         self.remedy = remedy
 
 
-def _fit(text: str, most: int) -> str:
-    """Not too long, and without the user of a URL, who may have a password."""
-    return cut(re.sub(r":/+[^/\s]*@", "://***@", text), most)
+def _sanitize(text: str, max_chars: int) -> str:
+    """Truncate the text and mask URL userinfo, which may contain a password."""
+    return truncate_text(re.sub(r":/+[^/\s]*@", "://***@", text), max_chars)

@@ -1,10 +1,7 @@
-"""When are credentials fetched again? Before they expire, when the server refuses them, and once.
+"""Caches expiring credentials and refreshes them before expiry or after a 401.
 
-However many requests wait, one fetch is under way at a time; all of them get what it brings. A
-fetch that failed is not tried again for a while, so that a broken program is not started for each
-request.
-
-Must not: know where credentials come from.
+Concurrent requests share one fetch. A failed fetch is not retried for a while, so that a broken
+plugin is not started for every request.
 """
 
 from __future__ import annotations
@@ -20,109 +17,111 @@ from unmoor.kube.auth import AuthError
 from unmoor.kube.secret import Secret
 from unmoor.runtime.ports import Clock
 
-MARGIN_S = 10.0
-"""Credentials are fetched again this long before they expire; a request on its way needs time."""
-PAUSE_S = 10.0
-"""Between two fetches, when one failed or did not please the server."""
+EXPIRY_MARGIN_S = 10.0
+"""Refresh this long before expiry, to cover requests in flight."""
+MIN_FETCH_INTERVAL_S = 10.0
+"""Minimum time between fetches after a failure or a 401."""
 
 
-class Proof(msgspec.Struct, frozen=True, kw_only=True):
-    """What a request carries: the Authorization header, a certificate and its key, or nothing."""
+class RequestCredentials(msgspec.Struct, frozen=True, kw_only=True):
+    """The Authorization header and client certificate of a request; both are optional."""
 
     header: Secret = Secret("")
     certificate: str = ""
     key: Secret = Secret("")
 
 
-class Grant(msgspec.Struct, frozen=True, kw_only=True):
-    """What a fetch brings; without ``expires_at`` it serves until the server refuses it."""
+class IssuedCredentials(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a fetch. Without ``expires_at`` it is used until a 401."""
 
-    proof: Proof
+    credentials: RequestCredentials
     expires_at: datetime | None = None
 
 
-Fetch: TypeAlias = Callable[[], Awaitable[Grant]]
+CredentialFetcher: TypeAlias = Callable[[], Awaitable[IssuedCredentials]]
 
 
-class Renewal:
-    """Credentials that are fetched. ``fetch`` raises AuthError when it cannot."""
+class RefreshingSource:
+    """Credential source backed by ``fetch``, which raises AuthError on failure."""
 
-    def __init__(self, fetch: Fetch, clock: Clock, first: Grant | None = None) -> None:
-        """``first``: what there is without a fetch."""
+    def __init__(
+        self, fetch: CredentialFetcher, clock: Clock, initial: IssuedCredentials | None = None
+    ) -> None:
+        """Use ``initial``, if given, until the first fetch is due."""
         self._fetch = fetch
         self._clock = clock
-        self._grant = first
-        self._under_way: asyncio.Task[Grant] | None = None
-        self._failure = ""
-        self._fetched_at_s = self._insisted_at_s = float("-inf")
+        self._issued = initial
+        self._fetch_task: asyncio.Task[IssuedCredentials] | None = None
+        self._last_error = ""
+        self._fetched_at_s = self._forced_at_s = float("-inf")
 
-    async def proof(self) -> Proof:
-        """What is valid now, fetched if need be. Raises AuthError."""
-        now, grant = self._clock.now(), self._grant
-        if grant is None or _expires_before(grant, now.wall + timedelta(seconds=MARGIN_S)):
+    async def get(self) -> RequestCredentials:
+        """Return valid credentials, fetching them if needed. Raises AuthError."""
+        now, issued = self._clock.now(), self._issued
+        if issued is None or _expires_before(issued, now.wall + timedelta(seconds=EXPIRY_MARGIN_S)):
             try:
-                grant = await self._due(grant)
+                issued = await self._fetch_unless_recent(issued)
             except AuthError:
-                if grant is None or _expires_before(grant, now.wall):
+                if issued is None or _expires_before(issued, now.wall):
                     raise
-        return grant.proof
+        return issued.credentials
 
-    async def renew(self, rejected: Proof) -> bool:
-        """Fetch again, unless that was done already; True when ``rejected`` is history."""
-        if self._grant is not None and self._grant.proof != rejected:
+    async def refresh(self, rejected: RequestCredentials) -> bool:
+        """Fetch unless already refreshed. Return True if ``rejected`` was replaced."""
+        if self._issued is not None and self._issued.credentials != rejected:
             return True
-        if self._under_way is None:
-            if self._is_recent(self._insisted_at_s):
+        if self._fetch_task is None:
+            if self._is_recent(self._forced_at_s):
                 return False
-            self._insisted_at_s = self._clock.now().mono
-        return (await self._fetched()).proof != rejected
+            self._forced_at_s = self._clock.now().mono
+        return (await self._fetch_shared()).credentials != rejected
 
     async def close(self) -> None:
-        """Give up a fetch that is under way."""
-        if self._under_way is not None:
-            self._under_way.cancel()
-            await asyncio.wait({self._under_way})
+        """Cancel any fetch in progress."""
+        if self._fetch_task is not None:
+            self._fetch_task.cancel()
+            await asyncio.wait({self._fetch_task})
 
-    async def _due(self, grant: Grant | None) -> Grant:
-        # Credentials with a very short life, or a wrong clock, must not make us fetch all the time.
-        if grant is not None and not self._failure and self._is_recent(self._fetched_at_s):
-            return grant
-        return await self._fetched()
+    async def _fetch_unless_recent(self, issued: IssuedCredentials | None) -> IssuedCredentials:
+        # Very short-lived credentials or a wrong clock must not cause constant fetching.
+        if issued is not None and not self._last_error and self._is_recent(self._fetched_at_s):
+            return issued
+        return await self._fetch_shared()
 
-    def _is_recent(self, then_s: float) -> bool:
-        return self._clock.now().mono - then_s < PAUSE_S
+    def _is_recent(self, timestamp_s: float) -> bool:
+        return self._clock.now().mono - timestamp_s < MIN_FETCH_INTERVAL_S
 
-    async def _fetched(self) -> Grant:
-        if self._under_way is None:
-            if self._failure and self._is_recent(self._fetched_at_s):
-                raise AuthError(self._failure)
-            self._under_way = asyncio.create_task(self._run())
-            self._under_way.add_done_callback(_look_at)
-        task = self._under_way
-        await asyncio.wait({task})  # who waits may be cancelled without an end for the others
+    async def _fetch_shared(self) -> IssuedCredentials:
+        if self._fetch_task is None:
+            if self._last_error and self._is_recent(self._fetched_at_s):
+                raise AuthError(self._last_error)
+            self._fetch_task = asyncio.create_task(self._run_fetch())
+            self._fetch_task.add_done_callback(_consume_exception)
+        task = self._fetch_task
+        await asyncio.wait({task})  # cancelling one waiter must not cancel the fetch
         if task.cancelled():
             raise AuthError("the client was closed: make another one")
         return task.result()
 
-    async def _run(self) -> Grant:
+    async def _run_fetch(self) -> IssuedCredentials:
         try:
-            self._grant = await self._fetch()
+            self._issued = await self._fetch()
         except AuthError as error:
-            self._failure = str(error)
+            self._last_error = str(error)
             raise
         else:
-            self._failure = ""
-            return self._grant
+            self._last_error = ""
+            return self._issued
         finally:
             self._fetched_at_s = self._clock.now().mono
-            self._under_way = None
+            self._fetch_task = None
 
 
-def _look_at(task: asyncio.Task[Grant]) -> None:
-    """A failure that nobody waits for any longer is no news."""
+def _consume_exception(task: asyncio.Task[IssuedCredentials]) -> None:
+    """Suppress asyncio's warning for a failed fetch that has no waiters left."""
     if not task.cancelled():
         task.exception()
 
 
-def _expires_before(grant: Grant, moment: datetime) -> bool:
-    return grant.expires_at is not None and grant.expires_at <= moment
+def _expires_before(issued: IssuedCredentials, deadline: datetime) -> bool:
+    return issued.expires_at is not None and issued.expires_at <= deadline

@@ -1,7 +1,4 @@
-"""What does each verb look like on the wire? Paths, parameters and bodies, as values.
-
-Must not: send anything.
-"""
+"""Builds the paths, query parameters and bodies of API requests."""
 
 from __future__ import annotations
 
@@ -12,13 +9,13 @@ import msgspec
 
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import KINDS, Resource
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import ApiError, DeleteOptions, PatchType, Query
 
 FIELD_MANAGER = "unmoor"
-"""Our name in ``managedFields``."""
+"""The manager name in ``managedFields``."""
 
-NAME_CHARS_MAX = 253
+MAX_NAME_CHARS = 253
 
 PATCH_TYPES: dict[PatchType, str] = {
     "merge": "application/merge-patch+json",
@@ -28,8 +25,8 @@ PATCH_TYPES: dict[PatchType, str] = {
 }
 
 
-class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """One request; its text is how errors name it."""
+class ApiRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """One HTTP request. Errors identify it by its string form."""
 
     method: str
     path: str
@@ -42,38 +39,41 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.method} {self.path}"
 
 
-def path(ref: Ref, subresource: str = "") -> str:
-    """The path of an object or of one of its subresources. Raises ApiError."""
+def object_path(ref: Ref, subresource: str = "") -> str:
+    """Return the path of an object or its subresource. Raises ApiError."""
     resource = KINDS[ref.kind]
-    # As the server says it of an object that is not there: this one cannot be.
-    absence: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
-    if not ref.name:  # or the whole collection would be meant
+    # An invalid name gets the same 404 details as a missing object.
+    not_found_status: JSON = {"details": {"kind": resource.plural, "name": ref.name}}
+    if not ref.name:  # an empty name would address the whole collection
         text = f"a {ref.kind.lower()} without a name cannot exist"
-        raise ApiError(404, "NotFound", text, status=absence)
-    namespace, name = _segment(ref.namespace, absence), _segment(ref.name, absence)
+        raise ApiError(404, "NotFound", text, status=not_found_status)
+    namespace, name = (
+        _escape_segment(ref.namespace, not_found_status),
+        _escape_segment(ref.name, not_found_status),
+    )
     return resource.path(namespace, name, subresource)
 
 
-def collection(resource: Resource[Any], namespace: str) -> str:
-    """The path of all objects of a kind, in one namespace or everywhere. Raises ApiError."""
-    return resource.path(_segment(namespace))
+def collection_path(resource: Resource[Any], namespace: str) -> str:
+    """Return the collection path in one namespace or in all. Raises ApiError."""
+    return resource.path(_escape_segment(namespace))
 
 
-def _segment(name: str, absence: JSON | None = None) -> str:
-    """A name as a part of a path, where it must not become more than one part.
+def _escape_segment(name: str, not_found_status: JSON | None = None) -> str:
+    """Escape a name as exactly one path segment.
 
-    Names come from annotations, provider ids and command lines. What the API's own rule for names
-    in paths refuses cannot exist, so the server need not be asked.
+    Names come from annotations, provider IDs and command lines. A name that is not a valid path
+    segment cannot exist, so it raises 404 without a request.
     """
-    is_sane = name.isprintable() and len(name) <= NAME_CHARS_MAX
-    if not is_sane or name in {".", ".."} or "/" in name or "%" in name:
-        text = f"{cut(repr(name))} is no name that an object can have"
-        raise ApiError(404, "NotFound", text, status=absence)
+    is_valid = name.isprintable() and len(name) <= MAX_NAME_CHARS
+    if not is_valid or name in {".", ".."} or "/" in name or "%" in name:
+        text = f"{truncate_text(repr(name))} is no name that an object can have"
+        raise ApiError(404, "NotFound", text, status=not_found_status)
     return quote(name, safe="")
 
 
-def selection(query: Query) -> dict[str, str]:
-    """The parameters that say which objects are meant."""
+def selector_params(query: Query) -> dict[str, str]:
+    """Return the label and field selector parameters."""
     parameters = {}
     if query.labels:
         parameters["labelSelector"] = query.labels
@@ -82,17 +82,17 @@ def selection(query: Query) -> dict[str, str]:
     return parameters
 
 
-def writing(*, dry_run: bool = False) -> dict[str, str]:
-    """The parameters of everything that writes."""
+def write_params(*, dry_run: bool = False) -> dict[str, str]:
+    """Return the parameters common to all writes."""
     return {"fieldManager": FIELD_MANAGER} | ({"dryRun": "All"} if dry_run else {})
 
 
-def delete_options(options: DeleteOptions) -> JSON:
-    """The body of a DELETE."""
+def build_delete_body(options: DeleteOptions) -> JSON:
+    """Build the metav1.DeleteOptions body of a DELETE."""
     body: JSON = {"apiVersion": "v1", "kind": "DeleteOptions"}
     preconditions = {"uid": options.uid, "resourceVersion": options.resource_version}
-    if set_ones := {field: value for field, value in preconditions.items() if value}:
-        body["preconditions"] = set_ones
+    if non_empty := {field: value for field, value in preconditions.items() if value}:
+        body["preconditions"] = non_empty
     if options.grace_s is not None:
         body["gracePeriodSeconds"] = options.grace_s
     if options.propagation:

@@ -1,10 +1,8 @@
-"""What does a file say now? Files with credentials are replaced while we run.
+"""Reloads credential files that rotate at run time.
 
-They are small and local, so they are simply read again from time to time; a mount or a link that
-is swapped goes unnoticed by nothing better. What cannot be read or used then (one of two files
-replaced, the other not yet) is passed over, and the last good reading serves on.
-
-Must not: know what is in a file.
+The files are small and local, so they are polled; this also catches swapped mounts and symlinks. If
+a reload fails or is invalid (for example, only one of two files was replaced), the last good
+contents stay in use.
 """
 
 from __future__ import annotations
@@ -15,58 +13,57 @@ from pathlib import Path
 
 from unmoor.runtime.ports import Clock
 
-REREAD_AFTER_S = 60.0
-"""Files are read again when the last reading is older."""
+RELOAD_INTERVAL_S = 60.0
 
 
-SIZE_LIMIT_BYTES = 2**20
-"""A larger file is no credential, and may be a device that never ends."""
+MAX_FILE_BYTES = 2**20
+"""A larger file is not a credential, and may be an endless device."""
 
 
-def read_small(path: Path, encoding: str = "utf-8") -> str:
-    """The text of a file. Raises OSError, also for a large one, and UnicodeDecodeError."""
+def read_small_file(path: Path, encoding: str = "utf-8") -> str:
+    """Read a text file. Raises OSError (also if too large) or UnicodeDecodeError."""
     with path.open("rb") as file:
-        data = file.read(SIZE_LIMIT_BYTES + 1)
-    if len(data) > SIZE_LIMIT_BYTES:
+        data = file.read(MAX_FILE_BYTES + 1)
+    if len(data) > MAX_FILE_BYTES:
         raise OSError(errno.EFBIG, "File too large")
     return data.decode(encoding)
 
 
-class Rotating:
-    """Texts that go together, and the files they came from; without files they stay."""
+class ReloadingFiles:
+    """Contents of files that are reloaded together. Without files they never change."""
 
     def __init__(
         self,
-        texts: Sequence[str],
+        contents: Sequence[str],
         files: Sequence[Path],
         clock: Clock,
-        is_good: Callable[[Sequence[str]], bool],
+        is_valid: Callable[[Sequence[str]], bool],
     ) -> None:
-        """``texts``: what was read at first."""
-        self._texts = tuple(texts)
+        """Start with the initial ``contents``."""
+        self._contents = tuple(contents)
         self._files = files
         self._clock = clock
-        self._is_good = is_good
+        self._is_valid = is_valid
         self._read_at_s: float | None = None
 
-    def texts(self) -> tuple[str, ...]:
-        """What the files say, or said less than a minute ago."""
+    def get(self) -> tuple[str, ...]:
+        """Return the contents, reloading them if they are a minute old."""
         if self._files:
             now_s = self._clock.now().mono
             if self._read_at_s is None:
                 self._read_at_s = now_s
-            elif now_s - self._read_at_s >= REREAD_AFTER_S:
-                self.read()
-        return self._texts
+            elif now_s - self._read_at_s >= RELOAD_INTERVAL_S:
+                self.reload()
+        return self._contents
 
-    def read(self) -> None:
-        """Read them now."""
+    def reload(self) -> None:
+        """Reload the files now."""
         if not self._files:
             return
         self._read_at_s = self._clock.now().mono
         try:
-            texts = tuple(read_small(path) for path in self._files)
-            if texts != self._texts and self._is_good(texts):
-                self._texts = texts
+            contents = tuple(read_small_file(path) for path in self._files)
+            if contents != self._contents and self._is_valid(contents):
+                self._contents = contents
         except (OSError, ValueError):
             return

@@ -1,36 +1,33 @@
-"""How does a secret stay one? It is wrapped as soon as it is read.
-
-Must not: know what the secret is for.
-"""
+"""A string wrapper that keeps secrets out of logs and errors."""
 
 from __future__ import annotations
 
 
 class Secret:
-    """A text that nobody sees by accident."""
+    """A string that is masked unless explicitly revealed."""
 
     __slots__ = ("_text",)
 
     def __init__(self, text: str) -> None:
-        """Wrap a secret as soon as it is read."""
+        """Wrap a secret. Do this as soon as it is read."""
         self._text = text
 
     def reveal(self) -> str:
-        """The secret itself; only where it goes to its addressee."""
+        """Return the plain value. Call this only where the secret is sent or stored."""
         return self._text
 
     def __bool__(self) -> bool:
-        """There is one."""
+        """Return True if the secret is not empty."""
         return bool(self._text)
 
     def __repr__(self) -> str:
-        """What logs and errors show."""
+        """Return a placeholder."""
         return "<secret>"
 
     def __eq__(self, other: object) -> bool:
-        """Two secrets are equal when their texts are."""
+        """Compare the plain values."""
         return isinstance(other, Secret) and other._text == self._text
 
     def __hash__(self) -> int:
-        """Equal secrets have equal hashes."""
+        """Hash the plain value."""
         return hash(self._text)

@@ -1,14 +1,10 @@
-"""Which parts of an object are there already, in another one? Those are kept once.
+"""Interns equal parts of decoded objects to save memory.
 
-The pods of a workload differ in name, node and times, and are alike in labels, owner, containers,
-tolerations and volumes. A table for each field remembers parts by their content, and whoever comes
-later gets the first one's. For 150,000 pods that is the difference between one gigabyte and a third
-of it. Parts that tell a time are hardly ever equal, so they are left alone.
+Pods of one workload have the same labels, owner, containers, tolerations and volumes. A table per
+field maps content to its first instance; for 150,000 pods this cuts 1 GB to a third. Parts with
+timestamps are rarely equal and are skipped. A full table is cleared, which only costs memory.
 
-Tables are bounded: one that is full begins anew, which costs memory and never correctness.
-
-Must not: change what an object says. It is given objects that nobody has seen yet, so that to put
-an equal part into a frozen struct is no change that anybody could notice.
+Frozen structs are modified in place, so pass only freshly decoded objects.
 """
 
 from __future__ import annotations
@@ -21,88 +17,87 @@ from typing import Any, NamedTuple, Union, get_args, get_origin
 import msgspec
 from msgspec.structs import force_setattr
 
-PARTS_KEPT = 50_000
-"""Different contents of one field that are remembered."""
-REPEATED = frozenset(("namespace", "node_name", "phase", "reason"))
-"""Texts with few values; those of other fields are nearly all different."""
+MAX_INTERNED_VALUES = 50_000
+"""Distinct values kept per field."""
+LOW_CARDINALITY_FIELDS = frozenset(("namespace", "node_name", "phase", "reason"))
+"""String fields worth interning; other strings are nearly all unique."""
 
-_content = msgspec.msgpack.Encoder().encode
+_encode_key = msgspec.msgpack.Encoder().encode
 _EMPTY: dict[str, Any] = {}
 
 
-class Field(NamedTuple):
-    """One field of a section, and what it has held, by content."""
+class InternTable(NamedTuple):
+    """The interned values of one field, keyed by content."""
 
     name: str
-    is_text: bool
-    known: dict[Hashable, Any]
+    is_string: bool
+    values: dict[Hashable, Any]
 
 
-class Sharing:
-    """The tables of one kind; of plain JSON there are none."""
+class ObjectInterner:
+    """Intern tables for one kind. Plain JSON objects are not interned."""
 
-    def __init__(self, kind: type[Any]) -> None:
-        """Know nothing yet of objects of this type."""
-        self._plan = list(_sections(kind))
+    def __init__(self, type_: type[Any]) -> None:
+        """Create empty tables for this type."""
+        self._sections = list(_iter_sections(type_))
 
-    def share(self, obj: Any) -> None:
-        """Let an object that was just decoded have the parts of earlier ones, where equal."""
-        for section_name, fields in self._plan:
+    def intern(self, obj: Any) -> None:
+        """Replace parts of a freshly decoded object with equal parts seen earlier."""
+        for section_name, tables in self._sections:
             section = getattr(obj, section_name)
-            for name, is_text, known in fields:
-                part = getattr(section, name)
-                if not part:
-                    if part == _EMPTY:
+            for name, is_string, interned in tables:
+                value = getattr(section, name)
+                if not value:
+                    if value == _EMPTY:
                         force_setattr(section, name, _EMPTY)
                     continue
                 try:
-                    key = part if is_text else _content(part)
-                except OverflowError:  # an integer beyond 64 bits, which only a file can hold
+                    key = value if is_string else _encode_key(value)
+                except OverflowError:  # an integer beyond 64 bits, possible only in files
                     continue
-                found = known.get(key)
-                if found is not None:
-                    force_setattr(section, name, found)
+                existing = interned.get(key)
+                if existing is not None:
+                    force_setattr(section, name, existing)
                     continue
-                if len(known) >= PARTS_KEPT:
-                    known.clear()
-                known[key] = part
+                if len(interned) >= MAX_INTERNED_VALUES:
+                    interned.clear()
+                interned[key] = value
 
 
-def _sections(kind: type[Any]) -> Iterator[tuple[str, list[Field]]]:
-    """Metadata, spec and status, each with its fields that are worth a table."""
-    if not issubclass(kind, msgspec.Struct):
+def _iter_sections(type_: type[Any]) -> Iterator[tuple[str, list[InternTable]]]:
+    """Yield metadata, spec and status, each with the tables for its fields."""
+    if not issubclass(type_, msgspec.Struct):
         return
-    for section in msgspec.structs.fields(kind):
+    for section in msgspec.structs.fields(type_):
         if _is_struct(section.type):
-            found = [
-                Field(field.name, field.type is str, {})
+            tables = [
+                InternTable(field.name, field.type is str, {})
                 for field in msgspec.structs.fields(section.type)
-                if _is_shared(field.name, field.type)
+                if _should_intern(field.name, field.type)
             ]
-            if found:
-                yield section.name, found
+            if tables:
+                yield section.name, tables
 
 
-def _is_shared(name: str, kind: Any) -> bool:
-    if kind is str:
-        return name in REPEATED
-    return not _is_plain(kind) and not _tells_time(kind)
+def _should_intern(name: str, type_: Any) -> bool:
+    if type_ is str:
+        return name in LOW_CARDINALITY_FIELDS
+    return not _is_scalar(type_) and not _contains_timestamp(type_)
 
 
-def _is_plain(kind: Any) -> bool:
-    """Numbers, flags and texts, or none of them."""
-    if get_origin(kind) in {Union, types.UnionType}:
-        return all(map(_is_plain, get_args(kind)))
-    return kind in {str, int, float, bool, types.NoneType}
+def _is_scalar(type_: Any) -> bool:
+    if get_origin(type_) in {Union, types.UnionType}:
+        return all(map(_is_scalar, get_args(type_)))
+    return type_ in {str, int, float, bool, types.NoneType}
 
 
-def _tells_time(kind: Any) -> bool:
-    if kind is datetime:
+def _contains_timestamp(type_: Any) -> bool:
+    if type_ is datetime:
         return True
-    if _is_struct(kind):
-        return any(_tells_time(field.type) for field in msgspec.structs.fields(kind))
-    return any(map(_tells_time, get_args(kind)))
+    if _is_struct(type_):
+        return any(_contains_timestamp(field.type) for field in msgspec.structs.fields(type_))
+    return any(map(_contains_timestamp, get_args(type_)))
 
 
-def _is_struct(kind: Any) -> bool:
-    return isinstance(kind, type) and issubclass(kind, msgspec.Struct)
+def _is_struct(type_: Any) -> bool:
+    return isinstance(type_, type) and issubclass(type_, msgspec.Struct)

@@ -1,9 +1,8 @@
-"""Is our clock right? Each answer of the API server bears its time, to the second (RFC 9110, Date).
+"""Detects clock skew against the API server from the Date header (RFC 9110).
 
-An answer was made between our request and its arrival, so how wrong a clock is at least follows
-from one of them, however slow the way. It is told when it begins to be wrong, not at each answer.
-
-Must not: correct anything. What differing clocks do is written in docs/state.md.
+A response is generated between sending the request and receiving it, so one response gives a lower
+bound on the skew regardless of latency. Skew is reported, never corrected; docs/state.md describes
+its effects.
 """
 
 from __future__ import annotations
@@ -12,42 +11,43 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 
-WRONG_S = 5.0
-"""Clocks that differ less than this are taken for right."""
+SKEW_THRESHOLD_S = 5.0
+"""Smaller differences are ignored."""
 _ONE_SECOND = timedelta(seconds=1)
 
 
-class Skew:
-    """How far our clock is off. ``tell`` hears it, in a sentence, whenever it becomes wrong."""
+class ClockSkewDetector:
+    """Calls ``on_skew`` with a message each time the skew crosses the threshold."""
 
     def __init__(self) -> None:
-        """Nothing is known yet, and nobody hears of it."""
-        self.tell: Callable[[str], None] = lambda _: None
-        self._is_wrong = False
+        """Start with no skew and a no-op callback."""
+        self.on_skew: Callable[[str], None] = lambda _: None
+        self._is_skewed = False
 
-    def note(self, sent: datetime, arrived: datetime, date: str) -> None:
-        """Take the ``Date`` of an answer, and between which times of ours it was made."""
+    def observe(self, sent_at: datetime, received_at: datetime, date: str) -> None:
+        """Record a response's ``Date`` header, with the local send and receive times."""
         try:
-            made = parsedate_to_datetime(date)
+            server_time = parsedate_to_datetime(date)
         except (TypeError, ValueError):
-            return  # proxies and broken servers may say anything, or nothing
-        ahead_s = ahead_at_least_s(sent, arrived, made)
-        was_wrong, self._is_wrong = self._is_wrong, abs(ahead_s) >= WRONG_S
-        if self._is_wrong and not was_wrong:
-            side, when = ("ahead of", "soon") if ahead_s > 0 else ("behind", "late")
-            self.tell(
-                f"our clock is at least {abs(ahead_s):.0f} s {side} that of the API server: what "
-                f"hangs on times of day comes too {when}; look at the time service of both machines"
+            return  # proxies and broken servers may omit or garble the header
+        ahead_s = estimate_min_skew_s(sent_at, received_at, server_time)
+        was_skewed, self._is_skewed = self._is_skewed, abs(ahead_s) >= SKEW_THRESHOLD_S
+        if self._is_skewed and not was_skewed:
+            direction, effect = ("ahead of", "soon") if ahead_s > 0 else ("behind", "late")
+            self.on_skew(
+                f"our clock is at least {abs(ahead_s):.0f} s {direction} that of the API server: "
+                f"what hangs on times of day comes too {effect}; look at the time service of both "
+                "machines"
             )
 
 
-def ahead_at_least_s(sent: datetime, arrived: datetime, made: datetime) -> float:
-    """Return by how much our clock is ahead for certain, negative when behind, 0 when it may agree.
+def estimate_min_skew_s(sent_at: datetime, received_at: datetime, server_time: datetime) -> float:
+    """Return a lower bound on how far the local clock is ahead; negative if behind.
 
-    ``made`` is a whole second: the answer was made in it, or at its end.
+    The result is 0 if the clocks may agree. ``server_time`` is truncated to whole seconds.
     """
-    if made.tzinfo is None:
-        made = made.replace(tzinfo=UTC)
-    if sent > made + _ONE_SECOND:
-        return (sent - made - _ONE_SECOND).total_seconds()
-    return min((arrived - made).total_seconds(), 0.0)
+    if server_time.tzinfo is None:
+        server_time = server_time.replace(tzinfo=UTC)
+    if sent_at > server_time + _ONE_SECOND:
+        return (sent_at - server_time - _ONE_SECOND).total_seconds()
+    return min((received_at - server_time).total_seconds(), 0.0)

@@ -1,9 +1,7 @@
-"""Whom do we trust, and how do we prove who we are? TLS contexts for one API server.
+"""TLS client contexts for one API server.
 
-Client keys never touch a disk that they do not come from: Python's ssl loads a key from a path
-only, so an inline key goes through an anonymous file in memory.
-
-Must not: connect.
+Inline client keys are never written to disk. Python's ssl module loads keys only from a path, so
+they go through an in-memory file (memfd).
 """
 
 from __future__ import annotations
@@ -11,62 +9,67 @@ from __future__ import annotations
 import os
 import ssl
 
-from unmoor.kube.access import Config
+from unmoor.kube.access import RestConfig
 from unmoor.kube.refusal import ConfigError
-from unmoor.kube.rotating import Rotating
+from unmoor.kube.rotating import ReloadingFiles
 from unmoor.kube.secret import Secret
 from unmoor.runtime.ports import Clock
 
 PEM_REMEDY = "give PEM: lines between BEGIN CERTIFICATE and END CERTIFICATE"
 
 
-class Contexts:
-    """The TLS context of each request: another one only when something has rotated.
+class TlsContextCache:
+    """Caches the TLS context until the CA or the client certificate rotates.
 
-    Connections are pooled by context, so whoever gets another one also gets a new connection, and
-    one that is in use stays as it is.
+    Connections are pooled by context, so a new context opens new connections and leaves those in
+    use alone.
     """
 
-    def __init__(self, config: Config, clock: Clock) -> None:
-        """Check what the configuration holds. Raises ConfigError."""
+    def __init__(self, config: RestConfig, clock: Clock) -> None:
+        """Validate the TLS configuration. Raises ConfigError."""
         self._config = config
-        self._authority = Rotating(
-            [config.authority],
-            [config.authority_file] if config.authority_file else [],
+        self._ca = ReloadingFiles(
+            [config.ca_data],
+            [config.ca_file] if config.ca_file else [],
             clock,
-            lambda texts: is_authority(texts[0]),
+            lambda contents: is_valid_ca(contents[0]),
         )
-        self._made: tuple[tuple[str, str, Secret], ssl.SSLContext] | None = None
-        self.of(config.certificate, config.key)
+        self._cached: tuple[tuple[str, str, Secret], ssl.SSLContext] | None = None
+        self.get(config.certificate, config.key)
 
-    def of(self, certificate: str, key: Secret) -> ssl.SSLContext | None:
-        """The context for an identity, None for plain HTTP. Raises ConfigError."""
+    def get(self, certificate: str, key: Secret) -> ssl.SSLContext | None:
+        """Return the context for a key pair, or None for plain HTTP. Raises ConfigError."""
         config = self._config
         if not config.server.startswith("https:"):
             return None
-        wanted = (self._authority.texts()[0], certificate, key)
-        if self._made is None or self._made[0] != wanted:
+        cache_key = (self._ca.get()[0], certificate, key)
+        if self._cached is None or self._cached[0] != cache_key:
             if config.is_insecure:
-                context = _bare()
+                context = _new_context()
                 context.check_hostname = False
                 context.verify_mode = ssl.CERT_NONE
             else:
-                context = trusting(wanted[0], config.origin)
+                context = new_verifying_context(cache_key[0], config.origin)
             if certificate:
-                present(context, certificate, key, config.origin)
-            self._made = wanted, context
-        return self._made[1]
+                load_client_certificate(context, certificate, key, config.origin)
+            self._cached = cache_key, context
+        return self._cached[1]
 
 
-def trusting(authority: str, origin: str, field: str = "certificate-authority") -> ssl.SSLContext:
-    """A context that trusts ``authority``, "" for what the system trusts. Raises ConfigError."""
-    context = _bare()
-    if not authority:
+def new_verifying_context(
+    ca_data: str, origin: str, field: str = "certificate-authority"
+) -> ssl.SSLContext:
+    """Return a context that trusts ``ca_data``, or the system roots if it is empty.
+
+    Raises ConfigError.
+    """
+    context = _new_context()
+    if not ca_data:
         context.load_default_certs()
         return context
     try:
-        # Bundles have comments, and people's names in them; ssl wants ASCII.
-        context.load_verify_locations(cadata=authority.encode("ascii", "ignore").decode())
+        # Bundles may have non-ASCII comments, which ssl rejects.
+        context.load_verify_locations(cadata=ca_data.encode("ascii", "ignore").decode())
     except (ssl.SSLError, ValueError):
         raise ConfigError(
             origin, field, "it holds no certificate that can be read", PEM_REMEDY
@@ -74,10 +77,12 @@ def trusting(authority: str, origin: str, field: str = "certificate-authority") 
     return context
 
 
-def present(context: ssl.SSLContext, certificate: str, key: Secret, origin: str) -> None:
-    """Let the context prove who we are. Raises ConfigError."""
+def load_client_certificate(
+    context: ssl.SSLContext, certificate: str, key: Secret, origin: str
+) -> None:
+    """Load a client certificate and key into the context. Raises ConfigError."""
 
-    def refuse_to_ask() -> bytes:
+    def reject_passphrase() -> bytes:
         raise ConfigError(
             origin,
             "client-key",
@@ -85,10 +90,10 @@ def present(context: ssl.SSLContext, certificate: str, key: Secret, origin: str)
             "remove the passphrase: openssl pkey -in old.key -out new.key",
         )
 
-    chain, private = _memory_file(certificate), _memory_file(key.reveal())
+    cert_fd, key_fd = _create_memfd(certificate), _create_memfd(key.reveal())
     try:
         context.load_cert_chain(
-            f"/proc/self/fd/{chain}", f"/proc/self/fd/{private}", password=refuse_to_ask
+            f"/proc/self/fd/{cert_fd}", f"/proc/self/fd/{key_fd}", password=reject_passphrase
         )
     except ssl.SSLError as error:
         raise ConfigError(
@@ -98,36 +103,36 @@ def present(context: ssl.SSLContext, certificate: str, key: Secret, origin: str)
             "give both in PEM, and the key that the certificate was made for",
         ) from None
     finally:
-        os.close(chain)
-        os.close(private)
+        os.close(cert_fd)
+        os.close(key_fd)
 
 
-def is_authority(text: str) -> bool:
-    """It holds certificates that can be trusted."""
+def is_valid_ca(text: str) -> bool:
+    """Check that the text contains loadable CA certificates."""
     try:
-        trusting(text, "")
+        new_verifying_context(text, "")
     except ConfigError:
         return False
     return bool(text)
 
 
-def is_pair(certificate: str, key: Secret) -> bool:
-    """They can be presented together."""
+def is_valid_key_pair(certificate: str, key: Secret) -> bool:
+    """Check that the certificate and key load as a matching pair."""
     try:
-        present(_bare(), certificate, key, "")
+        load_client_certificate(_new_context(), certificate, key, "")
     except ConfigError:
         return False
     return True
 
 
-def _bare() -> ssl.SSLContext:
+def _new_context() -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # Many clusters' authorities lack the extensions that Python 3.13 and later insist on.
+    # Many cluster CAs lack the extensions that Python 3.13 and later require.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
 
 
-def _memory_file(text: str) -> int:
+def _create_memfd(text: str) -> int:
     descriptor = os.memfd_create("unmoor-tls", os.MFD_CLOEXEC)
     with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
         file.write(text)

@@ -1,10 +1,4 @@
-"""Where do renewed tokens stay? In the kubeconfig that had the old ones.
-
-The file is somebody's own, so only the tokens change: comments and order stay, and so do its owner
-and mode. It is replaced in one step, under the lock file that kubectl uses too.
-
-Must not: put a token into an error text.
-"""
+"""Persists refreshed tokens in the kubeconfig."""
 
 from __future__ import annotations
 
@@ -16,23 +10,23 @@ from typing import Any
 
 import yaml
 
-from unmoor.kube.rotating import read_small
+from unmoor.kube.rotating import read_small_file
 from unmoor.kube.secret import Secret
 
 
-def read(file: Path, user: str) -> dict[str, str]:
-    """The settings of the user's auth provider as they are now; none when they cannot be read."""
+def read_stored_tokens(file: Path, user: str) -> dict[str, str]:
+    """Return the user's current auth-provider config, or {} if it is unreadable."""
     try:
-        found = _provider(_parsed(read_small(file)), user)
+        config = _find_provider_config(_parse_yaml(read_small_file(file)), user)
     except (OSError, ValueError):
         return {}
-    return {key: value for key, value in found.items() if isinstance(value, str)}
+    return {key: value for key, value in config.items() if isinstance(value, str)}
 
 
-def write(file: Path, user: str, tokens: Mapping[str, Secret]) -> str:
-    """Put the tokens there; returns why it was not possible, or ""."""
-    real = file.resolve()
-    lock = real.with_name(f"{real.name}.lock")
+def write_stored_tokens(file: Path, user: str, tokens: Mapping[str, Secret]) -> str:
+    """Write the tokens to the kubeconfig. Return an error message, or "" on success."""
+    resolved = file.resolve()
+    lock = resolved.with_name(f"{resolved.name}.lock")
     try:
         os.close(os.open(lock, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600))
     except FileExistsError:
@@ -40,33 +34,33 @@ def write(file: Path, user: str, tokens: Mapping[str, Secret]) -> str:
     except OSError as error:
         return f"{lock}: {error.strerror}"
     try:
-        _replace(real, _changed(read_small(real), user, tokens))
+        _replace_atomically(resolved, _substitute_tokens(read_small_file(resolved), user, tokens))
     except OSError as error:
-        return f"{real}: {error.strerror}"
+        return f"{resolved}: {error.strerror}"
     except ValueError:
-        return f"{real}: the user is no longer there"
+        return f"{resolved}: the user is no longer there"
     finally:
         lock.unlink(missing_ok=True)
     return ""
 
 
-def _changed(text: str, user: str, tokens: Mapping[str, Secret]) -> str:
-    wanted = _parsed(text)
-    config = _provider(wanted, user)
-    changed = text
+def _substitute_tokens(text: str, user: str, tokens: Mapping[str, Secret]) -> str:
+    expected = _parse_yaml(text)
+    config = _find_provider_config(expected, user)
+    edited = text
     for key, token in tokens.items():
         if not token:
             continue
         if old := config.get(key):
-            changed = changed.replace(str(old), token.reveal())
+            edited = edited.replace(str(old), token.reveal())
         config[key] = token.reveal()
     with suppress(ValueError):
-        if _parsed(changed) == wanted:
-            return changed
-    return yaml.safe_dump(wanted, sort_keys=False)
+        if _parse_yaml(edited) == expected:
+            return edited
+    return yaml.safe_dump(expected, sort_keys=False)
 
 
-def _provider(document: Any, user: str) -> dict[str, Any]:
+def _find_provider_config(document: Any, user: str) -> dict[str, Any]:
     try:
         for entry in document["users"]:
             if entry["name"] == user:
@@ -78,24 +72,24 @@ def _provider(document: Any, user: str) -> dict[str, Any]:
     raise ValueError("no such user")
 
 
-def _parsed(text: str) -> Any:
+def _parse_yaml(text: str) -> Any:
     try:
         return yaml.safe_load(text)
     except yaml.YAMLError:
         raise ValueError("not YAML") from None
 
 
-def _replace(file: Path, text: str) -> None:
-    before = file.stat()
-    beside = file.with_name(f"{file.name}.new")
+def _replace_atomically(file: Path, text: str) -> None:
+    old_stat = file.stat()
+    temp_file = file.with_name(f"{file.name}.new")
     try:
-        beside.touch(mode=0o600)
-        with beside.open("w", encoding="utf-8") as out:
+        temp_file.touch(mode=0o600)
+        with temp_file.open("w", encoding="utf-8") as out:
             out.write(text)
             out.flush()
-            os.fchown(out.fileno(), before.st_uid, before.st_gid)
-            os.fchmod(out.fileno(), before.st_mode & 0o777)
+            os.fchown(out.fileno(), old_stat.st_uid, old_stat.st_gid)
+            os.fchmod(out.fileno(), old_stat.st_mode & 0o777)
             os.fsync(out.fileno())
-        beside.replace(file)
+        temp_file.replace(file)
     finally:
-        beside.unlink(missing_ok=True)
+        temp_file.unlink(missing_ok=True)

@@ -1,8 +1,5 @@
-"""What is the next step?
+"""Controllers as pure state machines.
 
-State machines that read their phase off the world and answer with effects, memory, verdicts and the
-time to look again. The closed list of effects is here too.
-
-May import: policy and below.
-Must not: do any I/O, read any clock, remember what could be derived.
+Each derives its phase from the view and returns effects, memory, verdicts and a requeue time.
+Nothing here performs I/O or reads a clock.
 """

@@ -1,19 +1,16 @@
-"""How a command is carried out, from its object to its end (001:18-24).
+"""Runs a disruption command from its ``Disruption`` object to completion.
 
-The ``Disruption`` exists before anything else happens, so a restart finds what was begun. In
-order: each node is cordoned, with the command's name in the same patch; after a short while each is
-looked at again on fresh state, and whichever should not go after all is left out, first in the
-object and then on the node; the API server itself is asked which pods are on the others, as a watch
-may have missed one, and whether the command as a whole is still right. Then its replacements are
-made, if it has any, and waited for, and all is looked at once more. Then the phase says that the
-nodes go, and only then are they deleted. It is over when they are gone and the pods that it moved
-are ready again (R3).
+The object is created first, so a restart resumes the command. In order:
 
-A node that the server refuses to change is left out, too, after a while: others wait for its
-command. Where a replacement does not come up, nothing goes (001:21). What is left of a command that
-was cancelled, marks on nodes and machines that came for nothing, is taken back by ``ledger``.
+1. Cordon each node and set the disruption annotation in the same patch.
+2. After a short wait, revalidate each node. Record exclusions in the status, then uncordon.
+3. List the pods with a live read, and validate the command as a whole.
+4. Launch any replacements, wait for them, and validate again.
+5. Set the phase to Deleting, and only then delete the nodes.
+6. Wait until the nodes are gone and the evicted workloads have recovered (R3).
 
-Must not: choose nodes (``policy``), or drain them (``termination``).
+A node whose writes the API server keeps rejecting is excluded too, so that it does not block other
+commands. If a replacement fails, no node is deleted. ``cleanup`` rolls back cancelled commands.
 """
 
 from __future__ import annotations
@@ -25,66 +22,68 @@ import msgspec
 from unmoor.lifecycle import command_report as report
 from unmoor.lifecycle import replacements
 from unmoor.lifecycle.command_phases import (
-    Confirming,
-    Deciding,
-    Deleting,
-    Emptied,
-    Ended,
-    Gone,
-    HeldBack,
-    Launching,
-    LeavingOut,
-    Marking,
+    AwaitingRecovery,
+    AwaitingValidation,
+    CommandFinished,
+    Completing,
+    DeletingNodes,
+    ExcludingNodes,
+    MarkingNodes,
     Memory,
-    Over,
+    NoCandidatesLeft,
+    NodesDeleted,
+    NodesUncordoned,
     Phase,
-    Settling,
-    Uncordoned,
-    Withdrawn,
-    phase_of,
-    remembered,
-    writing,
+    ReplacementPhase,
+    TemporarilyBlocked,
+    Transitioning,
+    ValidationFailed,
+    determine_phase,
+    memory_for_phase,
+    track_writes,
 )
 from unmoor.lifecycle.effects import (
     AnyEffect,
-    Fact,
+    MetricSample,
     Patch,
     cordon,
-    patch_as_seen,
-    retire,
-    say,
-    say_all,
+    delete_node,
+    patch_if_unchanged,
+    publish,
+    publish_all,
     uncordon,
 )
-from unmoor.lifecycle.replacements import Coming, Creating, Failed, Recording
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.replacements import (
+    AwaitingReplacements,
+    CreatingReplacements,
+    RecordingReplacements,
+    ReplacementsFailed,
+)
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.disruption import (
-    Actual,
+    ActualCosts,
     Disruption,
     DisruptionPhase,
-    LeftOut,
-    LeftOutReason,
+    ExclusionReason,
     MovedOwner,
+    NodeExclusion,
 )
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import settling
-from unmoor.policy.costs import Costs
+from unmoor.policy.costs import NodePricer
 from unmoor.policy.verdict import Verdict
 
-TOLD_MAX = 20
-"""So many nodes that are marked or left out become events at once; the object names all."""
-NODES_AT_ONCE_MAX = 1_000
-"""So many nodes are written to in one step; the rest in the next, for each write wakes us again.
-
-A command of ours names no more, but a person may have written one.
-"""
+MAX_NODE_EVENTS = 20
+"""Per step. The status lists all nodes."""
+MAX_NODE_WRITES_PER_STEP = 1_000
+"""unmoor's own commands never have more nodes, but a hand-written one may."""
 
 
-NEWCOMERS_MAX = 2_000
-"""So many owners of pods that came late are waited for (R3)."""
-_FIELDS = {
+MAX_LATE_WORKLOADS = 2_000
+"""Caps the tracked owners of pods that were bound after the command was created (R3)."""
+_STATUS_FIELDS = {
     "left_out": "leftOut",
     "launched": "launched",
     "homeless": "homeless",
@@ -94,240 +93,285 @@ _FIELDS = {
 }
 
 
-def _left_behind(view: View, command: Disruption) -> tuple[Node, ...]:
-    """Nodes that were left out and still bear the mark."""
+def _excluded_marked_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
     return tuple(
         node
         for node in view.nodes_in(command.name)
-        if node.name in command.status.left_out and not node.is_deleting
+        if node.name in command.status.excluded and not node.is_deleting
     )
 
 
-def advance(view: View, command: Disruption, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step of a running command, and let go of what was left out of it."""
+def reconcile(
+    view: View, command: Disruption, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
+    """Take one step of a running command, and uncordon the nodes that it excluded."""
     if command.is_observed or view.identity.is_observing:
         return Step(memory=memory)
-    known = remembered(command, memory or Memory(), moment)
-    phase = phase_of(view, command, known, moment)
-    dropped = _left_behind(view, command)[:NODES_AT_ONCE_MAX]
-    # The others are as they should be, however many are left out.
-    ready_at = known.ready_at if isinstance(phase, LeavingOut) else None
-    letting_go = Step[Memory](
-        effects=tuple(_let_go(node, command) for node in dropped),
-        memory=msgspec.structs.replace(known, ready_at=ready_at, writing=()),
+    state = memory_for_phase(command, memory or Memory(), moment)
+    phase = determine_phase(view, command, state, moment)
+    excluded_nodes = _excluded_marked_nodes(view, command)[:MAX_NODE_WRITES_PER_STEP]
+    # Excluding nodes does not restart the validation wait of the others.
+    ready_at = state.ready_at if isinstance(phase, ExcludingNodes) else None
+    uncordon_step = Step[Memory](
+        effects=tuple(_uncordon_node(node, command) for node in excluded_nodes),
+        memory=msgspec.structs.replace(state, ready_at=ready_at, writing_uids=()),
     )
-    return join(letting_go, _advance(view, command, phase, known, moment))
+    return join(uncordon_step, _reconcile_phase(view, command, phase, state, moment))
 
 
-def _advance(
+def _reconcile_phase(
     view: View, command: Disruption, phase: Phase, memory: Memory, moment: Moment
 ) -> Step[Memory]:
     match phase:
-        case Marking(nodes):
-            marks = tuple(_mark(node, command) for node in nodes[:NODES_AT_ONCE_MAX])
-            told = report.marked(command, nodes[:TOLD_MAX])
-            return Step(effects=(*marks, *told), memory=writing(phase, memory, moment))
-        case Confirming(since, asking, words):
-            waiting = spoken(report.running(command, words))
-            known = msgspec.structs.replace(memory, ready_at=since, writing=())
-            return join(join(waiting, Step(memory=known)), asking)
-        case Creating() | Recording() | Coming() | Failed() | HeldBack():
-            return _launch(view, command, phase, moment)
-        case Deciding() | Emptied() | Gone() | Ended():
-            return _turn(view, command, phase, moment)
-        case Uncordoned() | LeavingOut() | Withdrawn() | Over():
-            return _end_or_shrink(command, phase, moment)
-        case Deleting():
-            known = writing(phase, memory, moment)
-            return join(Step(memory=known), _delete(view, command, phase, moment))
-        case Settling(owners):
-            again = moment.after(view.settings.cadence.drain_poll_s)
-            return spoken(report.settling(command, owners), wake_at=again)
+        case MarkingNodes(nodes):
+            patches = tuple(
+                _cordon_node(node, command) for node in nodes[:MAX_NODE_WRITES_PER_STEP]
+            )
+            cordon_events = report.cordon_events(command, nodes[:MAX_NODE_EVENTS])
+            return Step(
+                effects=(*patches, *cordon_events), memory=track_writes(phase, memory, moment)
+            )
+        case AwaitingValidation(since, read_step, message):
+            waiting = report_step(report.progress_verdict(command, message))
+            state = msgspec.structs.replace(memory, ready_at=since, writing_uids=())
+            return join(join(waiting, Step(memory=state)), read_step)
+        case (
+            CreatingReplacements()
+            | RecordingReplacements()
+            | AwaitingReplacements()
+            | ReplacementsFailed()
+            | TemporarilyBlocked()
+        ):
+            return _reconcile_replacements(view, command, phase, moment)
+        case Transitioning() | NoCandidatesLeft() | NodesDeleted() | CommandFinished():
+            return _transition(view, command, phase, moment)
+        case NodesUncordoned() | ExcludingNodes() | ValidationFailed() | Completing():
+            return _finish_or_exclude(command, phase, moment)
+        case DeletingNodes():
+            state = track_writes(phase, memory, moment)
+            return join(Step(memory=state), _delete_nodes(view, command, phase, moment))
+        case AwaitingRecovery(owners):
+            requeue_at = moment.after(view.settings.cadence.drain_poll_s)
+            return report_step(report.recovery_verdict(command, owners), wake_at=requeue_at)
         case never:
             assert_never(never)
 
 
-def _launch(
-    view: View, command: Disruption, phase: Launching | HeldBack, moment: Moment
+def _reconcile_replacements(
+    view: View, command: Disruption, phase: ReplacementPhase | TemporarilyBlocked, moment: Moment
 ) -> Step[Memory]:
-    """001: pre-spin the replacements, and wait for them to become ready."""
-    again = moment.after(replacements.poll_s(view, command, moment))
+    """Launch the replacements and wait until they are ready."""
+    requeue_at = moment.after(replacements.poll_interval_s(view, command, moment))
     match phase:
-        case Creating(new):
+        case CreatingReplacements(new):
             return replacements.create(view, command, new)
-        case Recording(seen):
-            launched = {one.name: one.uid for one in seen}
-            patch = _write(command, command.phase, moment, launched=launched)
-            return Step(effects=(patch, *replacements.told_of_launch(command, seen)))
-        case Coming(machines):
-            verdict = report.launching(command, machines)
-            told = Step[Memory](effects=replacements.told_of_wait(command, machines))
-            return join(spoken(verdict, wake_at=again), told)
-        case HeldBack(verdicts):
-            waits = report.running(command, f"its replacements are ready: {verdicts[0].message}")
-            return spoken(waits, wake_at=again)
-        case Failed():
+        case RecordingReplacements(created):
+            launched = {machine.name: machine.uid for machine in created}
+            patch = _patch_status(command, command.phase, moment, launched=launched)
+            return Step(effects=(patch, *replacements.launch_events(command, created)))
+        case AwaitingReplacements(machines):
+            verdict = report.launching_verdict(command, machines)
+            event_step = Step[Memory](effects=replacements.waiting_events(command, machines))
+            return join(report_step(verdict, wake_at=requeue_at), event_step)
+        case TemporarilyBlocked(verdicts):
+            progress = report.progress_verdict(
+                command, f"its replacements are ready: {verdicts[0].message}"
+            )
+            return report_step(progress, wake_at=requeue_at)
+        case ReplacementsFailed():
             return _fail(view, command, phase, moment)
         case never:
             assert_never(never)
 
 
-def _turn(
-    view: View, command: Disruption, phase: Deciding | Emptied | Gone | Ended, moment: Moment
+def _transition(
+    view: View,
+    command: Disruption,
+    phase: Transitioning | NoCandidatesLeft | NodesDeleted | CommandFinished,
+    moment: Moment,
 ) -> Step[Memory]:
-    """The object's phase moves on."""
     match phase:
-        case Deciding(to, first):
-            is_up = command.phase is DisruptionPhase.LAUNCHING
-            facts = (replacements.waited(command, moment),) if is_up else ()
-            moved = _newcomers(view, command, moment) if to is DisruptionPhase.DELETING else ()
-            actual = Costs(view).actual(command) if to is DisruptionPhase.DELETING else ()
-            patch = _write(
-                command, to, moment, facts=facts, moved=moved, actual=actual, first=first
+        case Transitioning(next_phase, eviction_priorities):
+            was_launching = command.phase is DisruptionPhase.LAUNCHING
+            metrics = (replacements.wait_time_metric(command, moment),) if was_launching else ()
+            moved = (
+                _late_workloads(view, command, moment)
+                if next_phase is DisruptionPhase.DELETING
+                else ()
+            )
+            actual = (
+                NodePricer(view).record_actual(command)
+                if next_phase is DisruptionPhase.DELETING
+                else ()
+            )
+            patch = _patch_status(
+                command,
+                next_phase,
+                moment,
+                metrics=metrics,
+                moved=moved,
+                actual=actual,
+                first=eviction_priorities,
             )
             return Step(effects=(patch,))
-        case Emptied():
-            message = command.status.message or report.emptied(command)
-            patch = _write(command, DisruptionPhase.CANCELLED, moment, message=message)
+        case NoCandidatesLeft():
+            message = command.status.message or report.describe_no_candidates(command)
+            patch = _patch_status(command, DisruptionPhase.CANCELLED, moment, message=message)
             return Step(effects=(patch,))
-        case Gone():
-            return Step(effects=(_write(command, DisruptionPhase.SETTLING, moment),))
-        case Ended():
+        case NodesDeleted():
+            return Step(
+                effects=(_patch_status(command, DisruptionPhase.WORKLOAD_RECOVERY, moment),)
+            )
+        case CommandFinished():
             return Step()
         case never:
             assert_never(never)
 
 
-def _newcomers(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
-    """Who has come since it was written down moves, too, and is waited for."""
-    return (*command.status.moved, *settling.newcomers(view, command, moment))[:NEWCOMERS_MAX]
+def _late_workloads(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
+    """Add the owners of pods that were bound after the command was created."""
+    return (*command.status.moved, *settling.find_new_owners(view, command, moment))[
+        :MAX_LATE_WORKLOADS
+    ]
 
 
-def _end_or_shrink(
-    command: Disruption, phase: Uncordoned | LeavingOut | Withdrawn | Over, moment: Moment
+def _finish_or_exclude(
+    command: Disruption,
+    phase: NodesUncordoned | ExcludingNodes | ValidationFailed | Completing,
+    moment: Moment,
 ) -> Step[Memory]:
     match phase:
-        case Uncordoned(nodes):
+        case NodesUncordoned(nodes):
             return _cancel(command, nodes, moment)
-        case LeavingOut(verdicts):
-            # In the object first: what is not there may still bear the mark.
-            left_out = {one.subject.name: report.left_out(one) for one in verdicts}
-            patch = _write(command, command.phase, moment, left_out=left_out)
-            return Step(effects=(patch, *say_all(verdicts[:TOLD_MAX])), verdicts=verdicts)
-        case Withdrawn(verdict):
-            # Where machines have come already, the same is not tried again at once.
-            is_paid = command.phase is DisruptionPhase.LAUNCHING
-            patch = _write(
+        case ExcludingNodes(verdicts):
+            # Record the exclusion first; the next step uncordons the nodes.
+            excluded = {
+                verdict.subject.name: report.verdict_exclusion(verdict) for verdict in verdicts
+            }
+            patch = _patch_status(command, command.phase, moment, left_out=excluded)
+            return Step(
+                effects=(patch, *publish_all(verdicts[:MAX_NODE_EVENTS])), verdicts=verdicts
+            )
+        case ValidationFailed(verdict):
+            # If replacements were launched, start a cooldown before the same is tried again.
+            has_launched = command.phase is DisruptionPhase.LAUNCHING
+            patch = _patch_status(
                 command,
                 DisruptionPhase.CANCELLED,
                 moment,
                 message=verdict.message,
-                left_out=_all_out(command, verdict) if is_paid else {},
+                left_out=_exclude_all(command, verdict) if has_launched else {},
             )
-            return Step(effects=(patch, *say(verdict)), verdicts=(verdict,))
-        case Over():
+            return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
+        case Completing():
             return _succeed(command, phase, moment)
         case never:
             assert_never(never)
 
 
-def _all_out(
-    command: Disruption, verdict: Verdict, reason: LeftOutReason = LeftOutReason.REPLACEMENT_FAILED
-) -> dict[str, LeftOut]:
-    """None of its nodes goes; their method leaves them alone for a while."""
-    return {node.name: report.unreplaced(verdict, reason) for node in command.nodes}
+def _exclude_all(
+    command: Disruption,
+    verdict: Verdict,
+    reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED,
+) -> dict[str, NodeExclusion]:
+    """Exclude every node, which starts its cooldown for this method."""
+    return {node.name: report.unreplaced_exclusion(verdict, reason) for node in command.nodes}
 
 
-def _fail(view: View, command: Disruption, failed: Failed, moment: Moment) -> Step[Memory]:
-    """001: un-cordon the nodes, and restart."""
-    why = failed.why
-    verdict = report.replacement_failed(command, why)
-    patch = _write(
+def _fail(
+    view: View, command: Disruption, failed: ReplacementsFailed, moment: Moment
+) -> Step[Memory]:
+    """Cancel the command after a replacement failed."""
+    errors = failed.errors
+    verdict = report.replacement_failed_verdict(command, errors)
+    patch = _patch_status(
         command,
         DisruptionPhase.CANCELLED,
         moment,
         message=verdict.message,
-        left_out=_all_out(command, verdict, failed.reason),
-        facts=(replacements.waited(command, moment), replacements.counted(command, len(why))),
+        left_out=_exclude_all(command, verdict, failed.reason),
+        metrics=(
+            replacements.wait_time_metric(command, moment),
+            replacements.failure_metric(command, len(errors)),
+        ),
     )
-    again = moment.after(view.settings.cadence.deprovisioning_again_s)
-    return Step(effects=(patch, *say(verdict)), verdicts=(verdict,), wake_at=again)
+    requeue_at = moment.after(view.settings.cadence.deprovisioning_again_s)
+    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
 
 
-def _write(
+def _patch_status(
     command: Disruption,
     phase: DisruptionPhase,
     moment: Moment,
     *,
     message: str = "",
-    facts: tuple[Fact, ...] = (),
-    **more: dict[str, Any] | tuple[Any, ...] | Actual,
+    metrics: tuple[MetricSample, ...] = (),
+    **fields: dict[str, Any] | tuple[Any, ...] | ActualCosts,
 ) -> Patch:
-    """Write the status.
-
-    ``more``: what is added to ``left_out``, ``launched`` or ``homeless``; other fields whole.
-    """
-    status = report.reached(command, phase, moment)
+    """Patch the status. Map values in ``fields`` are merged; other values are replaced."""
+    status = report.phase_status(command, phase, moment)
     if message:
         status["message"] = message
-    status |= {_FIELDS[name]: added for name, added in more.items() if added}
-    body, why = {"status": msgspec.to_builtins(status)}, message or f"phase {phase}"
-    return patch_as_seen(command, body, subresource="status", why=why, facts=facts)
+    status |= {_STATUS_FIELDS[name]: value for name, value in fields.items() if value}
+    body, cause = {"status": msgspec.to_builtins(status)}, message or f"phase {phase}"
+    return patch_if_unchanged(command, body, subresource="status", cause=cause, metrics=metrics)
 
 
-def _mark(node: Node, command: Disruption) -> Patch:
-    """001: cordon the nodes; the command's name in the same patch (R2)."""
-    return cordon(node, disruption=command.name, why=f"{command.spec.method}: {command.name}")
+def _cordon_node(node: Node, command: Disruption) -> Patch:
+    """Cordon the node and set the disruption annotation in one patch (R2)."""
+    return cordon(node, disruption=command.name, cause=f"{command.spec.method}: {command.name}")
 
 
-def _let_go(node: Node, command: Disruption) -> Patch:
-    was_taken_back = node.uid in command.taken_back
-    why = f"{command.name} goes on without it"
-    return uncordon(node, was_taken_back=was_taken_back, why=why)
+def _uncordon_node(node: Node, command: Disruption) -> Patch:
+    was_uncordoned = node.uid in command.uncordoned_uids
+    cause = f"{command.name} goes on without it"
+    return uncordon(node, was_uncordoned=was_uncordoned, cause=cause)
 
 
 def _cancel(command: Disruption, nodes: tuple[Node, ...], moment: Moment) -> Step[Memory]:
-    """A person's uncordon in the middle ends the command."""
-    verdict = report.cancelled(command, nodes)
-    patch = _write(
+    """Cancel the command because a user uncordoned one of its nodes."""
+    verdict = report.cancelled_verdict(command, nodes)
+    patch = _patch_status(
         command,
         DisruptionPhase.CANCELLED,
         moment,
-        message=report.uncordoned(nodes),
-        left_out={node.name: report.taken_back(node) for node in nodes},
+        message=report.describe_uncordon(nodes),
+        left_out={node.name: report.uncordon_exclusion(node) for node in nodes},
     )
-    return Step(effects=(patch, *say(verdict)), verdicts=(verdict,))
+    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))
 
 
-def _delete(
+def _delete_nodes(
     view: View,
     command: Disruption,
-    phase: Deleting,
+    phase: DeletingNodes,
     moment: Moment,
 ) -> Step[Memory]:
-    """001: delete the nodes and wait for the termination controller."""
-    by_name = {one.name: one for one in command.spec.nodes}
+    """Delete the nodes and wait for the termination controller."""
+    by_name = {recorded.name: recorded for recorded in command.spec.nodes}
     effects: list[AnyEffect] = []
-    for node in phase.new[:NODES_AT_ONCE_MAX]:
-        effects.append(_deletion(node, view.identity.cluster, command))
-        effects += report.going(node, by_name[node.name], command)
-    verdict = report.running(
-        command, f"nodes are still there ({len(phase.left)}): {phase.left[0].name}"
+    for node in phase.pending[:MAX_NODE_WRITES_PER_STEP]:
+        effects.append(_delete_effect(node, view.identity.cluster, command))
+        effects += report.terminating_events(node, by_name[node.name], command)
+    verdict = report.progress_verdict(
+        command, f"nodes are still there ({len(phase.remaining)}): {phase.remaining[0].name}"
     )
-    again = moment.after(view.settings.cadence.drain_poll_s)
-    return join(spoken(verdict, wake_at=again), Step(effects=tuple(effects)))
+    requeue_at = moment.after(view.settings.cadence.drain_poll_s)
+    return join(report_step(verdict, wake_at=requeue_at), Step(effects=tuple(effects)))
 
 
-def _deletion(node: Node, cluster: str, command: Disruption) -> AnyEffect:
+def _delete_effect(node: Node, cluster: str, command: Disruption) -> AnyEffect:
     labels = {"reason": command.action, "provisioner": node.provisioner_name}
-    facts = (Fact("machines_terminated", labels),)
-    return retire(node, cluster, why=f"{command.name}: {command.spec.reason}", facts=facts)
+    metrics = (MetricSample("machines_terminated", labels),)
+    return delete_node(
+        node, cluster, cause=f"{command.name}: {command.spec.reason}", metrics=metrics
+    )
 
 
-def _succeed(command: Disruption, over: Over, moment: Moment) -> Step[Memory]:
-    done, words = DisruptionPhase.SUCCEEDED, over.message
-    patch = _write(command, done, moment, message=words, homeless=over.homeless)
-    if not words:
+def _succeed(command: Disruption, phase: Completing, moment: Moment) -> Step[Memory]:
+    succeeded, message = DisruptionPhase.SUCCEEDED, phase.message
+    patch = _patch_status(command, succeeded, moment, message=message, homeless=phase.unschedulable)
+    if not message:
         return Step(effects=(patch,))
-    verdict = report.unsettled(command, words)
-    return Step(effects=(patch, *say(verdict)), verdicts=(verdict,))
+    verdict = report.recovery_abandoned_verdict(command, message)
+    return Step(effects=(patch, *publish(verdict)), verdicts=(verdict,))

@@ -1,18 +1,13 @@
-"""How far is a command? Read off its object, its nodes and its replacements (001:18-24).
+"""Derives the phase of a command from its object, nodes and replacements.
 
-| phase of the object | what is done in it |
-|---|---|
-| Pending | the nodes are cordoned; after a while all is looked at once more, on fresh state |
-| Launching | the replacements are made, and waited for; then all is looked at once more |
-| Deleting | past the last look: the nodes are deleted, and waited for |
-| Settling | the pods that were moved are waited for (R3) |
+* Pending: cordon the nodes, wait, then validate on fresh state.
+* Launching: create the replacements, wait for them, then validate again.
+* Deleting: delete the nodes and wait until they are gone.
+* Settling: wait for the evicted workloads to recover (R3).
 
-A person's word counts in each: who uncordons a node cancels its command, or what of it can still be
-cancelled; who deletes it is obeyed.
-A node that should not go after all is left out; where that changes what was decided on, as it is
-looked at once more, the command is cancelled.
-
-Must not: do anything (``command`` does).
+In every phase, uncordoning a node cancels as much of the command as still can be, and a user's
+deletion of a node is honoured. A node that fails validation is excluded; if that invalidates the
+command, it is cancelled.
 """
 
 from __future__ import annotations
@@ -24,142 +19,150 @@ import msgspec
 
 from unmoor.lifecycle import command_report as report
 from unmoor.lifecycle import doubtful, on_sale, replacements, roll_call
-from unmoor.lifecycle.replacements import Coming, Creating, Failed, Recording
+from unmoor.lifecycle.replacements import (
+    AwaitingReplacements,
+    CreatingReplacements,
+    RecordingReplacements,
+    ReplacementsFailed,
+)
 from unmoor.lifecycle.step import Step
-from unmoor.model.disruption import Disruption, DisruptionPhase, Precedence
+from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.snapshot import View
 from unmoor.policy import holding, methods, precedence, settling, stock
-from unmoor.policy.command import Candidate, Judged
-from unmoor.policy.look import Look
-from unmoor.policy.settling import Unsettled
-from unmoor.policy.simulation import Simulator
+from unmoor.policy.command import Candidate, CandidateResult
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.settling import UnrecoveredWorkload
+from unmoor.policy.simulation import SimulationCache
 from unmoor.policy.verdict import Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable: since when which phase of which command lasts (``began_at``), however the wall
-    clock jumps, and when everything was first seen to be as its last look wants it (``ready_at``);
-    how many refusals of a long list have been ``told``; the uids of nodes that are written to, all
-    since ``writing_at``; how many observed commands were looked at again (``checked``); and in
-    ``simulator`` what the last look has found out.
+    """In-memory state of the disruption controller. Times are monotonic.
+
+    ``phase_started_at``: when command ``name`` entered ``phase``. ``ready_at``: when it was first
+    ready for validation. ``event_offset``, ``observed_offset``: where the next pass continues
+    publishing verdicts and revalidating observed commands. ``writing_uids``: the nodes being
+    written since ``writing_since``. ``simulator``: results cached between passes.
     """
 
     name: str = ""
     phase: DisruptionPhase = DisruptionPhase.PENDING
-    began_at: float = 0.0
+    phase_started_at: float = 0.0
     ready_at: float | None = None
-    told: int = 0
-    writing: tuple[str, ...] = ()
-    writing_at: float = 0.0
-    checked: int = 0
-    simulator: Simulator = msgspec.field(default_factory=Simulator)
+    event_offset: int = 0
+    writing_uids: tuple[str, ...] = ()
+    writing_since: float = 0.0
+    observed_offset: int = 0
+    simulator: SimulationCache = msgspec.field(default_factory=SimulationCache)
 
 
-class Uncordoned(msgspec.Struct, frozen=True):
-    """A person has taken nodes back."""
+class NodesUncordoned(msgspec.Struct, frozen=True):
+    """A user has uncordoned these nodes."""
 
     nodes: tuple[Node, ...]
 
 
-class LeavingOut(msgspec.Struct, frozen=True):
-    """Nodes that should not go after all, with the reason."""
+class ExcludingNodes(msgspec.Struct, frozen=True):
+    """These nodes failed validation and are to be excluded."""
 
     verdicts: tuple[Verdict, ...]
 
 
-class Marking(msgspec.Struct, frozen=True):
-    """Nodes without the mark."""
+class MarkingNodes(msgspec.Struct, frozen=True):
+    """These nodes lack the disruption annotation."""
 
-    new: tuple[Node, ...]
+    pending: tuple[Node, ...]
 
 
-class Confirming(msgspec.Struct, frozen=True):
-    """All is as it should be; a scheduler that does not know it yet is waited for, then the API
-    asked. ``words``: what is as it should be.
-    """
+class AwaitingValidation(msgspec.Struct, frozen=True):
+    """Waiting for kube-scheduler to see the cordon, or for a read that validation needs."""
 
     since: float
-    asking: Step[Any]
-    words: str
+    read_step: Step[Any]
+    message: str
 
 
-class HeldBack(msgspec.Struct, frozen=True):
-    """All is ready, and something that passes forbids it now."""
+class TemporarilyBlocked(msgspec.Struct, frozen=True):
+    """The replacements are ready, but a transient condition blocks the command."""
 
     verdicts: tuple[Verdict, ...]
 
 
-class Withdrawn(msgspec.Struct, frozen=True):
-    """What was decided on is not right any more."""
+class ValidationFailed(msgspec.Struct, frozen=True):
+    """The command as a whole is no longer valid."""
 
     verdict: Verdict
 
 
-class Deciding(msgspec.Struct, frozen=True):
-    """The look was good: the object's phase moves on. ``first``: who is evicted before others."""
+class Transitioning(msgspec.Struct, frozen=True):
+    """Validation passed, and the Disruption moves to ``next_phase``."""
 
-    to: DisruptionPhase
-    first: tuple[Precedence, ...] = ()
-
-
-class Emptied(msgspec.Struct, frozen=True):
-    """No node is left in the command, and none of it was deleted."""
+    next_phase: DisruptionPhase
+    eviction_priorities: tuple[EvictionPriority, ...] = ()
 
 
-class Deleting(msgspec.Struct, frozen=True):
-    """Nodes whose deletion is to be asked for (``new``), and all that are not gone."""
-
-    new: tuple[Node, ...]
-    left: tuple[Node, ...]
+class NoCandidatesLeft(msgspec.Struct, frozen=True):
+    """Every node was excluded, and none was deleted."""
 
 
-class Gone(msgspec.Struct, frozen=True):
+class DeletingNodes(msgspec.Struct, frozen=True):
+    """``pending``: nodes not yet deleted. ``remaining``: all nodes that still exist."""
+
+    pending: tuple[Node, ...]
+    remaining: tuple[Node, ...]
+
+
+class NodesDeleted(msgspec.Struct, frozen=True):
     """All nodes are gone."""
 
 
-class Settling(msgspec.Struct, frozen=True):
-    """Pods that were moved are not ready again yet."""
+class AwaitingRecovery(msgspec.Struct, frozen=True):
+    """Evicted workloads are not ready again yet."""
 
-    owners: tuple[Unsettled, ...]
+    owners: tuple[UnrecoveredWorkload, ...]
 
 
-class Over(msgspec.Struct, frozen=True):
-    """Everything is done. ``message``: what was given up, "" when nothing was. ``homeless``: by
-    the uid of their owner, pods that have found no place.
+class Completing(msgspec.Struct, frozen=True):
+    """The command is done.
+
+    ``message``: what it stopped waiting for, if anything. ``unschedulable``: by owner UID, the pods
+    that could not be scheduled.
     """
 
     message: str = ""
-    homeless: dict[str, str] = {}
+    unschedulable: dict[str, str] = {}
 
 
-class Ended(msgspec.Struct, frozen=True):
-    """Final, nothing further happens."""
+class CommandFinished(msgspec.Struct, frozen=True):
+    """The Disruption is in a final phase."""
 
 
-Launching: TypeAlias = Creating | Recording | Coming | Failed
+ReplacementPhase: TypeAlias = (
+    CreatingReplacements | RecordingReplacements | AwaitingReplacements | ReplacementsFailed
+)
 Phase: TypeAlias = (
-    Uncordoned
-    | LeavingOut
-    | Marking
-    | Confirming
-    | HeldBack
-    | Withdrawn
-    | Launching
-    | Deciding
-    | Emptied
-    | Deleting
-    | Gone
-    | Settling
-    | Over
-    | Ended
+    NodesUncordoned
+    | ExcludingNodes
+    | MarkingNodes
+    | AwaitingValidation
+    | TemporarilyBlocked
+    | ValidationFailed
+    | ReplacementPhase
+    | Transitioning
+    | NoCandidatesLeft
+    | DeletingNodes
+    | NodesDeleted
+    | AwaitingRecovery
+    | Completing
+    | CommandFinished
 )
 
 
-def phase_of(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    """Read the phase off the object and its nodes."""
+def determine_phase(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    """Derive the phase from the Disruption and its nodes."""
     match command.phase:
         case DisruptionPhase.PENDING:
             return _while_pending(view, command, memory, moment)
@@ -167,153 +170,174 @@ def phase_of(view: View, command: Disruption, memory: Memory, moment: Moment) ->
             return _while_launching(view, command, memory, moment)
         case DisruptionPhase.DELETING:
             return _while_deleting(view, command, memory, moment)
-        case DisruptionPhase.SETTLING:
-            return _while_settling(view, command, memory, moment)
+        case DisruptionPhase.WORKLOAD_RECOVERY:
+            return _while_recovering(view, command, memory, moment)
         case DisruptionPhase.SUCCEEDED | DisruptionPhase.CANCELLED | DisruptionPhase.OBSERVED:
-            return Ended()
+            return CommandFinished()
         case never:
             assert_never(never)
 
 
 def _while_pending(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    nodes = _present(view, command)
-    if taken := tuple(node for node in nodes if _is_taken_back(node, command)):
-        return Uncordoned(taken)
-    staying = [node for node in nodes if not node.is_deleting]
-    judged = [methods.judged_again(view, command, node, moment) for node in staying]
-    if refused := _refusals(judged) or holding.stalled(view, command, _candidates(judged)):
-        return LeavingOut(refused)  # R30
-    if unmarked := _unmarked(staying, command):
-        return _unless_refused(view, command, memory, Marking(unmarked), moment)
+    nodes = _existing_nodes(view, command)
+    if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
+        return NodesUncordoned(uncordoned)
+    remaining = [node for node in nodes if not node.is_deleting]
+    results = [methods.revalidate_node(view, command, node, moment) for node in remaining]
+    if blocked := _blocking_verdicts(results) or holding.find_deadlocked_nodes(
+        view, command, _candidates(results)
+    ):
+        return ExcludingNodes(blocked)  # R30
+    if unmarked := _unmarked(remaining, command):
+        return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
     if not nodes:
-        return Emptied()
-    quiet_s = methods.quiet_s(view, command)
-    words = "its nodes are cordoned"
-    wrong = _last_look(view, command, memory, _candidates(judged), (quiet_s, words), moment)
-    if wrong is not None:
-        return wrong
-    if spent := methods.spent(view, command, _candidates(judged), moment):
-        return LeavingOut(spent)
-    if command.spec.replacements and staying:
-        return Deciding(DisruptionPhase.LAUNCHING)
-    return _to_delete(view, command, memory, staying, moment)
+        return NoCandidatesLeft()
+    quiet_s = methods.get_validation_delay_s(view, command)
+    message = "its nodes are cordoned"
+    failure = _validate(view, command, memory, _candidates(results), (quiet_s, message), moment)
+    if failure is not None:
+        return failure
+    if over_budget := methods.revalidate_budgets(view, command, _candidates(results), moment):
+        return ExcludingNodes(over_budget)
+    if command.spec.replacements and remaining:
+        return Transitioning(DisruptionPhase.LAUNCHING)
+    return _start_deleting(view, command, memory, remaining, moment)
 
 
 def _while_launching(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
     if not command.nodes:
-        return Emptied()
-    nodes = _present(view, command)
-    if taken := tuple(node for node in nodes if _is_taken_back(node, command)):
-        return Uncordoned(taken)
-    staying = [node for node in nodes if not node.is_deleting]
-    if not staying:
-        # A person has deleted them all: their pods need what comes all the same.
-        return Deciding(DisruptionPhase.DELETING)
+        return NoCandidatesLeft()
+    nodes = _existing_nodes(view, command)
+    if uncordoned := tuple(node for node in nodes if _was_uncordoned(node, command)):
+        return NodesUncordoned(uncordoned)
+    remaining = [node for node in nodes if not node.is_deleting]
+    if not remaining:
+        # A user deleted all nodes; their pods still need the replacements.
+        return Transitioning(DisruptionPhase.DELETING)
     limit_s = view.settings.cadence.replacement_limit_s
-    is_late = _is_late(view, memory, moment)
-    judged = [methods.judged_again(view, command, node, moment) for node in staying]
-    refused = _refusals(judged) or holding.stalled(view, command, _candidates(judged))
-    # A budget that is exhausted now may not be when it matters.
-    if lasting := refused if is_late else _refusals(judged, Reason.BUDGET):
-        return LeavingOut(lasting)
-    if unmarked := _unmarked(staying, command):
-        return _unless_refused(view, command, memory, Marking(unmarked), moment)
-    state = replacements.state_of(view, command, moment)
-    if isinstance(state, Creating | Recording | Coming):
-        return replacements.late(view, state, limit_s) if is_late else state
-    if isinstance(state, Failed):
+    has_timed_out = _has_timed_out(view, memory, moment)
+    results = [methods.revalidate_node(view, command, node, moment) for node in remaining]
+    blocked = _blocking_verdicts(results) or holding.find_deadlocked_nodes(
+        view, command, _candidates(results)
+    )
+    # An exhausted PDB may allow evictions again by the time the replacements are ready.
+    if permanent := blocked if has_timed_out else _blocking_verdicts(results, Reason.PDB_BLOCKED):
+        return ExcludingNodes(permanent)
+    if unmarked := _unmarked(remaining, command):
+        return _exclude_unwritable(view, command, memory, MarkingNodes(unmarked), moment)
+    state = replacements.determine_state(view, command, moment)
+    if isinstance(state, CreatingReplacements | RecordingReplacements | AwaitingReplacements):
+        return replacements.fail_on_timeout(view, state, limit_s) if has_timed_out else state
+    if isinstance(state, ReplacementsFailed):
         return state
-    if refused:
-        return HeldBack(refused)
-    words = "its replacements are ready"
-    wrong = _last_look(view, command, memory, _candidates(judged), (0.0, words), moment)
-    return wrong or _to_delete(view, command, memory, staying, moment)
+    if blocked:
+        return TemporarilyBlocked(blocked)
+    message = "its replacements are ready"
+    failure = _validate(view, command, memory, _candidates(results), (0.0, message), moment)
+    return failure or _start_deleting(view, command, memory, remaining, moment)
 
 
-def _to_delete(
+def _start_deleting(
     view: View, command: Disruption, memory: Memory, nodes: Sequence[Node], moment: Moment
-) -> Deciding:
-    row, going = methods.row_of(command), [node.name for node in nodes]
-    look, is_by_size = _look(view, memory, moment), row is not None and row.is_for_price
-    first = precedence.of_command(look, going, is_by_size=is_by_size)
-    return Deciding(DisruptionPhase.DELETING, first)
+) -> Transitioning:
+    method_spec, node_names = methods.get_method_spec(command), [node.name for node in nodes]
+    ctx, is_by_size = (
+        _build_context(view, memory, moment),
+        method_spec is not None and method_spec.is_cost_driven,
+    )
+    priorities = precedence.find_eviction_priorities(ctx, node_names, largest_first=is_by_size)
+    return Transitioning(DisruptionPhase.DELETING, priorities)
 
 
-def _look(view: View, memory: Memory, moment: Moment) -> Look:
-    return Look(view, moment, memory.simulator, doubtful.doubts(view, {}, moment))
+def _build_context(view: View, memory: Memory, moment: Moment) -> DisruptionContext:
+    return DisruptionContext(
+        view, moment, memory.simulator, doubtful.find_exclusions(view, {}, moment)
+    )
 
 
-def _last_look(
+def _validate(
     view: View,
     command: Disruption,
     memory: Memory,
     nodes: Sequence[Candidate],
     quiet: tuple[float, str],
     moment: Moment,
-) -> Confirming | LeavingOut | Withdrawn | None:
-    """Ask the API who is there, then look at the command as a whole. None: it is right.
+) -> AwaitingValidation | ExcludingNodes | ValidationFailed | None:
+    """List the pods with a live read, then validate the whole command. None means valid.
 
-    ``quiet``: how long all must have been as it is, and what that is.
+    ``quiet``: the time to wait before validating, and the progress message meanwhile.
     """
-    quiet_s, words = quiet
+    quiet_s, message = quiet
     since = moment.mono if memory.ready_at is None else memory.ready_at
-    method = methods.method_of(command)
-    there = [one.node for one in nodes]
-    asking = roll_call.of_nodes(view, there, method, since + quiet_s, moment)
-    if asking is not None:
-        return Confirming(since, asking, words)
-    if holding.is_simple(command, nodes):
+    method = methods.get_method(command)
+    candidate_nodes = [candidate.node for candidate in nodes]
+    read_step = roll_call.ensure_pods_listed(view, candidate_nodes, method, since + quiet_s, moment)
+    if read_step is not None:
+        return AwaitingValidation(since, read_step, message)
+    if holding.can_skip_simulation(command, nodes):
         return None
-    sold = stock.types_of(view)
-    if sold is None:
-        return Confirming(since, Step(effects=on_sale.asked(view, moment)), words)
-    if sold.problem is not None and _is_worth_waiting(view, command, memory, moment):
-        again_at = stock.ask_again_at(view, sold)
-        asking = Step(effects=on_sale.asked(view, moment), wake_at=again_at)
-        return Confirming(since, asking, f"{words}, and the cloud does not say what it sells")
-    if sold.problem is not None:
-        return Withdrawn(holding.types_unknown(command, sold.problem.message))
-    look = _look(view, memory, moment)
-    wrong = holding.why_not(look, command, nodes)
-    if wrong is None:
+    instance_types = stock.get_observed_types(view)
+    if instance_types is None:
+        return AwaitingValidation(
+            since, Step(effects=on_sale.cloud_queries_due(view, moment)), message
+        )
+    if instance_types.problem is not None and _should_wait_for_cloud(view, command, memory, moment):
+        again_at = stock.get_refresh_time(view, instance_types)
+        read_step = Step(effects=on_sale.cloud_queries_due(view, moment), wake_at=again_at)
+        return AwaitingValidation(
+            since, read_step, f"{message}, and the cloud does not say what it sells"
+        )
+    if instance_types.problem is not None:
+        return ValidationFailed(
+            holding.build_types_unknown_verdict(command, instance_types.problem.message)
+        )
+    ctx = _build_context(view, memory, moment)
+    failure = holding.validate_command(ctx, command, nodes)
+    if failure is None:
         return None
-    staying = holding.too_many(look, command, nodes)
-    return LeavingOut(staying) if staying else Withdrawn(wrong)
+    surplus = holding.find_nodes_to_exclude(ctx, command, nodes)
+    return ExcludingNodes(surplus) if surplus else ValidationFailed(failure)
 
 
-def _is_worth_waiting(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
-    """What passes soon ends nothing that was paid for."""
-    is_paid = command.phase is DisruptionPhase.LAUNCHING
-    return is_paid and not _is_late(view, memory, moment)
+def _should_wait_for_cloud(view: View, command: Disruption, memory: Memory, moment: Moment) -> bool:
+    """A transient cloud error does not cancel a command that has launched replacements."""
+    has_launched = command.phase is DisruptionPhase.LAUNCHING
+    return has_launched and not _has_timed_out(view, memory, moment)
 
 
-def _is_late(view: View, memory: Memory, moment: Moment) -> bool:
-    """The replacements have had their time."""
-    return moment.mono - memory.began_at >= view.settings.cadence.replacement_limit_s
+def _has_timed_out(view: View, memory: Memory, moment: Moment) -> bool:
+    return moment.mono - memory.phase_started_at >= view.settings.cadence.replacement_limit_s
 
 
-def remembered(command: Disruption, memory: Memory, moment: Moment) -> Memory:
-    """Return what is known of this phase of this command, at first only since when it lasts.
+def memory_for_phase(command: Disruption, memory: Memory, moment: Moment) -> Memory:
+    """Return the memory for the command's current phase, resetting it on a phase change.
 
-    What stands on the object was written by a clock that may have been wrong, so it is read once.
+    The start time in the status is read only once, since the wall clock may jump.
     """
     if (memory.name, memory.phase) == (command.name, command.phase):
         return memory
     since = command.status.phase_since or command.metadata.creation_timestamp
-    began_at = moment.mono - moment.since_s(since)
-    return Memory(command.name, command.phase, began_at, simulator=memory.simulator)
+    started_at = moment.mono - moment.since_s(since)
+    return Memory(command.name, command.phase, started_at, simulator=memory.simulator)
 
 
-def _refusals(judged: Sequence[Judged], but: Reason | None = None) -> tuple[Verdict, ...]:
-    """Return of each node that should not go the first reason, ``but`` for this one."""
-    of_each = ([said for said in one.verdicts if said.reason is not but] for one in judged)
+def _blocking_verdicts(
+    results: Sequence[CandidateResult], ignore: Reason | None = None
+) -> tuple[Verdict, ...]:
+    """Return the first verdict of each blocked node, ignoring the reason ``ignore``."""
+    per_node = (
+        [verdict for verdict in result.verdicts if verdict.reason is not ignore]
+        for result in results
+    )
     return tuple(
-        said[0] for one, said in zip(judged, of_each, strict=True) if one.candidate is None and said
+        verdicts[0]
+        for result, verdicts in zip(results, per_node, strict=True)
+        if result.candidate is None and verdicts
     )
 
 
-def _candidates(judged: Sequence[Judged]) -> tuple[Candidate, ...]:
-    return tuple(one.candidate for one in judged if one.candidate is not None)
+def _candidates(results: Sequence[CandidateResult]) -> tuple[Candidate, ...]:
+    return tuple(result.candidate for result in results if result.candidate is not None)
 
 
 def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
@@ -321,72 +345,85 @@ def _unmarked(nodes: Sequence[Node], command: Disruption) -> tuple[Node, ...]:
 
 
 def _while_deleting(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    if command.unreplaced and not command.nodes:
-        return Emptied()
-    nodes = _present(view, command)
+    if command.unreplaced_uids and not command.nodes:
+        return NoCandidatesLeft()
+    nodes = _existing_nodes(view, command)
     if not nodes:
-        return Gone()
-    staying = tuple(node for node in nodes if not node.is_deleting)
-    if taken := tuple(node for node in staying if not node.is_cordoned):  # all were cordoned
-        if len(staying) == len(command.nodes):
-            return Uncordoned(taken)
-        return LeavingOut(report.recalled(command, staying, taken))  # R65
-    judged = [methods.still_ours(view, command, node) for node in staying]
-    if refused := tuple(verdict for verdict in judged if verdict is not None):
-        return LeavingOut(refused)
-    unasked = tuple(node for node in staying if node.uid not in memory.writing)
-    if unasked and (words := replacements.lost(view, command)):
-        return LeavingOut(tuple(report.unserved(command, node, words) for node in unasked))  # R18
-    return _unless_refused(view, command, memory, Deleting(staying, nodes), moment)
+        return NodesDeleted()
+    remaining = tuple(node for node in nodes if not node.is_deleting)
+    # Every node was cordoned earlier.
+    if uncordoned := tuple(node for node in remaining if not node.is_cordoned):
+        if len(remaining) == len(command.nodes):
+            return NodesUncordoned(uncordoned)
+        return ExcludingNodes(report.partial_cancel_verdicts(command, remaining, uncordoned))  # R65
+    verdicts = [methods.check_still_managed(view, command, node) for node in remaining]
+    if blocked := tuple(verdict for verdict in verdicts if verdict is not None):
+        return ExcludingNodes(blocked)
+    undeleted = tuple(node for node in remaining if node.uid not in memory.writing_uids)
+    if undeleted and (cause := replacements.describe_lost(view, command)):
+        return ExcludingNodes(
+            tuple(report.replacement_lost_verdict(command, node, cause) for node in undeleted)
+        )  # R18
+    return _exclude_unwritable(view, command, memory, DeletingNodes(remaining, nodes), moment)
 
 
-def _unless_refused(
-    view: View, command: Disruption, memory: Memory, phase: Marking | Deleting, moment: Moment
+def _exclude_unwritable(
+    view: View,
+    command: Disruption,
+    memory: Memory,
+    phase: MarkingNodes | DeletingNodes,
+    moment: Moment,
 ) -> Phase:
-    """A node that nobody lets us write to is not waited for: others hang on the command."""
-    known = writing(phase, memory, moment)
-    if moment.mono < known.writing_at + view.settings.cadence.refused_write_limit_s:
+    """Exclude nodes whose writes keep being rejected, so they do not block other commands."""
+    state = track_writes(phase, memory, moment)
+    if moment.mono < state.writing_since + view.settings.cadence.refused_write_limit_s:
         return phase
-    answers = ((node, view.answer(Asked.WRITE, node.uid)) for node in phase.new)
-    refused = tuple(
-        report.unwritable(command, node, answer.problem)
-        for node, answer in answers
-        if answer is not None and answer.problem and answer.at.mono > known.writing_at
+    observations = ((node, view.observation(QueryKind.WRITE, node.uid)) for node in phase.pending)
+    rejected = tuple(
+        report.write_rejected_verdict(command, node, observation.problem)
+        for node, observation in observations
+        if observation is not None
+        and observation.problem
+        and observation.at.mono > state.writing_since
     )
-    return LeavingOut(refused) if refused else phase
+    return ExcludingNodes(rejected) if rejected else phase
 
 
-def writing(phase: Marking | Deleting, memory: Memory, moment: Moment) -> Memory:
-    """Since when these very nodes are written to, or have been refused."""
-    uids = tuple(node.uid for node in phase.new)
-    if memory.writing == uids:
+def track_writes(phase: MarkingNodes | DeletingNodes, memory: Memory, moment: Moment) -> Memory:
+    """Record since when this set of nodes has been written to."""
+    uids = tuple(node.uid for node in phase.pending)
+    if memory.writing_uids == uids:
         return memory
-    return msgspec.structs.replace(memory, writing=uids, writing_at=moment.mono, ready_at=None)
+    return msgspec.structs.replace(
+        memory, writing_uids=uids, writing_since=moment.mono, ready_at=None
+    )
 
 
-def _while_settling(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
-    left = settling.unsettled(view, command.moved, command.metadata.creation_timestamp)
-    if not left:
-        return Over()
-    waited_s = moment.mono - memory.began_at
+def _while_recovering(view: View, command: Disruption, memory: Memory, moment: Moment) -> Phase:
+    unrecovered = settling.find_unrecovered(
+        view, command.moved, command.metadata.creation_timestamp
+    )
+    if not unrecovered:
+        return Completing()
+    waited_s = moment.mono - memory.phase_started_at
     # Terminating pods may have been in the way, and kube-scheduler backs off for up to 10 s.
-    stuck = [one for one in left if one.unplaceable]
+    stuck = [workload for workload in unrecovered if workload.unschedulable_pod]
     if stuck and waited_s >= view.settings.cadence.scheduler_retry_s:
-        homeless = {one.owner.uid: one.unplaceable for one in stuck}
-        return Over(f"not waited for: {stuck[0]}", homeless)
+        unschedulable = {workload.owner.uid: workload.unschedulable_pod for workload in stuck}
+        return Completing(f"not waited for: {stuck[0]}", unschedulable)
     limit_s = view.settings.cadence.moved_pods_limit_s
     if waited_s >= limit_s:
-        return Over(f"not waited for any longer after {limit_s:g} s: {left[0]}")
-    return Settling(left)
+        return Completing(f"not waited for any longer after {limit_s:g} s: {unrecovered[0]}")
+    return AwaitingRecovery(unrecovered)
 
 
-def _present(view: View, command: Disruption) -> tuple[Node, ...]:
-    """The command's nodes that still exist; one of the same name but another uid is another."""
-    found = ((view.node(one.name), one) for one in command.nodes)
-    return tuple(node for node, one in found if node is not None and node.uid == one.uid)
+def _existing_nodes(view: View, command: Disruption) -> tuple[Node, ...]:
+    """Return the command's nodes that still exist with the same UID."""
+    pairs = ((view.node(recorded.name), recorded) for recorded in command.nodes)
+    return tuple(node for node, recorded in pairs if node is not None and node.uid == recorded.uid)
 
 
-def _is_taken_back(node: Node, command: Disruption) -> bool:
-    """The mark came with the cordon; the mark alone means that a person took the cordon away."""
+def _was_uncordoned(node: Node, command: Disruption) -> bool:
+    """The annotation is set with the cordon, so on its own it means a user uncordoned."""
     is_marked = node.disruption == command.name
     return is_marked and not node.is_cordoned and not node.is_deleting

@@ -1,8 +1,6 @@
-"""What does a command say: what it waits for, whom it takes, and how it ended otherwise than meant?
+"""Verdicts, events and status fields of a running command.
 
-What it waits for is told on the Disruption itself, in words that stay the same while it waits.
-
-Must not: decide anything.
+Progress messages stay constant while the command waits, so that events are deduplicated.
 """
 
 from __future__ import annotations
@@ -16,146 +14,151 @@ from unmoor.model.disruption import (
     DisruptedNode,
     Disruption,
     DisruptionPhase,
-    LeftOut,
-    LeftOutReason,
+    ExclusionReason,
+    NodeExclusion,
 )
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.observation import Problem
-from unmoor.model.validation import cut
-from unmoor.model.wording import counted, named
+from unmoor.model.validation import truncate_text
+from unmoor.model.wording import format_names, pluralize
 from unmoor.policy import methods
-from unmoor.policy.settling import Unsettled
+from unmoor.policy.settling import UnrecoveredWorkload
 from unmoor.policy.verdict import Reason, Verdict
 
 
-def running(command: Disruption, message: str) -> Verdict:
-    """Say where a command is."""
-    return _about(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
+def progress_verdict(command: Disruption, message: str) -> Verdict:
+    """Report the progress of a command."""
+    return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
 
-def settling(command: Disruption, owners: Sequence[Unsettled]) -> Verdict:
-    """Say whose pods are waited for."""
+def recovery_verdict(command: Disruption, owners: Sequence[UnrecoveredWorkload]) -> Verdict:
+    """Report the workload that the command waits for."""
     message = f"waits for moved pods: {owners[0]}"
-    return _about(command, Reason.PODS_SETTLING, message, "DeprovisioningWaiting")
+    return _command_verdict(command, Reason.WORKLOADS_RECOVERING, message, "DeprovisioningWaiting")
 
 
-def launching(command: Disruption, machines: Sequence[Machine]) -> Verdict:
-    """Say which replacements are waited for."""
-    message = f"waits for {counted(len(machines), 'replacement')}: {machines[0].name}"
-    return _about(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
+def launching_verdict(command: Disruption, machines: Sequence[Machine]) -> Verdict:
+    """Report the replacements that the command waits for."""
+    message = f"waits for {pluralize(len(machines), 'replacement')}: {machines[0].name}"
+    return _command_verdict(command, Reason.COMMAND_RUNNING, message, "DeprovisioningWaiting")
 
 
-def replacement_failed(command: Disruption, why: Mapping[str, str]) -> Verdict:
-    """Say which replacements did not come up, and why; the first of them in words."""
-    first = min(why)
-    more = f" and {len(why) - 1} more" if len(why) > 1 else ""
+def replacement_failed_verdict(command: Disruption, errors: Mapping[str, str]) -> Verdict:
+    """Report failed replacements, with the error of the first."""
+    first = min(errors)
+    more = f" and {len(errors) - 1} more" if len(errors) > 1 else ""
     message = (
-        f"nothing goes, as its replacement {first}{more} did not come up: {why[first]}; the nodes "
-        "are let go, and it is tried again later"
+        f"nothing goes, as its replacement {first}{more} did not come up: {errors[first]}; the "
+        "nodes are let go, and it is tried again later"
     )
     event = "ReplacementFailed"
-    return _about(command, Reason.REPLACEMENT_FAILED, message, event, is_warning=True)
+    return _command_verdict(command, Reason.REPLACEMENT_FAILED, message, event, is_warning=True)
 
 
-def unreplaced(verdict: Verdict, reason: LeftOutReason) -> LeftOut:
-    """Write down why a node stays although machines were to come in its stead."""
-    return LeftOut(reason=reason, message=cut(verdict.message))
+def unreplaced_exclusion(verdict: Verdict, reason: ExclusionReason) -> NodeExclusion:
+    """Return the status entry of a node that is kept because it was not replaced."""
+    return NodeExclusion(reason=reason, message=truncate_text(verdict.message))
 
 
-def unsettled(command: Disruption, message: str) -> Verdict:
-    """Say whose pods are not waited for any longer."""
+def recovery_abandoned_verdict(command: Disruption, message: str) -> Verdict:
+    """Report that the command stopped waiting for a workload."""
     event = "DeprovisioningUnsettled"
-    return _about(command, Reason.SETTLING_GIVEN_UP, message, event, is_warning=True)
+    return _command_verdict(command, Reason.RECOVERY_ABANDONED, message, event, is_warning=True)
 
 
-def cancelled(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
-    """Say that a person ended it, on the node by which they did."""
+def cancelled_verdict(command: Disruption, nodes: tuple[Node, ...]) -> Verdict:
+    """Report a cancellation on the node that a user uncordoned."""
     return Verdict(
-        subject=ref_of(nodes[0]),
-        method=methods.method_of(command),
+        subject=object_ref(nodes[0]),
+        method=methods.get_method(command),
         reason=Reason.CANCELLED_BY_UNCORDON,
-        message=f"{command.name} is cancelled: {uncordoned(nodes)}",
+        message=f"{command.name} is cancelled: {describe_uncordon(nodes)}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
     )
 
 
-def recalled(
-    command: Disruption, staying: Sequence[Node], taken: tuple[Node, ...]
+def partial_cancel_verdicts(
+    command: Disruption, remaining: Sequence[Node], uncordoned_nodes: tuple[Node, ...]
 ) -> tuple[Verdict, ...]:
-    """Say of nodes that are not deleted yet that they stay: a person took some back (R65)."""
-    why = f"{uncordoned(taken)} while others of {command.name} were being deleted"
+    """Report the undeleted nodes that are kept because a user uncordoned some (R65)."""
+    cause = (
+        f"{describe_uncordon(uncordoned_nodes)} while others of {command.name} were being deleted"
+    )
     return tuple(
         Verdict(
-            subject=ref_of(node),
-            method=methods.method_of(command),
-            reason=Reason.CANCELLED_BY_UNCORDON if node in taken else Reason.NO_LONGER_RIGHT,
-            message=f"node {node.name} stays: {why}; these go on",
+            subject=object_ref(node),
+            method=methods.get_method(command),
+            reason=Reason.CANCELLED_BY_UNCORDON
+            if node in uncordoned_nodes
+            else Reason.VALIDATION_FAILED,
+            message=f"node {node.name} stays: {cause}; these go on",
             evidence={"disruption": command.name},
             event="DeprovisioningCancelled",
         )
-        for node in staying
+        for node in remaining
     )
 
 
-def uncordoned(nodes: tuple[Node, ...]) -> str:
-    """What a person did."""
-    return f"a person uncordoned {named(tuple(node.name for node in nodes))}"
+def describe_uncordon(nodes: tuple[Node, ...]) -> str:
+    """Describe which nodes a user uncordoned."""
+    return f"a person uncordoned {format_names(tuple(node.name for node in nodes))}"
 
 
-def taken_back(node: Node) -> LeftOut:
-    """Write down that a person wants this node to stay."""
-    return LeftOut(reason=LeftOutReason.UNCORDONED, message=uncordoned((node,)))
+def uncordon_exclusion(node: Node) -> NodeExclusion:
+    """Return the status entry of a node that a user uncordoned."""
+    return NodeExclusion(reason=ExclusionReason.UNCORDONED, message=describe_uncordon((node,)))
 
 
-def left_out(verdict: Verdict) -> LeftOut:
-    """Write down why a command goes on without a node."""
-    return LeftOut(
-        reason=_LEFT_OUT.get(verdict.reason, LeftOutReason.UNFIT), message=verdict.message
+def verdict_exclusion(verdict: Verdict) -> NodeExclusion:
+    """Return the status entry of a node that the command continues without."""
+    return NodeExclusion(
+        reason=_EXCLUSION_REASONS.get(verdict.reason, ExclusionReason.INELIGIBLE),
+        message=verdict.message,
     )
 
 
-def marked(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, ...]:
-    """Say on each node why it is cordoned: who looks at it may not know of the command."""
+def cordon_events(command: Disruption, nodes: Sequence[Node]) -> tuple[Publish, ...]:
+    """Return an event for each node that explains its cordon."""
     message = f"cordoned for {command.action}: {command.spec.reason} ({command.name})"
     return tuple(
-        Publish(regarding=ref_of(node), reason="DeprovisioningCordoned", message=message)
+        Publish(regarding=object_ref(node), reason="DeprovisioningCordoned", message=message)
         for node in nodes
     )
 
 
-def emptied(command: Disruption) -> str:
-    """Say why nothing of a command is carried out: why its first node was left out."""
-    said = "no node was left in it"
-    left_out = command.status.left_out
-    first = next((one for one in command.spec.nodes if one.name in left_out), None)
+def describe_no_candidates(command: Disruption) -> str:
+    """Explain why a command has no nodes left, by its first excluded node."""
+    message = "no node was left in it"
+    excluded = command.status.excluded
+    first = next((node for node in command.spec.nodes if node.name in excluded), None)
     if first is None:
-        return said
+        return message
     more = len(command.spec.nodes) - 1
     others = f"; so it is with {more} more, each as its leftOut says" if more else ""
-    return f"{said}: {first.name} stays: {cut(left_out[first.name].message)}{others}"
+    return f"{message}: {first.name} stays: {truncate_text(excluded[first.name].message)}{others}"
 
 
-_LEFT_OUT = {
-    Reason.CANCELLED_BY_UNCORDON: LeftOutReason.UNCORDONED,
-    Reason.WRITE_REFUSED: LeftOutReason.WRITE_REFUSED,
-    Reason.REPLACEMENT_FAILED: LeftOutReason.REPLACEMENT_FAILED,
+_EXCLUSION_REASONS = {
+    Reason.CANCELLED_BY_UNCORDON: ExclusionReason.UNCORDONED,
+    Reason.WRITE_REFUSED: ExclusionReason.WRITE_REFUSED,
+    Reason.REPLACEMENT_FAILED: ExclusionReason.REPLACEMENT_FAILED,
 }
-"""After these it is left alone for a while."""
+"""Exclusions that start a cooldown for the node."""
 
 
-def unwritable(command: Disruption, node: Node, problem: Problem) -> Verdict:
-    """Say in whose words a node is left out that the server does not let us change."""
-    words = cut(problem.message)
+def write_rejected_verdict(command: Disruption, node: Node, problem: Problem) -> Verdict:
+    """Report a node that is excluded because the API server rejects writes to it."""
+    error = truncate_text(problem.message)
     return Verdict(
-        subject=ref_of(node),
-        method=methods.method_of(command),
+        subject=object_ref(node),
+        method=methods.get_method(command),
         reason=Reason.WRITE_REFUSED,
         message=(
-            f"the API server refuses to change it ({problem.kind}): {words}; {command.name} goes "
+            f"the API server refuses to change it ({problem.kind}): {error}; {command.name} goes "
             "on without it; look at admission webhooks, policies, and our rights"
         ),
         evidence={"disruption": command.name, "code": problem.code},
@@ -164,35 +167,35 @@ def unwritable(command: Disruption, node: Node, problem: Problem) -> Verdict:
     )
 
 
-def unserved(command: Disruption, node: Node, words: str) -> Verdict:
-    """Say that a node stays after all, as what came in its stead is lost."""
+def replacement_lost_verdict(command: Disruption, node: Node, cause: str) -> Verdict:
+    """Report a node that is kept because its replacement was lost."""
     return Verdict(
-        subject=ref_of(node),
-        method=methods.method_of(command),
+        subject=object_ref(node),
+        method=methods.get_method(command),
         reason=Reason.REPLACEMENT_FAILED,
-        message=f"{command.name} goes on without it: {words}",
+        message=f"{command.name} goes on without it: {cause}",
         evidence={"disruption": command.name},
         event="DeprovisioningCancelled",
     )
 
 
-def going(node: Node, identity: DisruptedNode, command: Disruption) -> list[Publish]:
-    """Say on a node, and on its machine, that it goes now, and why."""
+def terminating_events(node: Node, identity: DisruptedNode, command: Disruption) -> list[Publish]:
+    """Return the events on a node and its Machine that announce their deletion."""
     message = f"deprovisioning by {command.spec.method}: {command.spec.reason} ({command.name})"
-    about = [ref_of(node)]
+    refs = [object_ref(node)]
     if identity.machine:
-        about.append(Ref("Machine", identity.machine, uid=identity.machine_uid))
+        refs.append(Ref("Machine", identity.machine, uid=identity.machine_uid))
     return [
-        Publish(regarding=ref, reason="DeprovisioningTerminating", message=message) for ref in about
+        Publish(regarding=ref, reason="DeprovisioningTerminating", message=message) for ref in refs
     ]
 
 
-def _about(
+def _command_verdict(
     command: Disruption, reason: Reason, message: str, event: str, *, is_warning: bool = False
 ) -> Verdict:
     return Verdict(
-        subject=ref_of(command),
-        method=methods.method_of(command),
+        subject=object_ref(command),
+        method=methods.get_method(command),
         reason=reason,
         message=f"{command.name}: {message}",
         evidence={"phase": command.phase, "nodes": len(command.nodes)},
@@ -201,8 +204,8 @@ def _about(
     )
 
 
-def reached(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
-    """Return what the status says of a phase; its beginning moves only with the phase."""
+def phase_status(command: Disruption, phase: DisruptionPhase, moment: Moment) -> dict[str, Any]:
+    """Return the status fields for a phase. ``phaseSince`` changes only with the phase."""
     status: dict[str, Any] = {"phase": phase}
     if phase is not command.phase:
         status["phaseSince"] = moment.wall

@@ -1,9 +1,7 @@
-"""How conditions are written: built, merged, rolled up, and patched only when something changed.
+"""Builds, merges and patches status conditions.
 
-A condition's lastTransitionTime moves only with its status (R5), so a machine whose launch fails
-for one reason after another does not get its fifteen minutes again.
-
-Must not: decide whether a condition holds.
+``lastTransitionTime`` changes only with the status, so a launch that fails for varying reasons does
+not restart the registration timeout (R5).
 """
 
 from __future__ import annotations
@@ -13,20 +11,22 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.effects import Fact, Patch, set_conditions, with_condition
+from unmoor.lifecycle.effects import MetricSample, Patch, set_conditions, with_condition
 from unmoor.model.base import Condition
-from unmoor.model.machine import LIVING_CONDITIONS, READY, Machine
+from unmoor.model.machine import LIFECYCLE_CONDITIONS, READY, Machine
 from unmoor.model.moment import Moment
 
 
-def true(kind: str, reason: str = "", message: str = "") -> Condition:
-    """A condition that holds."""
-    return Condition(type=kind, status="True", reason=reason or kind, message=message)
+def true(condition_type: str, reason: str = "", message: str = "") -> Condition:
+    """Return a condition with status True."""
+    return Condition(
+        type=condition_type, status="True", reason=reason or condition_type, message=message
+    )
 
 
-def false(kind: str, reason: str, message: str = "") -> Condition:
-    """A condition that does not hold, and why."""
-    return Condition(type=kind, status="False", reason=reason, message=message)
+def false(condition_type: str, reason: str, message: str = "") -> Condition:
+    """Return a condition with status False."""
+    return Condition(type=condition_type, status="False", reason=reason, message=message)
 
 
 def update(
@@ -35,59 +35,75 @@ def update(
     moment: Moment,
     removed: Iterable[str] = (),
     status: dict[str, Any] | None = None,
-    facts: tuple[Fact, ...] = (),
+    metrics: tuple[MetricSample, ...] = (),
 ) -> tuple[Patch, ...]:
-    """Return the patch that brings these conditions about, () when they are so already."""
+    """Return the patch that sets these conditions, or () if nothing changes."""
     before = machine.status.conditions
-    after = merged(before, new, removed=removed, moment=moment)
+    after = merge(before, new, removed=removed, moment=moment)
     if after == before and not status:
         return ()
-    why = changes(before, after) or "what is known of it"
-    patch = set_conditions(machine, after, status, why=why)
-    return (msgspec.structs.replace(patch, facts=facts),)
+    cause = describe_changes(before, after) or "what is known of it"
+    patch = set_conditions(machine, after, status, cause=cause)
+    return (msgspec.structs.replace(patch, metrics=metrics),)
 
 
-def changes(before: Iterable[Condition], after: Iterable[Condition]) -> str:
-    """Say which conditions are others now and why, and which are gone; "" if none is."""
-    was, are = ({one.type: one for one in some} for some in (before, after))
-    said = [_said(one) for kind, one in are.items() if kind not in was or _differs(one, was[kind])]
-    said += [f"{kind} is not there any more" for kind in was if kind not in are]
-    return "; ".join(said)
+def describe_changes(before: Iterable[Condition], after: Iterable[Condition]) -> str:
+    """Describe the changed and removed conditions; "" if there are none."""
+    old, new = (
+        {condition.type: condition for condition in conditions} for conditions in (before, after)
+    )
+    changes = [
+        _format(condition)
+        for condition_type, condition in new.items()
+        if condition_type not in old or _differs(condition, old[condition_type])
+    ]
+    changes += [
+        f"{condition_type} is not there any more"
+        for condition_type in old
+        if condition_type not in new
+    ]
+    return "; ".join(changes)
 
 
-def _differs(one: Condition, other: Condition) -> bool:
-    return (one.status, one.reason, one.message) != (other.status, other.reason, other.message)
+def _differs(condition: Condition, other: Condition) -> bool:
+    return (condition.status, condition.reason, condition.message) != (
+        other.status,
+        other.reason,
+        other.message,
+    )
 
 
-def _said(one: Condition) -> str:
-    reasons = (one.reason if one.reason != one.type else "", one.message)
-    why = ": ".join(part for part in reasons if part)
-    return f"{one.type} is {one.status}" + (f" ({why})" if why else "")
+def _format(condition: Condition) -> str:
+    parts = (condition.reason if condition.reason != condition.type else "", condition.message)
+    detail = ": ".join(part for part in parts if part)
+    return f"{condition.type} is {condition.status}" + (f" ({detail})" if detail else "")
 
 
-def merged(
+def merge(
     before: tuple[Condition, ...],
     new: Iterable[Condition],
     *,
     moment: Moment,
     removed: Iterable[str] = (),
 ) -> tuple[Condition, ...]:
-    """Return the conditions with some replaced and some removed, and Ready as it follows."""
-    gone = frozenset(removed)
-    after = tuple(one for one in before if one.type not in gone)
+    """Replace and remove conditions, and recompute Ready."""
+    removed_types = frozenset(removed)
+    after = tuple(condition for condition in before if condition.type not in removed_types)
     changed = tuple(new)
-    for one in changed:
-        after = with_condition(after, one, moment.wall)
-    if any(one.type in LIVING_CONDITIONS for one in changed):
-        after = with_condition(after, _ready(after), moment.wall)
+    for condition in changed:
+        after = with_condition(after, condition, moment.wall)
+    if any(condition.type in LIFECYCLE_CONDITIONS for condition in changed):
+        after = with_condition(after, _ready_condition(after), moment.wall)
     return after
 
 
-def _ready(conditions: tuple[Condition, ...]) -> Condition:
-    """Spec 1.2: True only when all three living conditions are."""
-    known = {one.type: one for one in conditions}
-    for kind in LIVING_CONDITIONS:
-        one = known.get(kind)
-        if one is None or not one.is_true:
-            return false(READY, one.reason if one else "Unknown", f"{kind} is not True")
+def _ready_condition(conditions: tuple[Condition, ...]) -> Condition:
+    """Ready is True only when Launched, Registered and Initialized all are."""
+    by_type = {condition.type: condition for condition in conditions}
+    for condition_type in LIFECYCLE_CONDITIONS:
+        condition = by_type.get(condition_type)
+        if condition is None or not condition.is_true:
+            return false(
+                READY, condition.reason if condition else "Unknown", f"{condition_type} is not True"
+            )
     return true(READY)

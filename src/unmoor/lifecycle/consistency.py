@@ -1,9 +1,7 @@
-"""Is a machine's node what it should be? Checks that only report (spec 6.3).
+"""Consistency checks between a Machine and its node. They report and never repair.
 
-*Termination*: a deleted machine whose node's pods a budget holds. *NodeShape*: a node that is
-clearly smaller than what was launched, or lacks a resource altogether.
-
-Must not: repair anything.
+*Termination*: a PDB blocks the drain of a deleted Machine. *NodeShape*: the node has much less of a
+resource than was launched, or lacks it.
 """
 
 from __future__ import annotations
@@ -12,62 +10,62 @@ from collections.abc import Callable
 
 import msgspec
 
-from unmoor.lifecycle.effects import AnyEffect, Fact, say
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, publish
 from unmoor.lifecycle.step import Step
 from unmoor.model import resources
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.policy import pods
-from unmoor.policy.drain import about_budgets, budgets_over, is_exhausted
-from unmoor.policy.ownership import is_our_machine
+from unmoor.policy.drain import describe_pdb_block, get_pdbs, is_pdb_exhausted
+from unmoor.policy.ownership import is_managed_machine
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-LEAST_SHARE = 0.9
-"""A node with less of a resource than this share of what was promised is reported."""
+MIN_CAPACITY_RATIO = 0.9
+"""A node with less than this share of its Machine's capacity is reported."""
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable: when the machine was last looked at."""
+    """When the Machine was last checked (monotonic)."""
 
-    looked_at: float
+    checked_at: float
 
 
-class Issue(msgspec.Struct, frozen=True):
-    """One thing that is not as it should be. ``check`` is the metric's label."""
+class ConsistencyIssue(msgspec.Struct, frozen=True):
+    """A failed check. ``check`` is the metric label."""
 
     check: str
     message: str
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Look at the machine called ``key``, at most every ten minutes."""
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Check the Machine named ``key``, at most once per ``cadence.consistencyScan``."""
     machine = view.machine(key)
-    if machine is None or not is_our_machine(machine, view.identity) or not machine.provider_id:
+    if machine is None or not is_managed_machine(machine, view.identity) or not machine.provider_id:
         return Step()
-    pause_s = view.settings.cadence.consistency_scan_s
-    if memory is not None and moment.mono < memory.looked_at + pause_s:
-        return Step(memory=memory, wake_at=memory.looked_at + pause_s)
-    nodes = view.nodes_of(machine.provider_id)
+    interval_s = view.settings.cadence.consistency_scan_s
+    if memory is not None and moment.mono < memory.checked_at + interval_s:
+        return Step(memory=memory, wake_at=memory.checked_at + interval_s)
+    nodes = view.nodes_by_provider_id(machine.provider_id)
     issues = [
         issue
         for check in CHECKS
         for issue in (check(view, machine, nodes[0], moment) if len(nodes) == 1 else [])
     ]
-    verdicts = tuple(_told(machine, issue) for issue in issues)
+    verdicts = tuple(_to_verdict(machine, issue) for issue in issues)
     effects: list[AnyEffect] = []
     for issue, verdict in zip(issues, verdicts, strict=True):
-        facts = (Fact("consistency_errors", {"check": issue.check}),)
-        effects += [msgspec.structs.replace(event, facts=facts) for event in say(verdict)]
-    return Step(tuple(effects), Memory(moment.mono), verdicts, moment.after(pause_s))
+        metrics = (MetricSample("consistency_errors", {"check": issue.check}),)
+        effects += [msgspec.structs.replace(event, metrics=metrics) for event in publish(verdict)]
+    return Step(tuple(effects), Memory(moment.mono), verdicts, moment.after(interval_s))
 
 
-def _told(machine: Machine, issue: Issue) -> Verdict:
+def _to_verdict(machine: Machine, issue: ConsistencyIssue) -> Verdict:
     return Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INCONSISTENT,
         message=issue.message,
@@ -77,20 +75,28 @@ def _told(machine: Machine, issue: Issue) -> Verdict:
     )
 
 
-def termination(view: View, machine: Machine, node: Node, moment: Moment) -> list[Issue]:
-    """T152."""
+def check_termination(
+    view: View, machine: Machine, node: Node, moment: Moment
+) -> list[ConsistencyIssue]:
+    """Report a PDB that blocks the drain of a deleted Machine (T152)."""
     if not machine.is_deleting:
         return []
-    patience = pods.patience_of(view)
-    for pod in pods.waited_for(view.pods_on(node.name), moment, patience):
-        held = tuple(one for one in budgets_over(view, pod) if is_exhausted(one, pod))
-        if held:
-            return [Issue("Termination", f"cannot drain: {about_budgets(pod, held)}")]
+    timeouts = pods.get_stuck_timeouts(view)
+    for pod in pods.filter_awaited(view.pods_on(node.name), moment, timeouts):
+        blocking = tuple(pdb for pdb in get_pdbs(view, pod) if is_pdb_exhausted(pdb, pod))
+        if blocking:
+            return [
+                ConsistencyIssue(
+                    "Termination", f"cannot drain: {describe_pdb_block(pod, blocking)}"
+                )
+            ]
     return []
 
 
-def node_shape(view: View, machine: Machine, node: Node, moment: Moment) -> list[Issue]:
-    """T153."""
+def check_node_shape(
+    view: View, machine: Machine, node: Node, moment: Moment
+) -> list[ConsistencyIssue]:
+    """Report resources that the node lacks or has too little of (T153)."""
     del view, moment
     if machine.is_deleting or not machine.is_initialized:
         return []
@@ -98,25 +104,25 @@ def node_shape(view: View, machine: Machine, node: Node, moment: Moment) -> list
     for name in sorted(machine.status.capacity):
         try:
             expected = resources.parse_amount(name, machine.status.capacity[name])
-            found = resources.parse_amount(name, node.status.capacity.get(name, 0))
+            actual = resources.parse_amount(name, node.status.capacity.get(name, 0))
         except QuantityError as error:
-            issues.append(Issue("NodeShape", f"resource {name}: {error}"))
+            issues.append(ConsistencyIssue("NodeShape", f"resource {name}: {error}"))
             continue
         if expected > 0 and name not in node.status.capacity:
-            issues.append(Issue("NodeShape", f"node {node.name} reports no {name}"))
-        elif expected > 0 and found < LEAST_SHARE * expected:
+            issues.append(ConsistencyIssue("NodeShape", f"node {node.name} reports no {name}"))
+        elif expected > 0 and actual < MIN_CAPACITY_RATIO * expected:
             issues.append(
-                Issue(
+                ConsistencyIssue(
                     "NodeShape",
-                    f"node {node.name} has {found / expected:.1%} of the {name} that its machine "
-                    f"was launched with ({resources.said(name, found)} of "
-                    f"{resources.said(name, expected, up=True)})",
+                    f"node {node.name} has {actual / expected:.1%} of the {name} that its machine "
+                    f"was launched with ({resources.humanize(name, actual)} of "
+                    f"{resources.humanize(name, expected, up=True)})",
                 )
             )
     return issues
 
 
-CHECKS: tuple[Callable[[View, Machine, Node, Moment], list[Issue]], ...] = (
-    termination,
-    node_shape,
+CHECKS: tuple[Callable[[View, Machine, Node, Moment], list[ConsistencyIssue]], ...] = (
+    check_termination,
+    check_node_shape,
 )

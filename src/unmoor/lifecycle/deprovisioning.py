@@ -1,9 +1,7 @@
-"""The one loop: a running command is carried on; else the next one is looked for (001:13-24).
+"""The disruption controller: continues the running command, or searches for the next.
 
-One command at a time. Writing down the ``Disruption`` is the commit (``commitment``). What is only
-observed does not run, and nobody waits for it (``observed``).
-
-Must not: decide what is worth doing (``policy.methods``).
+One command runs at a time, and creating its ``Disruption`` commits it. Observed commands never run
+and block nothing. Gauges are emitted in every pass, so that an ended state reads 0.
 """
 
 from __future__ import annotations
@@ -24,158 +22,185 @@ from unmoor.lifecycle import (
 )
 from unmoor.lifecycle.command_phases import Memory
 from unmoor.lifecycle.commitment import commit
-from unmoor.lifecycle.effects import AnyEffect, Fact, Publish, say_all
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish, publish_all
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.kinds import CONFIG_MAPS, DISRUPTIONS
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 from unmoor.policy import brakes, methods, observing, stock
 from unmoor.policy.command import Proposal
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 CONDITIONS_WAIT_S = 30.0
-"""So long after the start, at most, the first command waits for the conditions of Machines."""
-TOLD_MAX = 100
-"""So many refusals become events in one pass; the rest wait for the next."""
+"""How long after startup the first command may wait for Machine conditions."""
+MAX_EVENTS_PER_PASS = 100
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step of the loop; ``key`` is the same always."""
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step. ``key`` is constant."""
     del key
     if memory is not None:
-        memory.simulator.forget_old_views(view)
-    commands = [one for one in view.sorted(DISRUPTIONS) if one.is_running]
-    facts = (*gauges.paused(view, moment), *gauges.running(commands))
-    tidied = join(ledger.tidy(view, moment), Step(facts=facts))
+        memory.simulator.drop_stale_views(view)
+    commands = [command for command in view.sorted(DISRUPTIONS) if command.is_running]
+    metrics = (*gauges.pause_gauges(view, moment), *gauges.running_command_gauges(commands))
+    cleanup_step = join(ledger.clean_up(view, moment), Step(metrics=metrics))
     if commands and not view.identity.is_observing:
-        # Of several, as two instances may have made, the first is done with first.
-        first = min(commands, key=lambda one: one.order)
-        return join(tidied, running.advance(view, first, memory, moment))
-    # What is let go now is not proposed in the same breath: it still bears a mark.
-    return join(tidied, _look(view, memory or Memory(), moment))
+        # Two controller instances may each have created one. The oldest runs first.
+        oldest = min(commands, key=lambda command: command.sort_key)
+        return join(cleanup_step, running.reconcile(view, oldest, memory, moment))
+    # Nodes that this step uncordons still carry the disruption annotation in this view, so they
+    # cannot become candidates before the next pass.
+    return join(cleanup_step, _run_pass(view, memory or Memory(), moment))
 
 
-def _look(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    braking = brakes.by_name(view, memory.simulator.looking_since(moment), moment)
-    held = tuple(filter(None, braking.values())) + brakes.apply_only(view)
-    step = _held(view, held, memory, moment) if held else _search(view, memory, moment)
-    return join(step, Step(facts=tuple(gauges.braked(braking))))
+def _run_pass(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    breakers = brakes.evaluate_breakers(view, memory.simulator.get_first_pass_time(moment), moment)
+    causes = tuple(filter(None, breakers.values())) + brakes.check_apply_only(view)
+    step = (
+        _report_circuit_breakers(view, causes, memory, moment)
+        if causes
+        else _search(view, memory, moment)
+    )
+    return join(step, Step(metrics=tuple(gauges.circuit_breaker_gauges(breakers))))
 
 
 def _search(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    stands = observed.advance(view, memory, moment)
+    observed_step = observed.reconcile(view, memory, moment)
     if _awaits_conditions(view, memory, moment):
-        again = moment.after(view.settings.cadence.deprovisioning_again_s)
-        kept = Memory(simulator=memory.simulator)
-        return join(stands, Step(effects=on_sale.asked(view, moment), memory=kept, wake_at=again))
-    found = _found(view, memory, moment)
-    proposal, command = found.proposal, found.proposal.command
-    told, until = _told(proposal, memory.told)
-    asks = on_sale.asked(view, moment) if found.is_simulated else ()
-    said: tuple[AnyEffect, ...] = (*asks, *told)
-    # 001:15: an earlier method that waits for the cloud's first answer is not overtaken.
-    is_early = bool(asks) and (stock.types_of(view) is None or on_sale.is_discovery_pending(view))
-    if command is not None and not is_early:
-        seen = observed.told(command) if found.is_observed else ()
-        said = (commit(view, command, moment), *seen, *said)
-    checked = stands.memory.checked if stands.memory is not None else 0
-    look = Step(
-        effects=said,
-        memory=Memory(told=until, checked=checked, simulator=memory.simulator),
+        requeue_at = moment.after(view.settings.cadence.deprovisioning_again_s)
+        new_memory = Memory(simulator=memory.simulator)
+        return join(
+            observed_step,
+            Step(
+                effects=on_sale.cloud_queries_due(view, moment),
+                memory=new_memory,
+                wake_at=requeue_at,
+            ),
+        )
+    result = _propose(view, memory, moment)
+    proposal, command = result.proposal, result.proposal.command
+    verdict_events, event_offset = _next_events(proposal, memory.event_offset)
+    queries = on_sale.cloud_queries_due(view, moment) if result.is_simulated else ()
+    effects: tuple[AnyEffect, ...] = (*queries, *verdict_events)
+    # A later method must not overtake one that awaits the cloud's first response.
+    awaits_cloud = bool(queries) and (
+        stock.get_observed_types(view) is None or on_sale.is_discovery_pending(view)
+    )
+    if command is not None and not awaits_cloud:
+        observed_events = observed.observed_events(command) if result.is_observed else ()
+        effects = (commit(view, command, moment), *observed_events, *effects)
+    observed_offset = (
+        observed_step.memory.observed_offset if observed_step.memory is not None else 0
+    )
+    step = Step(
+        effects=effects,
+        memory=Memory(
+            event_offset=event_offset, observed_offset=observed_offset, simulator=memory.simulator
+        ),
         verdicts=proposal.verdicts,
         wake_at=(
-            _next_look_at(view, moment)
+            _next_pass_at(view, moment)
             if command is None
             else moment.after(view.settings.cadence.deprovisioning_again_s)
         ),
-        facts=(*_eligible(proposal), *observed.figures(view)),
+        metrics=(*_eligible_metrics(proposal), *observed.observed_gauges(view)),
     )
-    return join(stands, look)
+    return join(observed_step, step)
 
 
-def _next_look_at(view: View, moment: Moment) -> float:
-    """By the wall clock, so that a plan knows which timers will have ended by each look."""
-    return moment.after(moment.tick_s(view.settings.cadence.deprovisioning_poll_s))
+def _next_pass_at(view: View, moment: Moment) -> float:
+    """Align passes with the wall clock, so that a plan can predict which timers have expired."""
+    return moment.after(moment.until_tick_s(view.settings.cadence.deprovisioning_poll_s))
 
 
 def _awaits_conditions(view: View, memory: Memory, moment: Moment) -> bool:
-    """001:15: a method is not overtaken for conditions that are unwritten since the start."""
-    is_starting = moment.mono < memory.simulator.looking_since(moment) + CONDITIONS_WAIT_S
-    is_written_by_us = not view.identity.is_observing
-    if not (is_starting and is_written_by_us):
+    """After startup, wait for Machine conditions so that methods keep their order."""
+    is_starting = moment.mono < memory.simulator.get_first_pass_time(moment) + CONDITIONS_WAIT_S
+    writes_conditions = not view.identity.is_observing
+    if not (is_starting and writes_conditions):
         return False
-    is_behind = disruption_conditions.is_behind(view, moment)
-    return is_behind or any(registration.due_for_initialization(view))
+    is_behind = disruption_conditions.has_stale_conditions(view, moment)
+    return is_behind or any(registration.ready_to_initialize(view))
 
 
-def _eligible(proposal: Proposal) -> Iterable[Fact]:
+def _eligible_metrics(proposal: Proposal) -> Iterable[MetricSample]:
     return (
-        Fact("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
+        MetricSample("deprovisioning_eligible_machines", {"deprovisioner": str(method)}, count)
         for method, count in proposal.eligible.items()
     )
 
 
-class _Found(msgspec.Struct, frozen=True):
-    """What was found, whether a simulation was needed, and whether it is only observed."""
-
+class _SearchResult(msgspec.Struct, frozen=True):
     proposal: Proposal
     is_simulated: bool
     is_observed: bool
 
 
-def _found(view: View, memory: Memory, moment: Moment) -> _Found:
-    """Look for what to do; where there is nothing, for what would be done if it were not observed.
-
-    Neither stands in the other's way.
-    """
-    doubts = doubtful.doubts(view, {}, moment)
-    acting = Look(view, moment, memory.simulator, doubts)
-    first = Proposal() if view.identity.is_observing else methods.propose(acting)
-    if first.command is not None or not observing.is_any(view) or observing.is_full(view):
-        return _Found(first, acting.is_simulated, is_observed=False)
-    watching = Look(
-        view, moment, memory.simulator, doubts, is_observing=True, gone=observing.gone(view)
+def _propose(view: View, memory: Memory, moment: Moment) -> _SearchResult:
+    """Search for a command to run; if there is none, for one to record as observed."""
+    excluded = doubtful.find_exclusions(view, {}, moment)
+    ctx = DisruptionContext(view, moment, memory.simulator, excluded)
+    proposal = Proposal() if view.identity.is_observing else methods.propose(ctx)
+    if (
+        proposal.command is not None
+        or not observing.is_any_observed(view)
+        or observing.is_at_observed_limit(view)
+    ):
+        return _SearchResult(proposal, ctx.is_simulated, is_observed=False)
+    observe_ctx = DisruptionContext(
+        view,
+        moment,
+        memory.simulator,
+        excluded,
+        is_observing=True,
+        assumed_removed=observing.get_assumed_removed(view),
     )
-    second = methods.propose(watching)
-    is_simulated = acting.is_simulated or watching.is_simulated
-    return _Found(_together(first, second), is_simulated, is_observed=True)
+    observed_proposal = methods.propose(observe_ctx)
+    is_simulated = ctx.is_simulated or observe_ctx.is_simulated
+    return _SearchResult(
+        _merge_proposals(proposal, observed_proposal), is_simulated, is_observed=True
+    )
 
 
-def _together(first: Proposal, second: Proposal) -> Proposal:
-    """What both looks say; of a node that only one is about, what that one says."""
-    said = [one for one in first.verdicts if one.reason is not Reason.OBSERVED]
-    known = {(one.subject, one.method) for one in said}
-    more = [one for one in second.verdicts if (one.subject, one.method) not in known]
-    asked = (*first.eligible, *second.eligible)
+def _merge_proposals(first: Proposal, second: Proposal) -> Proposal:
+    """Merge both proposals. The first wins where both have a verdict for a node and method."""
+    verdicts = [verdict for verdict in first.verdicts if verdict.reason is not Reason.OBSERVED]
+    covered = {(verdict.subject, verdict.method) for verdict in verdicts}
+    extra = [
+        verdict for verdict in second.verdicts if (verdict.subject, verdict.method) not in covered
+    ]
+    evaluated = (*first.eligible, *second.eligible)
     return Proposal(
         command=second.command,
-        verdicts=(*said, *more),
+        verdicts=(*verdicts, *extra),
         eligible={
             method: first.eligible.get(method, 0) + second.eligible.get(method, 0)
-            for method in dict.fromkeys(asked)
+            for method in dict.fromkeys(evaluated)
         },
     )
 
 
-def _held(view: View, why: tuple[str, ...], memory: Memory, moment: Moment) -> Step[Memory]:
-    """Say what is in the way, where a person sets how much of it is too much."""
+def _report_circuit_breakers(
+    view: View, causes: tuple[str, ...], memory: Memory, moment: Moment
+) -> Step[Memory]:
+    """Report open circuit breakers on the settings ConfigMap, which holds their thresholds."""
     verdicts = tuple(
         Verdict(
             subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
             method=Method.LIFECYCLE,
-            reason=Reason.BRAKED,
-            message=f"no node is made to go now: {words}",
+            reason=Reason.CIRCUIT_BREAKER_OPEN,
+            message=f"no node is made to go now: {cause}",
             event="DeprovisioningHeld",
             is_warning=True,
         )
-        for words in why
+        for cause in causes
     )
-    return join(Step(memory=memory), spoken(*verdicts, wake_at=_next_look_at(view, moment)))
+    return join(Step(memory=memory), report_step(*verdicts, wake_at=_next_pass_at(view, moment)))
 
 
-def _told(proposal: Proposal, since: int) -> tuple[tuple[Publish, ...], int]:
-    """Go on where the last look ended; return how far it is told now, 0 for all of it."""
-    loud = [verdict for verdict in proposal.verdicts if verdict.event]
-    until = since + TOLD_MAX
-    return say_all(loud[since:until]), until if until < len(loud) else 0
+def _next_events(proposal: Proposal, offset: int) -> tuple[tuple[Publish, ...], int]:
+    """Return the next page of events, and the offset of the following page (0 at the end)."""
+    with_event = [verdict for verdict in proposal.verdicts if verdict.event]
+    end = offset + MAX_EVENTS_PER_PASS
+    return publish_all(with_event[offset:end]), end if end < len(with_event) else 0

@@ -1,13 +1,10 @@
-"""Which disruption conditions does a machine have: expired, drifted, empty? (spec 7.1)
+"""Maintains the Expired, Drifted and Empty conditions of a Machine.
 
-Each part says what its condition should be; all are written in one patch. A condition is True or it
-is not there. That of emptiness is the emptiness clock: it is set when the last workload pod is gone
-or terminal, at first sight at the latest, and moves only with its status (R5).
+A condition is either True or absent, and all are written in one patch. The Empty condition's
+transition time starts the emptiness TTL (R5).
 
-The node's annotation ``karpenter.sh/voluntary-disruption`` mirrors them, unless it holds somebody
-else's value (R14): then nothing is done there.
-
-Must not: make a node go; that is the methods' question.
+The node annotation ``karpenter.sh/voluntary-disruption`` mirrors the conditions, unless it holds a
+value that unmoor did not set (R14).
 """
 
 from __future__ import annotations
@@ -18,10 +15,16 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.effects import Fact, Observe, Patch, describe, patch_as_seen
+from unmoor.lifecycle.effects import (
+    MetricSample,
+    Observe,
+    Patch,
+    patch_if_unchanged,
+    patch_metadata,
+)
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
-from unmoor.model.base import Condition, annotated
+from unmoor.model.base import Condition, with_annotations
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.machine import (
@@ -31,209 +34,246 @@ from unmoor.model.machine import (
     MACHINE_LAUNCHED,
     Machine,
 )
-from unmoor.model.moment import Moment, earliest, later, rfc3339
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.moment import Moment, add_seconds, earliest, rfc3339
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.policy import drifted, lifetime, made_from, nomination, observing, pods
-from unmoor.policy.ownership import is_our_machine, is_ours
+from unmoor.policy.ownership import is_managed_machine, is_managed_node
 
-MARKS = {MACHINE_EXPIRED: names.MARK_EXPIRED, MACHINE_DRIFTED: names.MARK_DRIFTED}
-"""What the node's annotation says of each, in the order of the methods."""
+ANNOTATION_VALUES = {
+    MACHINE_EXPIRED: names.DISRUPTION_EXPIRED,
+    MACHINE_DRIFTED: names.DISRUPTION_DRIFTED,
+}
+"""The node annotation's value for each condition, in method order."""
 STUCK_SLACK_S = 0.1
-"""A pod is stuck from just after its limit on, not at it."""
+"""A pod counts as stuck just after its timeout, not at it."""
 ROUNDING_SLACK_S = 1e-6
 
 
-class Part(msgspec.Struct, frozen=True):
-    """What one method wants: the condition, or None for "not there"; and when to look again."""
+class ConditionResult(msgspec.Struct, frozen=True):
+    """The desired condition (None to remove it), a requeue time, and queries to send."""
 
-    kind: str
+    type: str
     condition: Condition | None = None
     wake_at: float | None = None
-    asks: tuple[Observe, ...] = ()
+    queries: tuple[Observe, ...] = ()
 
 
-def expiration(view: View, machine: Machine, provisioner: Provisioner, moment: Moment) -> Part:
-    """Its lifetime is over, counted from the older of machine and node (T118, T119)."""
-    ttl_s = lifetime.ttl_s(machine, provisioner)
-    since = lifetime.born_at(view, machine)
-    if ttl_s is None or since is None:
-        return Part(MACHINE_EXPIRED)
-    ends = later(since, ttl_s)
-    if moment.wall < ends:
-        return Part(MACHINE_EXPIRED, wake_at=moment.at(ends))
-    # No age: the same words at every look, so that nothing is written twice.
-    message = f"at {rfc3339(ends)} it was {format_duration(ttl_s)} old (ttlSecondsUntilExpired)"
-    return Part(MACHINE_EXPIRED, conditions.true(MACHINE_EXPIRED, "TTLExpired", message))
+def check_expiration(
+    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+) -> ConditionResult:
+    """Check the TTL, counted from the older of Machine and node (T118, T119)."""
+    ttl_s = lifetime.get_ttl_s(machine, provisioner)
+    created_at = lifetime.get_creation_time(view, machine)
+    if ttl_s is None or created_at is None:
+        return ConditionResult(MACHINE_EXPIRED)
+    expires_at = add_seconds(created_at, ttl_s)
+    if moment.wall < expires_at:
+        return ConditionResult(MACHINE_EXPIRED, wake_at=moment.at(expires_at))
+    # The message omits the current age, so that it does not cause repeated patches.
+    message = (
+        f"at {rfc3339(expires_at)} it was {format_duration(ttl_s)} old (ttlSecondsUntilExpired)"
+    )
+    return ConditionResult(MACHINE_EXPIRED, conditions.true(MACHINE_EXPIRED, "TTLExpired", message))
 
 
-def drift(view: View, machine: Machine, provisioner: Provisioner, moment: Moment) -> Part:
-    """What differs from what would be made now; what cannot be told leaves it as it is."""
-    cadence = view.settings.cadence
-    wake_at = moment.after(cadence.drift_poll_s)
+def check_drift(
+    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+) -> ConditionResult:
+    """Check for drift. An inconclusive check keeps the existing condition."""
+    timing = view.settings.cadence
+    wake_at = moment.after(timing.drift_poll_s)
     launched = machine.condition(MACHINE_LAUNCHED)
     if launched is None or launched.status == "False":
-        return Part(MACHINE_DRIFTED)
-    if not made_from.is_on(view.settings, machine):
-        return Part(MACHINE_DRIFTED, wake_at=wake_at)
+        return ConditionResult(MACHINE_DRIFTED)
+    if not made_from.is_drift_enabled(view.settings, machine):
+        return ConditionResult(MACHINE_DRIFTED, wake_at=wake_at)
     if provisioner.converted_from and machine.has(MACHINE_DRIFTED):
-        # Karpenter found it, by hashes and cloud answers that we cannot reproduce.
-        return Part(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
-    found = drifted.find(view, machine, provisioner)
-    asks: tuple[Observe, ...] = ()
-    answer = view.instance(machine.provider_id)
-    if drifted.is_instance_asked_for(view, machine, provisioner):
-        due_at = moment.mono if answer is None else _next_poll_at(answer, cadence.drift_poll_s)
+        # Karpenter detected it, from hashes and cloud responses that we cannot reproduce.
+        return ConditionResult(MACHINE_DRIFTED, machine.condition(MACHINE_DRIFTED), wake_at)
+    result = drifted.detect_drift(view, machine, provisioner)
+    queries: tuple[Observe, ...] = ()
+    observation = view.instance(machine.provider_id)
+    if drifted.needs_instance_lookup(view, machine, provisioner):
+        due_at = (
+            moment.mono if observation is None else _next_poll_at(observation, timing.drift_poll_s)
+        )
         if moment.mono >= due_at:
-            asks = (Observe(asked=Asked.INSTANCE, subject=machine.provider_id),)
+            queries = (Observe(kind=QueryKind.INSTANCE, subject=machine.provider_id),)
         else:
             wake_at = due_at
-    if found.awaits_confirmation or drifted.is_selection_awaited(view, provisioner):
-        wake_at = min(wake_at, moment.after(cadence.pending_pod_retry_s))
-    if not found.differences:
-        held = machine.condition(MACHINE_DRIFTED)
-        is_open = held is not None and found.leaves_open(held.reason)
-        return Part(MACHINE_DRIFTED, held if is_open else None, wake_at, asks)
-    condition = conditions.true(MACHINE_DRIFTED, found.differences[0].reason, found.message)
-    return Part(MACHINE_DRIFTED, condition, wake_at, asks)
+    if result.awaits_confirmation or drifted.is_selection_pending(view, provisioner):
+        wake_at = min(wake_at, moment.after(timing.pending_pod_retry_s))
+    if not result.differences:
+        existing = machine.condition(MACHINE_DRIFTED)
+        is_inconclusive = existing is not None and result.is_undetermined(existing.reason)
+        return ConditionResult(
+            MACHINE_DRIFTED, existing if is_inconclusive else None, wake_at, queries
+        )
+    condition = conditions.true(MACHINE_DRIFTED, result.differences[0].reason, result.message)
+    return ConditionResult(MACHINE_DRIFTED, condition, wake_at, queries)
 
 
-def _next_poll_at(answer: Answer[Any], interval_s: float) -> float:
+def _next_poll_at(observation: Observation[Any], interval_s: float) -> float:
     """Poll at multiples of the interval, so that a provider can batch the calls of all machines."""
-    next_multiple = ((answer.at.mono + ROUNDING_SLACK_S) // interval_s + 1) * interval_s
-    return max(next_multiple, answer.again_at(0))
+    next_multiple = ((observation.at.mono + ROUNDING_SLACK_S) // interval_s + 1) * interval_s
+    return max(next_multiple, observation.retry_at(0))
 
 
-def emptiness(view: View, machine: Machine, provisioner: Provisioner, moment: Moment) -> Part:
-    """Spec 7.1, first match. Nothing is configured: nothing is said (R6)."""
-    nodes = view.nodes_of(machine.provider_id)
+def check_emptiness(
+    view: View, machine: Machine, provisioner: Provisioner, moment: Moment
+) -> ConditionResult:
+    """Check for workload pods. Without ``ttlSecondsAfterEmpty`` there is no condition (R6)."""
+    nodes = view.nodes_by_provider_id(machine.provider_id)
     if provisioner.ttl_after_empty_s is None or not machine.is_initialized or len(nodes) != 1:
-        return Part(MACHINE_EMPTY)
+        return ConditionResult(MACHINE_EMPTY)
     node = nodes[0]
-    if nomination.nominated_for(view, node, moment) is not None:
-        return Part(MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s))
+    if nomination.find_nominated_pod(view, node, moment) is not None:
+        return ConditionResult(
+            MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s)
+        )
     if view.unreadable_pods_on(node.name):
-        # Nothing tells us when such a pod is mended or gone.
-        return Part(MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s))
+        # No event signals that such a pod was fixed or deleted.
+        return ConditionResult(
+            MACHINE_EMPTY, wake_at=moment.after(view.settings.cadence.nominated_poll_s)
+        )
     limit_s = view.settings.cadence.stuck_terminating_s
-    counted = pods.counted(view.pods_on(node.name), moment, pods.Patience(limit_s))
-    if counted:
-        # R5: a terminating pod counts until it is gone or stuck, and nothing tells us the latter.
-        ends = [pod.stops_by for pod in counted if pod.stops_by is not None]
-        stuck_at = [moment.at(later(end, limit_s + STUCK_SLACK_S)) for end in ends]
-        return Part(MACHINE_EMPTY, wake_at=earliest(*stuck_at))
-    return Part(MACHINE_EMPTY, conditions.true(MACHINE_EMPTY))
+    workload_pods = pods.filter_counted(
+        view.pods_on(node.name), moment, pods.StuckPodTimeouts(limit_s)
+    )
+    if workload_pods:
+        # A terminating pod counts until it is gone or stuck, and no event signals the latter (R5).
+        stop_times = [pod.stops_by for pod in workload_pods if pod.stops_by is not None]
+        stuck_at = [moment.at(add_seconds(end, limit_s + STUCK_SLACK_S)) for end in stop_times]
+        return ConditionResult(MACHINE_EMPTY, wake_at=earliest(*stuck_at))
+    return ConditionResult(MACHINE_EMPTY, conditions.true(MACHINE_EMPTY))
 
 
-PARTS: tuple[Callable[[View, Machine, Provisioner, Moment], Part], ...] = (
-    expiration,
-    drift,
-    emptiness,
+CHECKS: tuple[Callable[[View, Machine, Provisioner, Moment], ConditionResult], ...] = (
+    check_expiration,
+    check_drift,
+    check_emptiness,
 )
 
 
-def advance(
+def reconcile(
     view: View, key: str, memory: dict[str, str] | None, moment: Moment
 ) -> Step[dict[str, str]]:
-    """Bring the conditions of the machine called ``key`` up to date in one patch.
+    """Update the conditions of the Machine named ``key`` in one patch.
 
-    ``memory``: where we only observe, the stamps that we would have written, as of then.
+    ``memory``: in observe mode, the hash annotations that would have been written.
     """
     machine = view.machine(key)
-    if machine is None or machine.is_deleting or not is_our_machine(machine, view.identity):
+    if machine is None or machine.is_deleting or not is_managed_machine(machine, view.identity):
         return Step()
     provisioner = view.provisioner(machine.provisioner_name)
     if provisioner is None or validate(provisioner):
-        return Step()  # spec 7.1: existing conditions stay
-    supposed: dict[str, str] = {}
-    if made_from.is_on(view.settings, machine) and machine.is_launched:
-        lacking = made_from.missing_stamps(view, machine, provisioner)
-        if lacking and not view.identity.is_observing:
-            why = "what it was made from is not written down as we would compare it"
-            return Step(effects=(describe(machine, annotations=lacking, why=why),))
-        supposed = lacking if memory is None or memory.keys() != lacking.keys() else memory
+        return Step()  # Existing conditions are kept.
+    assumed: dict[str, str] = {}
+    if made_from.is_drift_enabled(view.settings, machine) and machine.is_launched:
+        missing = made_from.get_missing_annotations(view, machine, provisioner)
+        if missing and not view.identity.is_observing:
+            cause = "what it was made from is not written down as we would compare it"
+            return Step(effects=(patch_metadata(machine, annotations=missing, cause=cause),))
+        assumed = missing if memory is None or memory.keys() != missing.keys() else memory
     if view.identity.is_observing:
-        machine, provisioner = as_stamped(machine, provisioner, supposed)
-    machine = observing.as_supposed(view, machine)
-    parts = [part(view, machine, provisioner, moment) for part in PARTS]
-    step = written(machine, parts, moment)
-    effects = (*step.effects, *_mirrored(view, machine, parts))
-    return msgspec.structs.replace(step, effects=effects, memory=supposed or None)
+        machine, provisioner = with_hashes(machine, provisioner, assumed)
+    machine = observing.with_observed_conditions(view, machine)
+    results = [check(view, machine, provisioner, moment) for check in CHECKS]
+    step = patch_conditions(machine, results, moment)
+    effects = (*step.effects, *_sync_node_annotation(view, machine, results))
+    return msgspec.structs.replace(step, effects=effects, memory=assumed or None)
 
 
-def as_stamped(
-    machine: Machine, provisioner: Provisioner, stamps: dict[str, str]
+def with_hashes(
+    machine: Machine, provisioner: Provisioner, hashes: dict[str, str]
 ) -> tuple[Machine, Provisioner]:
-    """Return both as they would be, had we written on them what we compare by."""
-    own = {names.PROVISIONER_HASH: hash_of(provisioner)}
-    return annotated(machine, stamps), annotated(provisioner, own)
+    """Return both objects as if their hash annotations had been written."""
+    annotations = {names.PROVISIONER_HASH: provisioner_hash(provisioner)}
+    return with_annotations(machine, hashes), with_annotations(provisioner, annotations)
 
 
-def is_behind(view: View, moment: Moment) -> bool:
-    """True while a machine of ours has expired or drifted, and no condition says so yet."""
+def has_stale_conditions(view: View, moment: Moment) -> bool:
+    """Check whether a managed Machine has expired or drifted but lacks the condition."""
     for stored in view.sorted(PROVISIONERS):
-        provisioner = annotated(stored, {names.PROVISIONER_HASH: hash_of(stored)})
+        provisioner = with_annotations(stored, {names.PROVISIONER_HASH: provisioner_hash(stored)})
         for machine in () if validate(stored) else view.machines_launched_by(stored.name):
-            if machine.is_deleting or not is_our_machine(machine, view.identity):
+            if machine.is_deleting or not is_managed_machine(machine, view.identity):
                 continue
-            parts = (part(view, machine, provisioner, moment) for part in (expiration, drift))
-            if any(one.condition and not machine.has(one.kind) for one in parts):
+            results = (
+                check(view, machine, provisioner, moment)
+                for check in (check_expiration, check_drift)
+            )
+            if any(result.condition and not machine.has(result.type) for result in results):
                 return True
     return False
 
 
-def _mirrored(view: View, machine: Machine, parts: Sequence[Part]) -> tuple[Patch, ...]:
-    """001:186-194: the first of our values that is there stays while it is true."""
-    true = [MARKS[one.kind] for one in parts if one.condition is not None and one.kind in MARKS]
-    nodes = view.nodes_of(machine.provider_id)
-    if len(nodes) != 1 or nodes[0].is_deleting or not is_ours(view, nodes[0]):
+def _sync_node_annotation(
+    view: View, machine: Machine, results: Sequence[ConditionResult]
+) -> tuple[Patch, ...]:
+    """Mirror the conditions on the node. The current value is kept while it still applies."""
+    active = [
+        ANNOTATION_VALUES[result.type]
+        for result in results
+        if result.condition is not None and result.type in ANNOTATION_VALUES
+    ]
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    if len(nodes) != 1 or nodes[0].is_deleting or not is_managed_node(view, nodes[0]):
         return ()
     (node,) = nodes
-    held = node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
-    is_others = held is not None and held not in MARKS.values()
-    if is_others or held in true or (held is None and not true):
+    current = node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
+    is_foreign = current is not None and current not in ANNOTATION_VALUES.values()
+    if is_foreign or current in active or (current is None and not active):
         return ()
-    mark = true[0] if true else None
-    body = {"metadata": {"annotations": {names.VOLUNTARY_DISRUPTION: mark}}}
-    why = f"its machine is {mark}" if mark else f"its machine is not {held} any more"
-    return (patch_as_seen(node, body, why=why),)
+    value = active[0] if active else None
+    body = {"metadata": {"annotations": {names.VOLUNTARY_DISRUPTION: value}}}
+    cause = f"its machine is {value}" if value else f"its machine is not {current} any more"
+    return (patch_if_unchanged(node, body, cause=cause),)
 
 
-def applied(machine: Machine, parts: Sequence[Part], moment: Moment) -> Machine:
-    """Return the machine as it is once these parts are written."""
-    after = conditions.merged(
+def apply_results(machine: Machine, results: Sequence[ConditionResult], moment: Moment) -> Machine:
+    """Return the Machine with these results applied to its conditions."""
+    after = conditions.merge(
         machine.status.conditions,
-        [one.condition for one in parts if one.condition is not None],
-        removed=[one.kind for one in parts if one.condition is None],
+        [result.condition for result in results if result.condition is not None],
+        removed=[result.type for result in results if result.condition is None],
         moment=moment,
     )
     status = msgspec.structs.replace(machine.status, conditions=after)
     return msgspec.structs.replace(machine, status=status)
 
 
-def written(machine: Machine, parts: Sequence[Part], moment: Moment) -> Step[Any]:
-    """Write all that applies, and remove all that does not, in one patch (T121, T122)."""
-    wanted = [part.condition for part in parts if part.condition is not None]
-    facts = tuple(
-        fact for one in wanted if not machine.has(one.type) for fact in _disrupted(machine, one)
+def patch_conditions(
+    machine: Machine, results: Sequence[ConditionResult], moment: Moment
+) -> Step[Any]:
+    """Set and remove the conditions in one patch (T121, T122)."""
+    desired = [result.condition for result in results if result.condition is not None]
+    metrics = tuple(
+        sample
+        for condition in desired
+        if not machine.has(condition.type)
+        for sample in _disruption_metrics(machine, condition)
     )
     patch = conditions.update(
         machine,
-        *wanted,
+        *desired,
         moment=moment,
-        removed=[part.kind for part in parts if part.condition is None],
-        facts=facts,
+        removed=[result.type for result in results if result.condition is None],
+        metrics=metrics,
     )
-    asks = tuple(ask for part in parts for ask in part.asks)
-    wake_at = earliest(*(part.wake_at for part in parts))
-    return Step(effects=(*patch, *asks), wake_at=wake_at)
+    queries = tuple(query for result in results for query in result.queries)
+    wake_at = earliest(*(result.wake_at for result in results))
+    return Step(effects=(*patch, *queries), wake_at=wake_at)
 
 
-def _disrupted(machine: Machine, condition: Condition) -> Iterator[Fact]:
-    owner = machine.provisioner_name
+def _disruption_metrics(machine: Machine, condition: Condition) -> Iterator[MetricSample]:
+    provisioner = machine.provisioner_name
     kind = condition.type.removeprefix("Machine").lower()
-    yield Fact("machines_disrupted", {"type": kind, "provisioner": owner})
+    yield MetricSample("machines_disrupted", {"type": kind, "provisioner": provisioner})
     if condition.type == MACHINE_DRIFTED:
-        yield Fact("machines_drifted", {"type": condition.reason, "provisioner": owner})
+        yield MetricSample(
+            "machines_drifted", {"type": condition.reason, "provisioner": provisioner}
+        )

@@ -1,20 +1,18 @@
-"""What is not counted on when machines are planned, for pods that wait or that are to be moved?
+"""Finds the nodes, offerings and provisioners that a solve must not rely on.
 
-Nodes that have been silent for long or that others are to drain, offerings that were sold out or
-did not come up, and provisioners that make no machine for now.
-
-Must not: plan.
+These are nodes that have long been NotReady or are drained by others, offerings with insufficient
+capacity or registration failures, and provisioners that cannot launch for now.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from unmoor.engine.limits import left_by
-from unmoor.engine.scene import Doubts, Hold
+from unmoor.engine.limits import compute_remaining
+from unmoor.engine.scene import Exclusions, ProvisionerHold
 from unmoor.lifecycle import refusals
-from unmoor.lifecycle.launch import shortened
-from unmoor.lifecycle.refusals import Refused
+from unmoor.lifecycle.launch import truncate_message
+from unmoor.lifecycle.refusals import CreateBackoff
 from unmoor.model import resources
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.moment import Moment
@@ -24,49 +22,58 @@ from unmoor.model.snapshot import View
 from unmoor.policy import no_shows, provisionable, readiness, stock
 
 
-def doubts(view: View, refused: Mapping[str, Refused], moment: Moment) -> Doubts:
-    """Return what is not counted on now. ``refused``: whose machines the server has refused."""
-    late, out = readiness.late_nodes(view, moment), stock.sold_out(view, moment)
-    holds = _holds(view, refused, late, moment)
-    return Doubts(
-        late=late,
-        lingering=provisionable.lingering(view),
-        avoided=no_shows.avoided(view, moment),
-        sold_out=out,
-        held=holds,
+def find_exclusions(
+    view: View, backoffs: Mapping[str, CreateBackoff], moment: Moment
+) -> Exclusions:
+    """Return the current exclusions. ``backoffs``: create errors by provisioner."""
+    unready_nodes, unavailable = (
+        readiness.find_overdue_nodes(view, moment),
+        stock.get_unavailable_offerings(view, moment),
+    )
+    holds = _provisioner_holds(view, backoffs, unready_nodes, moment)
+    return Exclusions(
+        overdue_taint_nodes=unready_nodes,
+        externally_drained=provisionable.get_unmanaged_deleted_nodes(view),
+        avoided=no_shows.get_avoided_offerings(view, moment),
+        unavailable=unavailable,
+        holds=holds,
     )
 
 
-def _holds(
-    view: View, refused: Mapping[str, Refused], late: frozenset[str], moment: Moment
-) -> dict[str, Hold]:
-    """Why provisioners make no machine now, so that pods go to another one.
+def _provisioner_holds(
+    view: View, backoffs: Mapping[str, CreateBackoff], unready_nodes: frozenset[str], moment: Moment
+) -> dict[str, ProvisionerHold]:
+    """Return the provisioners that cannot launch now, so that pods use other ones.
 
-    Where a limit is exceeded, or nodes do not become ready, nothing is tried. Where the cloud had
-    no capacity, one machine at a time is: what it has named is left alone for a while anyway.
+    An exceeded limit or unready nodes stop all launches. After insufficient capacity, one machine
+    at a time is tried, since the failed offerings are excluded anyway.
     """
-    found = {}
-    for one in view.sorted(PROVISIONERS):
-        if shortage := stock.shortage_of(view, one, moment):
-            said = shortened(shortage.message)
-            words = f"the cloud had no capacity for its last machine: {said}"
-            found[one.name] = Hold(f"{words}; one is tried at a time", is_on_trial=True)
-    for name, last in refused.items():
-        found[name] = Hold(refusals.words_of(last), is_on_trial=moment.mono >= last.until)
-    for one in view.sorted(PROVISIONERS):
-        if words := _over_limit(one):
-            found[one.name] = Hold(words)
-    for name, pause in readiness.pauses(view, late, moment).items():
-        found[name] = Hold(f"it pauses: {pause}")
-    return found
+    holds = {}
+    for provisioner in view.sorted(PROVISIONERS):
+        if shortage := stock.get_recent_capacity_error(view, provisioner, moment):
+            error = truncate_message(shortage.message)
+            message = f"the cloud had no capacity for its last machine: {error}"
+            holds[provisioner.name] = ProvisionerHold(
+                f"{message}; one is tried at a time", allows_probe=True
+            )
+    for name, backoff in backoffs.items():
+        holds[name] = ProvisionerHold(
+            refusals.describe_rejection(backoff), allows_probe=moment.mono >= backoff.until
+        )
+    for provisioner in view.sorted(PROVISIONERS):
+        if message := _describe_exceeded_limits(provisioner):
+            holds[provisioner.name] = ProvisionerHold(message)
+    for name, pause in readiness.get_provisioner_backoffs(view, unready_nodes, moment).items():
+        holds[name] = ProvisionerHold(f"it pauses: {pause}")
+    return holds
 
 
-def _over_limit(provisioner: Provisioner) -> str:
-    """The plan has counted for itself; what is reported may know of machines that it does not."""
+def _describe_exceeded_limits(provisioner: Provisioner) -> str:
+    """Check the limits against the status, which may count machines that the solve does not."""
     if not provisioner.limits:
         return ""
     try:
         used = resources.parse_resources(provisioner.status.resources)
     except QuantityError:
         return ""
-    return "; ".join(map(str, left_by(provisioner, used).refusals({})))
+    return "; ".join(map(str, compute_remaining(provisioner, used).check({})))

@@ -1,14 +1,11 @@
-"""How a node is emptied: cordon, leave the load balancers, evict tier by tier, drained (001:26-28).
+"""Drains a node: cordon, exclude from load balancers, evict by priority group.
 
-Shared by the termination of our nodes and by ``unmoor drain``, which takes any node, puts no label
-on it and ends nothing. The phase is read off the node and its pods; what is remembered is only when
-a pod may be asked again and how often pods came back (R1). To lose it costs time.
+Shared by node termination and ``unmoor drain``, which accepts any node and neither labels nor
+terminates it. The phase is derived from the node and its pods. Memory holds only eviction backoffs
+and counts of returning pods (R1).
 
-Whether an eviction was admitted is never assumed: the server's answer is in the view the next time.
-A pod that cannot be read holds the drain: nobody knows what kind of pod it is. And whoever acts on
-a drain's end has it ``confirmed`` first, since the view may have missed somebody.
-
-Must not: delete a node or end a machine.
+An eviction counts only once its result is in the view. An undecodable pod blocks the drain. Callers
+use :func:`confirm` before acting on a finished drain, since the view may have missed a pod.
 """
 
 from __future__ import annotations
@@ -20,322 +17,340 @@ import msgspec
 
 from unmoor.lifecycle import drain_report as report
 from unmoor.lifecycle import eviction, roll_call, telling
-from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, say_all
+from unmoor.lifecycle.effects import AnyEffect, Delete, cordon, publish_all
 from unmoor.lifecycle.eviction import Memory
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.base import Key
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment, earliest
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.model.wording import NAMED_MAX
+from unmoor.model.wording import MAX_LISTED_NAMES
 from unmoor.policy import drain as policy
 from unmoor.policy import eviction_order, reclaim
-from unmoor.policy.drain import Deadline, Plan
-from unmoor.policy.pods import Patience
+from unmoor.policy.drain import DrainDeadline, DrainPlan
+from unmoor.policy.pods import StuckPodTimeouts
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-CUT_MAX = 1_000
-"""So many pods get a shorter grace in one step; the rest in the next."""
+MAX_DELETIONS_PER_STEP = 1_000
 
 
-class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """What is asked for. The default is a person's ``unmoor drain``."""
+class DrainOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of a drain. The defaults are those of ``unmoor drain``."""
 
     method: Method = Method.DRAIN
-    leaves_load_balancers: bool = False
-    deadline: Deadline = Deadline()
+    excludes_from_load_balancers: bool = False
+    deadline: DrainDeadline = DrainDeadline()
 
 
 class Cordoning(msgspec.Struct, frozen=True):
-    """New pods may still come."""
+    """The node still needs its cordon or its load balancer label."""
 
 
-class LeavingLoadBalancers(msgspec.Struct, frozen=True):
-    """Marked for load balancers, which need a while to take it out."""
+class AwaitingLoadBalancers(msgspec.Struct, frozen=True):
+    """The node is labelled, and load balancers need time to deregister it."""
 
     until: float
 
 
 class Evicting(msgspec.Struct, frozen=True):
-    """Pods are waited for, ``unreadable`` ones (key, problem) among them."""
+    """Pods remain. ``undecodable`` holds the key and error of those that cannot be decoded."""
 
-    plan: Plan
-    unreadable: tuple[tuple[Key, str], ...] = ()
+    plan: DrainPlan
+    undecodable: tuple[tuple[Key, str], ...] = ()
 
 
-class Settling(msgspec.Struct, frozen=True):
-    """Nobody is left, but the cordon is very young."""
+class AwaitingScheduler(msgspec.Struct, frozen=True):
+    """No pods remain, but kube-scheduler may not have seen the cordon yet."""
 
     until: float
 
 
 class Drained(msgspec.Struct, frozen=True):
-    """Nobody is waited for, but some may be there, by name.
+    """No pod is waited for, though some may remain.
 
-    ``left``: those whom the deadline cut off; ``passed``: those given up before (T078, R1).
+    ``cut_off``: pods left at the deadline. ``skipped``: stuck or returning pods (T078, R1).
     """
 
-    left: tuple[str, ...] = ()
-    passed: tuple[str, ...] = ()
+    cut_off: tuple[str, ...] = ()
+    skipped: tuple[str, ...] = ()
 
 
-Phase: TypeAlias = Cordoning | LeavingLoadBalancers | Evicting | Settling | Drained
+Phase: TypeAlias = Cordoning | AwaitingLoadBalancers | Evicting | AwaitingScheduler | Drained
 
 
-class Progress(msgspec.Struct, frozen=True):
-    """A step, and whether the node is drained as of now. ``is_over``: the deadline has passed.
+class DrainProgress(msgspec.Struct, frozen=True):
+    """A step of a drain, and whether the node is drained.
 
-    ``how``: for a node that is drained, who was left behind, in words.
+    ``summary``: for a drained node, a message that names any remaining pods.
     """
 
     step: Step[Memory]
     is_drained: bool = False
-    is_over: bool = False
-    how: str = ""
+    is_past_deadline: bool = False
+    summary: str = ""
 
     @property
     def memory(self) -> Memory:
-        """What is known of the drain now: none of its steps forgets."""
+        """The drain's memory, which every one of its steps sets."""
         assert self.step.memory is not None
         return self.step.memory
 
 
-def phase_of(view: View, node: Node, order: Order, memory: Memory, moment: Moment) -> Phase:
-    """Read the phase off the world."""
-    takes_over = order.method is Method.DRAIN and node.has_shutdown_claim
-    if not node.is_cordoned or takes_over or missing_labels(node, order):
-        return Cordoning()  # 001: cordon the node to prevent pods from scheduling to it
-    cadence = view.settings.cadence
+def determine_phase(
+    view: View, node: Node, options: DrainOptions, memory: Memory, moment: Moment
+) -> Phase:
+    """Derive the drain phase from the node and its pods."""
+    takes_over = options.method is Method.DRAIN and node.has_shutdown_claim
+    if not node.is_cordoned or takes_over or missing_labels(node, options):
+        return Cordoning()
+    timing = view.settings.cadence
     cordoned_at = memory.cordoned_at if memory.cordoned_at is not None else moment.mono
-    returning = eviction.returning(view, node, memory)
-    passed = eviction.passed(view, node, memory, returning)
-    plan = policy.plan(
+    returning = eviction.returning_uids(view, node, memory)
+    skipped = eviction.skipped_uids(view, node, memory, returning)
+    plan = policy.plan_drain(
         view.pods_on(node.name),
         moment,
-        patience=Patience(cadence.stuck_terminating_s, memory.terminating),
-        deadline=order.deadline,
-        passed=passed,
+        timeouts=StuckPodTimeouts(timing.stuck_terminating_s, memory.terminating),
+        deadline=options.deadline,
+        abandoned=skipped,
         returning=returning,
     )
-    unreadable = view.unreadable_pods_on(node.name)
-    if plan.waiting or unreadable:
-        left_s = order.deadline.left_s(moment.wall)
+    undecodable = view.unreadable_pods_on(node.name)
+    if plan.waiting or undecodable:
+        left_s = options.deadline.get_remaining_s(moment.wall)
         until = cordoned_at + view.settings.load_balancer_wait_s
-        if order.leaves_load_balancers and moment.mono < until and not _presses(plan, left_s):
-            reclaim_s = reclaim.seconds_left(view, node, moment)
+        if (
+            options.excludes_from_load_balancers
+            and moment.mono < until
+            and not _is_deadline_near(plan, left_s)
+        ):
+            reclaim_s = reclaim.get_remaining_s(view, node, moment)
             if reclaim_s is not None:
                 longest_s = max((pod.grace_s for pod in plan.waiting), default=0)
                 until = min(until, moment.after(reclaim_s - longest_s))
             if moment.mono < until:
-                return LeavingLoadBalancers(until)
-        is_over = left_s is not None and left_s <= -cadence.drain_cut_off_s  # E12
-        if is_over and _had_their_chance(view, memory, moment):
-            left = (*(pod.key for pod in plan.waiting), *(key for key, _ in unreadable))
-            return Drained(tuple("/".join(key) for key in left))
-        return Evicting(plan, unreadable)
-    if moment.mono < (until := cordoned_at + cadence.cordon_quiet_s):
-        return Settling(until)
-    given = (pod for pod in view.pods_on(node.name) if pod.uid in passed)
-    given_up = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *given))
-    return Drained(passed=tuple(given_up))
+                return AwaitingLoadBalancers(until)
+        is_cut_off = left_s is not None and left_s <= -timing.drain_cut_off_s  # E12
+        if is_cut_off and _has_cutoff_elapsed(view, memory, moment):
+            remaining = (*(pod.key for pod in plan.waiting), *(key for key, _ in undecodable))
+            return Drained(tuple("/".join(key) for key in remaining))
+        return Evicting(plan, undecodable)
+    if moment.mono < (until := cordoned_at + timing.cordon_quiet_s):
+        return AwaitingScheduler(until)
+    skipped_pods = (pod for pod in view.pods_on(node.name) if pod.uid in skipped)
+    skipped_names = dict.fromkeys("/".join(pod.key) for pod in (*plan.stuck, *skipped_pods))
+    return Drained(skipped=tuple(skipped_names))
 
 
-def _presses(plan: Plan, left_s: float | None) -> bool:
-    """A pod needs what is left before the deadline to end in its own time."""
+def _is_deadline_near(plan: DrainPlan, left_s: float | None) -> bool:
+    """Check whether a pod needs all the time before the deadline for its grace period."""
     return left_s is not None and left_s <= max((pod.grace_s for pod in plan.waiting), default=0)
 
 
-def _had_their_chance(view: View, memory: Memory, moment: Moment) -> bool:
-    """E12: all that is left was told to go first, even if nobody was there at the deadline."""
+def _has_cutoff_elapsed(view: View, memory: Memory, moment: Moment) -> bool:
+    """Pods are deleted before the cutoff even if the controller missed the deadline (E12)."""
     cut_off_s = view.settings.cadence.drain_cut_off_s
-    return memory.over_at is not None and moment.mono >= memory.over_at + cut_off_s
+    return (
+        memory.deadline_passed_at is not None
+        and moment.mono >= memory.deadline_passed_at + cut_off_s
+    )
 
 
-def missing_labels(node: Node, order: Order) -> dict[str, str]:
-    """Return what takes a node out of external load balancers; a value of a person's stays."""
-    if not order.leaves_load_balancers:
+def missing_labels(node: Node, options: DrainOptions) -> dict[str, str]:
+    """Return the label that excludes a node from load balancers. An existing value is kept."""
+    if not options.excludes_from_load_balancers:
         return {}
     if names.EXCLUDE_FROM_LOAD_BALANCERS in node.metadata.labels:
         return {}
     return {names.EXCLUDE_FROM_LOAD_BALANCERS: names.EXCLUDE_FROM_LOAD_BALANCERS_VALUE}  # T069
 
 
-def advance(
-    view: View, node: Node, order: Order, memory: Memory | None, moment: Moment
-) -> Progress:
-    """Take one step towards an empty node; what was said a moment ago is not said again."""
-    known = eviction.remembered(node, memory, moment)
-    least_s = view.settings.cadence.deadline_least_s
-    deadline = order.deadline.held_to(least_s, known.begun_at, moment)
-    order = msgspec.structs.replace(order, deadline=deadline)
-    progress = _look(view, node, order, known, moment)
-    effects, told = telling.once(view, progress.step.effects, known.told, moment)
-    spoken = msgspec.structs.replace(progress.memory, told=told)
-    step = msgspec.structs.replace(progress.step, effects=effects, memory=spoken)
-    left_s = deadline.left_s(moment.wall)
-    is_over = left_s is not None and left_s <= 0
-    return msgspec.structs.replace(progress, step=step, is_over=is_over)
+def reconcile(
+    view: View, node: Node, options: DrainOptions, memory: Memory | None, moment: Moment
+) -> DrainProgress:
+    """Take one step of the drain, with events deduplicated."""
+    state = eviction.memory_for_node(node, memory, moment)
+    min_s = view.settings.cadence.deadline_least_s
+    deadline = options.deadline.with_min_duration(min_s, state.started_at, moment)
+    options = msgspec.structs.replace(options, deadline=deadline)
+    progress = _reconcile_phase(view, node, options, state, moment)
+    effects, published = telling.deduplicate(view, progress.step.effects, state.published, moment)
+    new_memory = msgspec.structs.replace(progress.memory, published=published)
+    step = msgspec.structs.replace(progress.step, effects=effects, memory=new_memory)
+    left_s = deadline.get_remaining_s(moment.wall)
+    is_past_deadline = left_s is not None and left_s <= 0
+    return msgspec.structs.replace(progress, step=step, is_past_deadline=is_past_deadline)
 
 
-def confirmed(
-    view: View, node: Node, method: Method, progress: Progress, moment: Moment
-) -> Progress:
-    """Return the same, drained only when the API server has just said who is on the node.
+def confirm(
+    view: View, node: Node, method: Method, progress: DrainProgress, moment: Moment
+) -> DrainProgress:
+    """Return the progress, as drained only once a live read has listed the node's pods.
 
-    If somebody is there after all, the next look at the view finds them.
+    If the read finds more pods, the next reconcile sees them in the view.
     """
     if not progress.is_drained:
         return progress
-    asking = _roll_call(view, node, method, progress.memory, moment)
-    if asking is None:
+    read_step = _ensure_pods_listed(view, node, method, progress.memory, moment)
+    if read_step is None:
         return progress
-    # That it is drained is not said before it is so.
-    silent = msgspec.structs.replace(progress.step, verdicts=())
-    return Progress(join(silent, asking), is_over=progress.is_over)
+    # Do not report the node as drained before that is confirmed.
+    unreported = msgspec.structs.replace(progress.step, verdicts=())
+    return DrainProgress(join(unreported, read_step), is_past_deadline=progress.is_past_deadline)
 
 
-def _roll_call(
+def _ensure_pods_listed(
     view: View, node: Node, method: Method, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
-    """Ask who is on the node, once no pod can be bound to it any more; None when that is known."""
+    """List the pods live once no more can be bound. Returns None when that is done."""
     cordoned_at = moment.mono if memory.cordoned_at is None else memory.cordoned_at
     since = cordoned_at + view.settings.cadence.cordon_quiet_s
-    return roll_call.step_for(view, roll_call.pods_of(view, node, method), since, moment)
+    return roll_call.ensure_fresh(view, roll_call.list_pods(view, node, method), since, moment)
 
 
-def _look(view: View, node: Node, order: Order, memory: Memory, moment: Moment) -> Progress:
-    is_closed = node.is_cordoned and not missing_labels(node, order)
-    known = eviction.observe(view, node, memory, moment, method=order.method, is_closed=is_closed)
-    phase = phase_of(view, node, order, known.memory, moment)
+def _reconcile_phase(
+    view: View, node: Node, options: DrainOptions, memory: Memory, moment: Moment
+) -> DrainProgress:
+    is_cordoned = node.is_cordoned and not missing_labels(node, options)
+    observed = eviction.record_results(
+        view, node, memory, moment, method=options.method, is_cordoned=is_cordoned
+    )
+    phase = determine_phase(view, node, options, observed.memory, moment)
     match phase:
         case Cordoning():
             patch = cordon(
                 node,
-                claim="" if order.method is Method.DRAIN else order.method,
-                labels=missing_labels(node, order),
-                why=f"{order.method}: no new pods",
+                claim="" if options.method is Method.DRAIN else options.method,
+                labels=missing_labels(node, options),
+                cause=f"{options.method}: no new pods",
             )
-            return _progress(Step(effects=(patch,)), known)
-        case LeavingLoadBalancers(until):
+            return _to_progress(Step(effects=(patch,)), observed)
+        case AwaitingLoadBalancers(until):
             wait_s = view.settings.load_balancer_wait_s
-            verdict = report.leaving_load_balancers(node, order.method, wait_s)
-            return _progress(spoken(verdict, wake_at=until), known)
+            verdict = report.load_balancer_verdict(node, options.method, wait_s)
+            return _to_progress(report_step(verdict, wake_at=until), observed)
         case Evicting():
-            return _evicting(view, node, order, phase, known, moment)
-        case Settling(until):
-            verdict = report.young_cordon(node, order.method, view.settings.cadence.cordon_quiet_s)
-            return _progress(spoken(verdict, wake_at=until), known)
-        case Drained(left, passed):
-            return _drained(report.ended(node, order.method, left, passed), known)
+            return _evict(view, node, options, phase, observed, moment)
+        case AwaitingScheduler(until):
+            verdict = report.recent_cordon_verdict(
+                node, options.method, view.settings.cadence.cordon_quiet_s
+            )
+            return _to_progress(report_step(verdict, wake_at=until), observed)
+        case Drained(cut_off, skipped):
+            return _drained(
+                report.drained_verdict(node, options.method, cut_off, skipped), observed
+            )
         case never:
             assert_never(never)
 
 
-def _progress(step: Step[Memory], known: eviction.Known) -> Progress:
-    whole = Step(
-        effects=(*known.effects, *step.effects),
-        memory=step.memory if step.memory is not None else known.memory,
-        verdicts=(*known.verdicts, *step.verdicts),
+def _to_progress(step: Step[Memory], observed: eviction.EvictionUpdate) -> DrainProgress:
+    combined = Step(
+        effects=(*observed.effects, *step.effects),
+        memory=step.memory if step.memory is not None else observed.memory,
+        verdicts=(*observed.verdicts, *step.verdicts),
         wake_at=step.wake_at,
     )
-    return Progress(whole)
+    return DrainProgress(combined)
 
 
-def _evicting(
+def _evict(
     view: View,
     node: Node,
-    order: Order,
+    options: DrainOptions,
     phase: Evicting,
-    known: eviction.Known,
+    observed: eviction.EvictionUpdate,
     moment: Moment,
-) -> Progress:
-    memory, left_s = known.memory, order.deadline.left_s(moment.wall)
+) -> DrainProgress:
+    memory, left_s = observed.memory, options.deadline.get_remaining_s(moment.wall)
     plan = _select_evictions(view, node, phase.plan, memory, left_s, moment)
-    asking: Step[Memory] | None = None
-    if memory.over_at is None and left_s is not None and left_s <= 0:
-        # Whoever is there without our knowing is to be told to go, too.
-        asking = _roll_call(view, node, order.method, memory, moment)
-        if asking is None:
-            memory = msgspec.structs.replace(memory, over_at=moment.mono)
-    budgets = {pod.uid: policy.budgets_over(view, pod) for pod in plan.turn}
-    asked = eviction.ask(view, plan, budgets, memory, moment)
-    cut = _cut_short(order, plan, moment)
-    held = eviction.held_back(view, node, plan, budgets, asked, order.method)
+    read_step: Step[Memory] | None = None
+    if memory.deadline_passed_at is None and left_s is not None and left_s <= 0:
+        # Pods that the watch missed must be deleted too.
+        read_step = _ensure_pods_listed(view, node, options.method, memory, moment)
+        if read_step is None:
+            memory = msgspec.structs.replace(memory, deadline_passed_at=moment.mono)
+    pdbs = {pod.uid: policy.get_pdbs(view, pod) for pod in plan.to_evict}
+    evict_step = eviction.evict_due(view, plan, pdbs, memory, moment)
+    deletions = _enforce_deadline(options, plan, moment)
+    blocked = eviction.blocked_verdicts(view, node, plan, pdbs, evict_step, options.method)
     verdicts = (
-        *report.left(node, order.method, plan),
-        *report.unreadable(node, order.method, phase.unreadable),
-        *report.deadline_problem(node, order.method, order.deadline),
-        *(verdict for _, verdict in cut),
-        *held,
-        *report.stuck(node, order.method, plan),
+        *report.remaining_pod_verdicts(node, options.method, plan),
+        *report.undecodable_pod_verdicts(node, options.method, phase.undecodable),
+        *report.invalid_deadline_verdicts(node, options.method, options.deadline),
+        *(verdict for _, verdict in deletions),
+        *blocked,
+        *report.stuck_pod_verdicts(node, options.method, plan),
     )
     step = Step(
         effects=(
-            *asked.effects,
-            *(delete for delete, _ in cut),
-            *say_all(verdicts, report.TOLD_PODS_MAX + NAMED_MAX),
+            *evict_step.effects,
+            *(delete for delete, _ in deletions),
+            *publish_all(verdicts, report.MAX_POD_EVENTS_PER_STEP + MAX_LISTED_NAMES),
         ),
-        memory=asked.memory,
+        memory=evict_step.memory,
         verdicts=verdicts,
-        wake_at=earliest(asked.wake_at, moment.after(view.settings.cadence.drain_poll_s)),
+        wake_at=earliest(evict_step.wake_at, moment.after(view.settings.cadence.drain_poll_s)),
     )
-    return _progress(step if asking is None else join(step, asking), known)
+    return _to_progress(step if read_step is None else join(step, read_step), observed)
 
 
 def _select_evictions(
-    view: View, node: Node, plan: Plan, memory: Memory, left_s: float | None, moment: Moment
-) -> Plan:
+    view: View, node: Node, plan: DrainPlan, memory: Memory, left_s: float | None, moment: Moment
+) -> DrainPlan:
     """A spot warning replaces the eviction order of a command: there is no time for it."""
-    reclaim_s = reclaim.seconds_left(view, node, moment)
+    reclaim_s = reclaim.get_remaining_s(view, node, moment)
     if reclaim_s is None:
-        return eviction_order.in_turn(view, node, plan, moment, left_s)
+        return eviction_order.apply_eviction_order(view, node, plan, moment, left_s)
     if left_s is not None:
         reclaim_s = min(reclaim_s, left_s - reclaim.MARGIN_S)
-    draining_s = moment.mono - memory.begun_at
+    draining_s = moment.mono - memory.started_at
     return reclaim.select_evictions(view, plan, moment, left_s=reclaim_s, draining_s=draining_s)
 
 
-def _cut_short(order: Order, plan: Plan, moment: Moment) -> list[tuple[AnyEffect, Verdict]]:
-    """E10, E12: with a deadline grace shrinks to what is left, past the budget when it is over."""
-    left_s = order.deadline.left_s(moment.wall)
+def _enforce_deadline(
+    options: DrainOptions, plan: DrainPlan, moment: Moment
+) -> list[tuple[AnyEffect, Verdict]]:
+    """Shorten grace periods to fit the deadline, and bypass PDBs once it is due (E10, E12)."""
+    left_s = options.deadline.get_remaining_s(moment.wall)
     if left_s is None:
         return []
-    shortened_s = policy.shortened_s(left_s)
-    cut: list[tuple[AnyEffect, Verdict]] = []
-    for pod in (*plan.late, *plan.forced)[:CUT_MAX]:
-        past = "" if pod.is_deleting else "; it is deleted past its disruption budget"
-        verdict = report.hindrance(
+    shortened_s = policy.get_shortened_grace_s(left_s)
+    deletions: list[tuple[AnyEffect, Verdict]] = []
+    for pod in (*plan.to_shorten, *plan.to_force_delete)[:MAX_DELETIONS_PER_STEP]:
+        pdb_note = "" if pod.is_deleting else "; it is deleted past its disruption budget"
+        verdict = report.drain_warning(
             pod,
-            order.method,
+            options.method,
             Reason.CUT_OFF,
             f"pod {pod.namespace}/{pod.name} gets {shortened_s} s of its {pod.grace_s} s of "
-            f"grace: the drain of its node ends at {order.deadline.at:%H:%M:%S} UTC{past}",
+            f"grace: the drain of its node ends at {options.deadline.at:%H:%M:%S} UTC{pdb_note}",
             grace_s=shortened_s,
             asked_s=pod.grace_s,
         )
-        why = f"the deadline leaves {shortened_s} s of {pod.grace_s} s"
-        cut.append((Delete(ref=ref_of(pod), grace_s=shortened_s, why=why), verdict))
-    return cut
+        cause = f"the deadline leaves {shortened_s} s of {pod.grace_s} s"
+        deletions.append((Delete(ref=object_ref(pod), grace_s=shortened_s, cause=cause), verdict))
+    return deletions
 
 
-def _drained(verdict: Verdict, known: eviction.Known) -> Progress:
-    progress = _progress(spoken(verdict), known)
-    return msgspec.structs.replace(progress, is_drained=True, how=verdict.message)
+def _drained(verdict: Verdict, observed: eviction.EvictionUpdate) -> DrainProgress:
+    progress = _to_progress(report_step(verdict), observed)
+    return msgspec.structs.replace(progress, is_drained=True, summary=verdict.message)
 
 
-def by_person(
-    deadline: Deadline = Deadline(),
+def manual_drain_step(
+    deadline: DrainDeadline = DrainDeadline(),
 ) -> Callable[[View, str, Memory | None, Moment], Step[Memory]]:
-    """Return the step of ``unmoor drain``, by node name: any node; nothing is labelled or ended."""
-    order = Order(deadline=deadline)
+    """Return the step function of ``unmoor drain``, keyed by node name."""
+    options = DrainOptions(deadline=deadline)
 
     def step(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
         node = view.node(key)
         if node is None:
             return Step()
-        progress = advance(view, node, order, memory, moment)
-        return confirmed(view, node, order.method, progress, moment).step
+        progress = reconcile(view, node, options, memory, moment)
+        return confirm(view, node, options.method, progress, moment).step
 
     return step

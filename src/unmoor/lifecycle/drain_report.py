@@ -1,34 +1,30 @@
-"""What does a drain say while it waits: who is left, who holds it up, and what would help?
-
-Must not: decide anything.
-"""
+"""Verdicts and events that report the progress of a drain and what blocks it."""
 
 from __future__ import annotations
 
 import msgspec
 
 from unmoor.model.base import Key, Object
-from unmoor.model.disruption import Precedence
+from unmoor.model.disruption import EvictionPriority
 from unmoor.model.disruption_budget import PodDisruptionBudget
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.node import Node
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.model.pod import Pod
-from unmoor.model.wording import counted, named
-from unmoor.policy.drain import Deadline, Plan, about_budgets, is_held
-from unmoor.policy.pods import about_unreadable
+from unmoor.model.wording import format_names, pluralize
+from unmoor.policy.drain import DrainDeadline, DrainPlan, describe_pdb_block, is_blocked_by_pdbs
+from unmoor.policy.pods import describe_unreadable
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-TOLD_PODS_MAX = 5
-"""So many held pods get an event each in one step."""
+MAX_POD_EVENTS_PER_STEP = 5
 
 
-def hindrance(
+def drain_warning(
     subject: Object, method: Method, reason: Reason, message: str, **evidence: str | float
 ) -> Verdict:
-    """Say what a drain waits for, or has to do without: a warning for a person."""
+    """Return a FailedDraining warning."""
     return Verdict(
-        subject=ref_of(subject),
+        subject=object_ref(subject),
         method=method,
         reason=reason,
         message=message,
@@ -38,10 +34,10 @@ def hindrance(
     )
 
 
-def leaving_load_balancers(node: Node, method: Method, wait_s: float) -> Verdict:
-    """Say when evictions begin: words that stay the same while it waits."""
+def load_balancer_verdict(node: Node, method: Method, wait_s: float) -> Verdict:
+    """Report the wait for load balancers, with a message that stays constant."""
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=method,
         reason=Reason.LOAD_BALANCER,
         message=(
@@ -53,75 +49,77 @@ def leaving_load_balancers(node: Node, method: Method, wait_s: float) -> Verdict
     )
 
 
-def left(node: Node, method: Method, plan: Plan) -> list[Verdict]:
-    """Everything that is waited for is reported (spec 5.1 step 3)."""
+def remaining_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verdict]:
+    """Report the pods that the drain waits for."""
     count = len(plan.waiting)
     if not count:
         return []
-    those = named(tuple("/".join(pod.key) for pod in plan.waiting))
-    order = f"; {about_precedence(plan.behind)}" if plan.behind else ""
-    verdict = hindrance(
+    pod_names = format_names(tuple("/".join(pod.key) for pod in plan.waiting))
+    priority_note = f"; {describe_eviction_priority(plan.waiting_for)}" if plan.waiting_for else ""
+    verdict = drain_warning(
         node,
         method,
         Reason.PODS_LEFT,
-        f"{counted(count, 'pod')} still to go: {those}{order}",
+        f"{pluralize(count, 'pod')} still to go: {pod_names}{priority_note}",
         pods=count,
         terminating=sum(pod.is_deleting for pod in plan.waiting),
-        asked_now=len(plan.turn),
+        asked_now=len(plan.to_evict),
     )
     return [verdict]
 
 
-def about_precedence(owner: Precedence) -> str:
-    """Say why pods that could be evicted are not yet."""
+def describe_eviction_priority(owner: EvictionPriority) -> str:
+    """Explain why other evictable pods wait for this owner's pods."""
     return (
         f"the pods of {owner.kind} {owner.namespace}/{owner.name} go first, since others could "
         "take the only room that they have"
     )
 
 
-def unreadable(node: Node, method: Method, pods: tuple[tuple[Key, str], ...]) -> list[Verdict]:
-    """Name the pods (key, problem) that nobody can make out, and what to do about them."""
+def undecodable_pod_verdicts(
+    node: Node, method: Method, pods: tuple[tuple[Key, str], ...]
+) -> list[Verdict]:
+    """Report undecodable pods, given as (key, error)."""
     return [
-        hindrance(
+        drain_warning(
             node,
             method,
             Reason.UNREADABLE_POD,
-            about_unreadable(key, problem),
+            describe_unreadable(key, problem),
             pod="/".join(key),
         )
-        for key, problem in pods[:TOLD_PODS_MAX]
+        for key, problem in pods[:MAX_POD_EVENTS_PER_STEP]
     ]
 
 
-def stuck(node: Node, method: Method, plan: Plan) -> list[Verdict]:
-    """Name the pods that are not waited for any longer (T078)."""
+def stuck_pod_verdicts(node: Node, method: Method, plan: DrainPlan) -> list[Verdict]:
+    """Report pods that are stuck terminating and no longer waited for (T078)."""
     return [
-        hindrance(
+        drain_warning(
             node,
             method,
             Reason.STUCK_POD,
-            about_stuck(pod),
+            describe_stuck_pod(pod),
             pod=f"{pod.namespace}/{pod.name}",
         )
-        for pod in plan.stuck[:TOLD_PODS_MAX]
+        for pod in plan.stuck[:MAX_POD_EVENTS_PER_STEP]
     ]
 
 
-def about_stuck(pod: Pod) -> str:
-    """Say for a person which pod should be gone, and where to look."""
+def describe_stuck_pod(pod: Pod) -> str:
+    """Describe a pod that is stuck terminating, and what to check."""
     return (
         f"pod {pod.namespace}/{pod.name} should have been gone at {pod.gone_by:%H:%M:%S} UTC and "
         "is not waited for any longer: look at its finalizers, and whether the node still answers"
     )
 
 
-def young_cordon(node: Node, method: Method, quiet_s: float) -> Verdict:
-    """Say why a node without pods is not drained yet."""
+def recent_cordon_verdict(node: Node, method: Method, quiet_s: float) -> Verdict:
+    """Explain why a node without pods does not count as drained yet."""
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=method,
-        reason=Reason.YOUNG_CORDON,
+        reason=Reason.RECENT_CORDON,
         message=(
             f"no pod is waited for on node {node.name}, which is drained once its cordon is "
             f"{quiet_s:g} s old: pods that were bound just before it may still appear"
@@ -131,67 +129,69 @@ def young_cordon(node: Node, method: Method, quiet_s: float) -> Verdict:
     )
 
 
-def ended(node: Node, method: Method, left: tuple[str, ...], passed: tuple[str, ...]) -> Verdict:
-    """Say how the drain ended, and which pods are there all the same.
+def drained_verdict(
+    node: Node, method: Method, cut_off: tuple[str, ...], skipped: tuple[str, ...]
+) -> Verdict:
+    """Report the end of a drain and the pods that remain.
 
-    ``left``: at the deadline; ``passed``: given up before it.
+    ``cut_off``: pods left at the deadline. ``skipped``: pods no longer waited for before it.
     """
-    if not left:
-        but = (
-            f", but for {counted(len(passed), 'pod')} given up before: {named(passed)}"
-            if passed
+    if not cut_off:
+        suffix = (
+            f", but for {pluralize(len(skipped), 'pod')} given up before: {format_names(skipped)}"
+            if skipped
             else ""
         )
         return Verdict(
-            subject=ref_of(node),
+            subject=object_ref(node),
             method=method,
             reason=Reason.DRAINED,
-            message=f"node {node.name} is drained{but}",
+            message=f"node {node.name} is drained{suffix}",
             is_refusal=False,
         )
-    return hindrance(
+    return drain_warning(
         node,
         method,
         Reason.CUT_OFF,
         f"the drain of node {node.name} was cut off at its deadline: "
-        f"{counted(len(left), 'pod')} still there: {named(left)}",
-        pods=len(left),
+        f"{pluralize(len(cut_off), 'pod')} still there: {format_names(cut_off)}",
+        pods=len(cut_off),
     )
 
 
-def deadline_problem(node: Node, method: Method, deadline: Deadline) -> list[Verdict]:
-    """Say what is wrong with a deadline that could not be read."""
+def invalid_deadline_verdicts(node: Node, method: Method, deadline: DrainDeadline) -> list[Verdict]:
+    """Report a malformed deadline."""
     if not deadline.problem:
         return []
     message = f"node {node.name}: {deadline.problem}; it is ignored"
-    return [hindrance(node, method, Reason.INVALID, message)]
+    return [drain_warning(node, method, Reason.INVALID, message)]
 
 
-def refused(
+def eviction_error_verdict(
     node: Node,
     pod: Pod,
     problem: Problem,
-    budgets: tuple[PodDisruptionBudget, ...],
+    pdbs: tuple[PodDisruptionBudget, ...],
     method: Method,
 ) -> Verdict:
-    """Say why an eviction was refused, on node and pod (spec 5.3's pseudo-node is not copied)."""
-    if len(budgets) > 1:
-        reason, message = Reason.TWO_BUDGETS, about_budgets(pod, budgets)
-    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_held(pod, budgets):
-        reason, message = Reason.BUDGET, about_budgets(pod, budgets)
+    """Report a rejected eviction on both the node and the pod."""
+    if len(pdbs) > 1:
+        reason, message = Reason.MULTIPLE_PDBS, describe_pdb_block(pod, pdbs)
+    elif problem.kind is ProblemKind.TOO_MANY_REQUESTS and is_blocked_by_pdbs(pod, pdbs):
+        reason, message = Reason.PDB_BLOCKED, describe_pdb_block(pod, pdbs)
     else:
         reason = Reason.EVICTION_REFUSED
         message = (
             f"the eviction of pod {pod.namespace}/{pod.name} was refused "
             f"({problem.kind}): {problem.message}; it is asked again"
         )
-    verdict = hindrance(
+    verdict = drain_warning(
         node,
         method,
         reason,
         message,
         pod=f"{pod.namespace}/{pod.name}",
-        budgets=", ".join(f"{one.namespace}/{one.name}" for one in budgets),
+        budgets=", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs),
         code=problem.code,
     )
-    return msgspec.structs.replace(verdict, also_on=(ref_of(pod),))
+    return msgspec.structs.replace(verdict, also_on=(object_ref(pod),))

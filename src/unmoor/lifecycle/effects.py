@@ -1,11 +1,10 @@
-"""Everything that unmoor may do to the world: a closed list of values.
+"""The closed set of side effects that a controller may request.
 
-A step returns effects; only the interpreter in ``runtime`` executes them. Effects of one step are
-unordered and independent, and any subset may fail: order exists only between steps.
-Each carries what makes it safe to repeat: a uid precondition, a resourceVersion where something is
-replaced that others may have written, a deterministic name, or an attempt token.
+A step returns effects; only the interpreter in ``runtime`` executes them. The effects of one step
+are unordered and independent, and any subset may fail. Each is safe to repeat, through a UID
+precondition, a resourceVersion, a deterministic name or a launch token.
 
-Objects are only ever patched (JSON merge patch) or written through a subresource.
+Objects are only written with JSON merge patches or through a subresource.
 """
 
 from __future__ import annotations
@@ -21,17 +20,17 @@ from unmoor.model import names
 from unmoor.model.base import Condition, Key, Object, OwnerReference, Ref
 from unmoor.model.instance import LaunchRequest
 from unmoor.model.interruption import Interruption
-from unmoor.model.kinds import KINDS, ref_of
+from unmoor.model.kinds import KINDS, object_ref
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.policy.verdict import Verdict
 
 
-class Fact(msgspec.Struct, frozen=True):
-    """Something that becomes true when its effect succeeds; metrics count these.
+class MetricSample(msgspec.Struct, frozen=True):
+    """A metric sample. On an effect, it is recorded when the effect succeeds.
 
-    ``name`` is the metric's name without the ``karpenter_`` prefix (spec 10.1). ``value`` None:
-    what was measured is not there any more, and gauges that have all of these labels go.
+    ``name`` omits the ``karpenter_`` prefix. A ``value`` of None deletes the gauge series that have
+    all of these labels.
     """
 
     name: str
@@ -40,17 +39,17 @@ class Fact(msgspec.Struct, frozen=True):
 
 
 class Effect(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """``why``: one short clause for the story. ``facts``: counted once the effect has succeeded."""
+    """Base class. ``cause`` is a short clause for logs; ``metrics`` are recorded on success."""
 
-    why: str = ""
-    facts: tuple[Fact, ...] = ()
+    cause: str = msgspec.field(default="", name="why")
+    metrics: tuple[MetricSample, ...] = msgspec.field(default=(), name="facts")
 
 
 class Patch(Effect, frozen=True, kw_only=True):
-    """Merge ``body`` into an object. The uid in ``ref`` is always checked by the server.
+    """Merge ``body`` into an object, with the UID in ``ref`` as a precondition.
 
-    ``resource_version`` is set where the patch replaces what others may have written as well.
-    ``expires_at`` (monotonic): it is not sent after that, and is cancelled if still under way.
+    ``resource_version`` is set where the patch could overwrite another writer. After ``expires_at``
+    (monotonic) the patch is not sent, and is cancelled if in flight.
     """
 
     ref: Ref
@@ -61,9 +60,9 @@ class Patch(Effect, frozen=True, kw_only=True):
 
 
 class Create(Effect, frozen=True, kw_only=True):
-    """Create an object under a name that we chose; "already exists" means done.
+    """Create an object under a deterministic name; AlreadyExists counts as success.
 
-    ``owner``: about whom the view remembers whether the server refuses to (``Asked.CREATION``).
+    ``owner``: the object under which the view records a rejected create.
     """
 
     ref: Ref
@@ -72,9 +71,9 @@ class Create(Effect, frozen=True, kw_only=True):
 
 
 class Delete(Effect, frozen=True, kw_only=True):
-    """Ask for deletion. ``grace_s`` None leaves the pod's own; other kinds have none.
+    """Delete an object. A ``grace_s`` of None keeps the pod's own grace period.
 
-    ``resource_version`` is set where what somebody has written since may be a reason not to.
+    ``resource_version`` is set where a concurrent update should prevent the deletion.
     """
 
     ref: Ref
@@ -83,15 +82,15 @@ class Delete(Effect, frozen=True, kw_only=True):
 
 
 class Evict(Effect, frozen=True, kw_only=True):
-    """Ask the Eviction API, which holds disruption budgets. The uid is a precondition."""
+    """Evict a pod through the Eviction API, which enforces PDBs. The UID is a precondition."""
 
     ref: Ref
 
 
 class Launch(Effect, frozen=True, kw_only=True):
-    """Create a cloud machine under an attempt token that is already written to ``machine``.
+    """Launch an instance with a launch token that is already stored on ``machine``.
 
-    ``owner``: about whom the view remembers whether there was capacity (``Asked.CAPACITY``).
+    ``owner``: the object under which the view records insufficient capacity.
     """
 
     machine: Ref
@@ -100,25 +99,25 @@ class Launch(Effect, frozen=True, kw_only=True):
 
 
 class Terminate(Effect, frozen=True, kw_only=True):
-    """Tell a cloud machine to go. "There is none" is an answer: nothing is left to tell."""
+    """Terminate an instance. Not-found is recorded as a result, not as a failure."""
 
     provider_id: str
     machine: Ref | None = None
 
 
 class Observe(Effect, frozen=True, kw_only=True):
-    """Put a question to the outside; the answer is in the view next time."""
+    """Query the cloud or the API server; the result appears in a later view."""
 
-    asked: Asked
+    kind: QueryKind = msgspec.field(name="asked")
     subject: str
     ref: Ref | None = None
-    """With ``Asked.OBJECT``: which object to read from the server. With ``POWER``: the node."""
+    """The object to read for an OBJECT query, or the node for a POWER query."""
 
 
 class Publish(Effect, frozen=True, kw_only=True):
-    """Publish a Kubernetes event. Never blocks, may be dropped when there are too many.
+    """Publish a Kubernetes event. Never blocks; may be dropped under load.
 
-    The same words on the same object are not said again within ``cadence.eventDedupe``.
+    Identical events on an object are deduplicated within ``cadence.eventDedupe``.
     """
 
     regarding: Ref
@@ -128,26 +127,26 @@ class Publish(Effect, frozen=True, kw_only=True):
 
 
 class Nominate(Effect, frozen=True, kw_only=True):
-    """Keep in the view which pods are to go where, so that nobody takes the place away meanwhile.
+    """Record pod nominations in the view, so that their capacity stays reserved. Not persisted.
 
-    ``places``: str of the Ref of a node or machine to pod keys. It is of the droppable kind.
-    ``destinations``: the reverse, by uid, for pods that a spot warning displaces.
+    ``nominations``: pod keys by the string form of a Node or Machine Ref. ``destinations``: the
+    reverse, by UID, for pods that a spot warning displaces.
     """
 
-    places: dict[str, tuple[Key, ...]]
+    nominations: dict[str, tuple[Key, ...]] = msgspec.field(name="places")
     destinations: dict[str, Ref] = {}
 
 
 class Avoid(Effect, frozen=True, kw_only=True):
-    """Keep in the view that an offering is to be avoided. It is of the droppable kind.
+    """Mark an offering as unavailable in the view. Not persisted.
 
-    ``asked``: NO_SHOW when a provisioner's machines do not come up in it, STOCK_OUT when the cloud
-    is short of it. ``subject``: of that question. ``times``: how many in a row.
+    ``kind`` distinguishes a provisioner's registration failures from insufficient capacity.
+    ``subject`` is the key of that observation, ``count`` the number of consecutive failures.
     """
 
     subject: str
-    times: int
-    asked: Asked = Asked.NO_SHOW
+    count: int = msgspec.field(name="times")
+    kind: QueryKind = msgspec.field(default=QueryKind.REGISTRATION_FAILURES, name="asked")
 
 
 class Acknowledge(Effect, frozen=True, kw_only=True):
@@ -160,10 +159,7 @@ class Acknowledge(Effect, frozen=True, kw_only=True):
 
 
 class Suppose(Effect, frozen=True, kw_only=True):
-    """Keep in the view which conditions a machine would have (``Asked.SUPPOSED``), unwritten.
-
-    It is of the droppable kind.
-    """
+    """Record in the view, without writing them, the conditions that a Machine would have."""
 
     machine: Ref
     conditions: tuple[Condition, ...]
@@ -191,13 +187,13 @@ def cordon(
     disruption: str = "",
     claim: str = "",
     labels: dict[str, str] | None = None,
-    why: str = "",
+    cause: str = "",
 ) -> Patch:
-    """Mark a node unschedulable, with the command's name and any labels in the same patch.
+    """Mark a node unschedulable, and set the disruption annotation and labels in one patch.
 
-    A cordon that is there already is somebody else's and is not claimed (R27). Ours is, by an
-    annotation with the command's name, or with ``claim``; with neither it is a person's, and
-    the agent loses its claim (R72).
+    An existing cordon belongs to someone else and is not claimed (R27). A new one is claimed with
+    an annotation that holds the command's name or ``claim``. With neither, it counts as a user's
+    cordon and the agent loses its claim (R72).
     """
     annotations: dict[str, str | None] = {}
     if disruption:
@@ -214,113 +210,114 @@ def cordon(
     body: dict[str, Any] = {"spec": {"unschedulable": True}}
     if metadata:
         body["metadata"] = metadata
-    return patch_as_seen(node, body, why=why)
+    return patch_if_unchanged(node, body, cause=cause)
 
 
-def uncordon(node: Node, *, was_taken_back: bool = False, why: str = "") -> Patch:
-    """Take back what a command's :func:`cordon` did, and only that: a person's stays (R27).
+def uncordon(node: Node, *, was_uncordoned: bool = False, cause: str = "") -> Patch:
+    """Undo a command's :func:`cordon`, and keep a user's cordon (R27).
 
-    The cordon is ours when the annotation that claims it names the same command. With
-    ``was_taken_back`` a person has removed ours, so that a cordon that is there now is theirs.
+    The cordon is ours if its claim names the same command. ``was_uncordoned``: a user removed our
+    cordon, so any current one is theirs.
     """
     annotations: dict[str, None] = {names.DISRUPTION: None}
     body: dict[str, Any] = {"metadata": {"annotations": annotations}}
     if node.metadata.annotations.get(names.CORDONED) == node.disruption:
         annotations[names.CORDONED] = None
-    if node.is_cordoned_by_us and not was_taken_back:
-        body = releasing_cordon(node)
+    if node.has_managed_cordon and not was_uncordoned:
+        body = build_uncordon_body(node)
         body["metadata"]["annotations"][names.DISRUPTION] = None
-    return patch_as_seen(node, body, why=why)
+    return patch_if_unchanged(node, body, cause=cause)
 
 
-def releasing_cordon(node: Node) -> dict[str, Any]:
-    """The merge patch that lifts a cordon of ours; during a shutdown the agent inherits it."""
+def build_uncordon_body(node: Node) -> dict[str, Any]:
+    """Return the merge patch that lifts our cordon. During a shutdown the agent inherits it."""
     if node.is_cordoned and node.has_shutdown_taint:
         return {"metadata": {"annotations": {names.CORDONED: names.SHUTDOWN_CLAIM}}}
     return {"metadata": {"annotations": {names.CORDONED: None}}, "spec": {"unschedulable": None}}
 
 
-def adopt(node: Node, cluster: str, *, why: str = "") -> Patch:
-    """Make a node's end ours to make gentle: our name on it, and our finalizer."""
-    held = node.metadata.finalizers
-    ours = () if names.TERMINATION_FINALIZER in held else (names.TERMINATION_FINALIZER,)
-    metadata = {"annotations": {names.MANAGED_BY: cluster}, "finalizers": [*held, *ours]}
-    return patch_as_seen(node, {"metadata": metadata}, why=why)
+def adopt(node: Node, cluster: str, *, cause: str = "") -> Patch:
+    """Add the managed-by annotation and the termination finalizer to a node."""
+    existing = node.metadata.finalizers
+    missing = () if names.TERMINATION_FINALIZER in existing else (names.TERMINATION_FINALIZER,)
+    metadata = {"annotations": {names.MANAGED_BY: cluster}, "finalizers": [*existing, *missing]}
+    return patch_if_unchanged(node, {"metadata": metadata}, cause=cause)
 
 
-def retire(node: Node, cluster: str, *, why: str = "", facts: tuple[Fact, ...] = ()) -> AnyEffect:
-    """Ask for a node's deletion, as long as it is as we saw it: a person may have taken it back.
+def delete_node(
+    node: Node, cluster: str, *, cause: str = "", metrics: tuple[MetricSample, ...] = ()
+) -> AnyEffect:
+    """Delete a node unless it has changed, for example by being uncordoned.
 
-    Only our finalizer makes that a drain, so it comes first.
+    The termination finalizer is added first, since without it the node would not be drained.
     """
     if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
-        return adopt(node, cluster, why=why)
-    return delete_as_seen(node, why=why, facts=facts)
+        return adopt(node, cluster, cause=cause)
+    return delete_if_unchanged(node, cause=cause, metrics=metrics)
 
 
-def patch_as_seen(
+def patch_if_unchanged(
     obj: Object,
     body: dict[str, Any],
     *,
     subresource: str = "",
-    why: str = "",
-    facts: tuple[Fact, ...] = (),
+    cause: str = "",
+    metrics: tuple[MetricSample, ...] = (),
 ) -> Patch:
-    """Merge ``body`` into an object, unless it has changed since this version of it."""
+    """Merge ``body`` into an object, with its resourceVersion as a precondition."""
     return Patch(
-        ref=ref_of(obj),
+        ref=object_ref(obj),
         body=body,
         resource_version=obj.metadata.resource_version,
         subresource=subresource,
-        why=why,
-        facts=facts,
+        cause=cause,
+        metrics=metrics,
     )
 
 
-def delete_as_seen(obj: Object, *, why: str = "", facts: tuple[Fact, ...] = ()) -> Delete:
-    """Ask for an object's deletion, unless it has changed since this version of it."""
+def delete_if_unchanged(
+    obj: Object, *, cause: str = "", metrics: tuple[MetricSample, ...] = ()
+) -> Delete:
+    """Delete an object, with its resourceVersion as a precondition."""
     version = obj.metadata.resource_version
-    return Delete(ref=ref_of(obj), resource_version=version, why=why, facts=facts)
+    return Delete(ref=object_ref(obj), resource_version=version, cause=cause, metrics=metrics)
 
 
-def label(obj: Object, labels: dict[str, str], *, why: str = "") -> Patch:
-    """Set labels of ours, which nobody else gives another value."""
-    return Patch(ref=ref_of(obj), body={"metadata": {"labels": labels}}, why=why)
+def set_labels(obj: Object, labels: dict[str, str], *, cause: str = "") -> Patch:
+    """Set labels that only unmoor writes, without a resourceVersion precondition."""
+    return Patch(ref=object_ref(obj), body={"metadata": {"labels": labels}}, cause=cause)
 
 
-def describe(
+def patch_metadata(
     obj: Object,
     *,
     labels: Mapping[str, str | None] | None = None,
     annotations: Mapping[str, str | None] | None = None,
-    why: str = "",
+    cause: str = "",
 ) -> Patch:
-    """Set labels and annotations that may have got another value since this version of it.
-
-    None takes one away.
-    """
-    given = {"labels": labels, "annotations": annotations}
-    metadata = {field: values for field, values in given.items() if values}
-    return patch_as_seen(obj, {"metadata": metadata}, why=why)
+    """Set labels and annotations, with a resourceVersion precondition. None removes a key."""
+    fields = {"labels": labels, "annotations": annotations}
+    metadata = {field: values for field, values in fields.items() if values}
+    return patch_if_unchanged(obj, {"metadata": metadata}, cause=cause)
 
 
-def add_finalizer(obj: Object, finalizer: str, *, why: str = "") -> Patch:
-    """Add a finalizer behind those that are there in this version of the object."""
-    return _set_finalizers(obj, (*obj.metadata.finalizers, finalizer), why)
+def add_finalizer(obj: Object, finalizer: str, *, cause: str = "") -> Patch:
+    """Append a finalizer, with a resourceVersion precondition."""
+    return _set_finalizers(obj, (*obj.metadata.finalizers, finalizer), cause)
 
 
-def remove_finalizer(obj: Object, finalizer: str, *, why: str = "") -> Patch:
-    """Remove one finalizer; everybody else's stay."""
-    return _set_finalizers(obj, tuple(f for f in obj.metadata.finalizers if f != finalizer), why)
+def remove_finalizer(obj: Object, finalizer: str, *, cause: str = "") -> Patch:
+    """Remove one finalizer and keep the others."""
+    return _set_finalizers(obj, tuple(f for f in obj.metadata.finalizers if f != finalizer), cause)
 
 
-def _set_finalizers(obj: Object, finalizers: tuple[str, ...], why: str) -> Patch:
-    return patch_as_seen(obj, {"metadata": {"finalizers": list(finalizers)}}, why=why)
+def _set_finalizers(obj: Object, finalizers: tuple[str, ...], cause: str) -> Patch:
+    return patch_if_unchanged(obj, {"metadata": {"finalizers": list(finalizers)}}, cause=cause)
 
 
-def owner(obj: Object, *, controller: bool = False) -> OwnerReference:
-    """An owner reference that makes foreground deletion wait for the owned object (R4)."""
-    ref = ref_of(obj)
+def owner_reference(obj: Object, *, controller: bool = False) -> OwnerReference:
+    """Return an owner reference with ``blockOwnerDeletion`` set (R4)."""
+    ref = object_ref(obj)
     return OwnerReference(
         kind=ref.kind,
         name=ref.name,
@@ -331,10 +328,10 @@ def owner(obj: Object, *, controller: bool = False) -> OwnerReference:
     )
 
 
-def own(obj: Object, owners: tuple[OwnerReference, ...], *, why: str = "") -> Patch:
-    """Replace an object's owner references as they were in this version of it."""
+def set_owners(obj: Object, owners: tuple[OwnerReference, ...], *, cause: str = "") -> Patch:
+    """Replace the owner references, with a resourceVersion precondition."""
     body = {"metadata": {"ownerReferences": [msgspec.to_builtins(o) for o in owners]}}
-    return patch_as_seen(obj, body, why=why)
+    return patch_if_unchanged(obj, body, cause=cause)
 
 
 def set_conditions(
@@ -342,28 +339,28 @@ def set_conditions(
     conditions: tuple[Condition, ...],
     status: dict[str, Any] | None = None,
     *,
-    why: str,
+    cause: str,
 ) -> Patch:
     """Replace the conditions, and merge further ``status`` fields, through the subresource."""
-    written = {**(status or {}), "conditions": [msgspec.to_builtins(c) for c in conditions]}
-    return patch_as_seen(obj, {"status": written}, subresource="status", why=why)
+    new_status = {**(status or {}), "conditions": [msgspec.to_builtins(c) for c in conditions]}
+    return patch_if_unchanged(obj, {"status": new_status}, subresource="status", cause=cause)
 
 
 def with_condition(
     conditions: tuple[Condition, ...], new: Condition, now: datetime
 ) -> tuple[Condition, ...]:
-    """Return ``conditions`` with one replaced; its time moves only with its status (R5)."""
+    """Replace one condition. Its transition time changes only with its status (R5)."""
     old = next((c for c in conditions if c.type == new.type), None)
-    moved = old is None or old.status != new.status or old.last_transition_time is None
-    since = now if moved or old is None else old.last_transition_time
+    has_transitioned = old is None or old.status != new.status or old.last_transition_time is None
+    since = now if has_transitioned or old is None else old.last_transition_time
     stamped = msgspec.structs.replace(new, last_transition_time=since)
     if old is None:
         return (*conditions, stamped)
     return tuple(stamped if c.type == new.type else c for c in conditions)
 
 
-def say(verdict: Verdict) -> tuple[Publish, ...]:
-    """The events that a verdict asks for: one on its subject and one on each other object."""
+def publish(verdict: Verdict) -> tuple[Publish, ...]:
+    """Return a verdict's events: one on its subject and one on each related object."""
     if not verdict.event:
         return ()
     return tuple(
@@ -377,7 +374,7 @@ def say(verdict: Verdict) -> tuple[Publish, ...]:
     )
 
 
-def say_all(verdicts: Iterable[Verdict], most: int | None = None) -> tuple[Publish, ...]:
-    """The events that several verdicts ask for: the first ``most`` of those that ask for any."""
-    loud = islice((verdict for verdict in verdicts if verdict.event), most)
-    return tuple(publish for verdict in loud for publish in say(verdict))
+def publish_all(verdicts: Iterable[Verdict], limit: int | None = None) -> tuple[Publish, ...]:
+    """Return the events of the first ``limit`` verdicts that have an event reason."""
+    with_event = islice((verdict for verdict in verdicts if verdict.event), limit)
+    return tuple(event for verdict in with_event for event in publish(verdict))

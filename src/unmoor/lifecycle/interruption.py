@@ -11,19 +11,27 @@ from functools import reduce
 
 import msgspec
 
-from unmoor.lifecycle.effects import Acknowledge, Avoid, Delete, Fact, Observe, Patch, say
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.effects import (
+    Acknowledge,
+    Avoid,
+    Delete,
+    MetricSample,
+    Observe,
+    Patch,
+    publish,
+)
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.lifecycle.whereabouts import proves_absence
 from unmoor.model import names
 from unmoor.model.instance import InstanceState, OfferingName
 from unmoor.model.interruption import SPOT_NOTICE_S, Interruption, InterruptionKind
-from unmoor.model.kinds import CONFIG_MAPS, MACHINES, ref_of
+from unmoor.model.kinds import CONFIG_MAPS, MACHINES, object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment, rfc3339
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
-from unmoor.policy.ownership import is_our_machine
+from unmoor.policy.ownership import is_managed_machine
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 UNMATCHED_WAIT_S = 120.0
@@ -62,24 +70,24 @@ class Memory(msgspec.Struct, frozen=True):
 
 def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Take one step for the notice whose id is ``key``."""
-    delivery: Answer[Interruption] | None = view.answer(Asked.INTERRUPTION, key)
+    delivery: Observation[Interruption] | None = view.observation(QueryKind.INTERRUPTION, key)
     if delivery is None or delivery.result is None:
         return Step()
     notice = delivery.result
-    facts = _count_received(notice) if memory is None else ()
+    metrics = _count_received(notice) if memory is None else ()
     memory = memory or Memory(delivery.at.mono)
     machines = [
         machine
         for instance_id in dict.fromkeys(notice.instance_ids)
         for machine in view.machines_with_instance_id(instance_id)
-        if is_our_machine(machine, view.identity)
+        if is_managed_machine(machine, view.identity)
     ]
     steps = [_interrupt(view, notice, machine, memory, moment) for machine in machines]
     if _awaits_launch(view, notice, moment.mono - memory.first_seen_at):
         steps.append(Step(wake_at=moment.after(UNMATCHED_POLL_S)))
     if unfinished := [step for step in steps if step is not None]:
-        return reduce(join, unfinished, Step(memory=memory, facts=facts))
-    done = Step[Memory](effects=(_acknowledge(notice, moment),), facts=facts)
+        return reduce(join, unfinished, Step(memory=memory, metrics=metrics))
+    done = Step[Memory](effects=(_acknowledge(notice, moment),), metrics=metrics)
     return reduce(join, _report(view, notice, machines), done)
 
 
@@ -89,8 +97,8 @@ def _awaits_launch(view: View, notice: Interruption, waited_s: float) -> bool:
         map(view.machines_with_instance_id, notice.instance_ids)
     ):
         return False
-    return bool(view.broken(MACHINES)) or any(
-        is_our_machine(machine, view.identity) for machine in view.machines_without_instance()
+    return bool(view.decode_errors(MACHINES)) or any(
+        is_managed_machine(machine, view.identity) for machine in view.machines_without_instance()
     )
 
 
@@ -113,19 +121,19 @@ def _record_spot_warning(
     """Write the deadline before the deletion, so that provisioning and the drain both see it."""
     reclaim_at = rfc3339(moment.plus(max(SPOT_NOTICE_S - moment.since_s(notice.sent_at), 0)))
     annotate = Patch(
-        ref=ref_of(machine),
+        ref=object_ref(machine),
         body={"metadata": {"annotations": {names.RECLAIM_AT: reclaim_at}}},
-        why="spot interruption warning",
+        cause="spot interruption warning",
     )
     step = join(Step(effects=(annotate,), wake_at=moment.mono), _announce(view, notice, machine))
     if not (machine.instance_type and machine.zone):
         return step
     offering = str(OfferingName(machine.instance_type, machine.zone, names.SPOT))
     avoid = Avoid(
-        asked=Asked.STOCK_OUT,
+        kind=QueryKind.UNAVAILABLE_OFFERING,
         subject=offering,
-        times=stock.times_refused(view, offering, moment),
-        why="spot interruption warning",
+        count=stock.count_capacity_errors(view, offering, moment),
+        cause="spot interruption warning",
     )
     # The offering comes first: the patch wakes provisioning.
     return join(Step(effects=(avoid,)), step)
@@ -134,38 +142,40 @@ def _record_spot_warning(
 def _delete_if_stopped(
     view: View, notice: Interruption, machine: Machine, memory: Memory, moment: Moment
 ) -> Step[Memory] | None:
-    """Ask the cloud first: a late message may be about an instance that runs again."""
-    provider_id = machine.claims[0]
-    answer = view.instance(provider_id)
-    look = Step[Memory](
-        effects=(Observe(asked=Asked.INSTANCE, subject=provider_id, why="has it stopped?"),)
+    """Confirm with the cloud first: a late message may refer to a restarted instance."""
+    provider_id = machine.provider_ids[0]
+    observation = view.instance(provider_id)
+    query_step = Step[Memory](
+        effects=(Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="has it stopped?"),)
     )
-    if answer is None or answer.asked_at < memory.first_seen_at:
-        return look
-    state = answer.result.state if answer.result is not None else None
+    if observation is None or observation.requested_at < memory.first_seen_at:
+        return query_step
+    state = observation.result.state if observation.result is not None else None
     is_up = state in {InstanceState.PENDING, InstanceState.RUNNING}
-    if proves_absence(view, answer, provider_id) or (state is not None and not is_up):
+    if proves_absence(view, observation, provider_id) or (state is not None and not is_up):
         return _delete(view, notice, machine, moment)
-    age_s = max(answer.asked_at - memory.first_seen_at, answer.at.since_s(notice.sent_at))
+    age_s = max(
+        observation.requested_at - memory.first_seen_at, observation.at.since_s(notice.sent_at)
+    )
     if is_up and age_s >= STATE_LAG_S:
         return None
-    retry_at = answer.again_at(STATE_POLL_S)
-    return look if moment.mono >= retry_at else Step(wake_at=retry_at)
+    retry_at = observation.retry_at(STATE_POLL_S)
+    return query_step if moment.mono >= retry_at else Step(wake_at=retry_at)
 
 
 def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) -> Step[Memory]:
     labels = {"reason": "interruption", "provisioner": machine.provisioner_name}
     delete = Delete(
-        ref=ref_of(machine),
-        why=f"its instance {_EVENTS[notice.kind][1]}",
-        facts=(Fact("machines_terminated", labels), _count_action("CordonAndDrain")),
+        ref=object_ref(machine),
+        cause=f"its instance {_EVENTS[notice.kind][1]}",
+        metrics=(MetricSample("machines_terminated", labels), _count_action("CordonAndDrain")),
     )
     terminating = msgspec.structs.replace(
         _verdict(view, notice, machine),
         event="TerminatingOnInterruption",
         message=f"draining and terminating machine {machine.name} because of an interruption",
     )
-    step = Step[Memory](effects=(delete, *say(terminating)), wake_at=moment.mono)
+    step = Step[Memory](effects=(delete, *publish(terminating)), wake_at=moment.mono)
     if notice.kind is InterruptionKind.SPOT_WARNING:
         return step  # Announced when its deadline was written.
     return join(_announce(view, notice, machine), step)
@@ -174,35 +184,37 @@ def _delete(view: View, notice: Interruption, machine: Machine, moment: Moment) 
 def _report(view: View, notice: Interruption, machines: list[Machine]) -> list[Step[Memory]]:
     """Publish the notices that change nothing."""
     if notice.kind is InterruptionKind.MALFORMED:
-        return [spoken(_malformed(view, notice))]
+        return [report_step(_malformed(view, notice))]
     if notice.kind is not InterruptionKind.REBALANCE:
         return []
-    counted = Step[Memory](facts=(_count_action("NoAction"),))
+    counted = Step[Memory](metrics=(_count_action("NoAction"),))
     return [join(_announce(view, notice, machine), counted) for machine in machines]
 
 
 def _announce(view: View, notice: Interruption, machine: Machine) -> Step[Memory]:
-    return spoken(_verdict(view, notice, machine))
+    return report_step(_verdict(view, notice, machine))
 
 
 def _verdict(view: View, notice: Interruption, machine: Machine) -> Verdict:
-    event, what = _EVENTS[notice.kind]
+    event, description = _EVENTS[notice.kind]
     detail = f" ({notice.detail})" if notice.detail else ""
     return Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.INTERRUPTION,
         reason=Reason.INTERRUPTED,
-        message=f"instance {machine.claims[0]} of machine {machine.name} {what}{detail}",
+        message=(
+            f"instance {machine.provider_ids[0]} of machine {machine.name} {description}{detail}"
+        ),
         evidence={"kind": str(notice.kind)},
         event=event,
         is_warning=notice.kind is not InterruptionKind.REBALANCE,
         is_refusal=False,
-        also_on=tuple(ref_of(node) for node in view.nodes_of(machine.provider_id)),
+        also_on=tuple(object_ref(node) for node in view.nodes_by_provider_id(machine.provider_id)),
     )
 
 
 def _malformed(view: View, notice: Interruption) -> Verdict:
-    """The message is the same for all of them, so that a thousand make one log line."""
+    """The message is constant, so that a flood of them makes one log line."""
     return Verdict(
         subject=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
         method=Method.INTERRUPTION,
@@ -218,19 +230,19 @@ def _malformed(view: View, notice: Interruption) -> Verdict:
 
 
 def _acknowledge(notice: Interruption, moment: Moment) -> Acknowledge:
-    facts = [Fact("interruption_deleted_messages")] if notice.receipt else []
+    metrics = [MetricSample("interruption_deleted_messages")] if notice.receipt else []
     if notice.receipt and notice.instance_ids and notice.sent_at is not None:
         latency_s = moment.since_s(notice.sent_at)
-        facts.append(Fact("interruption_message_latency_time_seconds", value=latency_s))
-    return Acknowledge(notice=notice, facts=tuple(facts))
+        metrics.append(MetricSample("interruption_message_latency_time_seconds", value=latency_s))
+    return Acknowledge(notice=notice, metrics=tuple(metrics))
 
 
-def _count_received(notice: Interruption) -> tuple[Fact, ...]:
+def _count_received(notice: Interruption) -> tuple[MetricSample, ...]:
     if not notice.receipt or notice.kind not in _MESSAGE_TYPES:
         return ()
     labels = {"message_type": _MESSAGE_TYPES[notice.kind]}
-    return (Fact("interruption_received_messages", labels),)
+    return (MetricSample("interruption_received_messages", labels),)
 
 
-def _count_action(action: str) -> Fact:
-    return Fact("interruption_actions_performed", {"action_type": action})
+def _count_action(action: str) -> MetricSample:
+    return MetricSample("interruption_actions_performed", {"action_type": action})

@@ -1,6 +1,6 @@
-"""Fetches interruption notices: from the queue, and by polling for scheduled events.
+"""Fetches interruption notices from the queue, and polls for scheduled events.
 
-Each notice enters the view as an answer and wakes ``lifecycle.interruption``.
+Each notice enters the view as an observation and enqueues the interruption controller.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from unmoor.lifecycle.effects import Observe, Publish
 from unmoor.lifecycle.step import Step
 from unmoor.model.kinds import CONFIG_MAPS
-from unmoor.model.moment import Moment, doubled_s
-from unmoor.model.observation import Asked
+from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.observation import QueryKind
 from unmoor.model.snapshot import View
 
 BACKLOG_RECEIVES = 4
@@ -25,19 +25,19 @@ def receive(view: View, key: str, failures: int | None, moment: Moment) -> Step[
     # Without a cluster name every message would look foreign, and be deleted.
     if not queue or not view.identity.cluster or not view.identity.has_interruptions:
         return Step()
-    poll = Observe(asked=Asked.MESSAGES, subject=queue)
-    answer = view.answer(Asked.MESSAGES, queue)
-    if answer is None or answer.problem is None:
-        has_backlog = answer is not None and answer.result
+    poll = Observe(kind=QueryKind.MESSAGES, subject=queue)
+    observation = view.observation(QueryKind.MESSAGES, queue)
+    if observation is None or observation.problem is None:
+        has_backlog = observation is not None and observation.result
         return Step(effects=(poll,) * (BACKLOG_RECEIVES if has_backlog else 1))
     failures = failures or 0
-    retry_at = answer.again_at(doubled_s(MIN_BACKOFF_S, failures, MAX_BACKOFF_S))
+    retry_at = observation.retry_at(exponential_delay_s(MIN_BACKOFF_S, failures, MAX_BACKOFF_S))
     if moment.mono >= retry_at:
         return Step(effects=(poll,), memory=failures + 1)
     event = Publish(
         regarding=CONFIG_MAPS.ref(view.identity.settings_name, view.identity.namespace),
         reason="InterruptionQueueUnavailable",
-        message=f"cannot receive from interruption queue {queue}: {answer.problem.message}",
+        message=f"cannot receive from interruption queue {queue}: {observation.problem.message}",
         is_warning=True,
     )
     return Step(effects=(event,), memory=failures, wake_at=retry_at)
@@ -49,9 +49,9 @@ def find_scheduled(view: View, key: str, memory: None, moment: Moment) -> Step[N
     cluster = view.identity.cluster
     if not cluster or not view.identity.has_interruptions:
         return Step()
-    answer = view.answer(Asked.SCHEDULED_EVENTS, cluster)
-    if answer is not None:
-        due = answer.again_at(view.settings.cadence.scheduled_events_poll_s)
+    observation = view.observation(QueryKind.SCHEDULED_EVENTS, cluster)
+    if observation is not None:
+        due = observation.retry_at(view.settings.cadence.scheduled_events_poll_s)
         if moment.mono < due:
             return Step(wake_at=due)
-    return Step(effects=(Observe(asked=Asked.SCHEDULED_EVENTS, subject=cluster),))
+    return Step(effects=(Observe(kind=QueryKind.SCHEDULED_EVENTS, subject=cluster),))

@@ -1,14 +1,12 @@
-"""How a machine gets its instance, once, whatever is lost on the way (spec 6.1, launch).
+"""Launches exactly one instance for a Machine, even if responses are lost.
 
-An attempt has a token, ``<Machine UID>-<n>``. The number is written to the API one step *before*
-the cloud is asked, and the same token always means the same instance. So a lost answer is repeated
-with the same token; only after a definite failure is there a new number. A token without a Machine
-is what garbage collection looks for.
+Each attempt has a token, ``<Machine UID>-<n>``. The number is persisted one step *before* the cloud
+call, and a token always maps to the same instance. A lost response is retried with the same token;
+only a definite failure increments the number. Garbage collection finds instances whose token has no
+Machine.
 
-What the cloud said is copied to the labels first and to the status, with the condition that ends
-the launch, one step later: a crash in between repeats the copy.
-
-Must not: choose an instance type; the cloud chooses among what the requirements allow.
+The result is copied to the labels first, and to the status one step later, so a crash in between
+repeats the copy. The cloud chooses the instance type from the requirements.
 """
 
 from __future__ import annotations
@@ -23,188 +21,204 @@ from unmoor.engine import node_classes
 from unmoor.lifecycle import conditions, whereabouts
 from unmoor.lifecycle.effects import (
     AnyEffect,
-    Fact,
     Launch,
+    MetricSample,
     Observe,
     Patch,
-    delete_as_seen,
-    describe,
-    say,
+    delete_if_unchanged,
+    patch_metadata,
+    publish,
 )
-from unmoor.lifecycle.step import Step, spoken
+from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names, resources
 from unmoor.model.instance import CloudInstance, LaunchRequest, OfferingName
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import MACHINE_LAUNCHED, Machine
-from unmoor.model.moment import Moment, doubled_s
-from unmoor.model.money import UNKNOWN, usd
-from unmoor.model.observation import Asked, Problem, ProblemKind
+from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.money import UNKNOWN, format_usd
+from unmoor.model.observation import Problem, ProblemKind, QueryKind
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirement, RequirementError
 from unmoor.model.snapshot import View
-from unmoor.model.validation import Findings
+from unmoor.model.validation import ErrorList
 from unmoor.policy import heartbeat, no_shows, stock
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-MESSAGE_CHARS_MAX = 300
-"""A cloud's error may be pages long (spec 6.1)."""
+MAX_MESSAGE_CHARS = 300
+"""Cloud errors can be very long."""
 _MESSAGE_HEAD_CHARS = 100
 
-_NUMBER = re.compile("[0-9]{1,18}")
-_SAYS_NOTHING = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS})
-"""After these an earlier call under the same token may have launched all the same: a cloud that
-turns a request away for being one too many has not looked at its token."""
+_ATTEMPT_PATTERN = re.compile("[0-9]{1,18}")
+_INCONCLUSIVE = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS})
+"""After these errors an earlier call with the same token may still have launched: a throttled
+request is rejected before its token is checked.
+"""
 
 
-class Numbering(msgspec.Struct, frozen=True):
-    """The attempt's number must be written down before it is made."""
+class RecordingAttempt(msgspec.Struct, frozen=True):
+    """The attempt number must be persisted before the launch call."""
 
     number: int
 
 
-class Launching(msgspec.Struct, frozen=True):
-    """The cloud is to be asked under this token, for the first time or again."""
+class CreatingInstance(msgspec.Struct, frozen=True):
+    """The launch call with this token is due, for the first time or as a retry."""
 
     token: str
 
 
-class Waiting(msgspec.Struct, frozen=True):
-    """The last attempt failed, or was lost, and it is too early for another."""
+class LaunchBackoff(msgspec.Struct, frozen=True):
+    """The last attempt failed or timed out, and its backoff has not ended."""
 
     until: float
     problem: Problem
 
 
 class OutOfCapacity(msgspec.Struct, frozen=True):
-    """The cloud has none: whoever wanted the machine must want another."""
+    """The cloud has insufficient capacity, so the Machine is deleted."""
 
     problem: Problem
 
 
-class Linking(msgspec.Struct, frozen=True):
-    """The instance is named by the annotation; it is to be looked at."""
+class LinkingInstance(msgspec.Struct, frozen=True):
+    """The link annotation names an instance, which is to be read."""
 
     provider_id: str
 
 
-class Unlinked(msgspec.Struct, frozen=True):
+class LinkedInstanceMissing(msgspec.Struct, frozen=True):
     """The instance named by the annotation does not exist."""
 
     provider_id: str
 
 
-class Copying(msgspec.Struct, frozen=True):
-    """The cloud has answered; what it said is to be written down."""
+class RecordingInstance(msgspec.Struct, frozen=True):
+    """The cloud returned the instance, which is to be recorded on the Machine."""
 
     instance: CloudInstance
 
 
-Phase: TypeAlias = Numbering | Launching | Waiting | OutOfCapacity | Linking | Unlinked | Copying
+Phase: TypeAlias = (
+    RecordingAttempt
+    | CreatingInstance
+    | LaunchBackoff
+    | OutOfCapacity
+    | LinkingInstance
+    | LinkedInstanceMissing
+    | RecordingInstance
+)
 
 
 def may_have_launched(problem: Problem) -> bool:
     """True when an instance may exist under the token although the launch call failed."""
-    return problem.kind in _SAYS_NOTHING or problem.keeps_token
+    return problem.kind in _INCONCLUSIVE or problem.keeps_token
 
 
-def phase_of(view: View, machine: Machine, lost: int, moment: Moment) -> Phase:
-    """Read the phase of a machine that is not launched yet. ``lost``: answers lost in a row."""
+def determine_phase(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Phase:
+    """Derive the phase of a Machine that is not launched yet."""
     if linked := machine.linked_to:
         return _linked_phase(view, linked, moment)  # T125
     token = machine.launch_token
     if not token:
-        return Numbering(1)
-    answer = view.answer(Asked.LAUNCH, token)
-    if answer is None:
-        return Launching(token)
-    if answer.result is not None:
-        return Copying(answer.result)
-    assert answer.problem is not None
-    if answer.problem.kind is ProblemKind.INSUFFICIENT_CAPACITY:
-        return OutOfCapacity(answer.problem)
-    is_open = may_have_launched(answer.problem)
-    number = _number_of(machine)
-    until = answer.again_at(_back_off_s(view, lost if is_open else number))
+        return RecordingAttempt(1)
+    observation = view.observation(QueryKind.LAUNCH, token)
+    if observation is None:
+        return CreatingInstance(token)
+    if observation.result is not None:
+        return RecordingInstance(observation.result)
+    assert observation.problem is not None
+    if observation.problem.kind is ProblemKind.INSUFFICIENT_CAPACITY:
+        return OutOfCapacity(observation.problem)
+    is_inconclusive = may_have_launched(observation.problem)
+    number = _attempt_number(machine)
+    until = observation.retry_at(_backoff_s(view, lost_responses if is_inconclusive else number))
     if moment.mono < until:
-        return Waiting(until, answer.problem)
-    return Launching(token) if is_open else Numbering(number + 1)
+        return LaunchBackoff(until, observation.problem)
+    return CreatingInstance(token) if is_inconclusive else RecordingAttempt(number + 1)
 
 
 def _linked_phase(view: View, linked: str, moment: Moment) -> Phase:
-    answer = view.instance(linked)
-    if answer is None:
-        return Linking(linked)
-    if answer.result is not None:
-        return Copying(answer.result)
-    assert answer.problem is not None
-    is_absent = whereabouts.proves_absence(view, answer, linked)
-    if is_absent and not heartbeat.sign_of_life(view, linked, moment):
-        return Unlinked(linked)
-    until = answer.again_at(view.settings.cadence.link_again_s)
-    return Waiting(until, answer.problem) if moment.mono < until else Linking(linked)
+    observation = view.instance(linked)
+    if observation is None:
+        return LinkingInstance(linked)
+    if observation.result is not None:
+        return RecordingInstance(observation.result)
+    assert observation.problem is not None
+    is_absent = whereabouts.proves_absence(view, observation, linked)
+    if is_absent and not heartbeat.find_liveness_evidence(view, linked, moment):
+        return LinkedInstanceMissing(linked)
+    until = observation.retry_at(view.settings.cadence.link_again_s)
+    return (
+        LaunchBackoff(until, observation.problem)
+        if moment.mono < until
+        else LinkingInstance(linked)
+    )
 
 
-def _number_of(machine: Machine) -> int:
+def _attempt_number(machine: Machine) -> int:
     text = machine.metadata.annotations.get(names.LAUNCH_ATTEMPT, "0")
-    # Somebody may have written anything there; what is no number of ours counts from the start.
-    return int(text) if _NUMBER.fullmatch(text) else 0
+    # A malformed annotation restarts the count.
+    return int(text) if _ATTEMPT_PATTERN.fullmatch(text) else 0
 
 
-def _back_off_s(view: View, attempts: int) -> float:
-    """1 s, doubling to one minute, by default (spec 6.1)."""
-    cadence = view.settings.cadence
-    return doubled_s(cadence.launch_backoff_s, attempts - 1, cadence.launch_backoff_most_s)
+def _backoff_s(view: View, attempts: int) -> float:
+    """1 s, doubling to one minute, by default."""
+    timing = view.settings.cadence
+    return exponential_delay_s(timing.launch_backoff_s, attempts - 1, timing.launch_backoff_most_s)
 
 
-def advance(view: View, machine: Machine, lost: int, moment: Moment) -> Step[int]:
-    """Take one step; the step's memory is the number of answers lost in a row."""
-    phase = phase_of(view, machine, lost, moment)
+def reconcile(view: View, machine: Machine, lost_responses: int, moment: Moment) -> Step[int]:
+    """Take one step. The memory is the number of consecutive lost responses."""
+    phase = determine_phase(view, machine, lost_responses, moment)
     match phase:
-        case Numbering(number):
-            return Step(effects=(_number(machine, number),))
-        case Launching(token):
-            avoid = no_shows.avoided_by(view, machine.provisioner_name, moment)
+        case RecordingAttempt(number):
+            return Step(effects=(_record_attempt(machine, number),))
+        case CreatingInstance(token):
+            avoid = no_shows.list_avoided_by(view, machine.provisioner_name, moment)
             avoid += tuple(
-                OfferingName(*name.rsplit(" ", 2)) for name in stock.sold_out(view, moment)
+                OfferingName(*name.rsplit(" ", 2))
+                for name in stock.get_unavailable_offerings(view, moment)
             )
-            return _launch(view, machine, token, lost, avoid)
-        case Waiting(until, problem):
-            return _waiting(machine, until, problem, lost, moment)
+            return _launch(view, machine, token, lost_responses, avoid)
+        case LaunchBackoff(until, problem):
+            return _report_backoff(machine, until, problem, lost_responses, moment)
         case OutOfCapacity(problem):
             return _out_of_capacity(machine, problem)
-        case Linking(provider_id):
-            return Step(effects=(Observe(asked=Asked.INSTANCE, subject=provider_id),))
-        case Unlinked(provider_id):
-            return _unlinked(machine, provider_id)
-        case Copying(instance):
-            return _copy(machine, instance, moment)
+        case LinkingInstance(provider_id):
+            return Step(effects=(Observe(kind=QueryKind.INSTANCE, subject=provider_id),))
+        case LinkedInstanceMissing(provider_id):
+            return _linked_instance_missing(machine, provider_id)
+        case RecordingInstance(instance):
+            return _record_instance(machine, instance, moment)
         case never:
             assert_never(never)
 
 
-def _number(machine: Machine, number: int) -> Patch:
-    """Only over the number that was seen: to go back to an earlier one would launch it again."""
-    why = f"launch attempt {number} is written down before it is made"
-    return describe(machine, annotations={names.LAUNCH_ATTEMPT: str(number)}, why=why)
+def _record_attempt(machine: Machine, number: int) -> Patch:
+    """Patch with a resourceVersion: reverting to an earlier number would relaunch it."""
+    cause = f"launch attempt {number} is written down before it is made"
+    return patch_metadata(machine, annotations={names.LAUNCH_ATTEMPT: str(number)}, cause=cause)
 
 
 def _launch(
-    view: View, machine: Machine, token: str, lost: int, avoid: tuple[OfferingName, ...]
+    view: View, machine: Machine, token: str, lost_responses: int, avoid: tuple[OfferingName, ...]
 ) -> Step[int]:
     try:
         requests = resources.parse_resources(machine.spec.resources.requests)
     except QuantityError as error:
         return _invalid(machine, "spec.resources.requests", str(error))
-    for one in machine.spec.requirements:
+    for spec_requirement in machine.spec.requirements:
         try:
-            Requirement.of(one.key, one.operator, one.values)
+            Requirement.parse(
+                spec_requirement.key, spec_requirement.operator, spec_requirement.values
+            )
         except RequirementError as error:
             return _invalid(machine, "spec.requirements", str(error))
-    findings = Findings(f"machine/{machine.name}")
+    findings = ErrorList(f"machine/{machine.name}")
     spec = machine.spec
-    findings.taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
+    findings.check_taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
     if findings.errors:
-        # The server would refuse the node's registration, after the machine was paid for.
+        # The API server would reject the node's registration, after the instance was paid for.
         first = findings.errors[0]
         return _invalid(machine, first.field, f"{first.problem}; {first.remedy}")
     provisioner = view.provisioner(machine.provisioner_name)
@@ -214,7 +228,8 @@ def _launch(
         cluster=view.identity.cluster,
         machine=machine.name,
         requirements=tuple(
-            (wanted.key, wanted.operator, wanted.values) for wanted in machine.spec.requirements
+            (requirement.key, requirement.operator, requirement.values)
+            for requirement in machine.spec.requirements
         ),
         requests=requests,
         labels=machine.metadata.labels,
@@ -225,18 +240,18 @@ def _launch(
         taints=(*spec.taints, *spec.startup_taints),
     )
     launch = Launch(
-        machine=ref_of(machine),
+        machine=object_ref(machine),
         request=request,
-        owner=ref_of(provisioner) if provisioner is not None else None,
-        why=f"attempt {token}",
+        owner=object_ref(provisioner) if provisioner is not None else None,
+        cause=f"attempt {token}",
     )
-    return Step(effects=(launch,), memory=lost + 1)
+    return Step(effects=(launch,), memory=lost_responses + 1)
 
 
 def _invalid(machine: Machine, field: str, problem: str) -> Step[int]:
-    """A bad object is reported and left alone; nothing else stops for it."""
+    """Report an invalid Machine and leave it unchanged."""
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INVALID,
         message=f"machine/{machine.name}: {field}: {problem}",
@@ -244,55 +259,52 @@ def _invalid(machine: Machine, field: str, problem: str) -> Step[int]:
         event="Invalid",
         is_warning=True,
     )
-    return spoken(verdict)
+    return report_step(verdict)
 
 
-def _waiting(
-    machine: Machine, until: float, problem: Problem, lost: int, moment: Moment
+def _report_backoff(
+    machine: Machine, until: float, problem: Problem, lost_responses: int, moment: Moment
 ) -> Step[int]:
-    """The failure is a condition on the machine; it goes when a later attempt succeeds.
-
-    What will never be accepted as it is, somebody has written: it is for people to mend.
-    """
-    is_theirs = problem.kind is ProblemKind.INVALID
+    """Record the failure in the Launched condition until a later attempt succeeds."""
+    needs_fix = problem.kind is ProblemKind.INVALID
     reason = "LinkFailed" if machine.linked_to else "LaunchFailed"
-    message = shortened(problem.message)
+    message = truncate_message(problem.message)
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.LAUNCH_FAILED,
         message=(
             f"machine {machine.name} was not launched ({problem.kind}): {message}; "
-            f"{'it fails until that is corrected' if is_theirs else 'it is tried again'}"
+            f"{'it fails until that is corrected' if needs_fix else 'it is tried again'}"
         ),
         evidence={
-            "attempt": _number_of(machine),
+            "attempt": _attempt_number(machine),
             "kind": problem.kind,
             "again_in_s": round(max(until - moment.mono, 0)),
         },
         event=reason,
-        is_warning=is_theirs or (problem.keeps_token and problem.kind is ProblemKind.FAILED),
+        is_warning=needs_fix or (problem.keeps_token and problem.kind is ProblemKind.FAILED),
     )
     patch = conditions.update(
         machine, conditions.false(MACHINE_LAUNCHED, reason, message), moment=moment
     )
-    effects: tuple[AnyEffect, ...] = (*patch, *say(verdict))
-    return Step(effects=effects, memory=lost, verdicts=(verdict,), wake_at=until)
+    effects: tuple[AnyEffect, ...] = (*patch, *publish(verdict))
+    return Step(effects=effects, memory=lost_responses, verdicts=(verdict,), wake_at=until)
 
 
-def shortened(message: str) -> str:
+def truncate_message(message: str) -> str:
     """Cut the middle out of a long message: the error code comes first, the remedy last."""
-    if len(message) <= MESSAGE_CHARS_MAX:
+    if len(message) <= MAX_MESSAGE_CHARS:
         return message
-    tail_chars = MESSAGE_CHARS_MAX - _MESSAGE_HEAD_CHARS
+    tail_chars = MAX_MESSAGE_CHARS - _MESSAGE_HEAD_CHARS
     return f"{message[:_MESSAGE_HEAD_CHARS]}...{message[-tail_chars:]}"
 
 
 def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:
-    """T126."""
-    message = shortened(problem.message)
+    """Delete a Machine for which the cloud has no capacity (T126)."""
+    message = truncate_message(problem.message)
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSUFFICIENT_CAPACITY,
         message=f"the cloud has no capacity for machine {machine.name}: {message}",
@@ -300,13 +312,15 @@ def _out_of_capacity(machine: Machine, problem: Problem) -> Step[int]:
         event="InsufficientCapacityError",
         is_warning=True,
     )
-    why = "the cloud has no capacity for it"
-    return given_up(machine, verdict, why=why, counted_as="insufficient_capacity")
+    cause = "the cloud has no capacity for it"
+    return delete_failed_machine(
+        machine, verdict, cause=cause, metric_reason="insufficient_capacity"
+    )
 
 
-def _unlinked(machine: Machine, provider_id: str) -> Step[int]:
+def _linked_instance_missing(machine: Machine, provider_id: str) -> Step[int]:
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.INSTANCE_MISSING,
         message=f"machine {machine.name} is linked to {provider_id}, which does not exist",
@@ -314,66 +328,78 @@ def _unlinked(machine: Machine, provider_id: str) -> Step[int]:
         event="InstanceMissing",
         is_warning=True,
     )
-    why = "the instance that it is linked to does not exist"
-    return given_up(machine, verdict, why=why, counted_as="garbage_collected")
+    cause = "the instance that it is linked to does not exist"
+    return delete_failed_machine(machine, verdict, cause=cause, metric_reason="garbage_collected")
 
 
-def given_up(machine: Machine, verdict: Verdict, *, why: str, counted_as: str) -> Step[Any]:
-    """Delete a machine, tell it, and count it (spec 10.1); a person's deletion is not counted.
+def delete_failed_machine(
+    machine: Machine, verdict: Verdict, *, cause: str, metric_reason: str
+) -> Step[Any]:
+    """Delete a Machine, publish the verdict and count the termination.
 
-    If anything has happened to it since, a node that has joined at last for one, it is looked at
-    again first.
+    The deletion fails if the Machine has changed, for example because its node just registered.
     """
-    labels = {"reason": counted_as, "provisioner": machine.provisioner_name}
-    facts = (Fact("machines_terminated", labels),)
-    delete = delete_as_seen(machine, why=why, facts=facts)
-    return Step(effects=(delete, *say(verdict)), verdicts=(verdict,))
+    labels = {"reason": metric_reason, "provisioner": machine.provisioner_name}
+    metrics = (MetricSample("machines_terminated", labels),)
+    delete = delete_if_unchanged(machine, cause=cause, metrics=metrics)
+    return Step(effects=(delete, *publish(verdict)), verdicts=(verdict,))
 
 
-def _copy(machine: Machine, instance: CloudInstance, moment: Moment) -> Step[int]:
-    wanted = labels_of(machine, instance)
-    missing = {key: value for key, value in wanted.items() if key not in machine.metadata.labels}
+def _record_instance(machine: Machine, instance: CloudInstance, moment: Moment) -> Step[int]:
+    desired = merge_labels(machine, instance)
+    missing = {key: value for key, value in desired.items() if key not in machine.metadata.labels}
     if missing:
-        cost, why = _cost_of(instance), "what the cloud launched"
-        return Step(effects=(describe(machine, labels=missing, annotations=cost, why=why),))
+        annotations, cause = _price_annotations(instance), "what the cloud launched"
+        return Step(
+            effects=(patch_metadata(machine, labels=missing, annotations=annotations, cause=cause),)
+        )
     status: dict[str, Any] = {
         "providerID": instance.provider_id,
         "capacity": resources.render(instance.capacity),
         "allocatable": resources.render(instance.allocatable),
     }
-    facts = (Fact("machines_launched", {"provisioner": machine.provisioner_name}),)
+    metrics = (MetricSample("machines_launched", {"provisioner": machine.provisioner_name}),)
     patch = conditions.update(
-        machine, conditions.true(MACHINE_LAUNCHED), moment=moment, status=status, facts=facts
+        machine, conditions.true(MACHINE_LAUNCHED), moment=moment, status=status, metrics=metrics
     )
     return Step(effects=patch)
 
 
-def _cost_of(instance: CloudInstance) -> dict[str, str]:
+def _price_annotations(instance: CloudInstance) -> dict[str, str]:
     price, book = instance.price_usd_per_h, instance.price_book
-    cost = {names.PRICE: UNKNOWN if price is None else usd(price)}
-    return cost | ({names.PRICE_BOOK: book} if book else {})
+    annotations = {names.PRICE: UNKNOWN if price is None else format_usd(price)}
+    return annotations | ({names.PRICE_BOOK: book} if book else {})
 
 
-def labels_of(machine: Machine, instance: CloudInstance) -> dict[str, str]:
-    """Spec 6.1: cloud labels < labels from single-valued requirements < the machine's own."""
-    shape = {
+def merge_labels(machine: Machine, instance: CloudInstance) -> dict[str, str]:
+    """Merge by precedence: cloud labels < single-valued requirements < the Machine's labels."""
+    offering_labels = {
         names.INSTANCE_TYPE: instance.instance_type,
         names.ZONE: instance.zone,
         names.CAPACITY_TYPE: instance.capacity_type,
     }
-    said = {**instance.labels, **{key: value for key, value in shape.items() if value}}
-    return {**said, **_single_valued(machine, said), **machine.metadata.labels}
+    cloud_labels = {
+        **instance.labels,
+        **{key: value for key, value in offering_labels.items() if value},
+    }
+    return {
+        **cloud_labels,
+        **_single_valued_labels(machine, cloud_labels),
+        **machine.metadata.labels,
+    }
 
 
-def _single_valued(machine: Machine, said: Mapping[str, str]) -> dict[str, str]:
-    """What the cloud really launched wins over a wish that it did not fulfil."""
+def _single_valued_labels(machine: Machine, cloud_labels: Mapping[str, str]) -> dict[str, str]:
+    """Return the single-valued requirements that the launched instance does not contradict."""
     values = {}
-    for one in machine.spec.requirements:
+    for spec_requirement in machine.spec.requirements:
         try:
-            wanted = Requirement.of(one.key, one.operator, one.values)
+            requirement = Requirement.parse(
+                spec_requirement.key, spec_requirement.operator, spec_requirement.values
+            )
         except RequirementError:
             continue
-        only = wanted.only_value
-        if only is not None and said.get(wanted.key, only) == only:
-            values[wanted.key] = only
+        value = requirement.only_value
+        if value is not None and cloud_labels.get(requirement.key, value) == value:
+            values[requirement.key] = value
     return values

@@ -1,12 +1,9 @@
-"""What is left of commands: marks without a running command, and too many finished ones.
+"""Cleans up after commands: stale disruption annotations and old Disruptions.
 
-A mark whose Disruption is final, or does not exist, is taken back, and with it the cordon that came
-with it. A person's cordon stays (R27), one that a person set after taking ours away as well. What
-becomes of machines that came for a command is told in ``replacement_end``. Before
-a Disruption counts as missing, the server itself is asked: our picture of it may be older than that
-of the node.
-
-Must not: touch the marks of a running command.
+If a node's Disruption is finished or missing, its annotation and our cordon are removed. A user's
+cordon stays, even one set after ours was removed (R27). A Disruption counts as missing only after a
+live read, since its informer may lag behind that of nodes. Nodes of a running command are never
+touched.
 """
 
 from __future__ import annotations
@@ -15,109 +12,116 @@ from collections.abc import Iterable
 from typing import Any
 
 from unmoor.lifecycle import replacement_end, roll_call
-from unmoor.lifecycle.effects import AnyEffect, Delete, say_all, uncordon
+from unmoor.lifecycle.effects import AnyEffect, Delete, publish_all, uncordon
 from unmoor.lifecycle.step import Step, join
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import DISRUPTIONS, NODES, ref_of
+from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import backoff
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-DELETED_MAX = 100
-"""So many finished commands are deleted in one step; the rest in the next."""
-TOLD_MAX = 20
-"""So many marks that nobody could say anything about become events in one step."""
-MARKS_MAX = 1_000
-"""So many marks are looked into, or taken back, in one step; the rest in the next."""
+MAX_DELETIONS_PER_STEP = 100
+MAX_EVENTS_PER_STEP = 20
+MAX_NODE_EFFECTS_PER_STEP = 1_000
 
 
-def tidy(view: View, moment: Moment) -> Step[Any]:
-    """Take back marks that nobody stands for, and shorten the ledger."""
-    old = beyond(view, moment)
+def clean_up(view: View, moment: Moment) -> Step[Any]:
+    """Roll back nodes without a running command, and prune the history."""
+    prunable = find_prunable(view, moment)
     if view.identity.is_observing:
-        return Step(effects=tuple(_shortened(one for one in old if one.spec.is_observed)))
+        return Step(
+            effects=tuple(_delete_all(command for command in prunable if command.spec.is_observed))
+        )
     effects: list[AnyEffect] = []
     verdicts: list[Verdict] = []
-    for node in _marked(view):
-        step = _of_mark(view, node, moment)
-        if len(effects) + len(step.effects) > MARKS_MAX:
-            break  # each of these changes a node or asks a question: either wakes us again
+    for node in _marked_nodes(view):
+        step = _clean_up_node(view, node, moment)
+        if len(effects) + len(step.effects) > MAX_NODE_EFFECTS_PER_STEP:
+            break  # Each effect patches a node or reads an object, which requeues this key.
         effects += step.effects
         verdicts += step.verdicts
-    effects += _shortened(old)
-    effects += say_all(verdicts, TOLD_MAX)
-    marks = Step[Any](effects=tuple(effects), verdicts=tuple(verdicts))
-    return join(marks, replacement_end.tidy(view, moment))
+    effects += _delete_all(prunable)
+    effects += publish_all(verdicts, MAX_EVENTS_PER_STEP)
+    node_step = Step[Any](effects=tuple(effects), verdicts=tuple(verdicts))
+    return join(node_step, replacement_end.clean_up(view, moment))
 
 
-def _shortened(old: Iterable[Disruption]) -> list[Delete]:
-    return [Delete(ref=ref_of(one), why="the ledger is full") for one in old]
+def _delete_all(commands: Iterable[Disruption]) -> list[Delete]:
+    return [Delete(ref=object_ref(command), cause="the ledger is full") for command in commands]
 
 
-def _marked(view: View) -> list[Node]:
+def _marked_nodes(view: View) -> list[Node]:
     return [node for node in view.sorted(NODES) if node.disruption and not node.is_deleting]
 
 
-def _of_mark(view: View, node: Node, moment: Moment) -> Step[Any]:
+def _clean_up_node(view: View, node: Node, moment: Moment) -> Step[Any]:
     command = view.disruption(node.disruption)
     if command is not None:
         if command.is_running:
             return Step()
-        was_taken_back = node.uid in command.taken_back
-        why = f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
-        return _roll_back(node, why, was_taken_back=was_taken_back)
-    asking = roll_call.is_command_gone(view, node, node.disruption, moment)
-    return _roll_back(node, f"{node.disruption} does not exist") if asking is None else asking
+        was_uncordoned = node.uid in command.uncordoned_uids
+        cause = f"{command.name} is {'being deleted' if command.is_deleting else command.phase}"
+        return _roll_back(node, cause, was_uncordoned=was_uncordoned)
+    read_step = roll_call.confirm_command_gone(view, node, node.disruption, moment)
+    return _roll_back(node, f"{node.disruption} does not exist") if read_step is None else read_step
 
 
-def _roll_back(node: Node, why: str, *, was_taken_back: bool = False) -> Step[Any]:
+def _roll_back(node: Node, cause: str, *, was_uncordoned: bool = False) -> Step[Any]:
     verdict = Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=Method.LIFECYCLE,
         reason=Reason.ROLLED_BACK,
-        message=f"node {node.name} is let go again: {why}",
+        message=f"node {node.name} is let go again: {cause}",
         evidence={"disruption": node.disruption},
         is_refusal=False,
     )
-    patch = uncordon(node, was_taken_back=was_taken_back, why=why)
+    patch = uncordon(node, was_uncordoned=was_uncordoned, cause=cause)
     return Step(effects=(patch,), verdicts=(verdict,))
 
 
-def beyond(view: View, moment: Moment) -> list[Disruption]:
-    """Return the finished commands that are too many, oldest first, some at a time.
+def find_prunable(view: View, moment: Moment) -> list[Disruption]:
+    """Return a batch of finished commands beyond the history limit, oldest first.
 
-    Those that were only observed do not push out the others. What is still gone by stays, however
-    few are to be kept: else a person's word, a back-off and a brake would be forgotten.
+    Observed commands have a limit of their own. Commands that a cooldown, a backoff or the circuit
+    breaker still depends on are kept regardless of the limit.
     """
-    finished = [one for one in view.sorted(DISRUPTIONS) if one.phase.is_final]
-    # What a machine came of it for is known only as long as it is there.
-    borne = {one.replacement_for for one in replacement_end.bearing(view)}
-    finished = [one for one in finished if not one.is_deleting and one.name not in borne]
-    finished.sort(key=lambda one: one.order)
-    found: list[Disruption] = []
+    finished = [command for command in view.sorted(DISRUPTIONS) if command.phase.is_final]
+    # A replacement Machine's cleanup depends on the outcome of its command.
+    referenced = {machine.replacement_for for machine in replacement_end.find_replacements(view)}
+    finished = [
+        command
+        for command in finished
+        if not command.is_deleting and command.name not in referenced
+    ]
+    finished.sort(key=lambda command: command.sort_key)
+    prunable: list[Disruption] = []
     for is_observed in (False, True):
-        alike = [one for one in finished if one.spec.is_observed is is_observed]
-        counted = [one for one in alike if not one.was_over_limits]
-        last = counted[::-1][: view.settings.failed_commands_most]
-        braking = {one.name for one in last if one.has_failed}
-        old = alike[: max(len(alike) - view.settings.kept_disruptions, 0)]
-        found += [one for one in old if one.name not in braking and not _counts(view, one, moment)]
-    return found[:DELETED_MAX]
+        group = [command for command in finished if command.spec.is_observed is is_observed]
+        counted = [command for command in group if not command.exceeded_limits]
+        recent = counted[::-1][: view.settings.failed_commands_most]
+        recent_failures = {command.name for command in recent if command.has_failed}
+        excess = group[: max(len(group) - view.settings.kept_disruptions, 0)]
+        prunable += [
+            command
+            for command in excess
+            if command.name not in recent_failures and not _is_still_needed(view, command, moment)
+        ]
+    return prunable[:MAX_DELETIONS_PER_STEP]
 
 
-def _counts(view: View, one: Disruption, moment: Moment) -> bool:
-    """Something still goes by it; nothing is left alone because of what was only observed."""
-    if one.spec.is_observed:
+def _is_still_needed(view: View, command: Disruption, moment: Moment) -> bool:
+    """Check whether a backoff or cooldown depends on the command."""
+    if command.spec.is_observed:
         return False
-    settings, ended = view.settings, one.status.finished_at
-    if (one.has_failed or one.was_withdrawn) and backoff.is_counted(
-        ended, settings.cadence, moment
+    settings, finished_at = view.settings, command.status.finished_at
+    if (command.has_failed or command.failed_validation) and backoff.is_recent_failure(
+        finished_at, settings.cadence, moment
     ):
         return True
-    within_s = settings.cadence.uncordon_respect_s if one.left_alone else 0.0
-    if one.spec.moved and not one.was_withdrawn:
+    within_s = settings.cadence.uncordon_respect_s if command.cooldown_uids else 0.0
+    if command.spec.moved and not command.failed_validation:
         moved_s = (settings.moved_workload_respect_s, settings.cadence.moved_pods_limit_s)
         within_s = max(within_s, *moved_s)
-    return moment.is_recent(ended, within_s)
+    return moment.is_recent(finished_at, within_s)

@@ -1,13 +1,9 @@
-"""A machine whose node somebody took away by force, finalizer and all: what becomes of it? (R32)
+"""Handles a Machine whose node was force-deleted (R32).
 
-Its instance runs on, and somebody pays for it, while Kubernetes lets go of the pods that were bound
-to the node. A kubelet that is restarted brings the node back, so a person is told at once until
-when that helps. Then the machine is given up, like one that nobody ever joined.
+The instance keeps running and costing money. Restarting the kubelet brings the node back, so a
+warning with the deadline is published at once. After the deadline the Machine is deleted.
 
-Silence proves nothing: the server is asked for the node before it counts as lost, and for the node
-and its pods before the end.
-
-Must not: give up a machine while any word says that its node, or a pod on it, is there.
+Live reads confirm that the node is missing, and that no pod is bound to it before the deletion.
 """
 
 from __future__ import annotations
@@ -18,104 +14,112 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle import roll_call, whereabouts
-from unmoor.lifecycle.launch import given_up
-from unmoor.lifecycle.step import Step, spoken
-from unmoor.model.kinds import NODES, ref_of
+from unmoor.lifecycle.launch import delete_failed_machine
+from unmoor.lifecycle.step import Step, report_step
+from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.machine import MACHINE_REGISTERED, Machine
-from unmoor.model.moment import Moment, later, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-def is_losing(view: View, machine: Machine) -> bool:
-    """True when a registered machine has lost its node.
+def needs_recovery(view: View, machine: Machine) -> bool:
+    """Check whether a registered Machine has lost its node while its instance is running.
 
-    One whose instance is going anyway is garbage collection's.
+    Garbage collection handles an instance that is terminating or gone.
     """
-    is_going = whereabouts.is_going(view, machine.provider_id)
-    return not is_going and has_lost_its_node(view, machine)
+    is_terminating = whereabouts.is_terminating_or_gone(view, machine.provider_id)
+    return not is_terminating and is_node_missing(view, machine)
 
 
-def has_lost_its_node(view: View, machine: Machine) -> bool:
-    """True when a machine that had a node has none, nor one that may turn out to be its own.
+def is_node_missing(view: View, machine: Machine) -> bool:
+    """Check that the Machine had a node, and that no existing node can be its own.
 
-    A kubelet that registers once more may do so before the cloud has said which machine it is on.
+    A re-registered kubelet may not have its providerID yet.
     """
-    if not machine.node_name or view.nodes_of(machine.provider_id) or view.broken(NODES):
+    if (
+        not machine.node_name
+        or view.nodes_by_provider_id(machine.provider_id)
+        or view.decode_errors(NODES)
+    ):
         return False
-    named = view.node(machine.node_name)
-    return named is None or bool(named.provider_id)
+    node = view.node(machine.node_name)
+    return node is None or bool(node.provider_id)
 
 
-def without_since(machine: Machine, moment: Moment) -> datetime:
-    """Return since when a machine has no node; a time in the API, so a restart changes nothing."""
+def missing_since(machine: Machine, moment: Moment) -> datetime:
+    """Return since when the Machine has had no node. The time is stored in a condition."""
     condition = machine.condition(MACHINE_REGISTERED)
     since = None if condition is None or condition.is_true else condition.last_transition_time
-    return since or moment.wall  # nobody has looked at it yet: the clock begins now
+    return since or moment.wall  # No condition yet: the timeout starts now.
 
 
-def ask(view: View, machine: Machine, moment: Moment) -> Step[Any] | None:
-    """Ask the server for the node; None once it has said that there is none."""
-    return roll_call.step_for(view, roll_call.node_of(view, machine), 0.0, moment)
+def confirm_missing(view: View, machine: Machine, moment: Moment) -> Step[Any] | None:
+    """Read the node live. Returns None once the result is in the view."""
+    return roll_call.ensure_fresh(view, roll_call.get_node(view, machine), 0.0, moment)
 
 
-def tell(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    """Say until when the node may come back."""
-    if not has_lost_its_node(view, machine):
+def report_missing(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    """Warn that the node is missing, with the deadline for it to come back."""
+    if not is_node_missing(view, machine):
         return Step()
-    until = later(without_since(machine, moment), view.settings.cadence.lost_node_limit_s)
-    verdict = _lost(
+    until = add_seconds(missing_since(machine, moment), view.settings.cadence.lost_node_limit_s)
+    verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of machine {machine.name} is gone, and nobody let it go: "
         f"restart its kubelet, which brings it back; if no node joins until {rfc3339(until)} "
         "(cadence.lostNodeLimit), the machine is given up and its instance ended",
     )
-    return spoken(verdict)
+    return report_step(verdict)
 
 
-def give_up(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    """Delete a machine that has been without its node for too long, unless pods are bound there."""
-    asking = ask(view, machine, moment)
-    if asking is not None:
-        return asking
-    if view.node(machine.node_name) is None:  # else the pods are another machine's
-        question = roll_call.pods_of_lost(view, machine)
-        asking = roll_call.step_for(view, question, 0.0, moment)
-        if asking is not None:
-            return asking
-        if pods := _pods_left(view, machine):
-            return _keep(view, machine, pods, moment)
+def delete_machine(view: View, machine: Machine, moment: Moment) -> Step[Any]:
+    """Delete a Machine whose node stayed missing, unless pods are still bound to it."""
+    read_step = confirm_missing(view, machine, moment)
+    if read_step is not None:
+        return read_step
+    if view.node(machine.node_name) is None:  # Otherwise the pods belong to another Machine's node.
+        read = roll_call.list_missing_node_pods(view, machine)
+        read_step = roll_call.ensure_fresh(view, read, 0.0, moment)
+        if read_step is not None:
+            return read_step
+        if pods := _bound_pods(view, machine):
+            return _wait_for_pods(view, machine, pods, moment)
     limit_min = view.settings.cadence.lost_node_limit_s / 60
-    verdict = _lost(
+    verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of machine {machine.name} has been gone for {limit_min:g} min, "
         "and none has joined: the machine is given up and its instance ended",
     )
-    return given_up(machine, verdict, why="its node did not come back", counted_as="liveness")
+    return delete_failed_machine(
+        machine, verdict, cause="its node did not come back", metric_reason="liveness"
+    )
 
 
-def _pods_left(view: View, machine: Machine) -> tuple[str, ...]:
-    """Return who may still run there, by name; Kubernetes ends the pods of a node that is gone."""
+def _bound_pods(view: View, machine: Machine) -> tuple[str, ...]:
+    """Return the pods that may still run there. PodGC deletes the pods of a missing node."""
     bound = [pod.key for pod in view.pods_on(machine.node_name) if not pod.is_terminal]
-    unreadable = [key for key, _ in view.unreadable_pods_on(machine.node_name)]
-    return tuple("/".join(key) for key in sorted({*bound, *unreadable}))
+    undecodable = [key for key, _ in view.unreadable_pods_on(machine.node_name)]
+    return tuple("/".join(key) for key in sorted({*bound, *undecodable}))
 
 
-def _keep(view: View, machine: Machine, pods: tuple[str, ...], moment: Moment) -> Step[Any]:
-    verdict = _lost(
+def _wait_for_pods(
+    view: View, machine: Machine, pods: tuple[str, ...], moment: Moment
+) -> Step[Any]:
+    verdict = _node_lost_verdict(
         machine,
         f"node {machine.node_name} of machine {machine.name} has been gone for too long "
         f"(cadence.lostNodeLimit), but pod {pods[0]} is bound to it: the machine is kept until no "
         "pod is; restart its kubelet, or delete the pods if they run no more",
     )
-    again = moment.after(view.settings.cadence.resync_s)
-    counted = msgspec.structs.replace(verdict, evidence={**verdict.evidence, "pods": len(pods)})
-    return spoken(counted, wake_at=again)
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    with_count = msgspec.structs.replace(verdict, evidence={**verdict.evidence, "pods": len(pods)})
+    return report_step(with_count, wake_at=requeue_at)
 
 
-def _lost(machine: Machine, message: str) -> Verdict:
+def _node_lost_verdict(machine: Machine, message: str) -> Verdict:
     return Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.NODE_LOST,
         message=message,

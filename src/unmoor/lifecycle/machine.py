@@ -1,10 +1,7 @@
-"""How a machine comes to life and lives (spec 6.1).
+"""The Machine lifecycle controller.
 
-The phases in order: its finalizer and its owner, launch, registration, initialization, life. A
-machine that never gets a node is given up after a while (liveness). What becomes of one whose node
-was taken away is told in ``lost_node``, how a deleted one goes in ``machine_end``.
-
-Must not: act on a machine that is not ours.
+The phases in order: finalizer, owner reference, launch, registration, initialization. A Machine
+that gets no node in time is deleted (liveness). Unmanaged Machines are never written.
 """
 
 from __future__ import annotations
@@ -14,171 +11,175 @@ from typing import TypeAlias, assert_never
 import msgspec
 
 from unmoor.lifecycle import launch, lost_node, machine_end, registration
-from unmoor.lifecycle.effects import Avoid, add_finalizer, own, owner
-from unmoor.lifecycle.launch import given_up
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.effects import Avoid, add_finalizer, owner_reference, set_owners
+from unmoor.lifecycle.launch import delete_failed_machine
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.cluster import AWS_SCHEME
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import MACHINE_REGISTERED, Machine
 from unmoor.model.moment import Moment
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 from unmoor.policy import no_shows
-from unmoor.policy.no_shows import NoShow
-from unmoor.policy.ownership import bears_our_name, is_our_machine, why_not_our_machine
+from unmoor.policy.no_shows import RegistrationFailure
+from unmoor.policy.ownership import (
+    explain_unmanaged_machine,
+    has_managed_by_annotation,
+    is_managed_machine,
+)
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable: how many answers to the current launch were lost in a row."""
+    """The number of consecutive lost responses to the current launch."""
 
-    lost: int = 0
-
-
-class Nothing(msgspec.Struct, frozen=True):
-    """No such machine, or deleted and without our finalizer."""
+    lost_responses: int = 0
 
 
-class NotOurs(msgspec.Struct, frozen=True):
-    """Somebody else answers for it, or nobody can."""
-
-    machine: Machine
+class MachineIgnored(msgspec.Struct, frozen=True):
+    """The Machine does not exist, or is deleted and lacks the termination finalizer."""
 
 
-class Unclaimed(msgspec.Struct, frozen=True):
-    """Without our finalizer."""
+class UnmanagedMachine(msgspec.Struct, frozen=True):
+    """The Machine is not managed by this controller."""
 
     machine: Machine
 
 
-class Unowned(msgspec.Struct, frozen=True):
-    """Its provisioner exists and does not own it yet (R4)."""
+class MissingFinalizer(msgspec.Struct, frozen=True):
+    """The Machine lacks the termination finalizer."""
+
+    machine: Machine
+
+
+class MissingOwner(msgspec.Struct, frozen=True):
+    """The Machine's provisioner exists but is not its owner yet (R4)."""
 
     machine: Machine
     provisioner: Provisioner
 
 
-class Losing(msgspec.Struct, frozen=True):
-    """Its node is gone, and nobody let it go."""
+class NodeMissing(msgspec.Struct, frozen=True):
+    """The Machine's node was removed without being terminated."""
 
     machine: Machine
 
 
-class Stillborn(msgspec.Struct, frozen=True):
-    """No node has joined, or come back, for too long."""
+class RegistrationTimedOut(msgspec.Struct, frozen=True):
+    """No node has registered, or come back, within the timeout."""
 
     machine: Machine
 
 
-class Launching(msgspec.Struct, frozen=True):
-    """Without an instance."""
+class MachineLaunching(msgspec.Struct, frozen=True):
+    """The Machine has no instance yet."""
 
     machine: Machine
 
 
-class Registering(msgspec.Struct, frozen=True):
-    """Without a node that we know as its own."""
+class MachineRegistering(msgspec.Struct, frozen=True):
+    """The Machine has no registered node."""
 
     machine: Machine
 
 
-class Initializing(msgspec.Struct, frozen=True):
-    """With a node that is not yet all that was promised."""
+class MachineInitializing(msgspec.Struct, frozen=True):
+    """The node is registered but not initialized."""
 
     machine: Machine
 
 
-class Living(msgspec.Struct, frozen=True):
-    """Up."""
+class MachineRunning(msgspec.Struct, frozen=True):
+    """The Machine is initialized."""
 
     machine: Machine
 
 
 Phase: TypeAlias = (
-    Nothing
-    | NotOurs
-    | Unclaimed
-    | Unowned
-    | Losing
-    | Stillborn
-    | Launching
-    | Registering
-    | Initializing
-    | Living
+    MachineIgnored
+    | UnmanagedMachine
+    | MissingFinalizer
+    | MissingOwner
+    | NodeMissing
+    | RegistrationTimedOut
+    | MachineLaunching
+    | MachineRegistering
+    | MachineInitializing
+    | MachineRunning
     | machine_end.Phase
 )
 
 
-def phase_of(view: View, key: str, moment: Moment) -> Phase:
-    """Read the phase off the world."""
+def determine_phase(view: View, key: str, moment: Moment) -> Phase:
+    """Derive the Machine's phase from the view."""
     machine = view.machine(key)
     if machine is None:
-        return Nothing()
-    if not is_our_machine(machine, view.identity):
-        return NotOurs(machine)
+        return MachineIgnored()
+    if not is_managed_machine(machine, view.identity):
+        return UnmanagedMachine(machine)
     if machine.is_deleting:
-        is_held = names.TERMINATION_FINALIZER in machine.metadata.finalizers
-        return machine_end.phase_of(view, machine) if is_held else Nothing()
+        has_finalizer = names.TERMINATION_FINALIZER in machine.metadata.finalizers
+        return machine_end.determine_phase(view, machine) if has_finalizer else MachineIgnored()
     if names.TERMINATION_FINALIZER not in machine.metadata.finalizers:
-        return Unclaimed(machine)  # T148
+        return MissingFinalizer(machine)  # T148
     provisioner = view.provisioner(machine.provisioner_name)
     if provisioner is not None and not _is_owned(machine):
-        return Unowned(machine, provisioner)
-    if not machine.is_registered and _is_given_up(view, machine, moment):
-        return Stillborn(machine)
+        return MissingOwner(machine, provisioner)
+    if not machine.is_registered and _has_timed_out(view, machine, moment):
+        return RegistrationTimedOut(machine)
     if not machine.is_launched:
-        return Launching(machine)
+        return MachineLaunching(machine)
     if not machine.is_registered:
-        return Registering(machine)
-    if lost_node.is_losing(view, machine):
-        return Losing(machine)
-    return Living(machine) if machine.is_initialized else Initializing(machine)
+        return MachineRegistering(machine)
+    if lost_node.needs_recovery(view, machine):
+        return NodeMissing(machine)
+    return MachineRunning(machine) if machine.is_initialized else MachineInitializing(machine)
 
 
 def _is_owned(machine: Machine) -> bool:
-    return any(one.kind == "Provisioner" for one in machine.metadata.owner_references)
+    return any(ref.kind == "Provisioner" for ref in machine.metadata.owner_references)
 
 
-def _is_given_up(view: View, machine: Machine, moment: Moment) -> bool:
-    if liveness_at(view, machine, moment) > moment.mono:
+def _has_timed_out(view: View, machine: Machine, moment: Moment) -> bool:
+    if liveness_deadline(view, machine, moment) > moment.mono:
         return False
-    return not machine.node_name or lost_node.has_lost_its_node(view, machine)
+    return not machine.node_name or lost_node.is_node_missing(view, machine)
 
 
-def liveness_at(view: View, machine: Machine, moment: Moment) -> float:
-    """Return when a machine without a node is given up: 15 min after it became so (T128).
+def liveness_deadline(view: View, machine: Machine, moment: Moment) -> float:
+    """Return when a Machine without a node is deleted (T128).
 
-    One that has lost its node gets longer: somebody may bring it back.
+    A Machine whose node went missing has a longer timeout, since the node may come back.
     """
-    cadence = view.settings.cadence
-    limit_s = cadence.lost_node_limit_s if machine.node_name else cadence.registration_limit_s
-    return moment.mono + limit_s - moment.since_s(lost_node.without_since(machine, moment))
+    timing = view.settings.cadence
+    limit_s = timing.lost_node_limit_s if machine.node_name else timing.registration_limit_s
+    return moment.mono + limit_s - moment.since_s(lost_node.missing_since(machine, moment))
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step for the machine called ``key``."""
-    step = _advance(view, phase_of(view, key, moment), memory, moment)
-    verdict = _claimed_twice(view, key)
-    return step if verdict is None else join(step, spoken(verdict))
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step for the Machine named ``key``."""
+    step = _reconcile_phase(view, determine_phase(view, key, moment), memory, moment)
+    verdict = _check_duplicate_claim(view, key)
+    return step if verdict is None else join(step, report_step(verdict))
 
 
-def _claimed_twice(view: View, key: str) -> Verdict | None:
-    """One instance may have one machine; which is the right one only a person knows."""
+def _check_duplicate_claim(view: View, key: str) -> Verdict | None:
+    """Warn if several Machines claim one instance. Only a user can tell which is right."""
     machine = view.machine(key)
-    if machine is None or machine.is_deleting or not is_our_machine(machine, view.identity):
+    if machine is None or machine.is_deleting or not is_managed_machine(machine, view.identity):
         return None
-    for provider_id in machine.claims:
-        others = machine_end.sharers_of(view, machine, provider_id)
+    for provider_id in machine.provider_ids:
+        others = machine_end.other_claimants(view, machine, provider_id)
         if others:
             return Verdict(
-                subject=ref_of(machine),
+                subject=object_ref(machine),
                 method=Method.LIFECYCLE,
                 reason=Reason.CLAIMED_TWICE,
                 message=(
                     f"machine {machine.name} stands for instance {provider_id}, and so does "
-                    f"{', '.join(one.name for one in others)}: delete the one that should not; the "
-                    "instance stays for as long as one of them does"
+                    f"{', '.join(other.name for other in others)}: delete the one that should not; "
+                    "the instance stays for as long as one of them does"
                 ),
                 evidence={"provider_id": provider_id, "others": len(others)},
                 event="ClaimedTwice",
@@ -187,83 +188,91 @@ def _claimed_twice(view: View, key: str) -> Verdict | None:
     return None
 
 
-def _advance(view: View, phase: Phase, memory: Memory | None, moment: Moment) -> Step[Memory]:
+def _reconcile_phase(
+    view: View, phase: Phase, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
     match phase:
-        case Nothing():
+        case MachineIgnored():
             return Step()
-        case NotOurs(machine):
-            return _not_ours(view, machine)
-        case Unclaimed(machine):
-            return _claim(machine)
-        case Unowned(machine, provisioner):
-            return _own(machine, provisioner)
-        case Losing(machine):
-            return _lose(view, machine, moment)
-        case Stillborn(machine):
-            return _give_up(view, machine, moment)
-        case Launching(machine):
-            return _launching(view, machine, memory, moment)
-        case Registering(machine):
+        case UnmanagedMachine(machine):
+            return _report_unmanaged(view, machine)
+        case MissingFinalizer(machine):
+            return _add_termination_finalizer(machine)
+        case MissingOwner(machine, provisioner):
+            return _add_owner(machine, provisioner)
+        case NodeMissing(machine):
+            return _handle_missing_node(view, machine, moment)
+        case RegistrationTimedOut(machine):
+            return _delete_unregistered(view, machine, moment)
+        case MachineLaunching(machine):
+            return _reconcile_launch(view, machine, memory, moment)
+        case MachineRegistering(machine):
             return _register(view, machine, moment)
-        case Initializing(machine) | Living(machine):
-            return join(registration.reassert(view, machine), _up(view, phase, moment))
+        case MachineInitializing(machine) | MachineRunning(machine):
+            return join(
+                registration.restore_registration(view, machine),
+                _reconcile_initialization(view, phase, moment),
+            )
         case _:
-            return machine_end.advance(view, phase, moment)
+            return machine_end.reconcile(view, phase, moment)
 
 
-def _up(view: View, phase: Initializing | Living, moment: Moment) -> Step[Memory]:
+def _reconcile_initialization(
+    view: View, phase: MachineInitializing | MachineRunning, moment: Moment
+) -> Step[Memory]:
     match phase:
-        case Initializing(machine):
+        case MachineInitializing(machine):
             return registration.initialize(view, machine, moment)
-        case Living(machine):
+        case MachineRunning(machine):
             return registration.reinitialize(view, machine)
         case never:
             assert_never(never)
 
 
-def _not_ours(view: View, machine: Machine) -> Step[Memory]:
-    """Whoever has handed it to us is told why nothing happens, and whoever waits for its end.
-
-    The many that are none of our business are left in peace.
-    """
-    is_handed_over = bears_our_name(machine.metadata.annotations, view.identity)
-    is_awaited = machine.is_deleting and names.TERMINATION_FINALIZER in machine.metadata.finalizers
-    event = "MachineUnknown" if is_handed_over else "NotOurs"
-    verdict = Verdict(
-        subject=ref_of(machine),
-        method=Method.LIFECYCLE,
-        reason=Reason.MACHINE_UNKNOWN if is_handed_over else Reason.NOT_OURS,
-        message=why_not_our_machine(machine, view.identity),
-        evidence={"provider_id": machine.provider_id},
-        event=event if is_handed_over or is_awaited else "",
-        is_warning=is_handed_over,
+def _report_unmanaged(view: View, machine: Machine) -> Step[Memory]:
+    """Publish an event only if the Machine is annotated as ours, or its deletion is stuck."""
+    is_annotated = has_managed_by_annotation(machine.metadata.annotations, view.identity)
+    is_finalizing = (
+        machine.is_deleting and names.TERMINATION_FINALIZER in machine.metadata.finalizers
     )
-    return spoken(verdict)
+    event = "MachineUnknown" if is_annotated else "NotOurs"
+    verdict = Verdict(
+        subject=object_ref(machine),
+        method=Method.LIFECYCLE,
+        reason=Reason.MACHINE_UNKNOWN if is_annotated else Reason.NOT_MANAGED,
+        message=explain_unmanaged_machine(machine, view.identity),
+        evidence={"provider_id": machine.provider_id},
+        event=event if is_annotated or is_finalizing else "",
+        is_warning=is_annotated,
+    )
+    return report_step(verdict)
 
 
-def _claim(machine: Machine) -> Step[Memory]:
-    patch = add_finalizer(machine, names.TERMINATION_FINALIZER, why="it is ours")
+def _add_termination_finalizer(machine: Machine) -> Step[Memory]:
+    patch = add_finalizer(machine, names.TERMINATION_FINALIZER, cause="it is ours")
     return Step(effects=(patch,))
 
 
-def _own(machine: Machine, provisioner: Provisioner) -> Step[Memory]:
-    """R4: deleting the provisioner deletes its machines, and they their nodes."""
-    owners = (*machine.metadata.owner_references, owner(provisioner))
-    patch = own(machine, owners, why=f"provisioner {provisioner.name} launched it")
+def _add_owner(machine: Machine, provisioner: Provisioner) -> Step[Memory]:
+    """Deleting the provisioner then cascades to its Machines and their nodes (R4)."""
+    owners = (*machine.metadata.owner_references, owner_reference(provisioner))
+    patch = set_owners(machine, owners, cause=f"provisioner {provisioner.name} launched it")
     return Step(effects=(patch,))
 
 
-def _launching(view: View, machine: Machine, memory: Memory | None, moment: Moment) -> Step[Memory]:
+def _reconcile_launch(
+    view: View, machine: Machine, memory: Memory | None, moment: Moment
+) -> Step[Memory]:
     if machine.condition(MACHINE_REGISTERED) is None:
-        # The liveness clock must be in the API before the first attempt (T129).
+        # Persist the start of the liveness timeout before the first launch attempt (T129).
         return registration.register(view, machine, moment)
-    step = launch.advance(view, machine, memory.lost if memory else 0, moment)
+    step = launch.reconcile(view, machine, memory.lost_responses if memory else 0, moment)
     return Step(
         effects=step.effects,
-        memory=None if step.memory is None else Memory(lost=step.memory),
+        memory=None if step.memory is None else Memory(lost_responses=step.memory),
         verdicts=step.verdicts,
         wake_at=min(
-            liveness_at(view, machine, moment),
+            liveness_deadline(view, machine, moment),
             step.wake_at if step.wake_at is not None else float("inf"),
         ),
     )
@@ -271,41 +280,43 @@ def _launching(view: View, machine: Machine, memory: Memory | None, moment: Mome
 
 def _register(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
     step: Step[Memory] = registration.register(view, machine, moment)
-    due = liveness_at(view, machine, moment)
+    due = liveness_deadline(view, machine, moment)
     if due <= moment.mono:
-        # Some node may be its own after all, though it does not say so yet.
+        # A node without a providerID may still turn out to be this Machine's.
         due = moment.after(view.settings.cadence.resync_s)
-    return join(join(step, Step(wake_at=due)), lost_node.tell(view, machine, moment))
+    return join(join(step, Step(wake_at=due)), lost_node.report_missing(view, machine, moment))
 
 
-def _lose(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
-    """Its clock begins; it is written down, so a restart does not begin it again."""
-    asking = lost_node.ask(view, machine, moment)
-    return _register(view, machine, moment) if asking is None else asking
+def _handle_missing_node(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
+    """Start the missing-node timeout. It is stored in a condition, so it survives a restart."""
+    read_step = lost_node.confirm_missing(view, machine, moment)
+    return _register(view, machine, moment) if read_step is None else read_step
 
 
-def _give_up(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
+def _delete_unregistered(view: View, machine: Machine, moment: Moment) -> Step[Memory]:
     if machine.node_name:
-        return lost_node.give_up(view, machine, moment)
+        return lost_node.delete_machine(view, machine, moment)
     limit_min = view.settings.cadence.registration_limit_s / 60
-    no_show = no_shows.no_show_of(view, machine, moment)
+    failure = no_shows.build_registration_failure(view, machine, moment)
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.NEVER_REGISTERED,
         message=(
             f"no node has joined for machine {machine.name} in {limit_min:g} min: it is given up; "
             "look at the instance's console, its user data and its way to the API server"
-            f"{_usual_cause(view, machine)}{_said_of(machine, no_show)}"
+            f"{_usual_cause(view, machine)}{_describe_backoff(machine, failure)}"
         ),
         evidence={"provider_id": machine.provider_id},
         event="NeverRegistered",
         is_warning=True,
     )
-    step: Step[Memory] = given_up(machine, verdict, why="no node has joined", counted_as="liveness")
-    if no_show is None:
+    step: Step[Memory] = delete_failed_machine(
+        machine, verdict, cause="no node has joined", metric_reason="liveness"
+    )
+    if failure is None:
         return step
-    avoid = Avoid(subject=no_show.subject, times=no_show.times, why="it did not come up")
+    avoid = Avoid(subject=failure.subject, count=failure.attempts, cause="it did not come up")
     return join(step, Step(effects=(avoid,)))
 
 
@@ -318,12 +329,12 @@ def _usual_cause(view: View, machine: Machine) -> str:
     )
 
 
-def _said_of(machine: Machine, no_show: NoShow | None) -> str:
-    """Which offering is left alone, if it is known."""
-    if no_show is None:
+def _describe_backoff(machine: Machine, failure: RegistrationFailure | None) -> str:
+    """Describe the offering that is now avoided, if it is known."""
+    if failure is None:
         return ""
-    times = f", the {no_show.times}. time in a row" if no_show.times > 1 else ""
+    streak = f", the {failure.attempts}. time in a row" if failure.attempts > 1 else ""
     return (
-        f". Provisioner {machine.provisioner_name} does not ask for {no_show.offering} for "
-        f"{no_show.avoided_s / 60:g} min{times}"
+        f". Provisioner {machine.provisioner_name} does not ask for {failure.offering} for "
+        f"{failure.backoff_s / 60:g} min{streak}"
     )

@@ -1,13 +1,11 @@
-"""How a deleted machine goes (spec 5.4): its nodes first, then its instance, then it is released.
+"""Finalizes a deleted Machine: nodes first, then the instance, then the finalizer.
 
-Its nodes are drained by their own finalizer. An instance for which another machine stands as well
-is not ended, nor is its node deleted: the machine is let go alone. Its node is handed over before,
-as a node whose only owner is gone would be collected. So the instance ends with the last of them.
+The nodes are drained by their own finalizer. An instance is never terminated while it has a node or
+another Machine claims it. In the latter case only this Machine is removed, after its node gets new
+owners so that it is not garbage collected.
 
 If the outcome of its launch is unknown, the Machine is kept until its token shows up in the
 instance list that garbage collection refreshes, or until a list proves that there is no instance.
-
-Must not: end an instance while a node of it is there, or another machine stands for it.
 """
 
 from __future__ import annotations
@@ -21,27 +19,27 @@ from unmoor.lifecycle.effects import (
     Observe,
     Patch,
     Terminate,
-    own,
-    owner,
+    delete_node,
+    owner_reference,
+    publish,
     remove_finalizer,
-    retire,
-    say,
+    set_owners,
 )
 from unmoor.lifecycle.launch import may_have_launched
-from unmoor.lifecycle.step import Step, spoken
+from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names
-from unmoor.model.kinds import NODES, ref_of
+from unmoor.model.kinds import NODES, object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked, ProblemKind
+from unmoor.model.observation import ProblemKind, QueryKind
 from unmoor.model.snapshot import View
-from unmoor.policy.ownership import bears_our_name, is_our_machine, is_our_scheme
+from unmoor.policy.ownership import has_managed_by_annotation, is_managed_machine, is_managed_scheme
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-class Sharing(msgspec.Struct, frozen=True):
-    """Deleted, and ``others`` stand for its instance."""
+class InstanceShared(msgspec.Struct, frozen=True):
+    """Other Machines claim the deleted Machine's instance."""
 
     machine: Machine
     provider_id: str
@@ -49,88 +47,95 @@ class Sharing(msgspec.Struct, frozen=True):
 
 
 class AwaitingNodes(msgspec.Struct, frozen=True):
-    """Deleted, and so are its nodes; the last of them is waited for."""
+    """The deleted Machine waits for its nodes to terminate."""
 
     machine: Machine
     nodes: tuple[Node, ...]
 
 
-class Doubtful(msgspec.Struct, frozen=True):
-    """Deleted, and a node may be its own that does not say so, or cannot be read: ``why``."""
+class NodeAmbiguous(msgspec.Struct, frozen=True):
+    """An undecodable node, or one without a providerID, may belong to the deleted Machine."""
 
     machine: Machine
-    why: str
+    cause: str
 
 
-class Ending(msgspec.Struct, frozen=True):
-    """Deleted and without a node: the instance is to be told to go."""
+class TerminatingInstance(msgspec.Struct, frozen=True):
+    """The deleted Machine has no node, so its instance can be terminated."""
 
     machine: Machine
     provider_id: str
 
 
 class LaunchUnknown(msgspec.Struct, frozen=True):
-    """Deleted, and its launch may have created an instance that is not visible yet."""
+    """The deleted Machine's launch may have created an instance that is not visible yet."""
 
     machine: Machine
 
 
-class Releasing(msgspec.Struct, frozen=True):
-    """Deleted, and there is no instance that was not told to go."""
+class RemovingMachineFinalizer(msgspec.Struct, frozen=True):
+    """The deleted Machine has no instance left to terminate."""
 
     machine: Machine
 
 
-Phase: TypeAlias = Sharing | AwaitingNodes | Doubtful | Ending | LaunchUnknown | Releasing
+Phase: TypeAlias = (
+    InstanceShared
+    | AwaitingNodes
+    | NodeAmbiguous
+    | TerminatingInstance
+    | LaunchUnknown
+    | RemovingMachineFinalizer
+)
 
 
-def phase_of(view: View, machine: Machine) -> Phase:
-    """Read the phase of a deleted machine that bears our finalizer off the world."""
-    provider_id = instance_of(view, machine)
-    if others := sharers_of(view, machine, provider_id):
-        return Sharing(machine, provider_id, others)
-    nodes = view.nodes_of(provider_id)  # T086: none without a providerID
+def determine_phase(view: View, machine: Machine) -> Phase:
+    """Derive the phase of a deleted Machine that has the termination finalizer."""
+    provider_id = find_provider_id(view, machine)
+    if others := other_claimants(view, machine, provider_id):
+        return InstanceShared(machine, provider_id, others)
+    nodes = view.nodes_by_provider_id(provider_id)  # T086: none without a providerID
     if nodes:
         return AwaitingNodes(machine, nodes)
     if not provider_id and _is_launch_unknown(view, machine):
         return LaunchUnknown(machine)
-    if not provider_id or _is_over(view, machine, provider_id):
-        return Releasing(machine)
-    if why := _what_may_be_its_node(view, machine):
-        return Doubtful(machine, why)
-    return Ending(machine, provider_id)
+    if not provider_id or _is_instance_finished(view, machine, provider_id):
+        return RemovingMachineFinalizer(machine)
+    if cause := _describe_ambiguous_node(view, machine):
+        return NodeAmbiguous(machine, cause)
+    return TerminatingInstance(machine, provider_id)
 
 
-def _what_may_be_its_node(view: View, machine: Machine) -> str:
-    """Say which node may be its own after all, and bear pods; "" when none may.
+def _describe_ambiguous_node(view: View, machine: Machine) -> str:
+    """Describe a node that may be this Machine's and run pods; "" if there is none.
 
-    A kubelet that registers once more may do so before the cloud has said which machine it is on.
-    One that never had a node may have got any that cannot be read.
+    A re-registered kubelet may not have its providerID yet. If the Machine never had a node, any
+    undecodable node may be its own.
     """
-    broken, name = view.broken(NODES), machine.node_name
-    for _, odd in sorted(broken):
-        if name in {"", odd}:
-            return f"node {odd} cannot be read ({broken['', odd]}): mend it"
-    named = view.node(name)
-    if named is not None and not named.provider_id:
+    undecodable, name = view.decode_errors(NODES), machine.node_name
+    for _, node_name in sorted(undecodable):
+        if name in {"", node_name}:
+            return f"node {node_name} cannot be read ({undecodable['', node_name]}): mend it"
+    node = view.node(name)
+    if node is not None and not node.provider_id:
         return f"node {name} has no providerID yet: the cloud's controller must set it"
     return ""
 
 
-def instance_of(view: View, machine: Machine) -> str:
-    """Return the instance to end: from the status, the link (T083), or the launch token."""
+def find_provider_id(view: View, machine: Machine) -> str:
+    """Return the instance to terminate: from the status, the link (T083), or the token."""
     if machine.provider_id:
         return machine.provider_id
     if machine.linked_to:
-        # Nobody has ever seen that instance; one of another cloud is none of our business.
-        return machine.linked_to if is_our_scheme(machine.linked_to, view.identity) else ""
+        # The link is unverified, and may name an instance of another cloud.
+        return machine.linked_to if is_managed_scheme(machine.linked_to, view.identity) else ""
     token, cluster = machine.launch_token, view.identity.cluster
     if not token:
         return ""
-    launch = view.answer(Asked.LAUNCH, token)
+    launch = view.observation(QueryKind.LAUNCH, token)
     if launch is not None and launch.result is not None:
         return str(launch.result.provider_id)
-    listed = view.answer(Asked.INSTANCES, cluster)
+    listed = view.observation(QueryKind.INSTANCES, cluster)
     for instance in () if listed is None else listed.result or ():
         if instance.token == token and instance.cluster == cluster:
             return str(instance.provider_id)
@@ -138,103 +143,105 @@ def instance_of(view: View, machine: Machine) -> str:
 
 
 def _is_launch_unknown(view: View, machine: Machine) -> bool:
-    """True until the cloud has refused the launch, or a late enough list lacks its token."""
+    """True until the cloud has rejected the launch, or a late enough list lacks its token."""
     if not machine.launch_token or machine.linked_to or not view.identity.scheme:
         return False
-    launch = view.answer(Asked.LAUNCH, machine.launch_token)
+    launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
     if launch is not None and launch.problem and not may_have_launched(launch.problem):
         return False
-    listed = view.answer(Asked.INSTANCES, view.identity.cluster)
+    listed = view.observation(QueryKind.INSTANCES, view.identity.cluster)
     if listed is None or listed.result is None:
         return True
     return whereabouts.predates_visibility(view, listed, machine)
 
 
-def sharers_of(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
-    """Return the other machines, ours or not, that stand for an instance and are to stay."""
+def other_claimants(view: View, machine: Machine, provider_id: str) -> tuple[Machine, ...]:
+    """Return the other Machines, managed or not, that claim the instance and are not deleted."""
     return tuple(
-        one
-        for one in view.machines_claiming(provider_id)
-        if one.uid != machine.uid and not one.is_deleting
+        other
+        for other in view.machines_claiming(provider_id)
+        if other.uid != machine.uid and not other.is_deleting
     )
 
 
-def _is_over(view: View, machine: Machine, provider_id: str) -> bool:
-    if whereabouts.is_going(view, provider_id, machine):
+def _is_instance_finished(view: View, machine: Machine, provider_id: str) -> bool:
+    if whereabouts.is_terminating_or_gone(view, provider_id, machine):
         return True
-    # A link that no cloud can make sense of: nothing stands behind it.
-    answer = view.answer(Asked.TERMINATION, provider_id)
-    is_nonsense = (
-        answer is not None
-        and answer.problem is not None
-        and answer.problem.kind is ProblemKind.INVALID
+    # A link that the cloud rejects as malformed has no instance behind it.
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    is_malformed = (
+        observation is not None
+        and observation.problem is not None
+        and observation.problem.kind is ProblemKind.INVALID
     )
-    return is_nonsense and not machine.provider_id
+    return is_malformed and not machine.provider_id
 
 
-def advance(view: View, phase: Phase, moment: Moment) -> Step[Any]:
+def reconcile(view: View, phase: Phase, moment: Moment) -> Step[Any]:
     """Take one step for a deleted machine."""
     match phase:
-        case Sharing():
-            return _share(view, phase)
+        case InstanceShared():
+            return _release_shared(view, phase)
         case AwaitingNodes(machine, nodes):
             return _delete_nodes(view, machine, nodes, moment)
-        case Doubtful(machine, why):
-            return _doubt(view, machine, why, moment)
-        case Ending(machine, provider_id):
-            return _end(view, machine, provider_id, moment)
+        case NodeAmbiguous(machine, cause):
+            return _report_ambiguous_node(view, machine, cause, moment)
+        case TerminatingInstance(machine, provider_id):
+            return _terminate(view, machine, provider_id, moment)
         case LaunchUnknown(machine):
             return _await_instance(view, machine, moment)
-        case Releasing(machine):
-            return Step(effects=(_release(machine, "its instance is going"),))
+        case RemovingMachineFinalizer(machine):
+            return Step(effects=(_remove_termination_finalizer(machine, "its instance is going"),))
         case never:
             assert_never(never)
 
 
-def _share(view: View, phase: Sharing) -> Step[Any]:
-    """The node gets other owners first, in a step of its own."""
+def _release_shared(view: View, phase: InstanceShared) -> Step[Any]:
+    """Transfer the node to the other Machines first, in a separate step."""
     machine, others = phase.machine, phase.others
-    named = ", ".join(one.name for one in others)
+    other_names = ", ".join(other.name for other in others)
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.CLAIMED_TWICE,
         message=(
             f"machine {machine.name} goes alone: instance {phase.provider_id} and its node stay, "
-            f"as machine {named} stands for it as well; delete that one, too, to end it"
+            f"as machine {other_names} stands for it as well; delete that one, too, to end it"
         ),
         evidence={"provider_id": phase.provider_id, "others": len(others)},
         event="ClaimedTwice",
         is_warning=True,
         is_refusal=False,
-        also_on=tuple(ref_of(one) for one in others),
+        also_on=tuple(object_ref(other) for other in others),
     )
-    heirs = tuple(one for one in others if is_our_machine(one, view.identity))
-    handed = tuple(
-        _hand_over(node, machine, heirs)
-        for node in view.nodes_of(phase.provider_id)
+    new_owners = tuple(other for other in others if is_managed_machine(other, view.identity))
+    transfers = tuple(
+        _transfer_ownership(node, machine, new_owners)
+        for node in view.nodes_by_provider_id(phase.provider_id)
         if node.metadata.is_owned_by(machine.uid)
-        and bears_our_name(node.metadata.annotations, view.identity)
+        and has_managed_by_annotation(node.metadata.annotations, view.identity)
     )
-    if handed:
-        return Step(effects=handed, verdicts=(verdict,))
-    release = _release(machine, f"machine {named} stands for its instance")
-    return Step(effects=(release, *say(verdict)), verdicts=(verdict,))
+    if transfers:
+        return Step(effects=transfers, verdicts=(verdict,))
+    release = _remove_termination_finalizer(
+        machine, f"machine {other_names} stands for its instance"
+    )
+    return Step(effects=(release, *publish(verdict)), verdicts=(verdict,))
 
 
-def _hand_over(node: Node, machine: Machine, heirs: tuple[Machine, ...]) -> Patch:
-    leaving = {machine.uid, *(heir.uid for heir in heirs)}
-    kept = tuple(one for one in node.metadata.owner_references if one.uid not in leaving)
-    owners = (*kept, *(owner(heir) for heir in heirs))
-    return own(node, owners, why=f"its machine {machine.name} goes, and another stays")
+def _transfer_ownership(node: Node, machine: Machine, new_owners: tuple[Machine, ...]) -> Patch:
+    leaving = {machine.uid, *(new_owner.uid for new_owner in new_owners)}
+    kept = tuple(ref for ref in node.metadata.owner_references if ref.uid not in leaving)
+    owners = (*kept, *(owner_reference(new_owner) for new_owner in new_owners))
+    return set_owners(node, owners, cause=f"its machine {machine.name} goes, and another stays")
 
 
 def _delete_nodes(
     view: View, machine: Machine, nodes: tuple[Node, ...], moment: Moment
 ) -> Step[Any]:
-    """Spec 5.4, T082: every node of it goes first, drained by its own finalizer."""
+    """Delete the Machine's nodes; their own finalizer drains them (T082)."""
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
         reason=Reason.NODES_LEFT,
         message=(
@@ -244,71 +251,77 @@ def _delete_nodes(
         evidence={"nodes": len(nodes)},
         event="AwaitingNodes",
     )
-    why = f"its machine {machine.name} is being deleted"
-    ends = tuple(
-        retire(node, view.identity.cluster, why=why) for node in nodes if not node.is_deleting
+    cause = f"its machine {machine.name} is being deleted"
+    deletions = tuple(
+        delete_node(node, view.identity.cluster, cause=cause)
+        for node in nodes
+        if not node.is_deleting
     )
-    # A node whose machine has not written down its providerID yet cannot wake the machine.
-    again = moment.after(view.settings.cadence.resync_s)
-    return Step(effects=(*ends, *say(verdict)), verdicts=(verdict,), wake_at=again)
+    # Poll: node events do not enqueue a Machine whose status lacks the providerID.
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    return Step(effects=(*deletions, *publish(verdict)), verdicts=(verdict,), wake_at=requeue_at)
 
 
-def _doubt(view: View, machine: Machine, why: str, moment: Moment) -> Step[Any]:
+def _report_ambiguous_node(view: View, machine: Machine, cause: str, moment: Moment) -> Step[Any]:
     verdict = Verdict(
-        subject=ref_of(machine),
+        subject=object_ref(machine),
         method=Method.LIFECYCLE,
-        reason=Reason.NODE_DOUBTFUL,
+        reason=Reason.NODE_AMBIGUOUS,
         message=(
-            f"machine {machine.name} is kept, and so is its instance, as there may be pods: {why}, "
-            "or delete it if it is another's"
+            f"machine {machine.name} is kept, and so is its instance, as there may be pods: "
+            f"{cause}, or delete it if it is another's"
         ),
         event="NodeDoubtful",
         is_warning=True,
     )
-    again = moment.after(view.settings.cadence.resync_s)
-    return spoken(verdict, wake_at=again)
+    requeue_at = moment.after(view.settings.cadence.resync_s)
+    return report_step(verdict, wake_at=requeue_at)
 
 
 def _await_instance(view: View, machine: Machine, moment: Moment) -> Step[Any]:
-    cadence, cluster = view.settings.cadence, view.identity.cluster
-    listed = view.answer(Asked.INSTANCES, cluster)
+    timing, cluster = view.settings.cadence, view.identity.cluster
+    listed = view.observation(QueryKind.INSTANCES, cluster)
     if listed is not None and listed.problem is not None:
-        why = "did its launch create an instance?"
-        look = Observe(asked=Asked.INSTANCES, subject=cluster, why=why)
-        verdict = roll_call.unanswered(ref_of(machine), Method.LIFECYCLE, look, listed.problem)
+        cause = "did its launch create an instance?"
+        query = Observe(kind=QueryKind.INSTANCES, subject=cluster, cause=cause)
+        verdict = roll_call.read_error_verdict(
+            object_ref(machine), Method.LIFECYCLE, query, listed.problem
+        )
     else:
         verdict = Verdict(
-            subject=ref_of(machine),
+            subject=object_ref(machine),
             method=Method.LIFECYCLE,
             reason=Reason.NOT_CONFIRMED,
             message=(
                 f"machine {machine.name} was deleted during its launch; keeping it until its "
-                f"instance is found, or none has appeared for {cadence.instance_visibility_s:g}s "
+                f"instance is found, or none has appeared for {timing.instance_visibility_s:g}s "
                 "(cadence.instanceVisibility)"
             ),
             evidence={"token": machine.launch_token},
             event="AwaitingInstance",
         )
-    return spoken(verdict, wake_at=moment.after(cadence.instance_look_s))
+    return report_step(verdict, wake_at=moment.after(timing.instance_look_s))
 
 
-def _end(view: View, machine: Machine, provider_id: str, moment: Moment) -> Step[Any]:
-    due = whereabouts.told_again_at(view, provider_id)
+def _terminate(view: View, machine: Machine, provider_id: str, moment: Moment) -> Step[Any]:
+    due = whereabouts.termination_retry_at(view, provider_id)
     if due is not None and moment.mono < due:
-        verdict = whereabouts.refused(view, ref_of(machine), Method.LIFECYCLE, provider_id)
+        verdict = whereabouts.termination_error_verdict(
+            view, object_ref(machine), Method.LIFECYCLE, provider_id
+        )
         check = whereabouts.check_state(view, provider_id)
-        return Step(effects=(*check, *say(verdict)), verdicts=(verdict,), wake_at=due)
-    # Its node may only be missing from what a watch has brought.
-    known = bool(machine.node_name)
-    question = roll_call.node_of(view, machine) if known else roll_call.all_nodes(view, machine)
-    asking = roll_call.step_for(view, question, 0.0, moment)
-    if asking is not None:
-        return asking
+        return Step(effects=(*check, *publish(verdict)), verdicts=(verdict,), wake_at=due)
+    # The watch may have missed the node.
+    had_node = bool(machine.node_name)
+    read = roll_call.get_node(view, machine) if had_node else roll_call.list_nodes(view, machine)
+    read_step = roll_call.ensure_fresh(view, read, 0.0, moment)
+    if read_step is not None:
+        return read_step
     terminate = Terminate(
-        provider_id=provider_id, machine=ref_of(machine), why="its last node is gone"
+        provider_id=provider_id, machine=object_ref(machine), cause="its last node is gone"
     )
     return Step(effects=(terminate,), wake_at=moment.after(view.settings.cadence.terminate_again_s))
 
 
-def _release(machine: Machine, why: str) -> Patch:
-    return remove_finalizer(machine, names.TERMINATION_FINALIZER, why=why)
+def _remove_termination_finalizer(machine: Machine, cause: str) -> Patch:
+    return remove_finalizer(machine, names.TERMINATION_FINALIZER, cause=cause)

@@ -1,10 +1,8 @@
-"""What a machine looks like that is made for pods, and what it is called (spec 1.2, 9.9).
+"""Builds and names the Machine for a planned machine.
 
-Its name follows from its provisioner and from the pod for which it was opened. So the same plan,
-made again after a crash or by another instance of unmoor, finds the machine that is there. A pod
-whose machine is there and yet has no room for it gets another, with a number.
-
-Must not: choose where a pod goes, or which types would do.
+The name is derived from the provisioner and the first pod, so repeating a plan after a crash, or in
+another replica, finds the existing Machine. If that one has no room for the pod, the new name gets
+a numeric suffix.
 """
 
 from __future__ import annotations
@@ -16,51 +14,50 @@ from typing import Any
 import msgspec
 
 from unmoor.engine.plan import NewMachine
-from unmoor.engine.sites import given_value
-from unmoor.lifecycle.effects import Create, Fact, owner
+from unmoor.engine.sites import pick_label_value
+from unmoor.lifecycle.effects import Create, MetricSample, owner_reference
 from unmoor.model import names, resources
 from unmoor.model.base import JSON, Key
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import MACHINES, PODS, ref_of
-from unmoor.model.money import usd_per_h
+from unmoor.model.kinds import MACHINES, PODS, object_ref
+from unmoor.model.money import format_usd_per_h
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.requirement import IN, NodeSelectorRequirement
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, named
+from unmoor.model.wording import format_names, pluralize
 from unmoor.policy import made_from
 
 HASH_CHARS = 10
-PREFIX_CHARS_MAX = 200
-"""Of the provisioner's name in that of its machines."""
-MADE_FOR_MAX = 100
-"""So many of its pods are written on a machine: the largest. It may have more."""
-CREATED_FOR = "provisioning"
-"""The reason in ``machines_created`` (spec 10.1)."""
-_OWN_KEYS = frozenset((names.INSTANCE_TYPE, names.HOSTNAME))
-"""What a machine's requirements say in another way, or cannot say before there is a node."""
+MAX_PREFIX_CHARS = 200
+MAX_ANNOTATED_PODS = 100
+"""Only the largest pods are listed in the Machine's annotation."""
+PROVISIONING_REASON = "provisioning"
+"""The ``reason`` label of ``machines_created``."""
+_OMITTED_KEYS = frozenset((names.INSTANCE_TYPE, names.HOSTNAME))
+"""Requirement keys that are written separately, or have no value before the node exists."""
 
 
-class Purpose(msgspec.Struct, frozen=True):
-    """What a machine is made for.
+class MachinePurpose(msgspec.Struct, frozen=True):
+    """Why a Machine is created.
 
-    ``reason``: what it is counted under (spec 10.1). ``command``: the name of the Disruption that
-    it is a replacement for. ``replaced``: the types that are not to come again in its stead.
+    ``reason``: the metric label. ``command``: the Disruption that it is a replacement for.
+    ``replaced_types``: the instance types that it replaces.
     """
 
-    reason: str = CREATED_FOR
+    reason: str = PROVISIONING_REASON
     command: str = ""
-    replaced: tuple[str, ...] = ()
+    replaced_types: tuple[str, ...] = ()
 
     @property
     def annotations(self) -> dict[str, str]:
-        """What the machine bears of it."""
-        given = {
-            names.REPLACEMENT: "" if self.reason == CREATED_FOR else names.TRUE,
+        """The annotations that record the purpose on the Machine."""
+        values = {
+            names.REPLACEMENT: "" if self.reason == PROVISIONING_REASON else names.TRUE,
             names.REPLACEMENT_FOR: self.command,
-            names.REPLACED_TYPES: ",".join(self.replaced),
+            names.REPLACED_TYPES: ",".join(self.replaced_types),
         }
-        return {name: value for name, value in given.items() if value}
+        return {name: value for name, value in values.items() if value}
 
 
 def create(
@@ -68,121 +65,130 @@ def create(
     provisioner: Provisioner,
     planned: NewMachine,
     name: str,
-    sold: Mapping[str, InstanceType],
-    purpose: Purpose = Purpose(),
+    types_by_name: Mapping[str, InstanceType],
+    purpose: MachinePurpose = MachinePurpose(),
 ) -> Create:
-    """Return the effect that creates a machine of this plan under ``name``. ``sold``: by name."""
-    types, where = named(planned.instance_types), _where(planned)
+    """Return the effect that creates the planned machine under ``name``."""
+    types, offerings = format_names(planned.instance_types), _describe_offerings(planned)
     body: JSON = {
         "apiVersion": MACHINES.api_version,
         "kind": MACHINES.kind,
         "metadata": {
             "name": name,
-            "labels": _labels(provisioner, planned, sold),
+            "labels": _labels(provisioner, planned, types_by_name),
             "annotations": _annotations(view, provisioner, planned) | purpose.annotations,
             "finalizers": [names.TERMINATION_FINALIZER],
-            "ownerReferences": [msgspec.to_builtins(owner(provisioner))],
+            "ownerReferences": [msgspec.to_builtins(owner_reference(provisioner))],
         },
         "spec": _spec(provisioner, planned),
     }
-    counts = Fact("machines_created", {"reason": purpose.reason, "provisioner": provisioner.name})
+    metric = MetricSample(
+        "machines_created", {"reason": purpose.reason, "provisioner": provisioner.name}
+    )
     return Create(
         ref=MACHINES.ref(name),
         body=body,
-        owner=ref_of(provisioner),
-        why=f"for {_pods_of(view, planned)}: {types}, {where}, {_cost(planned)}",
-        facts=(counts,),
+        owner=object_ref(provisioner),
+        cause=(
+            f"for {_describe_pods(view, planned)}: {types}, {offerings}, {_describe_price(planned)}"
+        ),
+        metrics=(metric,),
     )
 
 
-def name_for(view: View, provisioner: str, pod: Pod, taken: Collection[str]) -> str:
-    """Return the machine's name. ``taken``: names that this plan has given already."""
-    return name_after(view, provisioner, pod.uid, taken)
+def name_for_pod(view: View, provisioner: str, pod: Pod, used_names: Collection[str]) -> str:
+    """Return the name of the Machine for a pod. ``used_names``: those this plan assigned."""
+    return generate_name(view, provisioner, pod.uid, used_names)
 
 
-def name_after(view: View, provisioner: str, purpose: str, taken: Collection[str]) -> str:
-    """Return the name of a machine that is made for ``purpose`` and nothing else."""
-    digest = hashlib.sha256(purpose.encode()).hexdigest()[:HASH_CHARS]
-    name = base = f"{provisioner[:PREFIX_CHARS_MAX].rstrip('.-')}-{digest}"
+def generate_name(view: View, provisioner: str, seed: str, used_names: Collection[str]) -> str:
+    """Return a free Machine name derived from ``seed``."""
+    digest = hashlib.sha256(seed.encode()).hexdigest()[:HASH_CHARS]
+    name = base = f"{provisioner[:MAX_PREFIX_CHARS].rstrip('.-')}-{digest}"
     number = 1
-    broken = view.broken(MACHINES)
-    while name in taken or view.machine(name) is not None or ("", name) in broken:
+    undecodable = view.decode_errors(MACHINES)
+    while name in used_names or view.machine(name) is not None or ("", name) in undecodable:
         number += 1
         name = f"{base}-{number}"
     return name
 
 
-def _pods_of(view: View, planned: NewMachine) -> str:
-    listed = named(tuple("/".join(pod) for pod in planned.pods))
-    said = f"{counted(len(planned.pods), 'pod')} ({listed})"
-    return said + to_evict(count_leaving(view, planned.pods))
+def _describe_pods(view: View, planned: NewMachine) -> str:
+    listed = format_names(tuple("/".join(pod) for pod in planned.pods))
+    message = f"{pluralize(len(planned.pods), 'pod')} ({listed})"
+    return message + format_to_evict(count_bound(view, planned.pods))
 
 
-def count_leaving(view: View, pods: Iterable[Key]) -> int:
-    """How many of these still run on a node that goes: a successor of each will come."""
-    there = view.all(PODS)
-    return sum(key in there and bool(there[key].node_name) for key in pods)
+def count_bound(view: View, pods: Iterable[Key]) -> int:
+    """Count the pods that still run on a deleting node."""
+    all_pods = view.all(PODS)
+    return sum(key in all_pods and bool(all_pods[key].node_name) for key in pods)
 
 
-def to_evict(leaving: int) -> str:
-    """Say it after a number of pods."""
-    return f", {leaving:,} of them still to be evicted" if leaving else ""
+def format_to_evict(count: int) -> str:
+    """Return the clause that follows a pod count in a message."""
+    return f", {count:,} of them still to be evicted" if count else ""
 
 
-def _where(planned: NewMachine) -> str:
-    """The zones and capacity types that are left to it."""
+def _describe_offerings(planned: NewMachine) -> str:
     zone, capacity_type = (
         planned.requirements.get(key) for key in (names.ZONE, names.CAPACITY_TYPE)
     )
-    zones = "any zone" if zone.is_complement else named(tuple(sorted(zone.values)))
-    bought = "" if capacity_type.is_complement else f"{' or '.join(sorted(capacity_type.values))} "
-    return f"{bought}in {zones}"
+    zones = "any zone" if zone.is_complement else format_names(tuple(sorted(zone.values)))
+    capacity_types = (
+        "" if capacity_type.is_complement else f"{' or '.join(sorted(capacity_type.values))} "
+    )
+    return f"{capacity_types}in {zones}"
 
 
-def _cost(planned: NewMachine) -> str:
-    said = usd_per_h(planned.price_usd_per_h, planned.price_book)
-    return said if planned.price_usd_per_h is None else f"from {said}"
+def _describe_price(planned: NewMachine) -> str:
+    price = format_usd_per_h(planned.price_usd_per_h, planned.price_book)
+    return price if planned.price_usd_per_h is None else f"from {price}"
 
 
 def _labels(
-    provisioner: Provisioner, planned: NewMachine, sold: Mapping[str, InstanceType]
+    provisioner: Provisioner, planned: NewMachine, types_by_name: Mapping[str, InstanceType]
 ) -> dict[str, str]:
-    """Labels that no cloud knows get their value here, where several would do (spec 9.6).
+    """Choose a value for each custom label that the requirements leave open.
 
-    What a type has, it has: with another value the machine would be none of these types.
+    Labels that instance types define are skipped: another value would match none of them.
     """
-    types = [sold[name] for name in planned.instance_types if name in sold]
+    types = [types_by_name[name] for name in planned.instance_types if name in types_by_name]
     chosen = {
-        one.key: value
-        for one in planned.requirements
-        if (value := given_value(one)) and not any(one.key in kind.labels for kind in types)
+        requirement.key: value
+        for requirement in planned.requirements
+        if (value := pick_label_value(requirement))
+        and not any(requirement.key in instance_type.labels for instance_type in types)
     }
     return {**chosen, **provisioner.node_labels}
 
 
 def _annotations(view: View, provisioner: Provisioner, planned: NewMachine) -> dict[str, str]:
-    ours = {
-        names.MADE_FOR: ",".join("/".join(pod) for pod in planned.pods[:MADE_FOR_MAX]),
+    generated = {
+        names.CREATED_FOR: ",".join("/".join(pod) for pod in planned.pods[:MAX_ANNOTATED_PODS]),
         names.MANAGED_BY: view.identity.cluster,
-        **made_from.stamps(view, provisioner),
+        **made_from.build_hash_annotations(view, provisioner),
     }
-    return {**provisioner.spec.annotations, **ours}
+    return {**provisioner.spec.annotations, **generated}
 
 
 def _spec(provisioner: Provisioner, planned: NewMachine) -> dict[str, Any]:
-    given = provisioner.spec
-    of_type = NodeSelectorRequirement(
+    template = provisioner.spec
+    type_requirement = NodeSelectorRequirement(
         key=names.INSTANCE_TYPE, operator=IN, values=planned.instance_types
     )
-    written = [
-        part for one in planned.requirements if one.key not in _OWN_KEYS for part in one.to_api()
+    requirements = [
+        part
+        for requirement in planned.requirements
+        if requirement.key not in _OMITTED_KEYS
+        for part in requirement.to_api()
     ]
     spec = {
-        "requirements": (*written, of_type),
+        "requirements": (*requirements, type_requirement),
         "resources": {"requests": resources.render(planned.requests)},
-        "taints": given.taints,
-        "startupTaints": given.startup_taints,
-        "kubelet": given.kubelet_configuration,
-        "machineTemplateRef": given.provider_ref,
+        "taints": template.taints,
+        "startupTaints": template.startup_taints,
+        "kubelet": template.kubelet_configuration,
+        "machineTemplateRef": template.provider_ref,
     }
     return {field: msgspec.to_builtins(value) for field, value in spec.items() if value}

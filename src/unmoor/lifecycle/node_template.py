@@ -1,12 +1,8 @@
-"""What do the selectors of a node template find? It is told on the template itself. (spec 1.4)
+"""Resolves an AWSNodeTemplate's selectors and writes its status and hash annotation.
 
-``status`` lists the subnets, security groups and images; an annotation follows what is static in
-it. The cloud is asked when a selector changes and every ``cadence.nodeTemplateRefresh``. A selector
-that finds nothing gets an event, and no machine drifts by it. A failed refresh keeps the status.
-
-Only templates of provisioners whose machines are ours are written: others have another controller.
-
-Must not: judge machines (``policy.drifted``).
+The cloud is queried when a selector changes and every ``cadence.nodeTemplateRefresh``. A selector
+that matches nothing gets an event and causes no drift. A failed refresh keeps the status. Only
+templates of managed provisioners are written.
 """
 
 from __future__ import annotations
@@ -14,22 +10,21 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.lifecycle.effects import Observe, describe, patch_as_seen
-from unmoor.lifecycle.step import Step, spoken
+from unmoor.lifecycle.effects import Observe, patch_if_unchanged, patch_metadata
+from unmoor.lifecycle.step import Step, report_step
 from unmoor.model import names
-from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, ref_of
+from unmoor.model.kinds import NODE_TEMPLATES, PROVISIONERS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node_template import AWSNodeTemplate, AWSNodeTemplateStatus, Subnet, validate
-from unmoor.model.observation import Answer, Asked, ProblemKind
-from unmoor.model.selection import Selection, empty_selectors, wish_of
+from unmoor.model.observation import Observation, ProblemKind, QueryKind
+from unmoor.model.selection import Selection, find_empty_selectors, template_selectors
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import template_hash_of
+from unmoor.model.static_hash import template_hash
 from unmoor.policy import made_from
-from unmoor.policy.ownership import is_our_machine
+from unmoor.policy.ownership import is_managed_machine
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-TOLD_MAX = 10
-"""So many errors of one template are told."""
+MAX_REPORTED_ERRORS = 10
 
 
 class Memory(msgspec.Struct, frozen=True):
@@ -41,65 +36,88 @@ class Memory(msgspec.Struct, frozen=True):
     """The subnets of the last status patch. An older CRD prunes their ``zoneID``."""
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
     """Resolve the selectors of the template named ``key``, and update its status."""
     template = view.get(NODE_TEMPLATES, key)
-    if template is None or template.is_deleting or ("", key) in view.broken(NODE_TEMPLATES):
+    if template is None or template.is_deleting or ("", key) in view.decode_errors(NODE_TEMPLATES):
         return Step()
-    if not _is_ours(view, template):
+    if not _is_managed(view, template):
         return Step()
     errors = validate(template)
     if errors:
-        return spoken(*(_told(template, Reason.INVALID, str(one)) for one in errors[:TOLD_MAX]))
-    return _reconcile(view, template, memory or Memory(wish_of(template).subject), moment)
+        return report_step(
+            *(
+                _warning(template, Reason.INVALID, str(error))
+                for error in errors[:MAX_REPORTED_ERRORS]
+            )
+        )
+    return _sync_status(
+        view, template, memory or Memory(template_selectors(template).subject), moment
+    )
 
 
-def _is_ours(view: View, template: AWSNodeTemplate) -> bool:
-    """Somebody of ours uses it: a provisioner with machines of ours, or with none at all yet."""
+def _is_managed(view: View, template: AWSNodeTemplate) -> bool:
+    """Check that a provisioner uses the template and has managed Machines, or none yet."""
     if not view.identity.cluster or not view.identity.scheme:
         return False
     users = [
-        one for one in view.sorted(PROVISIONERS) if made_from.template_of(view, one) is template
+        provisioner
+        for provisioner in view.sorted(PROVISIONERS)
+        if made_from.get_node_template(view, provisioner) is template
     ]
-    machines = [machine for one in users for machine in view.machines_launched_by(one.name)]
+    machines = [
+        machine for provisioner in users for machine in view.machines_launched_by(provisioner.name)
+    ]
     if not machines:
         return bool(users)
-    return any(is_our_machine(machine, view.identity) for machine in machines)
+    return any(is_managed_machine(machine, view.identity) for machine in machines)
 
 
-def _reconcile(
+def _sync_status(
     view: View, template: AWSNodeTemplate, memory: Memory, moment: Moment
 ) -> Step[Memory]:
-    wish = wish_of(template)
-    answer: Answer[Selection] | None = view.answer(Asked.SELECTION, wish.subject)
-    if answer is None or moment.mono >= (refresh_at := _refresh_at(view, answer)):
-        return Step(effects=(Observe(asked=Asked.SELECTION, subject=wish.subject),), memory=memory)
-    hashed = {names.NODE_TEMPLATE_HASH: template_hash_of(template)}
-    is_told = view.identity.is_observing or hashed.items() <= template.metadata.annotations.items()
-    if not is_told:
-        patch = describe(template, annotations=hashed, why="what is static in it has changed")
+    selectors = template_selectors(template)
+    observation: Observation[Selection] | None = view.observation(
+        QueryKind.SELECTION, selectors.subject
+    )
+    if observation is None or moment.mono >= (refresh_at := _refresh_at(view, observation)):
+        return Step(
+            effects=(Observe(kind=QueryKind.SELECTION, subject=selectors.subject),), memory=memory
+        )
+    annotations = {names.NODE_TEMPLATE_HASH: template_hash(template)}
+    is_hash_current = (
+        view.identity.is_observing or annotations.items() <= template.metadata.annotations.items()
+    )
+    if not is_hash_current:
+        patch = patch_metadata(
+            template, annotations=annotations, cause="what is static in it has changed"
+        )
         return Step(effects=(patch,), memory=memory, wake_at=refresh_at)
-    selection = answer.result or Selection()
-    if answer.problem is not None:
-        problems = [f"cannot resolve its selectors: {answer.problem.message}"]
+    selection = observation.result or Selection()
+    if observation.problem is not None:
+        problems = [f"cannot resolve its selectors: {observation.problem.message}"]
     else:
-        problems = [_describe_empty(template, path) for path in empty_selectors(wish, selection)]
+        problems = [
+            _describe_empty(template, path) for path in find_empty_selectors(selectors, selection)
+        ]
     verdicts = [
-        _told(template, Reason.NOTHING_SELECTED, f"awsnodetemplate/{template.name}: {problem}")
+        _warning(template, Reason.NOTHING_SELECTED, f"awsnodetemplate/{template.name}: {problem}")
         for problem in problems
     ]
-    step: Step[Memory] = spoken(*verdicts, wake_at=refresh_at)
+    step: Step[Memory] = report_step(*verdicts, wake_at=refresh_at)
     # After a restart, drift checks the first result against the stored status, so that stays.
-    is_first_result = answer.previous is None and wish.subject == memory.first_selectors
-    keeps_status = answer.problem is not None or (is_first_result and bool(template.status.subnets))
+    is_first_result = observation.previous is None and selectors.subject == memory.first_selectors
+    keeps_status = observation.problem is not None or (
+        is_first_result and bool(template.status.subnets)
+    )
     if keeps_status or _is_status_current(template, selection, memory):
         return replace(step, memory=memory)
     status = AWSNodeTemplateStatus(
         subnets=selection.subnets, security_groups=selection.security_groups, amis=selection.images
     )
     body = {"status": msgspec.to_builtins(status)}
-    why = "what its selectors find has changed"
-    patch = patch_as_seen(template, body, subresource="status", why=why)
+    cause = "what its selectors find has changed"
+    patch = patch_if_unchanged(template, body, subresource="status", cause=cause)
     return replace(
         step,
         effects=(patch, *step.effects),
@@ -107,12 +125,12 @@ def _reconcile(
     )
 
 
-def _refresh_at(view: View, answer: Answer[Selection]) -> float:
-    cadence = view.settings.cadence
-    interval_s = cadence.node_template_refresh_s
-    if answer.problem is not None and answer.problem.kind is not ProblemKind.INVALID:
-        interval_s = min(interval_s, cadence.pending_pod_retry_s)
-    return answer.again_at(interval_s)
+def _refresh_at(view: View, observation: Observation[Selection]) -> float:
+    timing = view.settings.cadence
+    interval_s = timing.node_template_refresh_s
+    if observation.problem is not None and observation.problem.kind is not ProblemKind.INVALID:
+        interval_s = min(interval_s, timing.pending_pod_retry_s)
+    return observation.retry_at(interval_s)
 
 
 def _is_status_current(template: AWSNodeTemplate, selection: Selection, memory: Memory) -> bool:
@@ -152,9 +170,9 @@ def _describe_empty(template: AWSNodeTemplate, path: str) -> str:
     )
 
 
-def _told(template: AWSNodeTemplate, reason: Reason, message: str) -> Verdict:
+def _warning(template: AWSNodeTemplate, reason: Reason, message: str) -> Verdict:
     return Verdict(
-        subject=ref_of(template),
+        subject=object_ref(template),
         method=Method.LIFECYCLE,
         reason=reason,
         message=message,

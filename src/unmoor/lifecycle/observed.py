@@ -1,10 +1,10 @@
-"""Commands that are recorded and not carried out: which stand, and what may be seen besides.
+"""Observe mode: commands that are recorded but never run.
 
-Each is a ``Disruption`` with ``observed: true``. It never runs. Its phase is Observed as long as
-the same would be decided, each in the light of those that were before it; then it is Cancelled, and
-its message says why. So what is decided once is recorded once, and not at each look.
+Each is a ``Disruption`` with ``observed: true``. It stays in phase Observed while the same decision
+holds, given the commands before it, and is then Cancelled with a message. So each decision is
+recorded once, not in every pass.
 
-Must not: touch a node, a pod or a machine; :func:`harmless` holds a whole process to that.
+No node, pod or Machine is written; :func:`drop_writes` enforces that for a whole process.
 """
 
 from __future__ import annotations
@@ -18,104 +18,110 @@ import msgspec
 
 from unmoor.lifecycle import doubtful
 from unmoor.lifecycle.command_phases import Memory
-from unmoor.lifecycle.command_report import reached
+from unmoor.lifecycle.command_report import phase_status
 from unmoor.lifecycle.effects import (
     AnyEffect,
     Avoid,
     Create,
     Delete,
-    Fact,
+    MetricSample,
     Nominate,
     Observe,
     Patch,
     Publish,
     Suppose,
-    patch_as_seen,
+    patch_if_unchanged,
 )
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Condition, Ref
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES
-from unmoor.model.moment import FIRST, LAST, Moment
+from unmoor.model.moment import MAX_TIME, MIN_TIME, Moment
 from unmoor.model.snapshot import View
 from unmoor.policy import holding, methods, observing
 from unmoor.policy.command import Candidate, Command
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 
 M = TypeVar("M")
-_DIGITS = 6
-"""Of an amount of money: what sums of floating-point numbers add behind them is not shown."""
-CHECKED_MAX = 20
-"""So many that stand are looked at again in one look; the others in the next ones."""
-TOLD_MAX = 20
-"""On so many of its nodes it is said what would be done."""
+_USD_DIGITS = 6
+"""Hides floating-point noise in sums of prices."""
+MAX_REVALIDATIONS_PER_PASS = 20
+MAX_NODE_EVENTS = 20
 
 
-def advance(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
-    """Look again at commands that stand: some of them in each look."""
-    stands = sorted(observing.standing(view), key=_order)
-    new = [one for one in stands if one.phase is not DisruptionPhase.OBSERVED]
-    effects = [_written(one, DisruptionPhase.OBSERVED, moment) for one in new]
-    begin = memory.checked if memory.checked < len(stands) else 0
-    for number, command in enumerate(stands[begin : begin + CHECKED_MAX], start=begin):
+def reconcile(view: View, memory: Memory, moment: Moment) -> Step[Memory]:
+    """Revalidate the next batch of observed commands."""
+    active = sorted(observing.list_active_observed(view), key=_sort_key)
+    new = [command for command in active if command.phase is not DisruptionPhase.OBSERVED]
+    effects = [_patch_phase(command, DisruptionPhase.OBSERVED, moment) for command in new]
+    start = memory.observed_offset if memory.observed_offset < len(active) else 0
+    for index, command in enumerate(
+        active[start : start + MAX_REVALIDATIONS_PER_PASS], start=start
+    ):
         if command in new:
             continue
-        before = [node.name for one in stands[:number] for node in one.nodes]
-        if why := _why_over(view, command, before, memory, moment):
-            effects.append(_written(command, DisruptionPhase.CANCELLED, moment, why))
-    known = msgspec.structs.replace(memory, checked=begin + CHECKED_MAX)
-    return Step(effects=tuple(effects), memory=known)
+        earlier_nodes = [node.name for earlier in active[:index] for node in earlier.nodes]
+        if cause := _revalidate(view, command, earlier_nodes, memory, moment):
+            effects.append(_patch_phase(command, DisruptionPhase.CANCELLED, moment, cause))
+    new_memory = msgspec.structs.replace(memory, observed_offset=start + MAX_REVALIDATIONS_PER_PASS)
+    return Step(effects=tuple(effects), memory=new_memory)
 
 
-def figures(view: View) -> tuple[Fact, ...]:
-    """Count by method what stands: commands, nodes, and what they would save in an hour."""
-    stands = observing.standing(view)
-    found: list[Fact] = []
-    for row in methods.METHODS:
-        mine = [one for one in stands if one.spec.method == row.method]
-        labels = {"deprovisioner": str(row.method)}
-        saving = round(sum(_saving(one) for one in mine), _DIGITS)
-        found += (
-            Fact("deprovisioning_observed_commands", labels, len(mine)),
-            Fact("deprovisioning_observed_machines", labels, sum(len(one.nodes) for one in mine)),
-            Fact("deprovisioning_observed_saving_usd_per_hour", labels, saving),
+def observed_gauges(view: View) -> tuple[MetricSample, ...]:
+    """Return, by method, the observed commands, their nodes and their hourly savings."""
+    active = observing.list_active_observed(view)
+    samples: list[MetricSample] = []
+    for method_spec in methods.METHODS:
+        commands = [command for command in active if command.spec.method == method_spec.method]
+        labels = {"deprovisioner": str(method_spec.method)}
+        savings = round(sum(_savings(command) for command in commands), _USD_DIGITS)
+        samples += (
+            MetricSample("deprovisioning_observed_commands", labels, len(commands)),
+            MetricSample(
+                "deprovisioning_observed_machines",
+                labels,
+                sum(len(command.nodes) for command in commands),
+            ),
+            MetricSample("deprovisioning_observed_saving_usd_per_hour", labels, savings),
         )
-    return tuple(found)
+    return tuple(samples)
 
 
-def _saving(command: Disruption) -> float:
-    """A hand-made object may say anything; what nobody knew counts as nothing."""
+def _savings(command: Disruption) -> float:
+    """Return 0 for unknown or malformed savings: the object may be hand-written."""
     try:
-        saving = float(command.spec.saving_per_hour or 0.0)
+        savings = float(command.spec.saving_per_hour or 0.0)
     except ValueError:
         return 0.0
-    return saving if isfinite(saving) else 0.0
+    return savings if isfinite(savings) else 0.0
 
 
-def told(command: Command) -> tuple[Publish, ...]:
-    """Say on the nodes what would be done with them."""
+def observed_events(command: Command) -> tuple[Publish, ...]:
+    """Return events that describe the observed command on its nodes."""
     message = f"observed only: {command.action} of {command.summary} would begin: {command.reason}"
     return tuple(
         Publish(
-            regarding=Ref(NODES.kind, one.name, uid=one.uid),
+            regarding=Ref(NODES.kind, node.name, uid=node.uid),
             reason="DeprovisioningObserved",
             message=message,
         )
-        for one in command.nodes[:TOLD_MAX]
+        for node in command.nodes[:MAX_NODE_EVENTS]
     )
 
 
-def harmless(step: Step[M]) -> Step[M]:
-    """Return what is left of a step in a process that only observes.
+def drop_writes(step: Step[M]) -> Step[M]:
+    """Remove the effects that an observe-only process must not perform.
 
-    What would be written of a machine's conditions is remembered instead: methods go by them.
+    Machine conditions are recorded in the view instead, since the methods depend on them.
     """
-    kept = (_kept(one) for one in step.effects)
-    return msgspec.structs.replace(step, effects=tuple(one for one in kept if one is not None))
+    kept = (_filter_effect(effect) for effect in step.effects)
+    return msgspec.structs.replace(
+        step, effects=tuple(effect for effect in kept if effect is not None)
+    )
 
 
-def _kept(effect: AnyEffect) -> AnyEffect | None:
-    """What asks or tells something, or is about the record."""
+def _filter_effect(effect: AnyEffect) -> AnyEffect | None:
+    """Keep queries, events, in-memory updates and writes to Disruptions."""
     match effect:
         case Observe() | Publish() | Nominate() | Avoid() | Suppose():
             return effect
@@ -129,42 +135,48 @@ def _kept(effect: AnyEffect) -> AnyEffect | None:
             return None
 
 
-def _order(command: Disruption) -> tuple[datetime, datetime, str]:
-    """As they were decided on: of those of one second, which was seen first says when it began."""
-    made, seen = command.metadata.creation_timestamp, command.status.started_at
-    return made or FIRST, seen or LAST, command.name
+def _sort_key(command: Disruption) -> tuple[datetime, datetime, str]:
+    """Order by decision time; ``startedAt`` breaks ties within a second."""
+    created_at, started_at = command.metadata.creation_timestamp, command.status.started_at
+    return created_at or MIN_TIME, started_at or MAX_TIME, command.name
 
 
-def _why_over(
-    view: View, command: Disruption, before: Collection[str], memory: Memory, moment: Moment
+def _revalidate(
+    view: View, command: Disruption, earlier_nodes: Collection[str], memory: Memory, moment: Moment
 ) -> str:
-    """Why the same would not be decided any more, "" while it would."""
-    there: list[Candidate] = []
-    for one in command.nodes:
-        node = view.node(one.name)
-        if node is None or node.uid != one.uid:
-            return f"node {one.name} is gone"
-        judged = methods.judged_again(view, command, node, moment)
-        if judged.candidate is None:
-            return judged.verdict.message
-        there.append(judged.candidate)
-    doubts = doubtful.doubts(view, {}, moment)
-    look = Look(view, moment, memory.simulator, doubts, is_observing=True, gone=before)
-    return _why_wrong(look, command, there)
+    """Return why the command would no longer be proposed, or "" if it still would."""
+    candidates: list[Candidate] = []
+    for recorded in command.nodes:
+        node = view.node(recorded.name)
+        if node is None or node.uid != recorded.uid:
+            return f"node {recorded.name} is gone"
+        result = methods.revalidate_node(view, command, node, moment)
+        if result.candidate is None:
+            return result.verdict.message
+        candidates.append(result.candidate)
+    excluded = doubtful.find_exclusions(view, {}, moment)
+    ctx = DisruptionContext(
+        view, moment, memory.simulator, excluded, is_observing=True, assumed_removed=earlier_nodes
+    )
+    return _validate_command(ctx, command, candidates)
 
 
-def _why_wrong(look: Look, command: Disruption, there: Sequence[Candidate]) -> str:
-    if holding.is_simple(command, there) or look.simulation is None:
+def _validate_command(
+    ctx: DisruptionContext, command: Disruption, candidates: Sequence[Candidate]
+) -> str:
+    if holding.can_skip_simulation(command, candidates) or ctx.simulation is None:
         return ""
-    wrong = holding.why_not(look, command, there)
-    return "" if wrong is None else wrong.message
+    failure = holding.validate_command(ctx, command, candidates)
+    return "" if failure is None else failure.message
 
 
-def _written(
+def _patch_phase(
     command: Disruption, phase: DisruptionPhase, moment: Moment, message: str = ""
 ) -> Patch:
-    status = reached(command, phase, moment)
+    status = phase_status(command, phase, moment)
     if phase.is_final:
         status["message"] = f"observed only: {message}"
     body = {"status": msgspec.to_builtins(status)}
-    return patch_as_seen(command, body, subresource="status", why=message or f"phase {phase}")
+    return patch_if_unchanged(
+        command, body, subresource="status", cause=message or f"phase {phase}"
+    )

@@ -1,6 +1,8 @@
-"""Has the cloud said what it sells? Else it is asked, once in a while (``policy.stock``).
+"""Reads that bypass the informer caches: cloud discovery and live API reads.
 
-Must not: use the answer.
+A watch may stall, so the view can miss pods and nodes. Before an irreversible step, a controller
+reads from the API server; the result is merged into the view, and the next reconcile decides on it.
+Instance types and selector results are refreshed periodically.
 """
 
 from __future__ import annotations
@@ -10,17 +12,17 @@ from unmoor.lifecycle.effects import Observe
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.moment import Moment
 from unmoor.model.node_template import validate
-from unmoor.model.observation import Asked
-from unmoor.model.selection import wish_of
+from unmoor.model.observation import QueryKind
+from unmoor.model.selection import template_selectors
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 
 
-def asked(view: View, moment: Moment) -> tuple[Observe, ...]:
+def cloud_queries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
     """Return the queries for instance types and discoveries that are due."""
-    sold, scheme = stock.types_of(view), view.identity.scheme
-    is_due = sold is None or moment.mono >= stock.ask_again_at(view, sold)
-    types = (Observe(asked=Asked.INSTANCE_TYPES, subject=scheme),) if is_due and scheme else ()
+    cached, scheme = stock.get_observed_types(view), view.identity.scheme
+    is_due = cached is None or moment.mono >= stock.get_refresh_time(view, cached)
+    types = (Observe(kind=QueryKind.INSTANCE_TYPES, subject=scheme),) if is_due and scheme else ()
     return (*types, *discoveries_due(view, moment))
 
 
@@ -29,28 +31,30 @@ def discoveries_due(view: View, moment: Moment) -> tuple[Observe, ...]:
 
     That controller does not see a Provisioner's inline ``provider``, and may lag behind a new pool.
     """
-    cadence, due = view.settings.cadence, []
-    for subject, is_inline in _subjects(view).items():
-        if (answer := view.answer(Asked.SELECTION, subject)) is not None:
-            is_failed = answer.problem is not None
-            pause_s = cadence.pending_pod_retry_s if is_failed else cadence.node_template_refresh_s
-            if moment.mono < answer.again_at(pause_s if is_inline else 2 * pause_s):
+    timing, due = view.settings.cadence, []
+    for subject, is_inline in _selector_keys(view).items():
+        if (observation := view.observation(QueryKind.SELECTION, subject)) is not None:
+            is_failed = observation.problem is not None
+            pause_s = timing.pending_pod_retry_s if is_failed else timing.node_template_refresh_s
+            if moment.mono < observation.retry_at(pause_s if is_inline else 2 * pause_s):
                 continue
-        due.append(Observe(asked=Asked.SELECTION, subject=subject))
+        due.append(Observe(kind=QueryKind.SELECTION, subject=subject))
     return tuple(due)
 
 
 def is_discovery_pending(view: View) -> bool:
-    """True until every pool's selectors have had a first answer, be it an error."""
-    return any(view.answer(Asked.SELECTION, subject) is None for subject in _subjects(view))
+    """Check whether any pool's selectors still lack a first result or error."""
+    return any(
+        view.observation(QueryKind.SELECTION, subject) is None for subject in _selector_keys(view)
+    )
 
 
-def _subjects(view: View) -> dict[str, bool]:
+def _selector_keys(view: View) -> dict[str, bool]:
     """The selectors of all valid node templates in use, and whether a pool has them inline."""
-    subjects: dict[str, bool] = {}
+    keys: dict[str, bool] = {}
     for provisioner in view.sorted(PROVISIONERS) if view.identity.scheme else ():
         template = node_classes.find_template(view, provisioner)
         if template is not None and not validate(template):
-            subject = wish_of(template).subject
-            subjects[subject] = subjects.get(subject) or provisioner.spec.provider is not None
-    return subjects
+            subject = template_selectors(template).subject
+            keys[subject] = keys.get(subject) or provisioner.spec.provider is not None
+    return keys

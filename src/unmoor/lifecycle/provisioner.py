@@ -1,17 +1,12 @@
-"""Is a provisioner in order, and what does it have? Both are told on the object itself.
+"""Maintains a Provisioner's status, hash annotation and gauges.
 
-A bad one says so in its condition ``Active`` and in events, with field, value and remedy, and so
-does one whose requirements nothing on sale meets, once it is known what is; others go on. Nobody
-is woken by what the cloud says, so until then it is looked for every few seconds.
-``status.resources`` is what is paid for (``policy.usage``), ``status.lastScaleTime`` the creation
-of its newest machine. The annotation ``karpenter.sh/provisioner-hash`` follows what is
-static in it (spec 7.3), while it is in order: a slip of the pen is no reason for its nodes to go.
+Validation errors, and requirements that no instance type meets, are reported in the ``Active``
+condition and in events. Cloud responses enqueue nothing, so the controller polls until the instance
+types are known. ``karpenter.sh/provisioner-hash`` is updated only while the spec is valid, so that
+a typo causes no drift.
 
-Nothing is written twice, and nothing on a provisioner that has instances of which none is ours:
-another controller runs those, and believes what stands there. Somebody who writes something else in
-place of what we wrote is right for a while (``cadence.provisionerMetrics``).
-
-Must not: touch what a person wrote.
+The spec is never written, nor is a provisioner whose instances all belong to another controller. If
+another writer overwrites the status, it is restored only after ``cadence.provisionerMetrics``.
 """
 
 from __future__ import annotations
@@ -22,263 +17,278 @@ from typing import Any
 import msgspec
 
 from unmoor.engine import blame, node_classes
-from unmoor.engine.limits import left_by
+from unmoor.engine.limits import compute_remaining
 from unmoor.engine.node_classes import PoolClass
 from unmoor.lifecycle import conditions
 from unmoor.lifecycle.effects import (
     AnyEffect,
-    Fact,
+    MetricSample,
     Publish,
-    describe,
-    say_all,
+    patch_metadata,
+    publish_all,
     set_conditions,
     with_condition,
 )
 from unmoor.lifecycle.step import Step
-from unmoor.lifecycle.telling import once
+from unmoor.lifecycle.telling import deduplicate
 from unmoor.model import names, resources
-from unmoor.model.base import Condition, condition_of
+from unmoor.model.base import Condition, find_condition
 from unmoor.model.instance import InstanceType
-from unmoor.model.kinds import PROVISIONERS, ref_of
+from unmoor.model.kinds import PROVISIONERS, object_ref
 from unmoor.model.moment import Moment, earliest
-from unmoor.model.provisioner import ACTIVE, Provisioner, requirements_of, validate
+from unmoor.model.provisioner import ACTIVE, Provisioner, node_requirements, validate
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import Requirements
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
-from unmoor.model.static_hash import hash_of
+from unmoor.model.static_hash import provisioner_hash
 from unmoor.model.validation import FieldError
 from unmoor.policy import stock, written
-from unmoor.policy.usage import Usage, usage_of
+from unmoor.policy.usage import ProvisionerUsage, compute_usage
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-TOLD_MAX = 10
-"""So many errors of one provisioner are told; the last line says how many more there are."""
-SHOWN_MAX = 3
-"""So many of them stand in its condition."""
+MAX_REPORTED_ERRORS = 10
+"""A final event counts the remaining errors."""
+MAX_CONDITION_ERRORS = 3
 NODE_CLASS_NOT_READY = "NodeClassNotReady"
-NOTHING_ON_SALE = "NothingOnSale"
-"""The reason in the condition, and of the event, where no instance type meets the requirements."""
+NO_MATCHING_TYPES = "NothingOnSale"
+"""The condition and event reason when no instance type meets the requirements."""
 GAUGES = ("provisioner_limit", "provisioner_usage", "provisioner_usage_pct")
 
 
-class Standing(msgspec.Struct, frozen=True):
-    """All that we would have on a provisioner. ``hashed`` "" leaves the annotation as it is."""
+class DesiredStatus(msgspec.Struct, frozen=True):
+    """The desired status and hash annotation. An empty ``hash`` keeps the annotation."""
 
-    hashed: str
+    hash: str
     active: Condition
     capacity: Resources
-    scaled: datetime | None
+    last_scale_time: datetime | None
 
 
-class Sought(msgspec.Struct, frozen=True):
-    """What was found when ``types`` were last searched for what a provisioner requires."""
+class InstanceTypeCheck(msgspec.Struct, frozen=True):
+    """The cached result of matching ``types`` against a provisioner's requirements."""
 
     requirements: Requirements
     defaults: frozenset[str]
     types: tuple[InstanceType, ...]
-    words: str
+    message: str
     pool_class: PoolClass
     reason: str
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable: what is known of the last look, so that the next one says only what is new.
+    """The state of the last reconcile. Times are monotonic.
 
-    ``seen``: the resource version, and ``looked``: when, on the monotonic clock. ``settled``: what
-    stood on the object as we would have it, and since when. ``measured``: the gauges that are set.
-    ``sought``: why nothing on sale would do takes a while to find out, where nothing would.
+    ``synced``: the desired status that the object last matched, and since when. ``gauge_keys``: the
+    series that are set. ``type_check``: cached, since explaining a mismatch is slow.
     """
 
-    seen: str
-    looked: float
-    settled: tuple[Standing, float] | None
-    told: dict[Publish, float]
-    measured: tuple[tuple[str, str], ...]
-    sought: Sought | None = None
+    resource_version: str
+    checked_at: float
+    synced: tuple[DesiredStatus, float] | None
+    published: dict[Publish, float]
+    gauge_keys: tuple[tuple[str, str], ...]
+    type_check: InstanceTypeCheck | None = None
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Look at the provisioner called ``key``, and write down what has changed."""
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Update the status of the provisioner named ``key``."""
     provisioner = view.provisioner(key)
     if provisioner is None:
-        return Step(facts=_unmeasured(key))
-    if provisioner.is_deleting or ("", key) in view.broken(PROVISIONERS):
-        return Step(memory=memory)  # what we hold is not what is, or will be, there
+        return Step(metrics=_delete_gauges(key))
+    if provisioner.is_deleting or ("", key) in view.decode_errors(PROVISIONERS):
+        return Step(memory=memory)  # The cached object is stale or about to be deleted.
     version = provisioner.metadata.resource_version
-    if memory is not None and memory.seen == version:
-        due = memory.looked + view.settings.cadence.provisioner_status_s
+    if memory is not None and memory.resource_version == version:
+        due = memory.checked_at + view.settings.cadence.provisioner_status_s
         if moment.mono < due:
             return Step(memory=memory, wake_at=due)
-    errors, usage = validate(provisioner), usage_of(view, key)
-    sought = _sought(view, provisioner, memory) if not errors else None
-    unmet = sought.words if sought is not None else ""
-    wanted = standing_of(view, provisioner, errors, usage)
-    reason = sought.reason if sought is not None else ""
+    errors, usage = validate(provisioner), compute_usage(view, key)
+    type_check = _check_instance_types(view, provisioner, memory) if not errors else None
+    unmet = type_check.message if type_check is not None else ""
+    desired = desired_status(view, provisioner, errors, usage)
+    reason = type_check.reason if type_check is not None else ""
     if unmet:
         active = conditions.false(ACTIVE, reason, unmet)
-        wanted = msgspec.structs.replace(wanted, active=active)
-    writes, settled, wake_at = _written(view, provisioner, wanted, memory, moment, usage)
-    # What cannot be read there keeps nodes from going, and is no reason to make none.
-    verdicts = _verdicts(provisioner, (*errors, *written.mistakes(provisioner)))
+        desired = msgspec.structs.replace(desired, active=active)
+    writes, synced, wake_at = _next_patch(view, provisioner, desired, memory, moment, usage)
+    # Malformed disruption annotations block disruption, but not provisioning.
+    verdicts = _verdicts(provisioner, (*errors, *written.validate_annotations(provisioner)))
     if unmet:
-        words = f"provisioner/{key}: {unmet}"
-        field = "spec.requirements" if reason == NOTHING_ON_SALE else "spec.providerRef"
-        verdicts += (_told(provisioner, words, {"field": field}, reason),)
-    events, told = once(view, say_all(verdicts), memory.told if memory else {}, moment)
-    if sought is None and not errors:
+        message = f"provisioner/{key}: {unmet}"
+        field = "spec.requirements" if reason == NO_MATCHING_TYPES else "spec.providerRef"
+        verdicts += (_warning(provisioner, message, {"field": field}, reason),)
+    events, published = deduplicate(
+        view, publish_all(verdicts), memory.published if memory else {}, moment
+    )
+    if type_check is None and not errors:
         retry_s = view.settings.cadence.pending_pod_retry_s
         wake_at = earliest(wake_at, moment.after(retry_s))
     gauges = _gauges(provisioner, usage.capacity)
-    measured = tuple(gauges)
+    gauge_keys = tuple(gauges)
     return Step(
         effects=(*events, *writes),
-        memory=Memory(version, moment.mono, settled, told, measured, sought),
+        memory=Memory(version, moment.mono, synced, published, gauge_keys, type_check),
         verdicts=verdicts,
         wake_at=wake_at,
-        facts=_facts(key, gauges, memory.measured if memory else None),
+        metrics=_gauge_samples(key, gauges, memory.gauge_keys if memory else None),
     )
 
 
-def _sought(view: View, provisioner: Provisioner, memory: Memory | None) -> Sought | None:
-    """Say which requirements nothing on sale meets; None while it is not known what is."""
-    sold = stock.types_of(view)
-    if sold is None or sold.result is None:
+def _check_instance_types(
+    view: View, provisioner: Provisioner, memory: Memory | None
+) -> InstanceTypeCheck | None:
+    """Match the requirements against the instance types; None until those are known."""
+    instance_types = stock.get_observed_types(view)
+    if instance_types is None or instance_types.result is None:
         return None
-    requirements, defaults = requirements_of(provisioner), frozenset(provisioner.defaults)
+    requirements, defaults = node_requirements(provisioner), frozenset(provisioner.defaulted_keys)
     pool_class = node_classes.for_provisioner(view, provisioner)
-    before = memory.sought if memory is not None else None
+    cached = memory.type_check if memory is not None else None
     if (
-        before is not None
-        and before.types is sold.result
-        and before.pool_class == pool_class
-        and (before.requirements, before.defaults) == (requirements, defaults)
+        cached is not None
+        and cached.types is instance_types.result
+        and cached.pool_class == pool_class
+        and (cached.requirements, cached.defaults) == (requirements, defaults)
     ):
-        return before
-    types = pool_class.resolve(sold.result)
-    if problem := pool_class.explain_unusable(types, sold.result):
-        words, reason = "; ".join(problem), NODE_CLASS_NOT_READY
+        return cached
+    types = pool_class.resolve(instance_types.result)
+    if problem := pool_class.explain_unusable(types, instance_types.result):
+        message, reason = "; ".join(problem), NODE_CLASS_NOT_READY
     else:
-        why = blame.words_of(requirements, types, defaults)
-        words, reason = why and f"spec.requirements: {why}", NOTHING_ON_SALE
-    return Sought(requirements, defaults, sold.result, words, pool_class, reason)
-
-
-# ---------------------------------------------------------------------------------------- standing
-
-
-def standing_of(
-    view: View, provisioner: Provisioner, errors: tuple[FieldError, ...], usage: Usage
-) -> Standing:
-    """Return what the provisioner should have in annotation and status."""
-    born = [one.metadata.creation_timestamp for one in view.machines_launched_by(provisioner.name)]
-    times = [one for one in (*born, provisioner.status.last_scale_time) if one is not None]
-    return Standing(
-        hashed=hash_of(provisioner) if not errors else "",
-        active=_active(errors),
-        capacity=usage.capacity,
-        scaled=max(times, default=None),
+        mismatch = blame.explain_requirements(requirements, types, defaults)
+        message, reason = mismatch and f"spec.requirements: {mismatch}", NO_MATCHING_TYPES
+    return InstanceTypeCheck(
+        requirements, defaults, instance_types.result, message, pool_class, reason
     )
 
 
-def _active(errors: tuple[FieldError, ...]) -> Condition:
+# Desired status
+
+
+def desired_status(
+    view: View, provisioner: Provisioner, errors: tuple[FieldError, ...], usage: ProvisionerUsage
+) -> DesiredStatus:
+    """Return the provisioner's desired hash annotation and status."""
+    created = [
+        machine.metadata.creation_timestamp
+        for machine in view.machines_launched_by(provisioner.name)
+    ]
+    times = [time for time in (*created, provisioner.status.last_scale_time) if time is not None]
+    return DesiredStatus(
+        hash=provisioner_hash(provisioner) if not errors else "",
+        active=_active_condition(errors),
+        capacity=usage.capacity,
+        last_scale_time=max(times, default=None),
+    )
+
+
+def _active_condition(errors: tuple[FieldError, ...]) -> Condition:
     if not errors:
         return conditions.true(ACTIVE)
-    shown = [str(one).removeprefix(f"{one.object}: ") for one in errors[:SHOWN_MAX]]
+    shown = [
+        str(error).removeprefix(f"{error.object}: ") for error in errors[:MAX_CONDITION_ERRORS]
+    ]
     more = len(errors) - len(shown)
     return conditions.false(
         ACTIVE, "Invalid", ". ".join([*shown, f"{more} more fields are wrong"] if more else shown)
     )
 
 
-def _is_hashed(provisioner: Provisioner, wanted: Standing) -> bool:
-    return wanted.hashed in {"", provisioner.metadata.annotations.get(names.PROVISIONER_HASH)}
+def _is_hash_current(provisioner: Provisioner, desired: DesiredStatus) -> bool:
+    return desired.hash in {"", provisioner.metadata.annotations.get(names.PROVISIONER_HASH)}
 
 
-def _is_in_place(provisioner: Provisioner, wanted: Standing) -> bool:
-    status, new = provisioner.status, wanted.active
-    old = condition_of(status.conditions, ACTIVE)
+def _is_status_current(provisioner: Provisioner, desired: DesiredStatus) -> bool:
+    status, new = provisioner.status, desired.active
+    old = find_condition(status.conditions, ACTIVE)
     return (
         old is not None
         and (old.status, old.reason, old.message) == (new.status, new.reason, new.message)
         and old.last_transition_time is not None
-        and _amounts(provisioner) == wanted.capacity
-        and status.last_scale_time == wanted.scaled
+        and _stored_resources(provisioner) == desired.capacity
+        and status.last_scale_time == desired.last_scale_time
     )
 
 
-def _amounts(provisioner: Provisioner) -> Resources | None:
-    """What the status says now, None when it says nothing that could be meant."""
+def _stored_resources(provisioner: Provisioner) -> Resources | None:
+    """Return ``status.resources``, or None if it is malformed."""
     try:
         return resources.parse_resources(provisioner.status.resources)
     except QuantityError:
         return None
 
 
-def _written(
+def _next_patch(
     view: View,
     provisioner: Provisioner,
-    wanted: Standing,
+    desired: DesiredStatus,
     memory: Memory | None,
     moment: Moment,
-    usage: Usage,
-) -> tuple[tuple[AnyEffect, ...], tuple[Standing, float] | None, float | None]:
-    """What to write, what is settled now, and when to look again.
+    usage: ProvisionerUsage,
+) -> tuple[tuple[AnyEffect, ...], tuple[DesiredStatus, float] | None, float | None]:
+    """Return the next patch, the synced state and the requeue time.
 
-    One patch at a time: each names the version it has seen.
+    Only one patch is sent per step, since each has a resourceVersion precondition.
     """
-    settled = memory.settled if memory is not None else None
-    is_hashed = _is_hashed(provisioner, wanted)
-    if is_hashed and _is_in_place(provisioner, wanted):
-        is_new = settled is None or settled[0] != wanted
-        return (), ((wanted, moment.mono) if is_new else settled), None
-    if not usage.is_ours or not view.identity.cluster or not view.identity.scheme:
+    synced = memory.synced if memory is not None else None
+    is_hash_current = _is_hash_current(provisioner, desired)
+    if is_hash_current and _is_status_current(provisioner, desired):
+        is_new = synced is None or synced[0] != desired
+        return (), ((desired, moment.mono) if is_new else synced), None
+    if not usage.is_managed or not view.identity.cluster or not view.identity.scheme:
         return (), None, None
-    if settled is not None and settled[0] == wanted:
-        again = settled[1] + view.settings.cadence.provisioner_metrics_s
-        if moment.mono < again:
-            return (), settled, again
-    if not is_hashed:
-        why = "what is static in it has changed"
-        return (describe(provisioner, annotations=_hash(wanted), why=why),), None, None
-    return (_status(provisioner, wanted, moment),), None, None
+    if synced is not None and synced[0] == desired:
+        retry_at = synced[1] + view.settings.cadence.provisioner_metrics_s
+        if moment.mono < retry_at:
+            return (), synced, retry_at
+    if not is_hash_current:
+        cause = "what is static in it has changed"
+        return (
+            (patch_metadata(provisioner, annotations=_hash_annotation(desired), cause=cause),),
+            None,
+            None,
+        )
+    return (_status_patch(provisioner, desired, moment),), None, None
 
 
-def _hash(wanted: Standing) -> dict[str, str]:
-    return {names.PROVISIONER_HASH: wanted.hashed}
+def _hash_annotation(desired: DesiredStatus) -> dict[str, str]:
+    return {names.PROVISIONER_HASH: desired.hash}
 
 
-def _status(provisioner: Provisioner, wanted: Standing, moment: Moment) -> AnyEffect:
+def _status_patch(provisioner: Provisioner, desired: DesiredStatus, moment: Moment) -> AnyEffect:
     before = provisioner.status
-    gone = dict.fromkeys(name for name in before.resources if name not in wanted.capacity)
-    status: dict[str, Any] = {"resources": {**gone, **resources.render(wanted.capacity)}}
-    if wanted.scaled is not None:
-        status["lastScaleTime"] = msgspec.to_builtins(wanted.scaled)
-    after = with_condition(before.conditions, wanted.active, moment.wall)
-    why = conditions.changes(before.conditions, after) or "what its nodes and machines have"
-    return set_conditions(provisioner, after, status, why=why)
+    removed = dict.fromkeys(name for name in before.resources if name not in desired.capacity)
+    status: dict[str, Any] = {"resources": {**removed, **resources.render(desired.capacity)}}
+    if desired.last_scale_time is not None:
+        status["lastScaleTime"] = msgspec.to_builtins(desired.last_scale_time)
+    after = with_condition(before.conditions, desired.active, moment.wall)
+    cause = (
+        conditions.describe_changes(before.conditions, after) or "what its nodes and machines have"
+    )
+    return set_conditions(provisioner, after, status, cause=cause)
 
 
-# ------------------------------------------------------------------------------------------ words
+# Events
 
 
 def _verdicts(provisioner: Provisioner, errors: tuple[FieldError, ...]) -> tuple[Verdict, ...]:
     verdicts = tuple(
-        _told(provisioner, str(error), {"field": error.field, "value": error.value})
-        for error in errors[:TOLD_MAX]
+        _warning(provisioner, str(error), {"field": error.field, "value": error.value})
+        for error in errors[:MAX_REPORTED_ERRORS]
     )
-    more = len(errors) - TOLD_MAX
+    more = len(errors) - MAX_REPORTED_ERRORS
     if more > 0:
-        words = f"provisioner/{provisioner.name}: {more} more fields are wrong; mend these first"
-        verdicts += (_told(provisioner, words, {}),)
+        message = f"provisioner/{provisioner.name}: {more} more fields are wrong; mend these first"
+        verdicts += (_warning(provisioner, message, {}),)
     return verdicts
 
 
-def _told(
+def _warning(
     provisioner: Provisioner, message: str, evidence: dict[str, Any], event: str = "Invalid"
 ) -> Verdict:
     return Verdict(
-        subject=ref_of(provisioner),
+        subject=object_ref(provisioner),
         method=Method.LIFECYCLE,
         reason=Reason.PROVISIONER_INVALID,
         message=message,
@@ -288,44 +298,44 @@ def _told(
     )
 
 
-# ---------------------------------------------------------------------------------------- figures
+# Metrics
 
 
 def _gauges(provisioner: Provisioner, used: Resources) -> dict[tuple[str, str], float]:
-    """(metric, resource) to value: cores, and whole units of the rest. A share of 0 is none."""
-    limits = left_by(provisioner, {}).amounts
-    found = {}
+    """Map (metric, resource) to a value; CPU is in cores. A zero limit has no percentage."""
+    limits = compute_remaining(provisioner, {}).amounts
+    values = {}
     for name, limit in sorted(limits.items()):
-        found[GAUGES[0], name] = _figure(name, limit)
+        values[GAUGES[0], name] = _gauge_value(name, limit)
     for name in sorted({*limits, *used}):
-        found[GAUGES[1], name] = _figure(name, used.get(name, 0))
+        values[GAUGES[1], name] = _gauge_value(name, used.get(name, 0))
     for name, limit in sorted(limits.items()):
         if limit > 0:
-            found[GAUGES[2], name] = 100.0 * used.get(name, 0) / limit
-    return found
+            values[GAUGES[2], name] = 100.0 * used.get(name, 0) / limit
+    return values
 
 
-def _figure(name: str, amount: int) -> float:
+def _gauge_value(name: str, amount: int) -> float:
     return amount / 1000 if name == resources.CPU else float(amount)
 
 
-def _facts(
+def _gauge_samples(
     provisioner: str,
     gauges: dict[tuple[str, str], float],
-    before: tuple[tuple[str, str], ...] | None,
-) -> tuple[Fact, ...]:
-    """What was measured last time and is not any more goes; without memory, all that there is."""
-    gone = _unmeasured(provisioner) if before is None else ()
-    gone += tuple(
-        Fact(metric, {"provisioner": provisioner, "resource_type": name}, None)
-        for metric, name in before or ()
+    previous: tuple[tuple[str, str], ...] | None,
+) -> tuple[MetricSample, ...]:
+    """Set the gauges and delete stale series; without ``previous``, delete all first."""
+    deletions = _delete_gauges(provisioner) if previous is None else ()
+    deletions += tuple(
+        MetricSample(metric, {"provisioner": provisioner, "resource_type": name}, None)
+        for metric, name in previous or ()
         if (metric, name) not in gauges
     )
-    return gone + tuple(
-        Fact(metric, {"provisioner": provisioner, "resource_type": name}, value)
+    return deletions + tuple(
+        MetricSample(metric, {"provisioner": provisioner, "resource_type": name}, value)
         for (metric, name), value in gauges.items()
     )
 
 
-def _unmeasured(provisioner: str) -> tuple[Fact, ...]:
-    return tuple(Fact(metric, {"provisioner": provisioner}, None) for metric in GAUGES)
+def _delete_gauges(provisioner: str) -> tuple[MetricSample, ...]:
+    return tuple(MetricSample(metric, {"provisioner": provisioner}, None) for metric in GAUGES)

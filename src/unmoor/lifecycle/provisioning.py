@@ -1,14 +1,10 @@
-"""Machines for pods that wait: pods that come together are planned together (spec 9).
+"""The provisioning controller: batches pods that need capacity and creates Machines.
 
-The need is read off the cluster at each look: pods without a place, and pods of nodes that go. A
-machine that is coming up is a place as well, launched or not, so nothing is bought twice for the
-same pods; and its name follows from what it is for (``new_machine``). Hence a crash at any point
-costs a look. What is remembered is when the batch began, what was said, and who was kept out by
-other pods (``policy.deferral``).
+Each pass considers pending pods and the pods of deleting nodes. In-flight Machines count as
+capacity and Machine names are deterministic, so nothing is launched twice for the same pods and a
+crash costs only one pass.
 
-Room on machines that a command makes for the pods that it will move is kept for them.
-
-Must not: decide where a pod fits (``engine``), or launch (``launch``).
+Capacity on a command's replacements stays reserved for the pods that it will evict.
 """
 
 from __future__ import annotations
@@ -19,21 +15,21 @@ from typing import TypeVar
 
 import msgspec
 
-from unmoor.engine.plan import NewMachine, Plan
-from unmoor.engine.scene import Scene, machine_of_site
-from unmoor.engine.scenery import Scenery
+from unmoor.engine.plan import NewMachine, SchedulingResult
+from unmoor.engine.scene import ClusterState, to_machine_name
+from unmoor.engine.scenery import ClusterStateBuilder
 from unmoor.engine.solving import Solver
 from unmoor.lifecycle import doubtful, new_machine, on_sale, refusals
 from unmoor.lifecycle import provisioning_report as report
-from unmoor.lifecycle.effects import AnyEffect, Create, Fact, Nominate, Observe, say_all
-from unmoor.lifecycle.provisioning_report import Made, Result, Told
-from unmoor.lifecycle.refusals import Refused
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.effects import AnyEffect, Create, MetricSample, Nominate, Observe, publish_all
+from unmoor.lifecycle.provisioning_report import CreatedCounts, ProvisioningResult, PublishedEvents
+from unmoor.lifecycle.refusals import CreateBackoff
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.base import Key, Ref
 from unmoor.model.instance import InstanceType
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
@@ -48,303 +44,337 @@ from unmoor.policy import (
     reclaim,
     stock,
 )
-from unmoor.policy.provisionable import Wanting
-from unmoor.policy.stock import Sold
+from unmoor.policy.provisionable import PendingPods
+from unmoor.policy.stock import ObservedInstanceTypes
 
 V = TypeVar("V")
-CREATED_MAX = 3_000
-"""So many machines are created in one step; the others in the next, a moment later."""
+MAX_CREATES_PER_STEP = 3_000
 URGENT = -math.inf
-"""The start of a batch that a spot warning has ended."""
+"""The batch start time that makes a batch end at once, after a spot warning."""
 LARGE_CLUSTER_PODS = 20_000
 DIAGNOSIS_INTERVAL_S = 60.0
 """In a large cluster, diagnosing unschedulable pods takes seconds. It runs at most this often."""
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable. Times are monotonic.
+    """In-memory state. Times are monotonic.
 
-    ``known``: pods (uid) that are in the batch, or were planned. ``began_at``: when the batch under
-    way began, None when there is none; ``latest_at``: when the last pod joined it. ``again_at``:
-    when pods that were planned and still wait are looked at again. ``refused``: by provisioner, the
-    last refusal of a machine of it. ``kept_out_at``: by uid, when other pods last left a pending
-    pod no place. ``scenery`` and ``solver`` keep what the last look has found out.
+    ``seen_uids``: pods that are in the batch or were planned. ``batch_started_at``: None without an
+    open batch. ``retry_at``: when planned pods that are still pending are retried. ``backoffs``:
+    create errors by provisioner. ``blocked_at``: by UID, when other pods last made a pod
+    unschedulable. ``state_builder`` and ``solver`` cache results between passes.
     """
 
-    known: frozenset[str] = frozenset()
-    began_at: float | None = None
-    latest_at: float = 0.0
-    again_at: float = 0.0
-    told: Told = Told()
-    refused: dict[str, Refused] = {}
-    kept_out_at: dict[str, float] = {}
+    seen_uids: frozenset[str] = frozenset()
+    batch_started_at: float | None = None
+    last_added_at: float = 0.0
+    retry_at: float = 0.0
+    published: PublishedEvents = PublishedEvents()
+    backoffs: dict[str, CreateBackoff] = {}
+    blocked_at: dict[str, float] = {}
     displaced: dict[str, Key] = {}
     """By uid, the pods that a spot warning displaces. A new one ends the batch."""
     diagnose_at: float = -math.inf
     """When unschedulable pods may next be diagnosed."""
-    scenery: Scenery = msgspec.field(default_factory=Scenery)
+    state_builder: ClusterStateBuilder = msgspec.field(default_factory=ClusterStateBuilder)
     solver: Solver = msgspec.field(default_factory=Solver)
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step; ``key`` is the same always."""
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step. ``key`` is constant."""
     del key
     if not view.identity.cluster or not view.identity.scheme:
-        return Step()  # nobody could launch anything, and nothing would be ours
-    wanting = provisionable.find(view, moment)
-    batch = _batch(view, wanting, memory or Memory(), moment)
-    if not wanting.pods:
-        return Step(memory=_at_rest(memory), verdicts=wanting.verdicts)
-    due = batch.again_at if batch.began_at is None else _ends_at(batch, view.settings)
+        return Step()  # Nothing can be launched without a cluster name and a cloud.
+    demand = provisionable.get_pending_pods(view, moment)
+    batch = _update_batch(view, demand, memory or Memory(), moment)
+    if not demand.pods:
+        return Step(memory=_idle_memory(memory), verdicts=demand.verdicts)
+    due = batch.retry_at if batch.batch_started_at is None else _batch_ends_at(batch, view.settings)
     if due is not None and moment.mono < due:
-        return Step(memory=batch, verdicts=wanting.verdicts, wake_at=due)
-    return _look(view, wanting, batch, moment)
+        return Step(memory=batch, verdicts=demand.verdicts, wake_at=due)
+    return _run_pass(view, demand, batch, moment)
 
 
-def _at_rest(memory: Memory | None) -> Memory | None:
-    """Nobody waits: there is nothing to remember but what is the same next time."""
+def _idle_memory(memory: Memory | None) -> Memory | None:
+    """Keep only the caches while no pod needs capacity."""
     if memory is None:
         return None
-    memory.scenery.rest()
-    memory.solver.rest()
-    return Memory(scenery=memory.scenery, solver=memory.solver)
+    memory.state_builder.release_view()
+    memory.solver.release_view()
+    return Memory(state_builder=memory.state_builder, solver=memory.solver)
 
 
-def _batch(view: View, wanting: Wanting, memory: Memory, moment: Moment) -> Memory:
-    """Let pods that are new join the batch; the first begins one, and a spot warning ends it."""
-    uids = frozenset(pod.uid for pod in wanting.pods)
-    displaced = reclaim.find_displaced(view, wanting.pods)
+def _update_batch(view: View, demand: PendingPods, memory: Memory, moment: Moment) -> Memory:
+    """Add new pods to the batch. The first opens it, and a spot warning closes it."""
+    uids = frozenset(pod.uid for pod in demand.pods)
+    displaced = reclaim.find_displaced(view, demand.pods)
     if not displaced.keys() <= memory.displaced.keys():
-        return msgspec.structs.replace(memory, known=uids, displaced=displaced, began_at=URGENT)
-    if uids <= memory.known:
-        return msgspec.structs.replace(memory, known=uids)
-    began_at = moment.mono if memory.began_at is None else memory.began_at
-    return msgspec.structs.replace(memory, known=uids, began_at=began_at, latest_at=moment.mono)
+        return msgspec.structs.replace(
+            memory, seen_uids=uids, displaced=displaced, batch_started_at=URGENT
+        )
+    if uids <= memory.seen_uids:
+        return msgspec.structs.replace(memory, seen_uids=uids)
+    started_at = moment.mono if memory.batch_started_at is None else memory.batch_started_at
+    return msgspec.structs.replace(
+        memory, seen_uids=uids, batch_started_at=started_at, last_added_at=moment.mono
+    )
 
 
-def _ends_at(batch: Memory, settings: Settings) -> float | None:
-    """When nobody has joined for a while, or it has been open for long enough."""
-    if batch.began_at is None:
+def _batch_ends_at(batch: Memory, settings: Settings) -> float | None:
+    """Return when the batch has been idle, or open, for long enough."""
+    if batch.batch_started_at is None:
         return None
-    idle_at = batch.latest_at + settings.batch_idle_duration_s
-    return min(idle_at, batch.began_at + settings.batch_max_duration_s)
+    idle_at = batch.last_added_at + settings.batch_idle_duration_s
+    return min(idle_at, batch.batch_started_at + settings.batch_max_duration_s)
 
 
-def _look(view: View, wanting: Wanting, batch: Memory, moment: Moment) -> Step[Memory]:
-    """Plan with what the cloud sells; until it has said so, nothing can be planned."""
-    sold = stock.types_of(view)
-    asks: tuple[AnyEffect, ...] = ()
-    if sold is None or moment.mono >= stock.ask_again_at(view, sold):
-        asks = (Observe(asked=Asked.INSTANCE_TYPES, subject=view.identity.scheme),)
-    if sold is None or sold.problem is not None:
-        known = Step(effects=asks, memory=batch, verdicts=wanting.verdicts)
-        return known if sold is None else join(known, _unknown(view, wanting, sold))
-    assert sold.result is not None
-    asks += on_sale.discoveries_due(view, moment)
+def _run_pass(view: View, demand: PendingPods, batch: Memory, moment: Moment) -> Step[Memory]:
+    """Provision once the instance types and selector results are available."""
+    instance_types = stock.get_observed_types(view)
+    queries: tuple[AnyEffect, ...] = ()
+    if instance_types is None or moment.mono >= stock.get_refresh_time(view, instance_types):
+        queries = (Observe(kind=QueryKind.INSTANCE_TYPES, subject=view.identity.scheme),)
+    if instance_types is None or instance_types.problem is not None:
+        waiting = Step(effects=queries, memory=batch, verdicts=demand.verdicts)
+        return (
+            waiting
+            if instance_types is None
+            else join(waiting, _report_types_unknown(view, demand, instance_types))
+        )
+    assert instance_types.result is not None
+    queries += on_sale.discoveries_due(view, moment)
     if on_sale.is_discovery_pending(view):
-        return Step(effects=asks, memory=batch, verdicts=wanting.verdicts)
-    step = _plan(view, wanting, sold.result, batch, moment)
-    return msgspec.structs.replace(step, effects=(*asks, *step.effects))
+        return Step(effects=queries, memory=batch, verdicts=demand.verdicts)
+    step = _provision(view, demand, instance_types.result, batch, moment)
+    return msgspec.structs.replace(step, effects=(*queries, *step.effects))
 
 
-def _unknown(view: View, wanting: Wanting, sold: Sold) -> Step[Memory]:
-    assert sold.problem is not None
-    verdict = report.types_unknown(wanting.pods[0], sold.problem)
-    return spoken(verdict, wake_at=stock.ask_again_at(view, sold))
+def _report_types_unknown(
+    view: View, demand: PendingPods, instance_types: ObservedInstanceTypes
+) -> Step[Memory]:
+    assert instance_types.problem is not None
+    verdict = report.types_unknown_verdict(demand.pods[0], instance_types.problem)
+    return report_step(verdict, wake_at=stock.get_refresh_time(view, instance_types))
 
 
-def _plan(
+def _provision(
     view: View,
-    wanting: Wanting,
+    demand: PendingPods,
     types: tuple[InstanceType, ...],
     batch: Memory,
     moment: Moment,
 ) -> Step[Memory]:
-    refused, complaints = refusals.look(view, batch.refused, moment)
-    batch = msgspec.structs.replace(batch, refused=refused)
-    pending = wanting.pending
-    wanting = deferral.without_deferred(view, wanting, batch.kept_out_at, moment)
-    scene, plan = planned(view, wanting, types, batch, moment)
-    plan = _without_premature(view, plan, wanting, moment)
+    backoffs, errors = refusals.update_backoffs(view, batch.backoffs, moment)
+    batch = msgspec.structs.replace(batch, backoffs=backoffs)
+    pending = demand.unschedulable
+    demand = deferral.filter_deferred(view, demand, batch.blocked_at, moment)
+    cluster, plan = schedule_pods(view, demand, types, batch, moment)
+    plan = _without_premature(view, plan, demand, moment)
     # Diagnosing unschedulable pods takes longer than planning, and would delay a spot replacement.
-    skips_diagnosis = batch.began_at == URGENT or moment.mono < batch.diagnose_at
+    skips_diagnosis = batch.batch_started_at == URGENT or moment.mono < batch.diagnose_at
     if skips_diagnosis:
-        plan = msgspec.structs.replace(plan, refused={})
-    elif plan.refused and len(view.all(PODS)) >= LARGE_CLUSTER_PODS:
+        plan = msgspec.structs.replace(plan, unschedulable={})
+    elif plan.unschedulable and len(view.all(PODS)) >= LARGE_CLUSTER_PODS:
         batch = msgspec.structs.replace(batch, diagnose_at=moment.after(DIAGNOSIS_INTERVAL_S))
-    order = Order(view, scene, plan, wanting)
-    result = order.result()
-    said, told = report.events(view, wanting, result, batch.told, moment)
-    deferred = {pod.uid for pod in pending} - {pod.uid for pod in wanting.pending}
-    told = msgspec.structs.replace(told, failed=_only(batch.told.failed, deferred) | told.failed)
-    kept_out_at = _only(
-        batch.kept_out_at, {pod.uid for pod in pending} if skips_diagnosis else deferred
+    machines = MachineBatch(view, cluster, plan, demand)
+    result = machines.result()
+    pod_events, published = report.build_events(view, demand, result, batch.published, moment)
+    deferred = {pod.uid for pod in pending} - {pod.uid for pod in demand.unschedulable}
+    published = msgspec.structs.replace(
+        published, failed=_filter_keys(batch.published.failed, deferred) | published.failed
     )
-    for pod in wanting.pending:
-        if deferral.is_kept_out(plan.refused.get(pod.key) or ()):
-            kept_out_at[pod.uid] = moment.mono
+    blocked_at = _filter_keys(
+        batch.blocked_at, {pod.uid for pod in pending} if skips_diagnosis else deferred
+    )
+    for pod in demand.unschedulable:
+        if deferral.is_blocked_by_pods(plan.unschedulable.get(pod.key) or ()):
+            blocked_at[pod.uid] = moment.mono
     retry_s = view.settings.cadence.pending_pod_retry_s
-    again_at = moment.mono if order.is_cut else moment.after(retry_s)
+    retry_at = moment.mono if machines.is_truncated else moment.after(retry_s)
     return Step(
         effects=(
-            *order.creates,
-            *_nominated(result.places, batch.displaced),
-            *say_all(complaints),
-            *said,
+            *machines.creates,
+            *_nominate(result.placements, batch.displaced),
+            *publish_all(errors),
+            *pod_events,
         ),
         memory=msgspec.structs.replace(
             batch,
-            began_at=None,
-            latest_at=0.0,
-            again_at=again_at,
-            told=told,
-            kept_out_at=kept_out_at,
+            batch_started_at=None,
+            last_added_at=0.0,
+            retry_at=retry_at,
+            published=published,
+            blocked_at=blocked_at,
         ),
-        verdicts=(*complaints, *wanting.verdicts, *report.verdicts(wanting, result)),
-        wake_at=again_at,
-        facts=(
-            Fact(
-                "provisioner_scheduling_queue_depth", value=float(len(wanting.pods) + len(deferred))
+        verdicts=(*errors, *demand.verdicts, *report.build_verdicts(demand, result)),
+        wake_at=retry_at,
+        metrics=(
+            MetricSample(
+                "provisioner_scheduling_queue_depth", value=float(len(demand.pods) + len(deferred))
             ),
         ),
     )
 
 
-def _only(known: dict[str, V], uids: set[str]) -> dict[str, V]:
-    return {uid: one for uid, one in known.items() if uid in uids}
+def _filter_keys(by_uid: dict[str, V], uids: set[str]) -> dict[str, V]:
+    return {uid: value for uid, value in by_uid.items() if uid in uids}
 
 
-def planned(
-    view: View, wanting: Wanting, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
-) -> tuple[Scene, Plan]:
-    """Return what is there for the pods that need a place, and where they go."""
-    scene, moved = scene_for(view, wanting, types, batch, moment)
-    plan = _solve(batch.solver, scene, wanting.pods, moved)
-    if plan.machines and (kept := _kept_for_moved(view, batch.solver, scene, plan)):
-        other = msgspec.structs.replace(scene, promised={**kept, **scene.promised})
-        again = _solve(batch.solver, other, wanting.pods, moved)
-        if len(again.machines) < len(plan.machines) and again.refused.keys() <= plan.refused.keys():
-            return other, again
-    return scene, plan
+def schedule_pods(
+    view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
+) -> tuple[ClusterState, SchedulingResult]:
+    """Return the cluster state and the plan for the pods that need capacity."""
+    cluster, moved = build_cluster_state(view, demand, types, batch, moment)
+    plan = _solve(batch.solver, cluster, demand.pods, moved)
+    if plan.machines and (reserved := _reserve_for_evicted(view, batch.solver, cluster, plan)):
+        with_reserved = msgspec.structs.replace(
+            cluster, nominations={**reserved, **cluster.nominations}
+        )
+        second_plan = _solve(batch.solver, with_reserved, demand.pods, moved)
+        if (
+            len(second_plan.machines) < len(plan.machines)
+            and second_plan.unschedulable.keys() <= plan.unschedulable.keys()
+        ):
+            return with_reserved, second_plan
+    return cluster, plan
 
 
-def _kept_for_moved(view: View, solver: Solver, scene: Scene, plan: Plan) -> dict[Key, str]:
-    """Where a command's pods, which would get a machine, fit if they come before all others.
+def _reserve_for_evicted(
+    view: View, solver: Solver, cluster: ClusterState, plan: SchedulingResult
+) -> dict[Key, str]:
+    """Place a command's evicted pods first, and return those that then need no new machine.
 
-    The command has found places for them, which a greedy plan in another order may miss.
+    The command found placements for them, which a greedy solve in another order may miss.
     """
-    running = (one for one in view.sorted(DISRUPTIONS) if one.is_running)
-    owners = {owner.uid for one in running for owner in one.moved}
-    bought = (view.all(PODS)[key] for one in plan.machines for key in one.pods)
-    pending = (pod for pod in bought if not pod.node_name)
-    pods = [pod for pod in pending if (by := pod.metadata.controller) and by.uid in owners]
+    running = (command for command in view.sorted(DISRUPTIONS) if command.is_running)
+    owners = {owner.uid for command in running for owner in command.moved}
+    on_new_machines = (view.all(PODS)[key] for machine in plan.machines for key in machine.pods)
+    pending = (pod for pod in on_new_machines if not pod.node_name)
+    pods = [
+        pod
+        for pod in pending
+        if (controller := pod.metadata.controller) and controller.uid in owners
+    ]
     if not pods or len(pods) == len(plan.placements):
         return {}
-    alone = solver.solve(scene, pods)
-    new = {one.name for one in alone.machines}
-    return {pod: to for pod, to in alone.placements.items() if to not in new}
+    solo_plan = solver.solve(cluster, pods)
+    new_machines = {machine.name for machine in solo_plan.machines}
+    return {
+        pod: target for pod, target in solo_plan.placements.items() if target not in new_machines
+    }
 
 
-def scene_for(
-    view: View, wanting: Wanting, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
-) -> tuple[Scene, list[Pod]]:
-    """Return what is there for those pods, and the pods for which a command keeps room in it."""
-    moved = moving.find(view)
-    placing = [pod.key for pod in (*wanting.leaving, *(one.pod for one in moved))]
-    doubts = doubtful.doubts(view, batch.refused, moment)
-    left = stock.in_stock(types, doubts.sold_out)
-    scene = batch.scenery.scene_of(view, left, placing=placing, doubts=doubts)
-    scene = moving.closed(recalling.reopened(view, on_order.reserved(view, scene)), moved)
-    kept = moving.promised(view, scene, moved)
-    promised = nomination.promised(view, scene, wanting.pods) | kept
-    scene = msgspec.structs.replace(scene, promised=promised)
-    return scene, [one.pod for one in moved if one.pod.key in kept]
+def build_cluster_state(
+    view: View, demand: PendingPods, types: tuple[InstanceType, ...], batch: Memory, moment: Moment
+) -> tuple[ClusterState, list[Pod]]:
+    """Return the cluster state, and the pods for which a command reserves capacity in it."""
+    moved = moving.find_reserved_pods(view)
+    placing = [pod.key for pod in (*demand.displaced, *(move.pod for move in moved))]
+    excluded = doubtful.find_exclusions(view, batch.backoffs, moment)
+    available = stock.mark_unavailable(types, excluded.unavailable)
+    cluster = batch.state_builder.build(view, available, rescheduling=placing, exclusions=excluded)
+    cluster = moving.close_source_nodes(
+        recalling.uncordon_recallable(view, on_order.reserve_limits(view, cluster)), moved
+    )
+    reserved = moving.get_reserved_nominations(view, cluster, moved)
+    nominations = nomination.get_nominations(view, cluster, demand.pods) | reserved
+    cluster = msgspec.structs.replace(cluster, nominations=nominations)
+    return cluster, [move.pod for move in moved if move.pod.key in reserved]
 
 
-def _solve(solver: Solver, scene: Scene, wanting: Sequence[Pod], moved: Sequence[Pod]) -> Plan:
-    """Plan with the room taken that is kept for pods ``moved`` later; nothing is bought for them.
+def _solve(
+    solver: Solver, cluster: ClusterState, pods: Sequence[Pod], moved: Sequence[Pod]
+) -> SchedulingResult:
+    """Solve with capacity reserved for the ``moved`` pods, and launch nothing for them.
 
-    Whoever of them does not fit where it was to go takes no room: what its command does then is not
-    for us to say.
+    A moved pod that no longer fits its destination loses its reservation.
     """
     while True:
-        plan = solver.solve(scene, (*wanting, *moved))
-        bought = {key for one in plan.machines for key in one.pods}
-        staying = [pod for pod in moved if pod.key not in bought]
-        if len(staying) == len(moved):
+        plan = solver.solve(cluster, (*pods, *moved))
+        on_new_machines = {key for machine in plan.machines for key in machine.pods}
+        fitting = [pod for pod in moved if pod.key not in on_new_machines]
+        if len(fitting) == len(moved):
             return plan
-        moved = staying
+        moved = fitting
 
 
-def _without_premature(view: View, plan: Plan, wanting: Wanting, moment: Moment) -> Plan:
-    """Buy no machine only for pods whose command has just found places for them.
+def _without_premature(
+    view: View, plan: SchedulingResult, demand: PendingPods, moment: Moment
+) -> SchedulingResult:
+    """Drop machines that only serve pods for which a command has just found capacity.
 
-    A greedy plan in another order may not find those again. If the command was wrong, the pod's
-    successor is pending soon, and gets its machine then.
+    A greedy solve in another order may miss those placements. If the command was wrong, the
+    replacement pod soon becomes pending and gets its machine then.
     """
-    queued = {pod.key for pod in wanting.leaving if eviction_order.is_queued(view, pod, moment)}
-    queued |= {pod.key for pod in wanting.pending if deferral.awaits_claim(view, pod, moment)}
-    needed = tuple(one for one in plan.machines if not queued.issuperset(one.pods))
+    queued = {pod.key for pod in demand.displaced if eviction_order.is_queued(view, pod, moment)}
+    queued |= {
+        pod.key for pod in demand.unschedulable if deferral.is_waiting_for_claim(view, pod, moment)
+    }
+    needed = tuple(machine for machine in plan.machines if not queued.issuperset(machine.pods))
     return msgspec.structs.replace(plan, machines=needed)
 
 
-class Order:
-    """The machines that a plan takes, under their names.
+class MachineBatch:
+    """The Create effects for a plan's machines, under their final names.
 
-    ``is_cut``: there are too many for one step.
+    ``is_truncated``: the plan has more machines than one step may create.
     """
 
-    def __init__(self, view: View, scene: Scene, plan: Plan, wanting: Wanting) -> None:
+    def __init__(
+        self, view: View, cluster: ClusterState, plan: SchedulingResult, demand: PendingPods
+    ) -> None:
         self.creates: list[Create] = []
-        self.is_cut = False
-        self._scene, self._plan = scene, plan
+        self.is_truncated = False
+        self._cluster, self._plan = cluster, plan
         self._names: dict[str, str] = {}
-        self._taken: set[str] = set()
-        self._made: dict[str, Made] = {}
-        self._types = {template.provisioner: template.resolved for template in scene.templates}
-        pods = {pod.key: pod for pod in wanting.pods}
-        for planned in plan.machines:
-            if len(self.creates) < CREATED_MAX:
-                self._make(view, planned, pods[planned.pods[0]])
+        self._used_names: set[str] = set()
+        self._created: dict[str, CreatedCounts] = {}
+        self._types = {template.provisioner: template.resolved for template in cluster.templates}
+        pods = {pod.key: pod for pod in demand.pods}
+        for machine in plan.machines:
+            if len(self.creates) < MAX_CREATES_PER_STEP:
+                self._add(view, machine, pods[machine.pods[0]])
             else:
-                self.is_cut = True
+                self.is_truncated = True
 
-    def _make(self, view: View, planned: NewMachine, opener: Pod) -> None:
-        provisioner = view.provisioner(planned.provisioner)
-        assert provisioner is not None, planned.provisioner
-        name = new_machine.name_for(view, provisioner.name, opener, self._taken)
-        self._taken.add(name)
-        self._names[planned.name] = name
+    def _add(self, view: View, machine: NewMachine, first_pod: Pod) -> None:
+        provisioner = view.provisioner(machine.provisioner)
+        assert provisioner is not None, machine.provisioner
+        name = new_machine.name_for_pod(view, provisioner.name, first_pod, self._used_names)
+        self._used_names.add(name)
+        self._names[machine.name] = name
         types = self._types.get(provisioner.name, {})
-        self.creates.append(new_machine.create(view, provisioner, planned, name, types))
-        made, pods = self._made.get(provisioner.name, Made()), planned.pods
-        self._made[provisioner.name] = Made(
-            made.machines + 1,
-            made.pods + len(pods),
-            made.leaving + new_machine.count_leaving(view, pods),
+        self.creates.append(new_machine.create(view, provisioner, machine, name, types))
+        counts, pods = self._created.get(provisioner.name, CreatedCounts()), machine.pods
+        self._created[provisioner.name] = CreatedCounts(
+            counts.machines + 1,
+            counts.pods + len(pods),
+            counts.to_evict + new_machine.count_bound(view, pods),
         )
 
-    def result(self) -> Result:
-        """What came of the plan."""
-        coming = [one.name for one in self._scene.places if not one.is_node]
-        coming += [one.name for one in self._scene.started]
-        refs = {one: MACHINES.ref(machine_of_site(one)) for one in coming}
-        refs |= {one.name: NODES.ref(one.name) for one in self._scene.places if one.is_node}
-        refs |= {planned: MACHINES.ref(name) for planned, name in self._names.items()}
-        where = self._plan.placements.items()
-        return Result(
-            scene=self._scene,
+    def result(self) -> ProvisioningResult:
+        """Return the outcome of the pass."""
+        in_flight = [node.name for node in self._cluster.nodes if not node.is_node]
+        in_flight += [machine.name for machine in self._cluster.in_flight]
+        refs = {name: MACHINES.ref(to_machine_name(name)) for name in in_flight}
+        refs |= {node.name: NODES.ref(node.name) for node in self._cluster.nodes if node.is_node}
+        refs |= {planned_name: MACHINES.ref(name) for planned_name, name in self._names.items()}
+        placements = self._plan.placements.items()
+        return ProvisioningResult(
+            cluster=self._cluster,
             plan=self._plan,
-            places={pod: refs[name] for pod, name in where if name in refs},
-            made=self._made,
+            placements={pod: refs[name] for pod, name in placements if name in refs},
+            created=self._created,
         )
 
 
-def _nominated(places: dict[Key, Ref], displaced: dict[str, Key]) -> Iterator[Nominate]:
-    by_place: dict[str, list[Key]] = {}
-    for pod, ref in places.items():
-        by_place.setdefault(str(ref), []).append(pod)
-    if by_place:
-        planned = {place: tuple(pods) for place, pods in by_place.items()}
-        destinations = {uid: places[pod] for uid, pod in displaced.items() if pod in places}
-        yield Nominate(places=planned, destinations=destinations, why="pods are planned onto them")
+def _nominate(placements: dict[Key, Ref], displaced: dict[str, Key]) -> Iterator[Nominate]:
+    by_target: dict[str, list[Key]] = {}
+    for pod, ref in placements.items():
+        by_target.setdefault(str(ref), []).append(pod)
+    if by_target:
+        nominations = {target: tuple(pods) for target, pods in by_target.items()}
+        destinations = {uid: placements[pod] for uid, pod in displaced.items() if pod in placements}
+        yield Nominate(
+            nominations=nominations, destinations=destinations, cause="pods are planned onto them"
+        )

@@ -1,13 +1,8 @@
-"""Does the server refuse the machines of a provisioner? Then it is asked again, and not too often.
+"""Exponential backoff for provisioners whose Machines the API server rejects.
 
-Missing rights, an admission webhook, a quota: what refuses one machine refuses most of its
-provisioner's. So after a refusal one machine is tried, at longer and longer intervals; once it is
-made, so are the others. Other provisioners are not concerned. People are told on the provisioner.
-
-What the server said is an answer in the view; how often in a row is remembered, and droppable: then
-the intervals begin anew.
-
-Must not: choose machines.
+RBAC, an admission webhook or a quota that rejects one Machine usually rejects all of its
+provisioner's. So one Machine is retried at growing intervals, and the others follow once it is
+created. The error is kept in the view; the count is in memory, and restarts if lost.
 """
 
 from __future__ import annotations
@@ -16,18 +11,18 @@ from collections.abc import Mapping
 
 import msgspec
 
-from unmoor.model.kinds import PROVISIONERS, ref_of
-from unmoor.model.moment import Moment, doubled_s
-from unmoor.model.observation import Asked, Problem
+from unmoor.model.kinds import PROVISIONERS, object_ref
+from unmoor.model.moment import Moment, exponential_delay_s
+from unmoor.model.observation import Problem, QueryKind
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-class Refused(msgspec.Struct, frozen=True):
-    """The last refusal, the ``count``-th in a row. Times are monotonic; ``until`` nothing is tried.
+class CreateBackoff(msgspec.Struct, frozen=True):
+    """The last create error, the ``count``-th in a row. Times are monotonic.
 
-    ``is_new``: it has come since the last look.
+    Nothing is retried before ``until``. ``is_new``: the error came after the previous pass.
     """
 
     problem: Problem
@@ -37,62 +32,66 @@ class Refused(msgspec.Struct, frozen=True):
     is_new: bool = True
 
 
-def look(
-    view: View, before: Mapping[str, Refused], moment: Moment
-) -> tuple[dict[str, Refused], tuple[Verdict, ...]]:
-    """Return the provisioners whose last machine was refused, by name, and what there is to say.
+def update_backoffs(
+    view: View, previous: Mapping[str, CreateBackoff], moment: Moment
+) -> tuple[dict[str, CreateBackoff], tuple[Verdict, ...]]:
+    """Return the backoffs by provisioner name, and their verdicts.
 
-    ``before``: what the last look has returned.
+    ``previous``: the backoffs that the last pass returned.
     """
-    found = {}
-    for one in view.sorted(PROVISIONERS):
-        answer = view.answer(Asked.CREATION, one.uid)
-        if answer is None or answer.problem is None:
+    backoffs = {}
+    for provisioner in view.sorted(PROVISIONERS):
+        observation = view.observation(QueryKind.CREATION, provisioner.uid)
+        if observation is None or observation.problem is None:
             continue
-        known = before.get(one.name)
-        if known is not None and known.at == answer.at.mono:
-            found[one.name] = msgspec.structs.replace(known, is_new=False)
+        last = previous.get(provisioner.name)
+        if last is not None and last.at == observation.at.mono:
+            backoffs[provisioner.name] = msgspec.structs.replace(last, is_new=False)
             continue
-        count = 1 if known is None else known.count + 1
-        until = answer.again_at(_back_off_s(view, count))
-        found[one.name] = Refused(answer.problem, answer.at.mono, count, until)
+        count = 1 if last is None else last.count + 1
+        until = observation.retry_at(_backoff_s(view, count))
+        backoffs[provisioner.name] = CreateBackoff(
+            observation.problem, observation.at.mono, count, until
+        )
     verdicts = [
-        _verdict(one, found[one.name], moment)
-        for one in view.sorted(PROVISIONERS)
-        if one.name in found
+        _verdict(provisioner, backoffs[provisioner.name], moment)
+        for provisioner in view.sorted(PROVISIONERS)
+        if provisioner.name in backoffs
     ]
-    return found, tuple(verdicts)
+    return backoffs, tuple(verdicts)
 
 
-def words_of(refused: Refused, whose: str = "its machines") -> str:
-    """Say what the server says."""
-    problem = refused.problem
-    said = problem.message or "it does not say why"
-    return f"the server refuses {whose} ({problem.kind}): {said}"
+def describe_rejection(backoff: CreateBackoff, subject: str = "its machines") -> str:
+    """Describe the API server's error."""
+    problem = backoff.problem
+    detail = problem.message or "it does not say why"
+    return f"the server refuses {subject} ({problem.kind}): {detail}"
 
 
-def _back_off_s(view: View, count: int) -> float:
+def _backoff_s(view: View, count: int) -> float:
     """10 s, doubling to five minutes, by default."""
-    cadence = view.settings.cadence
-    return doubled_s(cadence.pending_pod_retry_s, count - 1, cadence.creation_backoff_most_s)
+    timing = view.settings.cadence
+    return exponential_delay_s(
+        timing.pending_pod_retry_s, count - 1, timing.creation_backoff_most_s
+    )
 
 
-def _verdict(provisioner: Provisioner, refused: Refused, moment: Moment) -> Verdict:
-    """An event for each refusal, and none for the waits between."""
-    said = words_of(refused, f"the machines of provisioner {provisioner.name}")
+def _verdict(provisioner: Provisioner, backoff: CreateBackoff, moment: Moment) -> Verdict:
+    """Publish an event for each new error, and none while waiting."""
+    message = describe_rejection(backoff, f"the machines of provisioner {provisioner.name}")
     return Verdict(
-        subject=ref_of(provisioner),
+        subject=object_ref(provisioner),
         method=Method.PROVISIONING,
         reason=Reason.CREATION_REFUSED,
         message=(
-            f"{said}; its rights, admission webhooks and quotas decide; one machine is tried again "
-            "from time to time"
+            f"{message}; its rights, admission webhooks and quotas decide; one machine is tried "
+            "again from time to time"
         ),
         evidence={
-            "kind": refused.problem.kind,
-            "refusals": refused.count,
-            "again_in_s": round(max(refused.until - moment.mono, 0)),
+            "kind": backoff.problem.kind,
+            "refusals": backoff.count,
+            "again_in_s": round(max(backoff.until - moment.mono, 0)),
         },
-        event="FailedCreate" if refused.is_new else "",
+        event="FailedCreate" if backoff.is_new else "",
         is_warning=True,
     )

@@ -1,11 +1,11 @@
-"""How a node becomes its machine's node, and when it is ready for pods (spec 6.1).
+"""Node registration and initialization.
 
-Registration happens once: one patch gives the Node our finalizer, its owner, the machine's labels,
-annotations and taints, and the label that says so. Because the label is in the same patch, startup
-taints that somebody removes afterwards never come back (T138). Initialization follows when the
-node has all that was promised.
+Registration is one patch that adds the finalizer, the owner reference, the Machine's labels,
+annotations and taints, and the registered label. It runs once, so removed startup taints never come
+back (T138). Initialization follows when the node is Ready, has no startup taints and reports the
+requested resources.
 
-Must not: touch a node whose providerID is not the machine's; "" matches nothing (N15).
+Nodes are matched by providerID; an empty one matches nothing (N15).
 """
 
 from __future__ import annotations
@@ -16,7 +16,14 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle import conditions
-from unmoor.lifecycle.effects import Fact, Patch, label, own, owner, patch_as_seen
+from unmoor.lifecycle.effects import (
+    MetricSample,
+    Patch,
+    owner_reference,
+    patch_if_unchanged,
+    set_labels,
+    set_owners,
+)
 from unmoor.lifecycle.step import Step
 from unmoor.model import names, resources, taint
 from unmoor.model.base import Condition, OwnerReference
@@ -27,29 +34,35 @@ from unmoor.model.node import Node
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.model.taint import Taint
-from unmoor.policy.ownership import is_our_machine, is_ours
+from unmoor.policy.ownership import is_managed_machine, is_managed_node
 
 NOT_LAUNCHED = "NotLaunched"
 NODE_NOT_FOUND = "NodeNotFound"
 NODE_LOST = "NodeLost"
 MULTIPLE_NODES = "MultipleNodesFound"
 MACHINE_ONLY_ANNOTATIONS = frozenset(
-    (names.LAUNCH_ATTEMPT, names.LINKED, names.REPLACEMENT, names.REPLACEMENT_FOR, names.MADE_FROM)
+    (
+        names.LAUNCH_ATTEMPT,
+        names.LINKED,
+        names.REPLACEMENT,
+        names.REPLACEMENT_FOR,
+        names.STATIC_FIELDS,
+    )
 )
-"""About the launch, what was asked for, or the command that asked for it; not about the node."""
+"""Annotations about the launch or its command, which are not copied to the node."""
 
-Waiting = tuple[str, str]
-"""(reason, message): the first thing that is still missing."""
+PendingReason = tuple[str, str]
+"""The reason and message of the first unmet condition."""
 
 STARTUP_TAINTS_EXIST = "StartupTaintsExist"
-"""Why a machine is not initialized: somebody else is to do something first."""
+"""The Initialized condition's reason while a startup taint remains."""
 
 
-def node_of(view: View, machine: Machine) -> Node | Waiting:
-    """Return the one node of a machine, or why there is none."""
+def find_node(view: View, machine: Machine) -> Node | PendingReason:
+    """Return the Machine's only node, or the reason why there is none."""
     if not machine.is_launched:
         return NOT_LAUNCHED, "the cloud has not said which instance it is"
-    nodes = view.nodes_of(machine.provider_id)
+    nodes = view.nodes_by_provider_id(machine.provider_id)
     if not nodes and machine.node_name:
         return NODE_LOST, f"its node {machine.node_name} is gone"
     if not nodes:
@@ -62,39 +75,41 @@ def node_of(view: View, machine: Machine) -> Node | Waiting:
 
 def register(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     """Take one step towards registration."""
-    found = node_of(view, machine)
-    if not isinstance(found, Node):
-        missing = conditions.false(MACHINE_REGISTERED, *found)
-        waits = conditions.false(MACHINE_INITIALIZED, *found)
-        return Step(effects=conditions.update(machine, missing, waits, moment=moment))
-    if found.is_deleting:
-        return Step()  # nothing is added to a node that goes; its machine goes with it
-    if not is_claimed(found):
-        return Step(effects=(claim(machine, found),))
-    if not found.metadata.is_owned_by(machine.uid) and is_ours(view, found):
-        # Another machine was first. Both own it, so that neither takes it along.
-        why = f"machine {machine.name} stands for it as well"
-        return Step(effects=(own(found, _owners(machine, found), why=why),))
-    facts = (Fact("machines_registered", {"provisioner": machine.provisioner_name}),)
+    node = find_node(view, machine)
+    if not isinstance(node, Node):
+        not_registered = conditions.false(MACHINE_REGISTERED, *node)
+        not_initialized = conditions.false(MACHINE_INITIALIZED, *node)
+        return Step(
+            effects=conditions.update(machine, not_registered, not_initialized, moment=moment)
+        )
+    if node.is_deleting:
+        return Step()  # The Machine is deleted along with its node.
+    if not is_registered(node):
+        return Step(effects=(registration_patch(machine, node),))
+    if not node.metadata.is_owned_by(machine.uid) and is_managed_node(view, node):
+        # Another Machine registered it first. With both as owners, deleting one keeps the node.
+        cause = f"machine {machine.name} stands for it as well"
+        return Step(effects=(set_owners(node, _owners(machine, node), cause=cause),))
+    metrics = (MetricSample("machines_registered", {"provisioner": machine.provisioner_name}),)
     return Step(
         effects=conditions.update(
             machine,
             conditions.true(MACHINE_REGISTERED),
             moment=moment,
-            status={"nodeName": found.name},
-            facts=facts,
+            status={"nodeName": node.name},
+            metrics=metrics,
         )
     )
 
 
-def is_claimed(node: Node) -> bool:
-    """True when the patch of :func:`claim` has reached the node."""
+def is_registered(node: Node) -> bool:
+    """Check whether :func:`registration_patch` has been applied to the node."""
     is_labelled = node.metadata.labels.get(names.REGISTERED) == names.TRUE
     return is_labelled and names.TERMINATION_FINALIZER in node.metadata.finalizers
 
 
-def claim(machine: Machine, node: Node) -> Patch:
-    """All that a node gets from its machine, in one patch (T131-T137)."""
+def registration_patch(machine: Machine, node: Node) -> Patch:
+    """Return the single patch that registers a node (T131-T137)."""
     metadata: dict[str, Any] = {
         "finalizers": _with_finalizer(node),
         "ownerReferences": msgspec.to_builtins(_owners(machine, node)),
@@ -111,113 +126,119 @@ def claim(machine: Machine, node: Node) -> Patch:
         taints = taint.merge(taints, machine.spec.startup_taints)
         body["spec"] = {"taints": msgspec.to_builtins(taints)}
     else:
-        # A linked node keeps its own annotations; but whose it is must stand there.
+        # A linked node keeps its own annotations, but needs managed-by.
         metadata["annotations"] = {names.MANAGED_BY: machine.managed_by}
-    counted = () if machine.linked_to else (_created(machine),)
-    why = f"it is the node of machine {machine.name}"
-    return patch_as_seen(node, body, why=why, facts=counted)
+    metrics = () if machine.linked_to else (_created_metric(machine),)
+    cause = f"it is the node of machine {machine.name}"
+    return patch_if_unchanged(node, body, cause=cause, metrics=metrics)
 
 
-def _created(machine: Machine) -> Fact:
-    return Fact("nodes_created", {"provisioner": machine.provisioner_name})
+def _created_metric(machine: Machine) -> MetricSample:
+    return MetricSample("nodes_created", {"provisioner": machine.provisioner_name})
 
 
 def _with_finalizer(node: Node) -> list[str]:
-    held = node.metadata.finalizers
-    if names.TERMINATION_FINALIZER in held:
-        return list(held)
-    return [*held, names.TERMINATION_FINALIZER]
+    existing = node.metadata.finalizers
+    if names.TERMINATION_FINALIZER in existing:
+        return list(existing)
+    return [*existing, names.TERMINATION_FINALIZER]
 
 
 def _owners(machine: Machine, node: Node) -> tuple[OwnerReference, ...]:
-    """R4: Node -> Machine; a reference to the Provisioner goes, it would skip the machine."""
-    ours = owner(machine)
+    """Make the Machine an owner, and drop the Provisioner, which would bypass it (R4)."""
+    machine_ref = owner_reference(machine)
     kept = tuple(
-        one
-        for one in node.metadata.owner_references
-        if one.kind != "Provisioner" and one.uid != ours.uid
+        ref
+        for ref in node.metadata.owner_references
+        if ref.kind != "Provisioner" and ref.uid != machine_ref.uid
     )
-    return (*kept, ours)
+    return (*kept, machine_ref)
 
 
-def reassert(view: View, machine: Machine) -> Step[Any]:
-    """After registration only the label is kept up (T133); taints are everybody's now.
+def restore_registration(view: View, machine: Machine) -> Step[Any]:
+    """Keep the registered label on the node; taints are not synced again (T133).
 
-    A node with neither label nor finalizer is another, whose kubelet has registered it once more.
+    A node with neither label nor finalizer was re-created by its kubelet, and is registered anew.
     """
-    found = node_of(view, machine)
-    if isinstance(found, Node) and not found.is_deleting and not _was_claimed(found):
-        return Step(effects=(claim(machine, found),))
+    machine_node = find_node(view, machine)
+    if (
+        isinstance(machine_node, Node)
+        and not machine_node.is_deleting
+        and not _was_registered(machine_node)
+    ):
+        return Step(effects=(registration_patch(machine, machine_node),))
     effects = tuple(
-        label(node, {names.REGISTERED: names.TRUE}, why="it is registered")
-        for node in view.nodes_of(machine.provider_id)
+        set_labels(node, {names.REGISTERED: names.TRUE}, cause="it is registered")
+        for node in view.nodes_by_provider_id(machine.provider_id)
         if not node.is_deleting and node.metadata.labels.get(names.REGISTERED) != names.TRUE
     )
     return Step(effects=effects)
 
 
-def _was_claimed(node: Node) -> bool:
+def _was_registered(node: Node) -> bool:
     is_labelled = names.REGISTERED in node.metadata.labels
     return is_labelled or names.TERMINATION_FINALIZER in node.metadata.finalizers
 
 
 def reinitialize(view: View, machine: Machine) -> Step[Any]:
-    """Say it again on a node that took the place of the one that was initialized."""
-    found = node_of(view, machine)
-    if not isinstance(found, Node) or found.is_deleting or found.is_initialized:
+    """Set the initialized label on a node that was re-created after initialization."""
+    node = find_node(view, machine)
+    if not isinstance(node, Node) or node.is_deleting or node.is_initialized:
         return Step()
-    if not is_claimed(found) or what_is_missing(machine, found) is not None:
+    if not is_registered(node) or initialization_blocker(machine, node) is not None:
         return Step()
-    return Step(effects=(_initialized(found),))
+    return Step(effects=(_initialized_patch(node),))
 
 
-def _initialized(node: Node) -> Patch:
-    return label(node, {names.INITIALIZED: names.TRUE}, why="it has all that was promised")
+def _initialized_patch(node: Node) -> Patch:
+    return set_labels(node, {names.INITIALIZED: names.TRUE}, cause="it has all that was promised")
 
 
 def initialize(view: View, machine: Machine, moment: Moment) -> Step[Any]:
     """Take one step towards initialization: the node's label first, the condition after it."""
-    found = node_of(view, machine)
-    if not isinstance(found, Node):
-        return _not_yet(machine, found, moment)
-    if found.is_deleting:
+    node = find_node(view, machine)
+    if not isinstance(node, Node):
+        return _set_not_initialized(machine, node, moment)
+    if node.is_deleting:
         return Step()
-    missing = what_is_missing(machine, found)
-    if missing is not None:
-        return _not_yet(machine, missing, moment)
-    if not found.is_initialized:
-        return Step(effects=(_initialized(found),))
-    facts = (Fact("machines_initialized", {"provisioner": machine.provisioner_name}),)
+    blocker = initialization_blocker(machine, node)
+    if blocker is not None:
+        return _set_not_initialized(machine, blocker, moment)
+    if not node.is_initialized:
+        return Step(effects=(_initialized_patch(node),))
+    metrics = (MetricSample("machines_initialized", {"provisioner": machine.provisioner_name}),)
     return Step(
         effects=conditions.update(
-            machine, conditions.true(MACHINE_INITIALIZED), moment=moment, facts=facts
+            machine, conditions.true(MACHINE_INITIALIZED), moment=moment, metrics=metrics
         )
     )
 
 
-def due_for_initialization(view: View) -> Iterator[tuple[Machine, Node]]:
-    """Yield our machines, with their nodes, that lack nothing but being called initialized."""
+def ready_to_initialize(view: View) -> Iterator[tuple[Machine, Node]]:
+    """Yield managed Machines, with their nodes, that only lack the Initialized condition."""
     for machine in view.sorted(MACHINES):
         if machine.is_initialized or machine.is_deleting or not machine.is_launched:
             continue
-        node = node_of(view, machine) if is_our_machine(machine, view.identity) else None
-        if isinstance(node, Node) and not (node.is_deleting or what_is_missing(machine, node)):
+        node = find_node(view, machine) if is_managed_machine(machine, view.identity) else None
+        if isinstance(node, Node) and not (
+            node.is_deleting or initialization_blocker(machine, node)
+        ):
             yield machine, node
 
 
-def _not_yet(machine: Machine, why: Waiting, moment: Moment) -> Step[Any]:
-    condition: Condition = conditions.false(MACHINE_INITIALIZED, *why)
+def _set_not_initialized(machine: Machine, blocker: PendingReason, moment: Moment) -> Step[Any]:
+    condition: Condition = conditions.false(MACHINE_INITIALIZED, *blocker)
     return Step(effects=conditions.update(machine, condition, moment=moment))
 
 
-def what_is_missing(machine: Machine, node: Node) -> Waiting | None:
-    """Return the first thing that keeps a node from being initialized, in the order of 6.1."""
+def initialization_blocker(machine: Machine, node: Node) -> PendingReason | None:
+    """Return the first thing that keeps a node from being initialized."""
     if not node.is_ready:
         return "NodeNotReady", f"node {node.name} is not Ready"
-    for one in machine.spec.startup_taints:
-        if taint.has(node.spec.taints, one):
+    for startup_taint in machine.spec.startup_taints:
+        if taint.has(node.spec.taints, startup_taint):
             return STARTUP_TAINTS_EXIST, (
-                f"node {node.name} still has the startup taint {one.identity_text}: "
+                f"node {node.name} still has the startup taint {startup_taint.identity_text}: "
                 "whatever it waits for must remove it"
             )
     for key, effect in names.EPHEMERAL_TAINTS:
@@ -229,14 +250,14 @@ def what_is_missing(machine: Machine, node: Node) -> Waiting | None:
     return _unregistered_resource(machine, node)
 
 
-def _unregistered_resource(machine: Machine, node: Node) -> Waiting | None:
-    for name, wanted in sorted(machine.spec.resources.requests.items()):
+def _unregistered_resource(machine: Machine, node: Node) -> PendingReason | None:
+    for name, requested in sorted(machine.spec.resources.requests.items()):
         try:
-            is_wanted = resources.parse_amount(name, wanted) > 0
-            is_there = resources.parse_amount(name, node.status.allocatable.get(name, 0)) > 0
+            is_requested = resources.parse_amount(name, requested) > 0
+            is_reported = resources.parse_amount(name, node.status.allocatable.get(name, 0)) > 0
         except QuantityError as error:
             return "ResourceNotRegistered", f"resource {name}: {error}"
-        if is_wanted and not is_there:
+        if is_requested and not is_reported:
             return "ResourceNotRegistered", (
                 f"node {node.name} reports no {name}, which was asked for: look at the device "
                 "plugin that should report it"

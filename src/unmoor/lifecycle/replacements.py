@@ -1,12 +1,8 @@
-"""How far are the machines that a command waits for? (001:20-21, spec 4.1)
+"""Creates a command's replacement Machines and tracks their progress.
 
-Each is made once, under the name that the command has written down. As soon as it has been seen,
-its uid is written down as well: if it is gone then, because the cloud had no capacity, its node
-never joined, or somebody deleted it, it has failed and is not made again. So it has when the server
-refuses it, or when its provisioner may make no machine. How long they are waited for is
-``command_phases``' question.
-
-Must not: choose what is made, or take anything back (``replacement_end``).
+Each is created once, under the name in the Disruption's spec, and its UID is recorded when it first
+appears. If it disappears after that, it has failed and is not recreated. It has also failed if the
+API server rejects it or its provisioner cannot launch.
 """
 
 from __future__ import annotations
@@ -17,147 +13,175 @@ import msgspec
 
 from unmoor.engine import node_classes
 from unmoor.lifecycle import commitment, doubtful, new_machine, refusals
-from unmoor.lifecycle.effects import AnyEffect, Fact, Publish
-from unmoor.lifecycle.new_machine import Purpose
-from unmoor.lifecycle.refusals import Refused
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, Publish
+from unmoor.lifecycle.new_machine import MachinePurpose
+from unmoor.lifecycle.refusals import CreateBackoff
 from unmoor.lifecycle.step import Step
 from unmoor.model import names
-from unmoor.model.disruption import Disruption, LeftOutReason, Replacement
-from unmoor.model.kinds import ref_of
-from unmoor.model.machine import LIVING_CONDITIONS, MACHINE_DRIFTED, Machine
+from unmoor.model.disruption import Disruption, ExclusionReason, ReplacementSpec
+from unmoor.model.kinds import object_ref
+from unmoor.model.machine import LIFECYCLE_CONDITIONS, MACHINE_DRIFTED, Machine
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError
 from unmoor.model.snapshot import View
 from unmoor.policy import methods, on_order
 
-AT_ONCE_MAX = 1_000
-"""So many are made in one step."""
-TOLD_MAX = 20
-"""Of so many it is told that they are waited for."""
+MAX_CREATES_PER_STEP = 1_000
+MAX_EVENTS_PER_STEP = 20
 
 
-class Failed(msgspec.Struct, frozen=True):
-    """Some will not come: what is said of each, by name, and what the ledger calls it."""
+class ReplacementsFailed(msgspec.Struct, frozen=True):
+    """Some replacements failed. ``errors`` is by name; ``reason`` is recorded in the status."""
 
-    why: dict[str, str]
-    reason: LeftOutReason = LeftOutReason.REPLACEMENT_FAILED
-
-
-class Creating(msgspec.Struct, frozen=True):
-    """Some were not made yet."""
-
-    new: tuple[Replacement, ...]
+    errors: dict[str, str]
+    reason: ExclusionReason = ExclusionReason.REPLACEMENT_FAILED
 
 
-class Recording(msgspec.Struct, frozen=True):
-    """Some are there, and it is not written down yet which."""
+class CreatingReplacements(msgspec.Struct, frozen=True):
+    """Some replacements have not been created yet."""
 
-    seen: tuple[Machine, ...]
+    pending: tuple[ReplacementSpec, ...]
 
 
-class Coming(msgspec.Struct, frozen=True):
-    """All are there, and these are not ready for pods yet."""
+class RecordingReplacements(msgspec.Struct, frozen=True):
+    """These Machines exist, but their UIDs are not in the status yet."""
 
     machines: tuple[Machine, ...]
 
 
-class Ready(msgspec.Struct, frozen=True):
-    """All are ready for pods."""
+class AwaitingReplacements(msgspec.Struct, frozen=True):
+    """All replacements exist; these are not ready for pods yet."""
+
+    machines: tuple[Machine, ...]
 
 
-State: TypeAlias = Failed | Creating | Recording | Coming | Ready
+class ReplacementsReady(msgspec.Struct, frozen=True):
+    """All replacements are ready for pods."""
 
 
-def state_of(view: View, command: Disruption, moment: Moment) -> State:
-    """Read off the world how far they are."""
-    named = command.spec.replacements
-    found = [(one, view.machine(one.name)) for one in named]
-    why = {one.name: _why_failed(view, command, one, machine, moment) for one, machine in found}
-    if failed := {name: words for name, words in why.items() if words}:
-        return Failed(failed)
-    if new := tuple(one for one, machine in found if machine is None):
-        over = on_order.over_limits(view, [one.name for one in command.nodes], new)
-        return Failed(over, LeftOutReason.LIMIT_EXCEEDED) if over else Creating(new)
-    there = [machine for _, machine in found if machine is not None]
-    if seen := tuple(one for one in there if one.name not in command.status.launched):
-        return Recording(seen)
-    coming = tuple(one for one in there if missing_of(view, one))
-    return Coming(coming) if coming else Ready()
+ReplacementState: TypeAlias = (
+    ReplacementsFailed
+    | CreatingReplacements
+    | RecordingReplacements
+    | AwaitingReplacements
+    | ReplacementsReady
+)
 
 
-def _why_failed(
-    view: View, command: Disruption, one: Replacement, machine: Machine | None, moment: Moment
+def determine_state(view: View, command: Disruption, moment: Moment) -> ReplacementState:
+    """Derive the state of the command's replacements from the view."""
+    specs = command.spec.replacements
+    pairs = [(replacement, view.machine(replacement.name)) for replacement in specs]
+    errors = {
+        replacement.name: _failure_cause(view, command, replacement, machine, moment)
+        for replacement, machine in pairs
+    }
+    if failed := {name: error for name, error in errors.items() if error}:
+        return ReplacementsFailed(failed)
+    if pending := tuple(replacement for replacement, machine in pairs if machine is None):
+        over_limits = on_order.find_over_limits(
+            view, [node.name for node in command.nodes], pending
+        )
+        return (
+            ReplacementsFailed(over_limits, ExclusionReason.LIMIT_EXCEEDED)
+            if over_limits
+            else CreatingReplacements(pending)
+        )
+    machines = [machine for _, machine in pairs if machine is not None]
+    if unrecorded := tuple(
+        machine for machine in machines if machine.name not in command.status.launched
+    ):
+        return RecordingReplacements(unrecorded)
+    not_ready = tuple(machine for machine in machines if describe_not_ready(view, machine))
+    return AwaitingReplacements(not_ready) if not_ready else ReplacementsReady()
+
+
+def _failure_cause(
+    view: View,
+    command: Disruption,
+    replacement: ReplacementSpec,
+    machine: Machine | None,
+    moment: Moment,
 ) -> str:
-    """Why it will not come, "" while it may."""
-    uid = command.status.launched.get(one.name, "")
+    """Return why the replacement has failed, or "" if it has not."""
+    uid = command.status.launched.get(replacement.name, "")
     if machine is None and not uid:
-        return _why_not_made(view, command, one, moment)
+        return _create_blocker(view, command, replacement, moment)
     if machine is None or machine.is_deleting or uid not in {"", machine.uid}:
-        events = f"kubectl get events -A --field-selector involvedObject.name={one.name}"
-        return f"it is gone again; {events} says why"
-    if any(node.is_deleting for node in view.nodes_of(machine.provider_id)):
+        hint = f"kubectl get events -A --field-selector involvedObject.name={replacement.name}"
+        return f"it is gone again; {hint} says why"
+    if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
         return "its node is being deleted"
     if machine.replacement_for != command.name:
         return "it is not the one that was made for this"
     drifted = machine.condition(MACHINE_DRIFTED)
     if drifted is not None and drifted.status == "True":
-        # Else it would be the next to be replaced, and so on for ever.
+        # Otherwise it would be replaced next, in an endless loop.
         return f"it has drifted itself before it was up: {drifted.reason}: {drifted.message}"
     return ""
 
 
-def lost(view: View, command: Disruption) -> str:
-    """Say which replacement that was up is on its way out by now, and why; "" for none (R18)."""
-    for one in command.spec.replacements:
-        machine = view.machine(one.name)
+def describe_lost(view: View, command: Disruption) -> str:
+    """Describe a once-ready replacement that is being deleted; "" if there is none (R18)."""
+    for replacement in command.spec.replacements:
+        machine = view.machine(replacement.name)
         if machine is None or machine.is_deleting:
-            return f"its replacement {one.name} is gone again"
-        if any(node.is_deleting for node in view.nodes_of(machine.provider_id)):
-            return f"the node of its replacement {one.name} is being deleted"
+            return f"its replacement {replacement.name} is gone again"
+        if any(node.is_deleting for node in view.nodes_by_provider_id(machine.provider_id)):
+            return f"the node of its replacement {replacement.name} is being deleted"
     return ""
 
 
-def _why_not_made(view: View, command: Disruption, one: Replacement, moment: Moment) -> str:
-    """Why it cannot be made at all, "" when nobody knows better."""
-    provisioner = view.provisioner(one.provisioner)
+def _create_blocker(
+    view: View, command: Disruption, replacement: ReplacementSpec, moment: Moment
+) -> str:
+    """Return why the Machine cannot be created, or "" if nothing is known to prevent it."""
+    provisioner = view.provisioner(replacement.provisioner)
     if provisioner is None or provisioner.is_deleting:
-        return f"provisioner {one.provisioner} is gone"
+        return f"provisioner {replacement.provisioner} is gone"
     if errors := validate(provisioner):
         return f"its provisioner is not valid: {errors[0]}"
-    if not one.instance_types:
+    if not replacement.instance_types:
         return "what is written of it names no type of instance"
     try:
-        commitment.planned(command, one)
+        commitment.to_new_machine(command, replacement)
     except (RequirementError, QuantityError) as error:
         return f"what is written of it means nothing: {error}"
-    if said := _refusal(view, command, provisioner):
-        return said
-    hold = doubtful.doubts(view, {}, moment).held.get(one.provisioner)
-    if hold is not None and not hold.is_on_trial:
-        return f"provisioner {one.provisioner} makes no machine now: {hold.words}"
+    if message := _create_error(view, command, provisioner):
+        return message
+    hold = doubtful.find_exclusions(view, {}, moment).holds.get(replacement.provisioner)
+    if hold is not None and not hold.allows_probe:
+        return f"provisioner {replacement.provisioner} makes no machine now: {hold.message}"
     return ""
 
 
-def _refusal(view: View, command: Disruption, provisioner: Provisioner) -> str:
-    """What the server says who refuses machines of its provisioner since we try to make one."""
-    answer = view.answer(Asked.CREATION, provisioner.uid)
+def _create_error(view: View, command: Disruption, provisioner: Provisioner) -> str:
+    """Return the provisioner's last create error since this phase began, or ""."""
+    observation = view.observation(QueryKind.CREATION, provisioner.uid)
     since = command.status.phase_since
-    if answer is None or answer.problem is None or since is None or answer.at.wall < since:
+    if (
+        observation is None
+        or observation.problem is None
+        or since is None
+        or observation.at.wall < since
+    ):
         return ""
-    return refusals.words_of(Refused(answer.problem, answer.at.mono, 1, answer.at.mono), "it")
+    return refusals.describe_rejection(
+        CreateBackoff(observation.problem, observation.at.mono, 1, observation.at.mono), "it"
+    )
 
 
-def missing_of(view: View, machine: Machine) -> str:
-    """Say what a machine still needs before pods may run on it, "" when nothing."""
-    for kind in LIVING_CONDITIONS:
-        condition = machine.condition(kind)
+def describe_not_ready(view: View, machine: Machine) -> str:
+    """Describe what keeps a Machine from running pods; "" if it is ready."""
+    for condition_type in LIFECYCLE_CONDITIONS:
+        condition = machine.condition(condition_type)
         if condition is None or not condition.is_true:
-            said = (condition.message or condition.reason) if condition is not None else ""
-            return f"{kind} is not True{f' ({said})' if said else ''}"
-    for node in view.nodes_of(machine.provider_id):
+            detail = (condition.message or condition.reason) if condition is not None else ""
+            return f"{condition_type} is not True{f' ({detail})' if detail else ''}"
+    for node in view.nodes_by_provider_id(machine.provider_id):
         if not node.is_ready:
             return f"its node {node.name} is not ready"
         if node.is_cordoned:
@@ -165,22 +189,25 @@ def missing_of(view: View, machine: Machine) -> str:
     return ""
 
 
-def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Step[Any]:
-    """Make those that were not made yet; the same name again is the same machine."""
+def create(view: View, command: Disruption, pending: tuple[ReplacementSpec, ...]) -> Step[Any]:
+    """Create the missing replacements. Their fixed names make this idempotent."""
     effects: list[AnyEffect] = []
-    purpose = Purpose(
-        reason=command.action, command=command.name, replaced=replaced_types(view, command)
+    purpose = MachinePurpose(
+        reason=command.action, command=command.name, replaced_types=replaced_types(view, command)
     )
-    for one in new[:AT_ONCE_MAX]:
-        provisioner, planned = view.provisioner(one.provisioner), commitment.planned(command, one)
-        assert provisioner is not None, one.provisioner
+    for replacement in pending[:MAX_CREATES_PER_STEP]:
+        provisioner, planned = (
+            view.provisioner(replacement.provisioner),
+            commitment.to_new_machine(command, replacement),
+        )
+        assert provisioner is not None, replacement.provisioner
         effects.append(
             new_machine.create(
                 view,
                 provisioner,
                 planned,
-                one.name,
-                node_classes.resolve_for_pool(view, one.provisioner),
+                replacement.name,
+                node_classes.resolve_for_pool(view, replacement.provisioner),
                 purpose,
             )
         )
@@ -188,65 +215,76 @@ def create(view: View, command: Disruption, new: tuple[Replacement, ...]) -> Ste
 
 
 def replaced_types(view: View, command: Disruption) -> tuple[str, ...]:
-    """Those that are replaced for their price; what drifts is replaced by its like."""
-    row = methods.row_of(command)
-    if row is None or not row.is_for_price:
+    """Return the types replaced for their price. A drifted node may get the same type again."""
+    method_spec = methods.get_method_spec(command)
+    if method_spec is None or not method_spec.is_cost_driven:
         return ()
-    nodes = (view.node(one.name) for one in command.nodes)
-    types = {one.metadata.labels.get(names.INSTANCE_TYPE, "") for one in nodes if one is not None}
+    nodes = (view.node(node.name) for node in command.nodes)
+    types = {
+        node.metadata.labels.get(names.INSTANCE_TYPE, "") for node in nodes if node is not None
+    }
     return tuple(sorted(types - {""}))
 
 
-def told_of_launch(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
-    """Say on each machine what it is for (spec 10.2)."""
+def launch_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
+    """Return an event for each Machine that names the nodes it replaces."""
     nodes = command.spec.summary
     message = f"launching for {command.action} of {nodes}: {command.spec.reason} ({command.name})"
     return tuple(
-        Publish(regarding=ref_of(one), reason="DeprovisioningLaunching", message=message)
-        for one in machines[:TOLD_MAX]
+        Publish(regarding=object_ref(machine), reason="DeprovisioningLaunching", message=message)
+        for machine in machines[:MAX_EVENTS_PER_STEP]
     )
 
 
-def told_of_wait(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
-    """Say on each machine that it is waited for."""
+def waiting_events(command: Disruption, machines: tuple[Machine, ...]) -> tuple[Publish, ...]:
+    """Return an event for each Machine that the command waits for."""
     message = f"it is waited for until it is ready for pods ({command.name})"
     return tuple(
-        Publish(regarding=ref_of(one), reason="DeprovisioningWaitingReadiness", message=message)
-        for one in machines[:TOLD_MAX]
+        Publish(
+            regarding=object_ref(machine), reason="DeprovisioningWaitingReadiness", message=message
+        )
+        for machine in machines[:MAX_EVENTS_PER_STEP]
     )
 
 
-def waited(command: Disruption, moment: Moment) -> Fact:
-    """How long they took, whatever came of it (spec 4.1)."""
+def wait_time_metric(command: Disruption, moment: Moment) -> MetricSample:
+    """Return the time spent waiting for replacements, whatever the outcome."""
     waited_s = moment.since_s(command.status.phase_since)
-    return Fact("deprovisioning_replacement_machine_initialized_seconds", value=waited_s)
+    return MetricSample("deprovisioning_replacement_machine_initialized_seconds", value=waited_s)
 
 
-def counted(command: Disruption, failures: int) -> Fact:
-    """So many did not come up."""
-    return Fact(
+def failure_metric(command: Disruption, failures: int) -> MetricSample:
+    """Count replacements that failed to launch."""
+    return MetricSample(
         "deprovisioning_replacement_machine_launch_failure_counter",
         {"deprovisioner": command.action},
         float(failures),
     )
 
 
-def poll_s(view: View, command: Disruption, moment: Moment) -> float:
-    """How soon to look again: longer and longer intervals, since each change wakes us anyway."""
-    cadence = view.settings.cadence
+def poll_interval_s(view: View, command: Disruption, moment: Moment) -> float:
+    """Return a growing poll interval; changes requeue the command anyway."""
+    timing = view.settings.cadence
     waited_s = moment.since_s(command.status.phase_since)
-    return min(max(cadence.replacement_poll_s, waited_s), cadence.replacement_poll_most_s)
+    return min(max(timing.replacement_poll_s, waited_s), timing.replacement_poll_most_s)
 
 
-def late(view: View, state: Creating | Recording | Coming, limit_s: float) -> Failed:
-    """They have had their time."""
+def fail_on_timeout(
+    view: View,
+    state: CreatingReplacements | RecordingReplacements | AwaitingReplacements,
+    limit_s: float,
+) -> ReplacementsFailed:
+    """Fail the replacements that are not ready after ``limit_s``."""
     match state:
-        case Creating(new):
-            why = {one.name: "it could not be made" for one in new}
-        case Recording(machines) | Coming(machines):
-            why = {one.name: missing_of(view, one) or "it was not written down" for one in machines}
+        case CreatingReplacements(pending):
+            errors = {replacement.name: "it could not be made" for replacement in pending}
+        case RecordingReplacements(machines) | AwaitingReplacements(machines):
+            errors = {
+                machine.name: describe_not_ready(view, machine) or "it was not written down"
+                for machine in machines
+            }
         case never:
             assert_never(never)
-    return Failed(
-        {name: f"it was not ready after {limit_s:g} s: {what}" for name, what in why.items()}
+    return ReplacementsFailed(
+        {name: f"it was not ready after {limit_s:g} s: {error}" for name, error in errors.items()}
     )

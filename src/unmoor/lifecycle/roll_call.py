@@ -1,11 +1,4 @@
-"""Who is there, by the word of the API server itself?
-
-The view is what watches bring, and a watch may hang: pods that have come since are not in it, nor
-are nodes. So before a step that cannot be taken back the server is asked, as of now. What it says
-is in the view when the question is answered, and whoever asked decides on the view as always.
-
-Must not: judge what is there.
-"""
+"""Live API reads."""
 
 from __future__ import annotations
 
@@ -18,119 +11,128 @@ from typing import Any
 import msgspec
 
 from unmoor.lifecycle.effects import Observe
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model.base import Object, Ref
-from unmoor.model.kinds import DISRUPTIONS, NODES, ref_of
+from unmoor.model.kinds import DISRUPTIONS, NODES, object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import OF_THE_API_SERVER, Asked, Problem
+from unmoor.model.observation import API_SERVER_QUERIES, Problem, QueryKind
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-NODES_AT_ONCE_MAX = 1_000
-"""So many nodes are asked about in one step; the rest in the next."""
+MAX_NODE_READS_PER_STEP = 1_000
 
 
-LOOK_FOR_NODES = Observe(asked=Asked.NODES, subject="all", why="is one of them on it?")
+LIST_NODES = Observe(kind=QueryKind.NODES, subject="all", cause="is one of them on it?")
 
 
-class Question(msgspec.Struct, frozen=True):
-    """What is asked, about whom, and for whom. ``good_s``: how long an answer is believed."""
+class LiveRead(msgspec.Struct, frozen=True):
+    """A query, the object and method that need it, and how long its result is valid."""
 
-    look: Observe
+    query: Observe
     subject: Object
     method: Method
-    good_s: float
+    max_age_s: float
 
 
-def pods_of(view: View, node: Node, method: Method) -> Question:
-    """Which pods are on the node?"""
-    look = Observe(asked=Asked.PODS, subject=node.name, why="who is on it now?")
-    return Question(look, node, method, view.settings.cadence.pods_memory_s)
+def list_pods(view: View, node: Node, method: Method) -> LiveRead:
+    """Return the read of the pods on a node."""
+    query = Observe(kind=QueryKind.PODS, subject=node.name, cause="who is on it now?")
+    return LiveRead(query, node, method, view.settings.cadence.pods_memory_s)
 
 
-def node_of(view: View, machine: Machine) -> Question:
-    """Is there a node of the name that the machine knows?"""
+def get_node(view: View, machine: Machine) -> LiveRead:
+    """Return the read of the node that the Machine's status names."""
     ref = NODES.ref(machine.node_name)
-    look = Observe(asked=Asked.OBJECT, subject=str(ref), ref=ref, why="is its node gone?")
-    return Question(look, machine, Method.LIFECYCLE, view.settings.cadence.absence_memory_s)
+    query = Observe(kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is its node gone?")
+    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.absence_memory_s)
 
 
-def all_nodes(view: View, subject: Object) -> Question:
-    """Which nodes are there? One that no watch has brought may be on any machine."""
-    return Question(LOOK_FOR_NODES, subject, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
+def list_nodes(view: View, subject: Object) -> LiveRead:
+    """Return the read of all nodes. One that the watch missed may be on any instance."""
+    return LiveRead(LIST_NODES, subject, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
 
 
-def pods_of_lost(view: View, machine: Machine) -> Question:
-    """Which pods are bound to the node that the machine had?"""
-    look = Observe(asked=Asked.PODS, subject=machine.node_name, why="who is still on its node?")
-    return Question(look, machine, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
+def list_missing_node_pods(view: View, machine: Machine) -> LiveRead:
+    """Return the read of the pods still bound to the Machine's missing node."""
+    query = Observe(
+        kind=QueryKind.PODS, subject=machine.node_name, cause="who is still on its node?"
+    )
+    return LiveRead(query, machine, Method.LIFECYCLE, view.settings.cadence.pods_memory_s)
 
 
-def is_command_gone(view: View, subject: Object, command: str, moment: Moment) -> Step[Any] | None:
-    """Return None when the server has said lately that there is no such command; else a step.
+def confirm_command_gone(
+    view: View, subject: Object, command: str, moment: Moment
+) -> Step[Any] | None:
+    """Return None if a recent live read found no such Disruption; otherwise a step.
 
-    An old answer says nothing: a new command may bear the name. One that is there needs no step.
+    An old result is ignored, since a new command may reuse the name. The step is empty if the
+    Disruption exists.
     """
     ref = DISRUPTIONS.ref(command)
-    answer = view.answer(Asked.OBJECT, str(ref))
-    good_s = view.settings.cadence.absence_memory_s
-    look = Observe(asked=Asked.OBJECT, subject=str(ref), ref=ref, why="is its disruption gone?")
-    if answer is None or moment.mono > answer.at.after(good_s):
-        return Step(effects=(look,))
-    if answer.problem is None or answer.is_missing:
-        return None if answer.is_missing else Step()
-    told = unanswered(ref_of(subject), Method.LIFECYCLE, look, answer.problem)
-    return Step(verdicts=(told,))
+    observation = view.observation(QueryKind.OBJECT, str(ref))
+    max_age_s = view.settings.cadence.absence_memory_s
+    query = Observe(
+        kind=QueryKind.OBJECT, subject=str(ref), ref=ref, cause="is its disruption gone?"
+    )
+    if observation is None or moment.mono > observation.at.after(max_age_s):
+        return Step(effects=(query,))
+    if observation.problem is None or observation.is_not_found:
+        return None if observation.is_not_found else Step()
+    verdict = read_error_verdict(object_ref(subject), Method.LIFECYCLE, query, observation.problem)
+    return Step(verdicts=(verdict,))
 
 
-def of_nodes(
+def ensure_pods_listed(
     view: View, nodes: Iterable[Node], method: Method, since: float, moment: Moment
 ) -> Step[Any] | None:
-    """Ask about the pods of all these nodes, some at a time: ``step_for`` each.
+    """Apply :func:`ensure_fresh` to the pods of these nodes, in batches.
 
-    They are cordoned, and each is asked about once more when it ends. So an answer stays good here,
-    however long it takes to ask about the others.
+    Results do not expire here: the nodes are cordoned, and each is read again before termination.
     """
     if moment.mono < since:
         return Step(wake_at=since)
-    questions = (msgspec.structs.replace(pods_of(view, node, method), good_s=inf) for node in nodes)
-    steps = (step_for(view, question, since, moment) for question in questions)
-    asking = tuple(islice((step for step in steps if step is not None), NODES_AT_ONCE_MAX))
-    return functools.reduce(join, asking) if asking else None
+    reads = (
+        msgspec.structs.replace(list_pods(view, node, method), max_age_s=inf) for node in nodes
+    )
+    steps = (ensure_fresh(view, read, since, moment) for read in reads)
+    pending = tuple(islice((step for step in steps if step is not None), MAX_NODE_READS_PER_STEP))
+    return functools.reduce(join, pending) if pending else None
 
 
-def step_for(view: View, question: Question, since: float, moment: Moment) -> Step[Any] | None:
-    """Return None when the server has answered lately; else a step that asks it, or waits.
+def ensure_fresh(view: View, read: LiveRead, since: float, moment: Moment) -> Step[Any] | None:
+    """Return None if the read has a fresh result; otherwise a step that sends it or waits.
 
-    ``since``: what was on a node before this monotonic time says nothing.
+    Results from before ``since`` (monotonic) are ignored.
     """
     if moment.mono < since:
         return Step(wake_at=since)
-    answer = view.answer(question.look.asked, question.look.subject)
-    if answer is None:
-        return Step(effects=(question.look,))
-    if answer.problem is None or answer.is_missing:
-        is_early = isinstance(answer.result, float) and answer.result < since
-        is_old = moment.mono > answer.at.after(question.good_s)
-        return Step(effects=(question.look,)) if is_early or is_old else None
-    again_s = answer.problem.retry_after_s or view.settings.cadence.drain_poll_s
-    if moment.mono >= (due := answer.at.after(again_s)):
-        return Step(effects=(question.look,))
-    verdict = unanswered(ref_of(question.subject), question.method, question.look, answer.problem)
-    return spoken(verdict, wake_at=due)
+    observation = view.observation(read.query.kind, read.query.subject)
+    if observation is None:
+        return Step(effects=(read.query,))
+    if observation.problem is None or observation.is_not_found:
+        is_early = isinstance(observation.result, float) and observation.result < since
+        is_stale = moment.mono > observation.at.after(read.max_age_s)
+        return Step(effects=(read.query,)) if is_early or is_stale else None
+    retry_s = observation.problem.retry_after_s or view.settings.cadence.drain_poll_s
+    if moment.mono >= (due := observation.at.after(retry_s)):
+        return Step(effects=(read.query,))
+    verdict = read_error_verdict(
+        object_ref(read.subject), read.method, read.query, observation.problem
+    )
+    return report_step(verdict, wake_at=due)
 
 
-def unanswered(subject: Ref, method: Method, look: Observe, problem: Problem) -> Verdict:
-    """Say that nobody could answer a question, so that what depends on it waits."""
-    asked = "the API server" if look.asked in OF_THE_API_SERVER else "the cloud"
+def read_error_verdict(subject: Ref, method: Method, query: Observe, problem: Problem) -> Verdict:
+    """Report a failed read that blocks the next step."""
+    source = "the API server" if query.kind in API_SERVER_QUERIES else "the cloud"
     return Verdict(
         subject=subject,
         method=method,
         reason=Reason.NOT_CONFIRMED,
         message=(
-            f"{asked} was asked about {subject} ({look.why}) and could not say "
+            f"{source} was asked about {subject} ({query.cause}) and could not say "
             f"({problem.kind}): {problem.message}; nothing goes before it does, it is asked again"
         ),
         evidence={"code": problem.code},

@@ -1,29 +1,26 @@
-"""Are the settings in order? A value that cannot be used is told where a person will look for it.
+"""Reports invalid settings as events on their ConfigMap.
 
-The last good value stays in force, so nothing stops for a slip of the pen.
-
-Must not: apply anything; the controller has done that already.
+The last valid value stays in effect, so a typo stops nothing.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from unmoor.lifecycle.effects import say_all
+from unmoor.lifecycle.effects import publish_all
 from unmoor.lifecycle.step import Step
 from unmoor.model import settings
 from unmoor.model.base import Key
-from unmoor.model.kinds import CONFIG_MAPS, ref_of
+from unmoor.model.kinds import CONFIG_MAPS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-TOLD_MAX = 10
-"""So many bad values of one ConfigMap become events."""
+MAX_REPORTED_ERRORS = 10
 
 
-def advance(view: View, key: Key, memory: None, moment: Moment) -> Step[Any]:
-    """Report what is wrong with the ConfigMap found under ``key``."""
+def reconcile(view: View, key: Key, memory: None, moment: Moment) -> Step[Any]:
+    """Report the invalid values of the ConfigMap ``key``."""
     del memory, moment
     namespace, name = key
     config = view.get(CONFIG_MAPS, name, namespace)
@@ -32,7 +29,7 @@ def advance(view: View, key: Key, memory: None, moment: Moment) -> Step[Any]:
     _, errors = settings.read(config.data, view.settings, name=name)
     verdicts = tuple(
         Verdict(
-            subject=ref_of(config),
+            subject=object_ref(config),
             method=Method.LIFECYCLE,
             reason=Reason.SETTINGS_INVALID,
             message=str(error),
@@ -42,4 +39,4 @@ def advance(view: View, key: Key, memory: None, moment: Moment) -> Step[Any]:
         )
         for error in errors
     )
-    return Step(effects=say_all(verdicts, TOLD_MAX), verdicts=verdicts)
+    return Step(effects=publish_all(verdicts, MAX_REPORTED_ERRORS), verdicts=verdicts)

@@ -1,14 +1,10 @@
-"""Pods that move are kept off nodes that are to go soon, by a PreferNoSchedule taint of ours.
+"""Sets a PreferNoSchedule taint on the nodes that are likely to be disrupted next.
 
-While a command runs, the nodes that would go next bear it; for a while after it as well, since the
-next command may want the same ones. Then it is removed. It keeps no pod from running: who finds no
-place elsewhere goes there. Whose taint it is says the taint itself, so a restart finds its own.
+This keeps evicted pods off those nodes. The taint is set while a command runs and lingers for a
+while after it, since the next command may pick the same nodes. Its value identifies it as ours
+after a restart. If a user removes it, it is not set again until a cooldown ends.
 
-A person who removes it has the last word: the node is left without for a while.
-
-At the end of a command it is counted where the pods that it moved have landed.
-
-Must not: choose the nodes (``policy.steering``), or hold a command up.
+When a command succeeds, a metric counts where its pods were scheduled.
 """
 
 from __future__ import annotations
@@ -19,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from unmoor.lifecycle.effects import Fact, Patch, patch_as_seen
+from unmoor.lifecycle.effects import MetricSample, Patch, patch_if_unchanged
 from unmoor.lifecycle.step import Step
 from unmoor.model import taint
 from unmoor.model.disruption import Disruption, DisruptionPhase
@@ -28,147 +24,154 @@ from unmoor.model.moment import Moment, earliest
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import landing, steering
-from unmoor.policy.landing import Expected
+from unmoor.policy.landing import ExpectedPlacements
 
-WRITES_MAX = 50
-"""So many taints are written in one look; the rest in the next."""
-EARLY = frozenset({DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING})
-"""Phases in which the pods of a command are still where they were."""
+MAX_WRITES_PER_STEP = 50
+PRE_EVICTION_PHASES = frozenset({DisruptionPhase.PENDING, DisruptionPhase.LAUNCHING})
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable. ``command``: for which it is known who is to go soon (``wanted``, uids by name);
-    when it was over (``over_at``); ``seen``: who bore the taint at the last look, and ``lifted``,
-    from whom it is being removed; until when a node is left without (``respected``); and what is
-    ``expected`` of a running command.
+    """In-memory state.
+
+    ``desired``: node UIDs by name, selected for ``command``, which ended at ``finished_at``.
+    ``tainted``: nodes that had the taint in the last pass. ``untainting``: those it is being
+    removed from. ``cooldowns``: until when a node stays untainted. ``expected``: the planned
+    placements of the running command.
     """
 
     command: str = ""
-    wanted: Mapping[str, str] = {}
-    over_at: float | None = None
-    seen: tuple[str, ...] = ()
-    lifted: tuple[str, ...] = ()
-    respected: Mapping[str, float] = {}
-    expected: Expected | None = None
+    desired: Mapping[str, str] = {}
+    finished_at: float | None = None
+    tainted: tuple[str, ...] = ()
+    untainting: tuple[str, ...] = ()
+    cooldowns: Mapping[str, float] = {}
+    expected: ExpectedPlacements | None = None
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Have the taint on those nodes that are to go soon, and on no other; ``key`` is the same."""
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Keep the taint on the likely next candidates and on no other node. ``key`` is constant."""
     del key
     if view.identity.is_observing:
         return Step(memory=memory)
-    known = memory or Memory()
-    running = next((one for one in view.sorted(DISRUPTIONS) if one.is_running), None)
-    marked = steering.marked(view)
-    known = _respecting(view, known, marked, moment)
-    known, facts = _counted(view, known, running)
-    known = _planned(view, known, running, moment)
-    wanted = _wanted(view, known, moment)
-    bearing = {node.uid for node in marked}
-    superfluous = [n for n in marked if n.uid not in wanted and not n.is_deleting]
-    missing = [node for uid, node in wanted.items() if uid not in bearing and _may_be_marked(node)]
-    effects = [*map(_lift, superfluous), *map(_mark, missing)][:WRITES_MAX]
-    lifted = {one.ref.uid for one in effects[: len(superfluous)]}
-    known = msgspec.structs.replace(
-        known,
-        # Who is out of it stays out until the next command: the taint does not come and go.
-        wanted={node.name: uid for uid, node in wanted.items()} if known.command else {},
-        seen=tuple(sorted(bearing)),
-        lifted=tuple(sorted(lifted | bearing.intersection(known.lifted))),
+    state = memory or Memory()
+    running = next((command for command in view.sorted(DISRUPTIONS) if command.is_running), None)
+    tainted = steering.list_tainted_nodes(view)
+    state = _update_cooldowns(view, state, tainted, moment)
+    state, metrics = _track_placements(view, state, running)
+    state = _select_nodes(view, state, running, moment)
+    desired = _desired_nodes(view, state, moment)
+    tainted_uids = {node.uid for node in tainted}
+    stale = [n for n in tainted if n.uid not in desired and not n.is_deleting]
+    missing = [
+        node for uid, node in desired.items() if uid not in tainted_uids and _can_taint(node)
+    ]
+    effects = [*map(_remove_taint, stale), *map(_add_taint, missing)][:MAX_WRITES_PER_STEP]
+    untainting = {patch.ref.uid for patch in effects[: len(stale)]}
+    state = msgspec.structs.replace(
+        state,
+        # A dropped node stays out until the next command, so that the taint does not flap.
+        desired={node.name: uid for uid, node in desired.items()} if state.command else {},
+        tainted=tuple(sorted(tainted_uids)),
+        untainting=tuple(sorted(untainting | tainted_uids.intersection(state.untainting))),
     )
-    # A pause, say, is written elsewhere than on the node.
-    poll = moment.after(view.settings.cadence.deprovisioning_poll_s)
-    until = min(poll, _linger_until(view, known)) if marked else None
-    if len(superfluous) + len(missing) > WRITES_MAX:
-        until = earliest(until, moment.after(view.settings.cadence.deprovisioning_again_s))
-    gauge = Fact("nodes_going_soon", value=float(len(bearing)))
-    return Step(effects=tuple(effects), memory=known, wake_at=until, facts=(*facts, gauge))
+    # Poll, because a change such as a pause does not touch the node.
+    poll_at = moment.after(view.settings.cadence.deprovisioning_poll_s)
+    wake_at = min(poll_at, _linger_until(view, state)) if tainted else None
+    if len(stale) + len(missing) > MAX_WRITES_PER_STEP:
+        wake_at = earliest(wake_at, moment.after(view.settings.cadence.deprovisioning_again_s))
+    gauge = MetricSample("nodes_going_soon", value=float(len(tainted_uids)))
+    return Step(effects=tuple(effects), memory=state, wake_at=wake_at, metrics=(*metrics, gauge))
 
 
-def _linger_until(view: View, known: Memory) -> float:
-    """When nobody bears it any more, unless there is another command."""
-    over_at = inf if known.over_at is None else known.over_at
-    return over_at + view.settings.cadence.steering_linger_s
+def _linger_until(view: View, state: Memory) -> float:
+    """Return when the taints are removed unless another command starts."""
+    finished_at = inf if state.finished_at is None else state.finished_at
+    return finished_at + view.settings.cadence.steering_linger_s
 
 
-def _respecting(view: View, known: Memory, marked: tuple[Node, ...], moment: Moment) -> Memory:
-    """Who bore it, does no more, and not by our doing, was taken from us by a person."""
-    bearing = {node.uid for node in marked}
-    ours = {*bearing, *known.lifted}
+def _update_cooldowns(
+    view: View, state: Memory, tainted: tuple[Node, ...], moment: Moment
+) -> Memory:
+    """Start a cooldown for nodes whose taint a user removed."""
+    tainted_uids = {node.uid for node in tainted}
+    accounted_for = {*tainted_uids, *state.untainting}
     until = moment.after(view.settings.cadence.uncordon_respect_s)
-    respected = {uid: end for uid, end in known.respected.items() if moment.mono < end}
-    respected |= {uid: until for uid in known.seen if uid not in ours}
-    return msgspec.structs.replace(known, respected=respected)
+    cooldowns = {uid: end for uid, end in state.cooldowns.items() if moment.mono < end}
+    cooldowns |= {uid: until for uid in state.tainted if uid not in accounted_for}
+    return msgspec.structs.replace(state, cooldowns=cooldowns)
 
 
-def _planned(view: View, known: Memory, running: Disruption | None, moment: Moment) -> Memory:
-    """Find out once for each command who is to go soon after it."""
+def _select_nodes(view: View, state: Memory, running: Disruption | None, moment: Moment) -> Memory:
+    """Select the likely next candidates, once per command."""
     if running is None:
-        over_at = moment.mono if known.over_at is None else known.over_at
-        return msgspec.structs.replace(known, command="", over_at=over_at)
-    if running.name == known.command:
-        return known
-    nodes = steering.soon(view, running, moment) if _is_on(view) else ()
+        finished_at = moment.mono if state.finished_at is None else state.finished_at
+        return msgspec.structs.replace(state, command="", finished_at=finished_at)
+    if running.name == state.command:
+        return state
+    nodes = steering.select_nodes_to_taint(view, running, moment) if _is_enabled(view) else ()
     return msgspec.structs.replace(
-        known, command=running.name, wanted={node.name: node.uid for node in nodes}, over_at=None
+        state,
+        command=running.name,
+        desired={node.name: node.uid for node in nodes},
+        finished_at=None,
     )
 
 
-def _is_on(view: View) -> bool:
+def _is_enabled(view: View) -> bool:
     return view.settings.steering
 
 
-def _wanted(view: View, known: Memory, moment: Moment) -> dict[str, Node]:
-    """Who is to bear it now, by uid."""
-    if not _is_on(view):
+def _desired_nodes(view: View, state: Memory, moment: Moment) -> dict[str, Node]:
+    """Return the nodes that should have the taint now, by UID."""
+    if not _is_enabled(view):
         return {}
-    if moment.mono >= _linger_until(view, known):
+    if moment.mono >= _linger_until(view, state):
         return {}
-    if known.command:
-        found = ((view.node(name), uid) for name, uid in known.wanted.items())
-        nodes = [node for node, uid in found if node is not None and node.uid == uid]
+    if state.command:
+        pairs = ((view.node(name), uid) for name, uid in state.desired.items())
+        nodes = [node for node, uid in pairs if node is not None and node.uid == uid]
     else:
-        nodes = list(steering.marked(view))
+        nodes = list(steering.list_tainted_nodes(view))
     return {
         node.uid: node
         for node in nodes
-        if node.uid not in known.respected and steering.is_still(view, node, moment)
+        if node.uid not in state.cooldowns and steering.should_keep_taint(view, node, moment)
     }
 
 
-def _may_be_marked(node: Node) -> bool:
-    """A person may have set the same taint with another value: it stays theirs."""
-    return not taint.has(node.spec.taints, taint.GOING_SOON)
+def _can_taint(node: Node) -> bool:
+    """A user's taint with the same key and another value is left alone."""
+    return not taint.has(node.spec.taints, taint.SOFT_TAINT)
 
 
-def _counted(
-    view: View, known: Memory, running: Disruption | None
-) -> tuple[Memory, tuple[Fact, ...]]:
-    """Compare what has come of a command with what was expected of it, once it is over."""
-    before = known.expected
-    facts: tuple[Fact, ...] = ()
-    if before is not None and (running is None or running.name != before.command):
-        ended = view.disruption(before.command)
-        if ended is not None and ended.phase is DisruptionPhase.SUCCEEDED:
-            facts = tuple(
-                Fact("moved_pods_landed_total", {"where": str(where)}, float(many))
-                for where, many in landing.landed(view, before).items()
+def _track_placements(
+    view: View, state: Memory, running: Disruption | None
+) -> tuple[Memory, tuple[MetricSample, ...]]:
+    """When a command ends, compare where its pods were scheduled with the plan."""
+    expected = state.expected
+    metrics: tuple[MetricSample, ...] = ()
+    if expected is not None and (running is None or running.name != expected.command):
+        finished = view.disruption(expected.command)
+        if finished is not None and finished.phase is DisruptionPhase.SUCCEEDED:
+            metrics = tuple(
+                MetricSample("moved_pods_landed_total", {"where": str(destination)}, float(count))
+                for destination, count in landing.count_placements(view, expected).items()
             )
-        before = None
-    if before is None and running is not None and running.phase in EARLY:
-        before = landing.expected(view, running)
-    return msgspec.structs.replace(known, expected=before), facts
+        expected = None
+    if expected is None and running is not None and running.phase in PRE_EVICTION_PHASES:
+        expected = landing.record_expected(view, running)
+    return msgspec.structs.replace(state, expected=expected), metrics
 
 
-def _mark(node: Node) -> Patch:
-    return _write(node, (*node.spec.taints, taint.GOING_SOON), "it is to go soon")
+def _add_taint(node: Node) -> Patch:
+    return _patch_taints(node, (*node.spec.taints, taint.SOFT_TAINT), "it is to go soon")
 
 
-def _lift(node: Node) -> Patch:
-    kept = tuple(one for one in node.spec.taints if not taint.is_going_soon(one))
-    return _write(node, kept, "it is not to go soon any more")
+def _remove_taint(node: Node) -> Patch:
+    kept = tuple(existing for existing in node.spec.taints if not taint.is_soft_taint(existing))
+    return _patch_taints(node, kept, "it is not to go soon any more")
 
 
-def _write(node: Node, taints: tuple[taint.Taint, ...], why: str) -> Patch:
+def _patch_taints(node: Node, taints: tuple[taint.Taint, ...], cause: str) -> Patch:
     body: dict[str, Any] = {"spec": {"taints": msgspec.to_builtins(taints) or None}}
-    return patch_as_seen(node, body, why=why)
+    return patch_if_unchanged(node, body, cause=cause)

@@ -1,7 +1,4 @@
-"""What a decision returns, and how two of them are joined.
-
-``step(view, key, memory, moment) -> Step``: the one shape that everything which decides has.
-"""
+"""The result of a reconcile: ``reconcile(view, key, memory, moment) -> Step``."""
 
 from __future__ import annotations
 
@@ -9,46 +6,46 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from unmoor.lifecycle.effects import AnyEffect, Fact, say_all
+from unmoor.lifecycle.effects import AnyEffect, MetricSample, publish_all
 from unmoor.model.moment import earliest
 from unmoor.policy.verdict import Verdict
 
 M = TypeVar("M")
-EFFECTS_MAX = 5_000
-"""More effects than this from one step is a bug, not a plan."""
+MAX_EFFECTS = 5_000
+"""More effects than this in one step indicate a bug."""
 
 
 class Step(msgspec.Struct, Generic[M], frozen=True):
-    """What to do, what to remember, what to say, and when to look again.
+    """The effects, memory, verdicts and requeue time of one reconcile.
 
-    ``memory`` is typed per reconciler, small, and droppable: losing it may cost time, never
-    correctness. ``wake_at`` is a monotonic time; None waits for the next change. ``facts`` are what
-    this look has counted, whatever becomes of the effects.
+    ``memory`` is in-process state per reconciler: losing it may cost time, never correctness.
+    ``wake_at`` is monotonic; None waits for the next change. ``metrics`` are recorded whether or
+    not the effects succeed.
     """
 
     effects: tuple[AnyEffect, ...] = ()
     memory: M | None = None
     verdicts: tuple[Verdict, ...] = ()
     wake_at: float | None = None
-    facts: tuple[Fact, ...] = ()
+    metrics: tuple[MetricSample, ...] = ()
 
     def __post_init__(self) -> None:
-        """Hold the limit."""
-        if len(self.effects) > EFFECTS_MAX:
-            raise ValueError(f"{len(self.effects)} effects in one step, at most {EFFECTS_MAX}")
+        """Enforce MAX_EFFECTS."""
+        if len(self.effects) > MAX_EFFECTS:
+            raise ValueError(f"{len(self.effects)} effects in one step, at most {MAX_EFFECTS}")
 
 
 def join(first: Step[M], second: Step[M]) -> Step[M]:
-    """Both steps at once; the second's memory wins where it has one."""
+    """Combine two steps. The second's memory wins if it has one."""
     return Step(
         effects=first.effects + second.effects,
         memory=second.memory if second.memory is not None else first.memory,
         verdicts=first.verdicts + second.verdicts,
         wake_at=earliest(first.wake_at, second.wake_at),
-        facts=first.facts + second.facts,
+        metrics=first.metrics + second.metrics,
     )
 
 
-def spoken(*verdicts: Verdict, wake_at: float | None = None) -> Step[Any]:
-    """Say this for now, and do nothing else."""
-    return Step(effects=say_all(verdicts), verdicts=verdicts, wake_at=wake_at)
+def report_step(*verdicts: Verdict, wake_at: float | None = None) -> Step[Any]:
+    """Return a step that only reports these verdicts and publishes their events."""
+    return Step(effects=publish_all(verdicts), verdicts=verdicts, wake_at=wake_at)

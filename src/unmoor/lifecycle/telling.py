@@ -1,9 +1,7 @@
-"""How often is the same thing said? Not at each look: a drain that waits looks every second.
+"""Drops repeated events before they reach the event recorder.
 
-The recorder drops what was said a moment ago, whoever says it; here it is not even handed over.
-What is remembered is droppable: without it an event is offered once more, and dropped there.
-
-Must not: decide what is worth saying.
+A waiting drain reconciles every second. The state is only an optimization: the recorder
+deduplicates too.
 """
 
 from __future__ import annotations
@@ -11,25 +9,25 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from unmoor.lifecycle.effects import AnyEffect, Publish
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 from unmoor.policy.consolidation import UNCONSOLIDATABLE
 
-TOLD_MAX = 200
-"""Events remembered for one key; beyond that the oldest are offered again."""
+MAX_TRACKED_EVENTS = 200
+"""Per reconcile key. Beyond this, the oldest events are published again."""
 
 
-def once(
-    view: View, effects: Iterable[AnyEffect], told: Mapping[Publish, float], moment: Moment
+def deduplicate(
+    view: View, effects: Iterable[AnyEffect], published: Mapping[Publish, float], moment: Moment
 ) -> tuple[tuple[AnyEffect, ...], dict[Publish, float]]:
-    """Leave out events that were offered within ``cadence.eventDedupe``.
+    """Drop events that were published within ``cadence.eventDedupe``.
 
-    ``told``: when each was last offered, on the monotonic clock. Returns the rest, and ``told``
-    brought up to date.
+    ``published`` maps each event to its last monotonic time. Returns the remaining effects and the
+    updated map.
     """
-    repeat_s = view.settings.cadence.event_dedupe_s
-    recent = {one: at for one, at in told.items() if moment.mono < at + repeat_s}
+    interval_s = view.settings.cadence.event_dedupe_s
+    recent = {event: at for event, at in published.items() if moment.mono < at + interval_s}
     kept: list[AnyEffect] = []
     for effect in effects:
         if isinstance(effect, Publish):
@@ -37,13 +35,13 @@ def once(
                 continue
             recent[effect] = moment.mono
         kept.append(effect)
-    if len(recent) > TOLD_MAX:
-        recent = dict(sorted(recent.items(), key=lambda item: -item[1])[:TOLD_MAX])
+    if len(recent) > MAX_TRACKED_EVENTS:
+        recent = dict(sorted(recent.items(), key=lambda item: -item[1])[:MAX_TRACKED_EVENTS])
     return tuple(kept), recent
 
 
-def repeat_s(event: Publish, cadence: Cadence) -> float:
-    """Return after how long the same event is said again."""
-    if event.reason == UNCONSOLIDATABLE:  # R10: nothing changes for most nodes, for long
-        return cadence.unconsolidatable_dedupe_s
-    return cadence.event_dedupe_s
+def dedupe_interval_s(event: Publish, timing: Timing) -> float:
+    """Return the time after which an identical event is published again."""
+    if event.reason == UNCONSOLIDATABLE:  # Rarely changes for most nodes (R10).
+        return timing.unconsolidatable_dedupe_s
+    return timing.event_dedupe_s

@@ -1,39 +1,36 @@
-"""Objects of our kinds that cannot be read at all: somebody has to be told which field, and how.
+"""Reports unmoor's own objects that cannot be decoded.
 
-An older definition of a kind, or a looser one, may have let in what does not fit the field's type.
-Such an object stays as it was last readable, or unknown; everything else goes on.
-
-Must not: guess what was meant.
+An older or looser CRD may have admitted a value of the wrong type. The view keeps the last
+decodable version of such an object, if any, and everything else continues.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from unmoor.lifecycle.step import Step, spoken
+from unmoor.lifecycle.step import Step, report_step
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, PROVISIONERS, Resource
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-TOLD: tuple[Resource[Any], ...] = (DISRUPTIONS, MACHINES, PROVISIONERS)
-"""Nodes, pods and the like have authors of their own, who would not look for our events."""
-TOLD_MAX = 20
-"""So many are named in one look."""
+REPORTED_KINDS: tuple[Resource[Any], ...] = (DISRUPTIONS, MACHINES, PROVISIONERS)
+"""Built-in kinds are omitted: their owners would not look for unmoor's events."""
+MAX_EVENTS_PER_STEP = 20
 
 
-def advance(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:
-    """Name every unreadable object; ``key`` is the same always."""
+def reconcile(view: View, key: str, memory: None, moment: Moment) -> Step[Any]:
+    """Report the undecodable objects. ``key`` is constant."""
     del key, memory, moment
     verdicts = tuple(
-        _told(resource, name, problem)
-        for resource in TOLD
-        for (_, name), problem in sorted(view.broken(resource).items())
-    )[:TOLD_MAX]
-    return spoken(*verdicts)
+        _warning(resource, name, problem)
+        for resource in REPORTED_KINDS
+        for (_, name), problem in sorted(view.decode_errors(resource).items())
+    )[:MAX_EVENTS_PER_STEP]
+    return report_step(*verdicts)
 
 
-def _told(resource: Resource[Any], name: str, problem: str) -> Verdict:
+def _warning(resource: Resource[Any], name: str, problem: str) -> Verdict:
     ref = resource.ref(name)
     return Verdict(
         subject=ref,

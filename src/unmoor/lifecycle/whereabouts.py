@@ -1,7 +1,7 @@
-"""Decides from the cloud's answers whether an instance is gone or terminating.
+"""Decides from cloud responses whether an instance is gone or terminating.
 
-Both ``get`` and ``terminate`` may answer not-found. The latest answer counts, since credentials may
-have been fixed in between. An error is no answer.
+Both ``get`` and ``terminate`` may return not-found. The latest response counts, since credentials
+may have been fixed in between. Errors are ignored.
 
 A cloud may be eventually consistent: for ``cadence.instanceVisibility`` after a launch, not-found
 and absence from a list prove nothing. That window is read from timestamps of the Machine or Node,
@@ -18,7 +18,7 @@ from unmoor.model.base import Ref
 from unmoor.model.instance import CloudInstance, InstanceState
 from unmoor.model.machine import MACHINE_LAUNCHED, Machine
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Answer, Asked, ProblemKind
+from unmoor.model.observation import Observation, ProblemKind, QueryKind
 from unmoor.model.snapshot import View
 from unmoor.policy import heartbeat
 from unmoor.policy.verdict import Method, Reason, Verdict
@@ -28,29 +28,29 @@ _TRANSIENT = frozenset({ProblemKind.UNKNOWN, ProblemKind.TOO_MANY_REQUESTS, Prob
 
 
 def proves_absence(
-    view: View, answer: Answer[Any], provider_id: str, machine: Machine | None = None
+    view: View, observation: Observation[Any], provider_id: str, machine: Machine | None = None
 ) -> bool:
-    """True when ``answer`` is not-found, and the instance is too old to be merely invisible.
+    """Check that the result is not-found and the instance is too old to be merely invisible.
 
     Pass ``machine`` if its status may not name the instance yet.
     """
-    if not answer.is_missing:
+    if not observation.is_not_found:
         return False
     machines = view.machines_claiming(provider_id) if machine is None else (machine,)
     if machines:
-        return not any(predates_visibility(view, answer, owner) for owner in machines)
-    created = (node.metadata.creation_timestamp for node in view.nodes_of(provider_id))
-    return not any(_is_in_window(view, answer, timestamp) for timestamp in created)
+        return not any(predates_visibility(view, observation, owner) for owner in machines)
+    created = (node.metadata.creation_timestamp for node in view.nodes_by_provider_id(provider_id))
+    return not any(_is_in_window(view, observation, timestamp) for timestamp in created)
 
 
-def predates_visibility(view: View, answer: Answer[Any], machine: Machine) -> bool:
-    """True when ``answer`` was requested while the Machine's instance could still be invisible."""
-    launch = view.answer(Asked.LAUNCH, machine.launch_token)
+def predates_visibility(view: View, observation: Observation[Any], machine: Machine) -> bool:
+    """Check whether the query was sent while the Machine's instance could be invisible."""
+    launch = view.observation(QueryKind.LAUNCH, machine.launch_token)
     window_s = view.settings.cadence.instance_visibility_s
     # The monotonic clock, where this process made the call, is immune to wall clock jumps.
-    if launch is not None and answer.asked_at < launch.at.after(window_s):
+    if launch is not None and observation.requested_at < launch.at.after(window_s):
         return True
-    return _is_in_window(view, answer, _latest_launch_time(machine))
+    return _is_in_window(view, observation, _latest_launch_time(machine))
 
 
 def _latest_launch_time(machine: Machine) -> datetime | None:
@@ -62,95 +62,109 @@ def _latest_launch_time(machine: Machine) -> datetime | None:
     return machine.metadata.deletion_timestamp  # a deleted Machine is never launched
 
 
-def _is_in_window(view: View, answer: Answer[Any], launched_at: datetime | None) -> bool:
+def _is_in_window(view: View, observation: Observation[Any], launched_at: datetime | None) -> bool:
     if launched_at is None:
         return False
-    latency_s = answer.at.mono - answer.asked_at
-    return answer.at.since_s(launched_at) - latency_s < view.settings.cadence.instance_visibility_s
+    latency_s = observation.at.mono - observation.requested_at
+    return (
+        observation.at.since_s(launched_at) - latency_s
+        < view.settings.cadence.instance_visibility_s
+    )
 
 
 def is_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
-    """True when the instance is terminated or does not exist. Ids are never used again."""
-    word = _last_word(view, provider_id, machine)
-    if word is None or word.is_missing:
-        return word is not None
-    found = word.result
-    return isinstance(found, CloudInstance) and found.state is InstanceState.TERMINATED
+    """Check that the instance is terminated or does not exist. IDs are never reused."""
+    latest = _latest_observation(view, provider_id, machine)
+    if latest is None or latest.is_not_found:
+        return latest is not None
+    instance = latest.result
+    return isinstance(instance, CloudInstance) and instance.state is InstanceState.TERMINATED
 
 
-def is_disputed(view: View, provider_id: str, moment: Moment) -> bool:
-    """True when the cloud knows no such machine, and a node of it is alive all the same.
+def is_missing_but_alive(view: View, provider_id: str, moment: Moment) -> bool:
+    """Check whether the cloud reports not-found while the instance's node still heartbeats.
 
-    A cloud that knows the machine, and says that it has ended, is believed.
+    An instance that the cloud reports as terminated does not count.
     """
-    word = _last_word(view, provider_id)
-    is_unheard_of = word is not None and word.is_missing
-    return is_unheard_of and bool(heartbeat.sign_of_life(view, provider_id, moment))
+    latest = _latest_observation(view, provider_id)
+    is_not_found = latest is not None and latest.is_not_found
+    return is_not_found and bool(heartbeat.find_liveness_evidence(view, provider_id, moment))
 
 
-def is_told_to_go(view: View, provider_id: str) -> bool:
-    """True when the cloud has accepted the order."""
-    answer = view.answer(Asked.TERMINATION, provider_id)
-    return bool(provider_id) and answer is not None and answer.result is True
+def is_termination_accepted(view: View, provider_id: str) -> bool:
+    """Check whether the cloud has accepted a terminate call."""
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    return bool(provider_id) and observation is not None and observation.result is True
 
 
-def is_going(view: View, provider_id: str, machine: Machine | None = None) -> bool:
-    """True when nothing has to be done any more to end the machine."""
-    return is_gone(view, provider_id, machine) or is_told_to_go(view, provider_id)
+def is_terminating_or_gone(view: View, provider_id: str, machine: Machine | None = None) -> bool:
+    """Check that no further terminate call is needed."""
+    return is_gone(view, provider_id, machine) or is_termination_accepted(view, provider_id)
 
 
-def told_again_at(view: View, provider_id: str) -> float | None:
-    """When the cloud is told again, after it refused or the answer was lost; None when neither."""
-    answer = view.answer(Asked.TERMINATION, provider_id)
-    if answer is None or answer.problem is None:
+def termination_retry_at(view: View, provider_id: str) -> float | None:
+    """Return when to retry a terminate call that failed or timed out; None if none did."""
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    if observation is None or observation.problem is None:
         return None
-    return answer.again_at(view.settings.cadence.terminate_again_s)
+    return observation.retry_at(view.settings.cadence.terminate_again_s)
 
 
 def check_state(view: View, provider_id: str) -> tuple[Observe, ...]:
     """Read the instance once after ``terminate`` did not find it: it may be terminated already."""
-    termination, state = view.answer(Asked.TERMINATION, provider_id), view.instance(provider_id)
-    if termination is None or not termination.is_missing:
+    termination, state = (
+        view.observation(QueryKind.TERMINATION, provider_id),
+        view.instance(provider_id),
+    )
+    if termination is None or not termination.is_not_found:
         return ()
     if state is not None and state.at.mono >= termination.at.mono:
         return ()
-    return (Observe(asked=Asked.INSTANCE, subject=provider_id, why="terminate did not find it"),)
+    return (
+        Observe(kind=QueryKind.INSTANCE, subject=provider_id, cause="terminate did not find it"),
+    )
 
 
-def refused(view: View, subject: Ref, method: Method, provider_id: str) -> Verdict:
-    """Say that the cloud did not accept the order, or that its answer was lost.
+def termination_error_verdict(
+    view: View, subject: Ref, method: Method, provider_id: str
+) -> Verdict:
+    """Report a terminate call that failed or timed out.
 
-    A machine that nobody can end costs money, so a person hears of it; what passes by itself is no
-    warning.
+    A permanent error is a warning, since the instance keeps costing money.
     """
-    answer = view.answer(Asked.TERMINATION, provider_id)
-    assert answer is not None
-    assert answer.problem is not None
-    is_definite = answer.problem.kind not in _TRANSIENT
-    hint = ", since a new instance may not be visible yet" if answer.is_missing else ""
+    observation = view.observation(QueryKind.TERMINATION, provider_id)
+    assert observation is not None
+    assert observation.problem is not None
+    is_permanent = observation.problem.kind not in _TRANSIENT
+    hint = ", since a new instance may not be visible yet" if observation.is_not_found else ""
     return Verdict(
         subject=subject,
         method=method,
         reason=Reason.TERMINATION_REFUSED,
         message=(
             f"the cloud did not accept the termination of {provider_id} "
-            f"({answer.problem.kind}): {answer.problem.message}; it is asked again{hint}"
+            f"({observation.problem.kind}): {observation.problem.message}; it is asked again{hint}"
         ),
         evidence={"provider_id": provider_id},
         event="TerminationRefused",
-        is_warning=is_definite,
+        is_warning=is_permanent,
     )
 
 
-def _last_word(view: View, provider_id: str, machine: Machine | None = None) -> Answer[Any] | None:
-    """The latest answer that says something, None when there is none."""
+def _latest_observation(
+    view: View, provider_id: str, machine: Machine | None = None
+) -> Observation[Any] | None:
+    """Return the latest conclusive observation of the instance, if any."""
     if not provider_id:
         return None
-    answers = (view.instance(provider_id), view.answer(Asked.TERMINATION, provider_id))
-    telling = [
-        answer
-        for answer in answers
-        if answer is not None
-        and (answer.problem is None or proves_absence(view, answer, provider_id, machine))
+    observations = (
+        view.instance(provider_id),
+        view.observation(QueryKind.TERMINATION, provider_id),
+    )
+    conclusive = [
+        observation
+        for observation in observations
+        if observation is not None
+        and (observation.problem is None or proves_absence(view, observation, provider_id, machine))
     ]
-    return max(telling, key=lambda one: one.at.mono, default=None)
+    return max(conclusive, key=lambda observation: observation.at.mono, default=None)

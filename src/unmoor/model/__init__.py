@@ -1,8 +1,5 @@
-"""What is there?
+"""Immutable API types, and pure helpers on them: predicates, quantities, requirements, the View.
 
-The world as frozen values: the API's objects with the API's own names, and what can be said of one
-by looking at it alone (predicates, quantities, requirements, the snapshot and its indexes).
-
-May import: msgspec and the standard library.
-Must not: import any other package of unmoor, do any I/O, read any clock, roll any dice.
+This package imports only msgspec and the standard library. It does no I/O and uses no clock or
+randomness.
 """

@@ -1,4 +1,9 @@
-"""The values of the ``aws.*`` keys of the settings; ``settings`` reads them."""
+"""Cluster-wide settings from the ``karpenter-global-settings`` ConfigMap.
+
+Karpenter's keys and defaults, plus the groups ``unmoor.*`` and ``cadence.*``. Changes apply without
+a restart, except for ``STARTUP_KEYS``. An invalid value must not stop a running controller: it is
+reported, and the key keeps its last valid value. A removed key returns to its default.
+"""
 
 from __future__ import annotations
 
@@ -9,16 +14,16 @@ from msgspec import Meta
 
 from unmoor.model.moment import MINUTE
 
-ASSUME_ROLE_LEAST_S = 15 * MINUTE
+MIN_ASSUME_ROLE_S = 15 * MINUTE
 
 
 class AWSSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The ``aws.*`` keys (spec 1.5)."""
+    """The ``aws.*`` keys."""
 
     assume_role_arn: Annotated[str, Meta(description="the role to act as")] = ""
     assume_role_duration_s: Annotated[
         float, Meta(description="how long a session of that role lasts; at least 15m")
-    ] = ASSUME_ROLE_LEAST_S
+    ] = MIN_ASSUME_ROLE_S
     cluster_ca_bundle: Annotated[str, Meta(description="given to nodes that join")] = ""
     cluster_name: Annotated[str, Meta(description="marks instances as this cluster's")] = ""
     cluster_endpoint: Annotated[

@@ -1,13 +1,11 @@
-"""What every API object of ours is made of: the frozen struct and the metadata.
+"""The base struct and metadata of all API objects.
 
-Structs hold only the fields that unmoor reads, under the API's own names, and are never written
-back whole (a PUT of half an object would erase the other half). ``gc=False`` keeps 150,000 pods
-out of the cyclic collector; that is safe because an API object never refers to itself.
+Structs hold only the fields that unmoor reads, so they must never be written back whole: a PUT
+would erase the other fields. ``gc=False`` keeps 150,000 pods out of the cyclic collector, which is
+safe because API objects contain no cycles.
 
-Fields with initialisms (``providerID``, ``podIP``) need an explicit name, or they would silently
-decode to their default: ``tests/model/test_wire_names.py`` compares every field with the API.
-
-Must not: know any particular kind.
+Fields with initialisms (``providerID``, ``podIP``) need an explicit wire name, or they silently
+decode to their default. A test compares every field name with the API.
 """
 
 from __future__ import annotations
@@ -20,11 +18,11 @@ import msgspec
 from msgspec.structs import replace
 
 JSON: TypeAlias = dict[str, Any]
-"""One API object as the server speaks it. Only adapters and the simulator touch these."""
+"""An API object as plain JSON. Used only by adapters and the simulator."""
 
 
 def without_nulls(value: Any) -> Any:
-    """The same without null members, which mean "nothing there": servers do send them."""
+    """Recursively drop null members, which servers send for absent values."""
     match value:
         case dict():
             return {k: without_nulls(v) for k, v in value.items() if v is not None}
@@ -42,7 +40,7 @@ class Struct(
 
 
 class OwnerReference(Struct):
-    """Who an object belongs to (API reference: metav1.OwnerReference)."""
+    """API reference: metav1.OwnerReference."""
 
     kind: str
     name: str
@@ -76,7 +74,7 @@ class ObjectMeta(Struct):
     @property
     def controller(self) -> OwnerReference | None:
         """The one owner that manages this object, or None."""
-        for owner in self.owner_references:  # A loop: this is asked of every pod, all the time.
+        for owner in self.owner_references:  # A plain loop, since this is on a hot path.
             if owner.controller:
                 return owner
         return None
@@ -87,7 +85,7 @@ class ObjectMeta(Struct):
 
 
 class ConditionState(Struct):
-    """What a condition says, without since when: so those of nearly all pods are the same."""
+    """A condition without its timestamp, so that most pods can share equal instances."""
 
     type: str
     status: str = "Unknown"
@@ -101,7 +99,7 @@ class ConditionState(Struct):
 
 
 class Condition(ConditionState):
-    """One observation about an object; at most one for each type (metav1.Condition)."""
+    """API reference: metav1.Condition. An object has at most one per type."""
 
     last_transition_time: datetime | None = None
 
@@ -109,8 +107,8 @@ class Condition(ConditionState):
 C = TypeVar("C", bound=ConditionState)
 
 
-def condition_of(conditions: tuple[C, ...], kind: str) -> C | None:
-    """Return the condition of one type, or None when nobody has reported it."""
+def find_condition(conditions: tuple[C, ...], kind: str) -> C | None:
+    """Return the condition of this type, or None."""
     for condition in conditions:
         if condition.type == kind:
             return condition
@@ -118,7 +116,7 @@ def condition_of(conditions: tuple[C, ...], kind: str) -> C | None:
 
 
 class Object(Struct):
-    """What every API object has. Subclasses add spec and status."""
+    """The base of all API objects. Subclasses add spec and status."""
 
     metadata: ObjectMeta = ObjectMeta()
 
@@ -139,7 +137,7 @@ class Object(Struct):
 
     @property
     def key(self) -> Key:
-        """(namespace, name): where the object is found in a snapshot."""
+        """(namespace, name)."""
         return (self.metadata.namespace, self.metadata.name)
 
     @property
@@ -156,7 +154,7 @@ def with_meta(obj: T, **fields: Any) -> T:
     return replace(obj, metadata=replace(obj.metadata, **fields))
 
 
-def annotated(obj: T, annotations: Mapping[str, str]) -> T:
+def with_annotations(obj: T, annotations: Mapping[str, str]) -> T:
     """Return a copy with more annotations."""
     return with_meta(obj, annotations={**obj.metadata.annotations, **annotations})
 
@@ -165,17 +163,17 @@ Key: TypeAlias = tuple[str, str]
 """(namespace, name)."""
 
 
-def key_of(text: str) -> Key:
-    """Return the key of an object that is written as ``namespace/name``."""
+def parse_key(text: str) -> Key:
+    """Parse ``namespace/name`` into a key."""
     namespace, _, name = text.partition("/")
     return namespace, name
 
 
 class Ref(msgspec.Struct, frozen=True, order=True, gc=False):
-    """Which object: enough to find it, and with ``uid`` enough to be sure it is still the same.
+    """A reference to an object; ``uid`` pins it to one incarnation.
 
-    ``kind`` is the kind's name in :data:`unmoor.model.kinds.KINDS`. An empty ``uid`` means
-    "whoever bears the name", which no effect of ours may use on an existing object.
+    ``kind`` is a key of ``KINDS``. An empty ``uid`` matches any object of that name, so effects on
+    existing objects must always set it.
     """
 
     kind: str
@@ -189,6 +187,6 @@ class Ref(msgspec.Struct, frozen=True, order=True, gc=False):
         return (self.namespace, self.name)
 
     def __str__(self) -> str:
-        """``node/a`` or ``pod/shop/cart-0``, as a person would name it."""
+        """Format as ``node/a`` or ``pod/shop/cart-0``."""
         parts = (self.kind.lower(), self.namespace, self.name)
         return "/".join(part for part in parts if part)

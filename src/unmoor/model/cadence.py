@@ -1,10 +1,8 @@
-"""How often and how long: every interval, wait and time limit of the controllers, by name.
+"""The intervals and timeouts of all controllers.
 
-Each field is a ConfigMap key ``cadence.<name in camel case, without the unit>`` with a Go duration,
-so that a rehearsal in real time can be shortened. The defaults are those of spec 10.4 where it has
-one. What a person plans with (deadlines, batch windows) is in ``settings``.
-
-Must not: count anything; numbers without a unit of time are in ``settings``.
+Each field is the ConfigMap key ``cadence.<name in camel case, without the unit>`` and takes a Go
+duration, so that a real-time demo can be shortened. Deadlines, batch windows and counts are in
+``settings``.
 """
 
 from __future__ import annotations
@@ -17,8 +15,8 @@ from msgspec import Meta
 from unmoor.model.moment import HOUR, MINUTE
 
 
-class Cadence(msgspec.Struct, frozen=True, kw_only=True):
-    """Seconds, all of them positive."""
+class Timing(msgspec.Struct, frozen=True, kw_only=True):
+    """Intervals and timeouts in seconds, all positive."""
 
     # Deprovisioning
     deprovisioning_poll_s: Annotated[
@@ -111,7 +109,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
             "that are to run there are told"
         ),
     ] = 2 * MINUTE
-    # Keeping the picture right
+    # Caches and resync
     watch_retry_s: Annotated[
         float, Meta(description="after a failed list or watch, until the next attempt; doubles")
     ] = 0.2
@@ -253,7 +251,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
             "change, is left alone so long"
         ),
     ] = 15 * MINUTE
-    # The cloud
+    # Cloud provider
     node_template_refresh_s: Annotated[
         float, Meta(description="between two resolutions of a node template's selectors")
     ] = 1 * MINUTE
@@ -297,7 +295,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     scheduled_events_poll_s: Annotated[
         float, Meta(description="between two polls for the cloud's scheduled maintenance events")
     ] = 1 * MINUTE
-    # Telling people
+    # Metrics, events and logs
     node_metrics_s: Annotated[float, Meta(description="between two measurements of the nodes")] = (
         5.0
     )
@@ -320,7 +318,7 @@ class Cadence(msgspec.Struct, frozen=True, kw_only=True):
     log_dedupe_s: Annotated[
         float, Meta(description="an unchanged observation is not logged again within this time")
     ] = 24 * HOUR
-    # Who leads
+    # Leader election
     lease_duration_s: Annotated[
         float, Meta(description="how long a leader that is not heard of is still waited for")
     ] = 15.0

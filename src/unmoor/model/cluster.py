@@ -1,4 +1,4 @@
-"""The small kinds: namespaces, config maps, leases, events, priority classes, instances."""
+"""Namespaces, ConfigMaps, Leases, Events, PriorityClasses and simulated Instances."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class ObjectReference(Struct):
 
 
 class EventSource(Struct):
-    """Which component spoke."""
+    """The component that reported an event."""
 
     component: str = ""
 
@@ -74,13 +74,13 @@ class Event(Object):
 
 
 AWS_SCHEME = "aws"
-"""Of the provider ids of EC2 instances: ``aws:///zone/i-1``."""
+"""The provider ID scheme of EC2 instances: ``aws:///zone/i-1``."""
 SIMULATED_SCHEME = "sim"
-"""Of the provider ids of simulated machines: ``sim:///zone/name``."""
-SIMULATED_SHELF = Ref("ConfigMap", "unmoor-sim-cloud", namespace="kube-system")
-"""Where the simulated cloud reads what it has none of."""
+"""The provider ID scheme of simulated instances: ``sim:///zone/name``."""
+SIMULATED_CLOUD_CONFIG = Ref("ConfigMap", "unmoor-sim-cloud", namespace="kube-system")
+"""The ConfigMap that lists the simulated cloud's unavailable offerings."""
 UNAVAILABLE = "unavailable"
-"""Its key: one stock-out a line."""
+"""The key in that ConfigMap: one offering per line."""
 SPOT_WARNING = "sim.unmoor.dev/spot-warning"
 REBALANCE = "sim.unmoor.dev/rebalance"
 MAINTENANCE = "sim.unmoor.dev/maintenance"
@@ -95,20 +95,20 @@ class NodeOverrides(Struct):
     allocatable: dict[str, int] | None = None
     volume_limits: dict[str, int] = {}
 
-    def apply(self, kind: InstanceType | None) -> InstanceType | None:
+    def apply(self, base: InstanceType | None) -> InstanceType | None:
         """Return the type as this instance has it."""
-        if kind is None:
+        if base is None:
             return None
         return replace(
-            kind,
-            labels=self.labels or kind.labels,
-            capacity=self.capacity or kind.capacity,
-            allocatable=self.allocatable or kind.allocatable,
+            base,
+            labels=self.labels or base.labels,
+            capacity=self.capacity or base.capacity,
+            allocatable=self.allocatable or base.allocatable,
         )
 
 
 class InstanceSpec(Struct):
-    """A simulated machine as asked for (``sim.unmoor.dev/v1alpha1``)."""
+    """The launch parameters of a simulated instance (``sim.unmoor.dev/v1alpha1``)."""
 
     cluster: str = ""
     token: str = ""
@@ -128,7 +128,7 @@ class InstanceSpec(Struct):
 
 
 class InstanceStatus(Struct):
-    """What became of it: phase Pending, Running, Stopping, Stopped, ShuttingDown or Terminated.
+    """``phase``: Pending, Running, Stopping, Stopped, ShuttingDown or Terminated.
 
     ``restarts``: how often it was powered on after a stop.
     """
@@ -141,7 +141,7 @@ class InstanceStatus(Struct):
 
 
 class Instance(Object):
-    """A machine of the simulated cloud, so that a real control plane can hold a pretended fleet."""
+    """An instance of the simulated cloud, stored as an object so a real API server can hold it."""
 
     spec: InstanceSpec = InstanceSpec()
     status: InstanceStatus = InstanceStatus()

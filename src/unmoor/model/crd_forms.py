@@ -1,61 +1,60 @@
-"""What definitions of our kinds are built of: types, lists, columns.
-
-Must not: know any kind.
-"""
+"""Builders for the OpenAPI schemas and printer columns of CRDs."""
 
 from __future__ import annotations
 
 from unmoor.model.base import JSON
 
 
-def object_of(description: str = "", *, required: tuple[str, ...] = (), **properties: JSON) -> JSON:
+def object_type(
+    description: str = "", *, required: tuple[str, ...] = (), **properties: JSON
+) -> JSON:
     """An object with these properties."""
-    found: JSON = {"type": "object"}
+    result: JSON = {"type": "object"}
     if description:
-        found["description"] = description
+        result["description"] = description
     if required:
-        found["required"] = list(required)
-    return found | {"properties": properties}
+        result["required"] = list(required)
+    return result | {"properties": properties}
 
 
 def string(description: str = "") -> JSON:
-    """A text."""
+    """A string."""
     return {"type": "string"} | ({"description": description} if description else {})
 
 
 def boolean(description: str = "") -> JSON:
-    """True or false."""
+    """A boolean."""
     return {"type": "boolean"} | ({"description": description} if description else {})
 
 
 def integer(
-    description: str = "", *, bits: int = 64, least: int | None = None, most: int | None = None
+    description: str = "", *, bits: int = 64, minimum: int | None = None, maximum: int | None = None
 ) -> JSON:
-    """A whole number."""
-    found: JSON = {"type": "integer", "format": f"int{bits}"}
+    """An integer, with optional bounds."""
+    result: JSON = {"type": "integer", "format": f"int{bits}"}
     if description:
-        found["description"] = description
-    if least is not None:
-        found["minimum"] = least
-    if most is not None:
-        found["maximum"] = most
-    return found
+        result["description"] = description
+    if minimum is not None:
+        result["minimum"] = minimum
+    if maximum is not None:
+        result["maximum"] = maximum
+    return result
 
 
-def list_of(items: JSON, description: str = "") -> JSON:
-    """A list of these."""
-    found: JSON = {"type": "array", "items": items}
-    return found | ({"description": description} if description else {})
+def array_type(items: JSON, description: str = "") -> JSON:
+    """An array of ``items``."""
+    result: JSON = {"type": "array", "items": items}
+    return result | ({"description": description} if description else {})
 
 
-def map_of(values: JSON, description: str = "") -> JSON:
-    """Names to these."""
-    found: JSON = {"type": "object", "additionalProperties": values}
-    return found | ({"description": description} if description else {})
+def map_type(values: JSON, description: str = "") -> JSON:
+    """A map from strings to ``values``."""
+    result: JSON = {"type": "object", "additionalProperties": values}
+    return result | ({"description": description} if description else {})
 
 
-def anything(description: str) -> JSON:
-    """An object whose fields are kept as they are."""
+def free_form(description: str) -> JSON:
+    """An object whose unknown fields are preserved."""
     return {
         "type": "object",
         "description": description,
@@ -64,13 +63,13 @@ def anything(description: str) -> JSON:
 
 
 def time(description: str = "") -> JSON:
-    """A time."""
-    described = {"type": "string", "format": "date-time"}
-    return described | ({"description": description} if description else {})
+    """An RFC 3339 timestamp."""
+    result = {"type": "string", "format": "date-time"}
+    return result | ({"description": description} if description else {})
 
 
 def quantity() -> JSON:
-    """A number, or a quantity as people write it."""
+    """A resource quantity: integer or string."""
     return {
         "anyOf": [{"type": "integer"}, {"type": "string"}],
         "x-kubernetes-int-or-string": True,
@@ -78,36 +77,36 @@ def quantity() -> JSON:
 
 
 def quantities(description: str = "") -> JSON:
-    """Resources to quantities."""
-    return map_of(quantity(), description)
+    """A resource list."""
+    return map_type(quantity(), description)
 
 
 def taints(description: str) -> JSON:
     """A list of taints."""
-    taint = object_of(
+    taint = object_type(
         required=("key",), key=string(), value=string(), effect=string(), timeAdded=time()
     )
-    return list_of(taint, description)
+    return array_type(taint, description)
 
 
 def requirements(description: str = "") -> JSON:
     """A list of requirements on labels."""
-    requirement = object_of(
-        required=("key", "operator"), key=string(), operator=string(), values=list_of(string())
+    requirement = object_type(
+        required=("key", "operator"), key=string(), operator=string(), values=array_type(string())
     )
-    return list_of(requirement, description)
+    return array_type(requirement, description)
 
 
 def reference(description: str) -> JSON:
     """A reference to another object."""
-    return object_of(
+    return object_type(
         description, required=("name",), apiVersion=string(), kind=string(), name=string()
     )
 
 
 def conditions() -> JSON:
     """The conditions of a status."""
-    condition = object_of(
+    condition = object_type(
         required=("type", "status"),
         type=string(),
         status=string(),
@@ -116,48 +115,53 @@ def conditions() -> JSON:
         message=string(),
         lastTransitionTime=time(),
     )
-    return list_of(condition)
+    return array_type(condition)
 
 
 def kubelet(description: str) -> JSON:
-    """The arguments of a kubelet."""
-    return object_of(
+    """A kubelet configuration."""
+    return object_type(
         description,
-        clusterDNS=list_of(string()),
+        clusterDNS=array_type(string()),
         containerRuntime=string(),
-        maxPods=integer(bits=32, least=0),
-        podsPerCore=integer(bits=32, least=0),
+        maxPods=integer(bits=32, minimum=0),
+        podsPerCore=integer(bits=32, minimum=0),
         systemReserved=quantities(),
         kubeReserved=quantities(),
-        evictionHard=map_of(string()),
-        evictionSoft=map_of(string()),
-        evictionSoftGracePeriod=map_of(string()),
+        evictionHard=map_type(string()),
+        evictionSoft=map_type(string()),
+        evictionSoftGracePeriod=map_type(string()),
         evictionMaxPodGracePeriod=integer(bits=32),
-        imageGCHighThresholdPercent=integer(bits=32, least=0, most=100),
-        imageGCLowThresholdPercent=integer(bits=32, least=0, most=100),
+        imageGCHighThresholdPercent=integer(bits=32, minimum=0, maximum=100),
+        imageGCLowThresholdPercent=integer(bits=32, minimum=0, maximum=100),
         cpuCFSQuota=boolean(),
     )
 
 
 def column(name: str, path: str, *, kind: str = "string", wide: bool = False) -> JSON:
     """A column of ``kubectl get``; a wide one is shown with ``-o wide``."""
-    described: JSON = {"name": name, "type": kind, "jsonPath": path}
-    return described | ({"priority": 1} if wide else {})
+    result: JSON = {"name": name, "type": kind, "jsonPath": path}
+    return result | ({"priority": 1} if wide else {})
 
 
-def label_path(key: str, of: str = "labels") -> str:
-    """The path of a label or annotation, whose dots must not be read as steps."""
+def label_path(key: str, section: str = "labels") -> str:
+    """The JSONPath of a label or annotation, with the dots in its key escaped."""
     escaped = key.replace(".", r"\.")
-    return f".metadata.{of}.{escaped}"
+    return f".metadata.{section}.{escaped}"
 
 
 def definition(
-    group_version: str, kind: str, *, schema: JSON, columns: list[JSON], short: tuple[str, ...] = ()
+    group_version: str,
+    kind: str,
+    *,
+    schema: JSON,
+    columns: list[JSON],
+    short_names: tuple[str, ...] = (),
 ) -> JSON:
-    """A cluster-scoped kind with one version and a status that is written on its own."""
+    """A cluster-scoped CRD with one version and a status subresource."""
     group, version = group_version.split("/")
     plural = f"{kind.lower()}s"
-    described: JSON = {
+    version_spec: JSON = {
         "name": version,
         "served": True,
         "storage": True,
@@ -165,27 +169,32 @@ def definition(
         "subresources": {"status": {}},
     }
     if columns:
-        described["additionalPrinterColumns"] = columns
-    named: JSON = {
+        version_spec["additionalPrinterColumns"] = columns
+    crd_names: JSON = {
         "kind": kind,
         "listKind": f"{kind}List",
         "plural": plural,
         "singular": kind.lower(),
         "categories": ["unmoor"],
     }
-    if short:
-        named["shortNames"] = list(short)
+    if short_names:
+        crd_names["shortNames"] = list(short_names)
     return {
         "apiVersion": "apiextensions.k8s.io/v1",
         "kind": "CustomResourceDefinition",
         "metadata": {"name": f"{plural}.{group}"},
-        "spec": {"group": group, "scope": "Cluster", "names": named, "versions": [described]},
+        "spec": {
+            "group": group,
+            "scope": "Cluster",
+            "names": crd_names,
+            "versions": [version_spec],
+        },
     }
 
 
 def schema(description: str, spec: JSON, status: JSON) -> JSON:
-    """A whole object: what was asked for, and what has become of it."""
-    return object_of(
+    """The schema of a whole object with spec and status."""
+    return object_type(
         description,
         apiVersion=string(),
         kind=string(),

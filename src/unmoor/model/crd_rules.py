@@ -1,12 +1,10 @@
-"""What the API server refuses in our kinds beyond wrong types: the twins of ``validate`` (R28).
+"""Server-side validation of the CRDs, mirroring each kind's ``validate`` (R28).
 
-Each function takes the schema of a spec and adds what its ``validate`` says: as a bound, a pattern
-or a list of choices where a schema can, as a rule in CEL where several fields or the keys of a map
-are looked at. A real API server estimates what a rule may cost and refuses a definition with one
-that is too dear, so what a rule walks through has a limit. :data:`LEFT_TO_CODE` names what neither
-can say.
+Bounds, patterns and enums go into the schema; rules over several fields or map keys use CEL. The
+API server rejects rules whose estimated cost is too high, so every collection that a rule iterates
+has a size limit. :data:`CODE_ONLY_CHECKS` lists what neither can express.
 
-Must not: be relied on. An object may be older than the rules, so a controller asks ``validate``.
+Controllers must still call ``validate``, since an object may be older than the rules.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ from unmoor.model import names, requirement, taint, validation
 from unmoor.model import node_template as templates
 from unmoor.model.base import JSON
 
-LEFT_TO_CODE = (
+CODE_ONLY_CHECKS = (
     ("any", "a missing `spec`", "an older object without one could not even be let go any more"),
     (
         "Provisioner",
@@ -39,7 +37,7 @@ LEFT_TO_CODE = (
         "people do not write Machines; what makes no sense is reported on them",
     ),
 )
-"""(kind, what is judged by code alone, why)."""
+"""(kind, what only the controller validates, why)."""
 
 _NUMBER = r"([0-9]+(\.[0-9]*)?|\.[0-9]+)"
 _ZERO = r"(0+(\.0*)?|\.0+)"
@@ -54,75 +52,82 @@ AMOUNT = rf"^{_AMOUNT}$"
 THRESHOLD = rf"^({_AMOUNT}|(0*100(\.0*)?|0*[0-9]{{1,2}}(\.[0-9]*)?|\.[0-9]+)%)$"
 DURATION = rf"^\+?(0|({_NUMBER}(ns|[u{_MICRO}]s|ms|s|m|h))+)$"
 
-KEY_LIMIT_CHARS = names.PREFIX_LIMIT_CHARS + 1 + names.NAME_LIMIT_CHARS
-_OWN_DOMAIN = "use a label of your own domain, or node-restriction.kubernetes.io"
+MAX_KEY_CHARS = names.MAX_PREFIX_CHARS + 1 + names.MAX_NAME_CHARS
+_DOMAIN_REMEDY = "use a label of your own domain, or node-restriction.kubernetes.io"
 
 
-def provisioner(spec: JSON) -> JSON:
-    """Add what ``provisioner.validate`` says."""
+def add_provisioner_rules(spec: JSON) -> JSON:
+    """Add the rules of the Provisioner's ``validate`` to its spec schema."""
     fields = spec["properties"]
-    _labels(fields["labels"])
+    _add_label_rules(fields["labels"])
     for name in ("taints", "startupTaints"):
-        _taints(fields[name])
-    _requirements(fields["requirements"])
-    _kubelet(fields["kubeletConfiguration"])
+        _add_taint_rules(fields[name])
+    _add_requirement_rules(fields["requirements"])
+    _add_kubelet_rules(fields["kubeletConfiguration"])
     fields["providerRef"]["properties"]["name"]["minLength"] = 1
-    _amounts(fields["limits"]["properties"]["resources"])
-    return _ruled(spec, *_PROVISIONER)
+    _add_amount_rules(fields["limits"]["properties"]["resources"])
+    return _set_rules(spec, *_PROVISIONER_RULES)
 
 
-def node_template(spec: JSON) -> JSON:
-    """Add what ``node_template.validate`` says."""
+def add_node_template_rules(spec: JSON) -> JSON:
+    """Add the rules of the AWSNodeTemplate's ``validate`` to its spec schema."""
     fields = spec["properties"]
     spec["required"] = ["subnetSelector"]
     fields["subnetSelector"]["minProperties"] = 1
     for name in templates.ID_FORMATS:
-        _selector(fields[name], templates.ID_FORMATS[name].pattern)
+        _add_selector_rules(fields[name], templates.ID_FORMATS[name].pattern)
     fields["amiFamily"]["enum"] = list(templates.AMI_FAMILIES)
     options = fields["metadataOptions"]["properties"]
     options["httpEndpoint"]["enum"] = list(templates.HTTP_ENDPOINT_STATES)
     options["httpProtocolIPv6"]["enum"] = list(templates.HTTP_ENDPOINT_STATES)
     options["httpTokens"]["enum"] = list(templates.HTTP_TOKENS_STATES)
     hops = options["httpPutResponseHopLimit"]
-    hops |= {"minimum": templates.HOP_LIMIT_LEAST, "maximum": templates.HOP_LIMIT_MOST}
-    _volumes(fields["blockDeviceMappings"])
-    _ruled(fields["tags"], *_TAGS)
-    return _ruled(spec, *_TEMPLATE)
+    hops |= {"minimum": templates.MIN_HOP_LIMIT, "maximum": templates.MAX_HOP_LIMIT}
+    _add_volume_rules(fields["blockDeviceMappings"])
+    _set_rules(fields["tags"], *_TAG_RULES)
+    return _set_rules(spec, *_TEMPLATE_RULES)
 
 
 def _rule(expression: str, problem: str, remedy: str, *, at: str = "") -> JSON:
-    """One rule: what must hold, what is said when it does not, and about which field."""
+    """Build a CEL rule; ``at`` is the field path that a failure is reported on."""
     rule: JSON = {"rule": expression, "message": f"{problem}; {remedy}"}
     return rule | {"fieldPath": at} if at else rule
 
 
-def _ruled(schema: JSON, *rules: JSON) -> JSON:
+def _set_rules(schema: JSON, *rules: JSON) -> JSON:
     schema["x-kubernetes-validations"] = [dict(rule) for rule in rules]
     return schema
 
 
-def _text(value: str) -> str:
-    """A text as CEL writes it."""
+def _cel_string(value: str) -> str:
     escaped = value.replace("\\", "\\\\").replace("'", "\\'")
     return f"'{escaped}'"
 
 
-def _texts(values: tuple[str, ...]) -> str:
-    return f"[{', '.join(_text(one) for one in values)}]"
+def _cel_list(values: tuple[str, ...]) -> str:
+    return f"[{', '.join(_cel_string(value) for value in values)}]"
 
 
-def _is_unrestricted(key: str, *, known: tuple[str, ...]) -> str:
-    """True in CEL for a label that a person may use, as ``names.restricted_label_problem`` says."""
-    closed = "|".join(one.replace(".", r"\.") for one in names.RESTRICTED_DOMAINS)
-    open_ = "|".join(one.replace(".", r"\.") for one in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS))
-    is_closed, is_open = _text(rf"^([^/]*\.)?({closed})/"), _text(f"^({open_})/")
-    return f"{key} in {_texts(known)} || !{key}.matches({is_closed}) || {key}.matches({is_open})"
+def _cel_unrestricted(key: str, *, allowed: tuple[str, ...]) -> str:
+    """Return the CEL equivalent of ``names.check_restricted_label``."""
+    restricted = "|".join(domain.replace(".", r"\.") for domain in names.RESTRICTED_DOMAINS)
+    exempt = "|".join(
+        domain.replace(".", r"\.") for domain in sorted(names.RESTRICTED_DOMAIN_EXCEPTIONS)
+    )
+    restricted_re, exempt_re = (
+        _cel_string(rf"^([^/]*\.)?({restricted})/"),
+        _cel_string(f"^({exempt})/"),
+    )
+    return (
+        f"{key} in {_cel_list(allowed)} || !{key}.matches({restricted_re}) || "
+        f"{key}.matches({exempt_re})"
+    )
 
 
-# ------------------------------------------------------------------------------------ provisioner
+# Provisioner
 
 _SAME_TAINT = "a.key == b.key && (has(a.effect) ? a.effect : '') == (has(b.effect) ? b.effect : '')"
-_PROVISIONER = (
+_PROVISIONER_RULES = (
     _rule(
         "!has(self.ttlSecondsAfterEmpty) || !has(self.consolidation)"
         " || !has(self.consolidation.enabled) || !self.consolidation.enabled",
@@ -161,59 +166,60 @@ _PROVISIONER = (
 )
 
 
-def _labels(schema: JSON) -> None:
-    schema["maxProperties"] = validation.LABELS_MOST
+def _add_label_rules(schema: JSON) -> None:
+    schema["maxProperties"] = validation.MAX_LABELS
     schema["additionalProperties"] |= {
         "pattern": LABEL_VALUE,
-        "maxLength": names.NAME_LIMIT_CHARS,
+        "maxLength": names.MAX_NAME_CHARS,
     }
-    _ruled(
+    _set_rules(
         schema,
         _rule(
-            f"!({_text(names.PROVISIONER_NAME)} in self)",
+            f"!({_cel_string(names.PROVISIONER_NAME)} in self)",
             f"{names.PROVISIONER_NAME} is set by the system",
             "remove it",
         ),
         _rule(
-            f"self.all(k, k.matches({_text(QUALIFIED_NAME)}))",
+            f"self.all(k, k.matches({_cel_string(QUALIFIED_NAME)}))",
             "a key is not a qualified name, as in team or example.com/team",
             "rename the key",
         ),
         _rule(
-            f"self.all(k, {_is_unrestricted('k', known=tuple(sorted(names.WELL_KNOWN_LABELS)))})",
+            "self.all(k, "
+            f"{_cel_unrestricted('k', allowed=tuple(sorted(names.WELL_KNOWN_LABELS)))})",
             f"a label is in a domain kept for the system ({', '.join(names.RESTRICTED_DOMAINS)})",
-            _OWN_DOMAIN,
+            _DOMAIN_REMEDY,
         ),
     )
 
 
-def _taints(schema: JSON) -> None:
-    schema["maxItems"] = validation.TAINTS_MOST
+def _add_taint_rules(schema: JSON) -> None:
+    schema["maxItems"] = validation.MAX_TAINTS
     fields = schema["items"]["properties"]
-    fields["key"] |= {"pattern": QUALIFIED_NAME, "maxLength": KEY_LIMIT_CHARS}
-    fields["value"] |= {"pattern": LABEL_VALUE, "maxLength": names.NAME_LIMIT_CHARS}
+    fields["key"] |= {"pattern": QUALIFIED_NAME, "maxLength": MAX_KEY_CHARS}
+    fields["value"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
     fields["effect"]["enum"] = ["", *taint.EFFECTS]
 
 
-def _requirements(schema: JSON) -> None:
-    schema["maxItems"] = validation.REQUIREMENTS_MOST
+def _add_requirement_rules(schema: JSON) -> None:
+    schema["maxItems"] = validation.MAX_REQUIREMENTS
     fields = schema["items"]["properties"]
-    fields["key"] |= {"pattern": QUALIFIED_NAME, "maxLength": KEY_LIMIT_CHARS}
+    fields["key"] |= {"pattern": QUALIFIED_NAME, "maxLength": MAX_KEY_CHARS}
     fields["operator"]["enum"] = list(requirement.OPERATORS)
-    fields["values"]["items"] |= {"pattern": LABEL_VALUE, "maxLength": names.NAME_LIMIT_CHARS}
-    known = tuple(sorted({*names.WELL_KNOWN_LABELS, *names.LABEL_ALIASES}))
-    _ruled(
+    fields["values"]["items"] |= {"pattern": LABEL_VALUE, "maxLength": names.MAX_NAME_CHARS}
+    allowed = tuple(sorted({*names.WELL_KNOWN_LABELS, *names.LABEL_ALIASES}))
+    _set_rules(
         schema["items"],
         _rule(
-            f"self.key != {_text(names.PROVISIONER_NAME)}",
+            f"self.key != {_cel_string(names.PROVISIONER_NAME)}",
             "this label is set by the system",
             "remove it",
             at=".key",
         ),
         _rule(
-            _is_unrestricted("self.key", known=known),
+            _cel_unrestricted("self.key", allowed=allowed),
             f"the label is in a domain kept for the system ({', '.join(names.RESTRICTED_DOMAINS)})",
-            _OWN_DOMAIN,
+            _DOMAIN_REMEDY,
             at=".key",
         ),
         _rule(
@@ -224,40 +230,46 @@ def _requirements(schema: JSON) -> None:
         ),
         _rule(
             "!(self.operator in ['Gt', 'Lt']) || has(self.values) && self.values.size() == 1"
-            f" && self.values[0].matches('^{validation.BOUND}$')",
-            f"Gt and Lt compare with {validation.BOUND_NAMED}",
+            f" && self.values[0].matches('^{validation.BOUND_PATTERN}$')",
+            f"Gt and Lt compare with {validation.BOUND_DESCRIPTION}",
             "give exactly one, as in [8]",
             at=".values",
         ),
     )
 
 
-def _amounts(schema: JSON) -> None:
+def _add_amount_rules(schema: JSON) -> None:
     schema["additionalProperties"] |= {"pattern": AMOUNT, "minimum": 0}
 
 
-# ---------------------------------------------------------------------------------------- kubelet
+# Kubelet
 
 
-def _kubelet(schema: JSON) -> None:
+def _add_kubelet_rules(schema: JSON) -> None:
     fields = schema["properties"]
     fields["evictionMaxPodGracePeriod"]["minimum"] = 0
     for name in ("kubeReserved", "systemReserved"):
-        _amounts(fields[name])
-        _ruled(fields[name], _known_keys(kubelets.RESERVABLE, "a resource cannot be reserved"))
+        _add_amount_rules(fields[name])
+        _set_rules(
+            fields[name], _allowed_keys_rule(kubelets.RESERVABLE, "a resource cannot be reserved")
+        )
     for name in ("evictionHard", "evictionSoft", "evictionSoftGracePeriod"):
         pattern = DURATION if name == "evictionSoftGracePeriod" else THRESHOLD
         fields[name]["additionalProperties"]["pattern"] = pattern
-        known = _known_keys(kubelets.EVICTION_SIGNALS, "the kubelet does not know a signal")
-        _ruled(fields[name], known)
-    _ruled(schema, *_KUBELET)
+        signal_rule = _allowed_keys_rule(
+            kubelets.EVICTION_SIGNALS, "the kubelet does not know a signal"
+        )
+        _set_rules(fields[name], signal_rule)
+    _set_rules(schema, *_KUBELET_RULES)
 
 
-def _known_keys(known: tuple[str, ...], problem: str) -> JSON:
-    return _rule(f"self.all(k, k in {_texts(known)})", problem, f"use only {', '.join(known)}")
+def _allowed_keys_rule(allowed: tuple[str, ...], problem: str) -> JSON:
+    return _rule(
+        f"self.all(k, k in {_cel_list(allowed)})", problem, f"use only {', '.join(allowed)}"
+    )
 
 
-def _each_is_in(name: str, other: str) -> JSON:
+def _subset_rule(name: str, other: str) -> JSON:
     return _rule(
         f"!has(self.{name}) || self.{name}.all(k, has(self.{other}) && k in self.{other})",
         f"{other} lacks a signal",
@@ -266,9 +278,9 @@ def _each_is_in(name: str, other: str) -> JSON:
     )
 
 
-_KUBELET = (
-    _each_is_in("evictionSoft", "evictionSoftGracePeriod"),
-    _each_is_in("evictionSoftGracePeriod", "evictionSoft"),
+_KUBELET_RULES = (
+    _subset_rule("evictionSoft", "evictionSoftGracePeriod"),
+    _subset_rule("evictionSoftGracePeriod", "evictionSoft"),
     _rule(
         "!has(self.imageGCHighThresholdPercent) || !has(self.imageGCLowThresholdPercent)"
         " || self.imageGCHighThresholdPercent >= self.imageGCLowThresholdPercent",
@@ -278,9 +290,9 @@ _KUBELET = (
     ),
 )
 
-# ---------------------------------------------------------------------------------- node template
+# Node template
 
-_DECIDED_BY_LAUNCH_TEMPLATE = {
+_LAUNCH_TEMPLATE_CONFLICTS = {
     "securityGroupSelector": "self.securityGroupSelector.size() == 0",
     "metadataOptions": "",
     "amiFamily": "",
@@ -289,8 +301,8 @@ _DECIDED_BY_LAUNCH_TEMPLATE = {
     "userData": "",
     "amiSelector": "self.amiSelector.size() == 0",
 }
-"""Fields that may not stand beside a launch template, and when they do not count."""
-_TEMPLATE = (
+"""Fields that conflict with launchTemplate, each with a CEL condition that exempts it."""
+_TEMPLATE_RULES = (
     _rule(
         "has(self.launchTemplate)"
         " || has(self.securityGroupSelector) && self.securityGroupSelector.size() > 0",
@@ -299,7 +311,7 @@ _TEMPLATE = (
         at=".securityGroupSelector",
     ),
     _rule(
-        f"!has(self.amiFamily) || self.amiFamily != {_text(templates.CUSTOM_AMI_FAMILY)}"
+        f"!has(self.amiFamily) || self.amiFamily != {_cel_string(templates.CUSTOM_AMI_FAMILY)}"
         " || has(self.amiSelector) && self.amiSelector.size() > 0",
         "amiFamily Custom has no image of its own",
         "select one",
@@ -307,19 +319,19 @@ _TEMPLATE = (
     ),
     *(
         _rule(
-            f"!has(self.launchTemplate) || !has(self.{name})" + (f" || {but}" if but else ""),
+            f"!has(self.launchTemplate) || !has(self.{name})" + (f" || {exempt}" if exempt else ""),
             "launchTemplate is set, and it decides this",
             f"remove {name}, or launchTemplate",
             at=f".{name}",
         )
-        for name, but in _DECIDED_BY_LAUNCH_TEMPLATE.items()
+        for name, exempt in _LAUNCH_TEMPLATE_CONFLICTS.items()
     ),
 )
-_TAGS = (
+_TAG_RULES = (
     _rule("!('' in self)", "a key is empty", "name the tag"),
     _rule(
-        f"{_texts(tuple(sorted(names.RESTRICTED_TAGS)))}.all(k, !(k in self))"
-        f" && !self.exists(k, k.startsWith({_text(names.RESTRICTED_TAG_PREFIX)}))",
+        f"{_cel_list(tuple(sorted(names.RESTRICTED_TAGS)))}.all(k, !(k in self))"
+        f" && !self.exists(k, k.startsWith({_cel_string(names.RESTRICTED_TAG_PREFIX)}))",
         "instances are found by a tag that the system sets"
         f" ({', '.join(sorted(names.RESTRICTED_TAGS))}, {names.RESTRICTED_TAG_PREFIX}...)",
         "remove it",
@@ -327,10 +339,10 @@ _TAGS = (
 )
 
 
-def _selector(schema: JSON, form: str) -> None:
-    ids = _texts(templates.ID_FILTERS)
-    listed = rf"^\s*{form}\s*(,\s*{form}\s*)*$"
-    _ruled(
+def _add_selector_rules(schema: JSON, id_re: str) -> None:
+    ids = _cel_list(templates.ID_FILTERS)
+    list_re = rf"^\s*{id_re}\s*(,\s*{id_re}\s*)*$"
+    _set_rules(
         schema,
         _rule(
             "self.all(k, k != '' && self[k] != '')",
@@ -343,15 +355,16 @@ def _selector(schema: JSON, form: str) -> None:
             "use the ids alone, or none",
         ),
         _rule(
-            f"{ids}.all(k, !(k in self) || self[k] == '' || self[k].matches({_text(listed)}))",
+            f"{ids}.all(k, !(k in self) || self[k] == '' || "
+            f"self[k].matches({_cel_string(list_re)}))",
             "a listed id is none",
-            f"ids begin with {form.partition('[')[0]}",
+            f"ids begin with {id_re.partition('[')[0]}",
         ),
     )
 
 
-def _volumes(schema: JSON) -> None:
-    schema["maxItems"] = templates.BLOCK_DEVICES_MOST
+def _add_volume_rules(schema: JSON) -> None:
+    schema["maxItems"] = templates.MAX_BLOCK_DEVICES
     mapping = schema["items"]
     mapping["required"] = ["deviceName", "ebs"]
     mapping["properties"]["deviceName"]["minLength"] = 1
@@ -359,12 +372,12 @@ def _volumes(schema: JSON) -> None:
     fields = volume["properties"]
     fields["volumeType"]["enum"] = list(templates.VOLUME_TYPES)
     fields["volumeSize"] |= {"pattern": AMOUNT, "maxLength": 64}
-    least, most = (
-        f"quantity({_text(size)})"
-        for size in (templates.VOLUME_SIZE_LEAST, templates.VOLUME_SIZE_MOST)
+    min_size, max_size = (
+        f"quantity({_cel_string(size)})"
+        for size in (templates.MIN_VOLUME_SIZE, templates.MAX_VOLUME_SIZE)
     )
     size = "quantity(string(self.volumeSize))"
-    _ruled(
+    _set_rules(
         volume,
         _rule(
             "has(self.volumeSize) || has(self.snapshotID) && self.snapshotID != ''",
@@ -374,9 +387,9 @@ def _volumes(schema: JSON) -> None:
         ),
         _rule(
             "!has(self.volumeSize) || !isQuantity(string(self.volumeSize))"
-            f" || {size}.compareTo({least}) >= 0 && {size}.compareTo({most}) <= 0",
+            f" || {size}.compareTo({min_size}) >= 0 && {size}.compareTo({max_size}) <= 0",
             "EBS has no such volumes",
-            f"use {templates.VOLUME_SIZE_LEAST} to {templates.VOLUME_SIZE_MOST}",
+            f"use {templates.MIN_VOLUME_SIZE} to {templates.MAX_VOLUME_SIZE}",
             at=".volumeSize",
         ),
     )

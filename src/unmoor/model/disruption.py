@@ -1,8 +1,8 @@
-"""The command as an object: which nodes go, why, and how far it has come.
+"""The Disruption resource (``unmoor.dev/v1alpha1``): a persisted command and its progress.
 
-Creating a ``Disruption`` (``unmoor.dev/v1alpha1``) is the commit: it is written before the first
-effect that depends on it, so a restart finds what was begun. Nodes carry its name in an annotation
-that is set in the same patch as the cordon; finished ones stay as the ledger, bounded.
+Creating the object commits the command. It is written before any effect that depends on it, so a
+restarted controller can resume. Nodes carry its name in an annotation that is set in the same patch
+as the cordon. A bounded number of finished Disruptions is kept as history.
 """
 
 from __future__ import annotations
@@ -10,37 +10,38 @@ from __future__ import annotations
 from datetime import datetime
 from enum import StrEnum
 
+import msgspec
 from msgspec import field
 
 from unmoor.model.base import Object, Struct
-from unmoor.model.moment import FIRST
+from unmoor.model.moment import MIN_TIME
 from unmoor.model.requirement import NodeSelectorRequirement
 
 
 class DisruptionPhase(StrEnum):
-    """How far a command has come. The last two are final."""
+    """The progress of a command. The last two phases are final."""
 
     PENDING = "Pending"
-    """Written down, nothing touched that is not also marked with its name."""
+    """Recorded. Any node that it has changed carries its annotation."""
     LAUNCHING = "Launching"
-    """Its replacements are made, and waited for until they are ready for pods (001:20)."""
+    """Replacements are created and awaited until they can take pods."""
     DELETING = "Deleting"
-    """Past the last check: the nodes are cordoned and their deletion is asked for."""
-    SETTLING = "Settling"
-    """The nodes are gone; their pods are not all ready elsewhere yet (R3)."""
+    """Validation has passed: the nodes are cordoned and their deletion is requested."""
+    WORKLOAD_RECOVERY = "Settling"
+    """The nodes are gone, but not all evicted workloads are ready again (R3)."""
     OBSERVED = "Observed"
-    """Decided on, and not carried out: so it stays while the same would be decided."""
+    """Recorded but not executed. It stays in this phase while the decision still holds."""
     SUCCEEDED = "Succeeded"
     CANCELLED = "Cancelled"
 
     @property
     def is_final(self) -> bool:
-        """Nothing further happens."""
+        """True for Succeeded and Cancelled."""
         return self in {self.SUCCEEDED, self.CANCELLED}
 
 
 class DisruptedNode(Struct):
-    """One node of a command, by identity: a re-created node of the same name is another."""
+    """A node of a command. The UID tells it from a re-created node of the same name."""
 
     name: str
     uid: str
@@ -49,7 +50,7 @@ class DisruptedNode(Struct):
 
 
 class MovedOwner(Struct):
-    """An owner whose pods the command moves, with as many ready ones as it had before (R3)."""
+    """The owner of evicted pods, with its number of ready pods before the command (R3)."""
 
     kind: str
     namespace: str
@@ -58,24 +59,24 @@ class MovedOwner(Struct):
     ready: int = 0
 
 
-class Precedence(Struct):
-    """An owner whose pods are evicted before others, which could take their only place.
+class EvictionPriority(Struct):
+    """An owner whose pods are evicted early, since other pods could take the only node that fits.
 
-    The lowest ``turn`` goes first; pods of an owner without precedence go last.
+    The lowest batch (``turn`` in JSON) is evicted first; pods of unlisted owners are evicted last.
     """
 
     kind: str
     namespace: str
     name: str
     uid: str
-    turn: int = 0
+    batch: int = msgspec.field(default=0, name="turn")
 
 
-class Replacement(Struct):
-    """A machine that is to be ready for pods before a node goes.
+class ReplacementSpec(Struct):
+    """A Machine that must be initialized before a node is deleted.
 
-    ``name``: of the Machine to be, so that making it twice is making it once. ``requirements``
-    without the list of types. ``price_usd_per_hour``: what it was to cost, "" when nobody knew.
+    ``name`` is the Machine's name, which makes creation idempotent. ``requirements`` omits the
+    instance type list. ``price_usd_per_hour`` is the expected price, "" if unknown.
     """
 
     name: str
@@ -88,13 +89,12 @@ class Replacement(Struct):
 
 
 class DisruptionSpec(Struct):
-    """What was decided. Never edited afterwards.
+    """The decision. Immutable after creation.
 
-    ``action``: "delete" or "replace". ``summary`` and ``replacement_summary``: nodes and
-    replacements, for a person. ``is_observed``: it is recorded, and not carried out.
-    ``saving_per_hour``: in USD, "" when unknown. ``moves``: where pods are expected to go,
-    ``node/NAME`` or ``machine/NAME`` to ``namespace/name``, as many as one object may name;
-    ``moved_pods``: how many there are.
+    ``action``: "delete" or "replace". ``summary`` and ``replacement_summary``: for display.
+    ``is_observed``: recorded but not executed. ``saving_per_hour``: in USD, "" if unknown.
+    ``moves``: expected placements, from ``node/NAME`` or ``machine/NAME`` to ``namespace/name``,
+    truncated to fit the object. ``moved_pods``: their total number.
     """
 
     method: str = ""
@@ -104,74 +104,74 @@ class DisruptionSpec(Struct):
     summary: str = ""
     nodes: tuple[DisruptedNode, ...] = ()
     replacement_summary: str = ""
-    replacements: tuple[Replacement, ...] = ()
+    replacements: tuple[ReplacementSpec, ...] = ()
     saving_per_hour: str = ""
     moved_pods: int = 0
     moves: dict[str, tuple[str, ...]] = {}
     moved: tuple[MovedOwner, ...] = ()
 
 
-class LeftOutReason(StrEnum):
-    """Why a node was let go again. After all but ``UNFIT`` it is left alone for a while."""
+class ExclusionReason(StrEnum):
+    """Why a node was dropped from a command. All but ``INELIGIBLE`` start a cooldown."""
 
     UNCORDONED = "Uncordoned"
-    """A person took it back."""
+    """A user uncordoned it."""
     WRITE_REFUSED = "WriteRefused"
-    """The API server does not let us cordon or delete it."""
-    UNFIT = "Unfit"
-    """It was no candidate any more when it was looked at again."""
+    """The API server rejected its cordon or deletion."""
+    INELIGIBLE = "Unfit"
+    """It was no longer a candidate at validation."""
     REPLACEMENT_FAILED = "ReplacementFailed"
-    """What was to replace it did not come up, or did not do; its method tries again later."""
+    """Its replacement failed to initialize or was unsuitable; the method retries later."""
     LIMIT_EXCEEDED = "LimitExceeded"
-    """Its replacement would have exceeded a Provisioner's limits; its method tries again later."""
+    """Its replacement would have exceeded a Provisioner's limits; the method retries later."""
 
 
-_UNREPLACED = (LeftOutReason.REPLACEMENT_FAILED, LeftOutReason.LIMIT_EXCEEDED)
+_REPLACEMENT_FAILURES = (ExclusionReason.REPLACEMENT_FAILED, ExclusionReason.LIMIT_EXCEEDED)
 
 
-class LeftOut(Struct):
-    """Why a node was let go again: in a word, and in a sentence for a person."""
+class NodeExclusion(Struct):
+    """The reason and message for dropping a node from a command."""
 
-    reason: LeftOutReason
+    reason: ExclusionReason
     message: str = ""
 
 
-class Priced(Struct):
-    """A node or machine, its price ("" when unknown), and how many pods had to move from it."""
+class PricedNode(Struct):
+    """A node or Machine with its price ("" if unknown) and its number of pods to evict."""
 
     name: str
     price_usd_per_hour: str = field(default="", name="priceUSDPerHour")
     pods: int = 0
 
 
-class Actual(Struct):
-    """What went and what had come for it, recorded when the deletion began."""
+class ActualCosts(Struct):
+    """The removed nodes and their replacements, recorded when deletion began."""
 
-    nodes: tuple[Priced, ...] = ()
-    replacements: tuple[Priced, ...] = ()
+    nodes: tuple[PricedNode, ...] = ()
+    replacements: tuple[PricedNode, ...] = ()
 
 
 class DisruptionStatus(Struct):
-    """What became of it. ``left_out``: nodes that were let go again, by name.
+    """The progress of a Disruption.
 
-    ``phase_since``: when the phase began, for the waits that a restart must not begin again.
-    ``launched``: replacements that have been there, by name, and their uids: one that is not any
-    more is not made again. ``moved``: owners whose pods came to its nodes after it was written
-    down, and before its last look. ``homeless``: pods that were moved and found no place, by the
-    uid of their owner. ``evict_first``: whose pods must have a node before others are evicted.
+    ``excluded``: nodes dropped from the command, by name. ``phase_since``: start of the phase, so
+    that timeouts survive a restart. ``launched``: UIDs of created replacements, by name; one that
+    disappears is not created again. ``moved``: owners whose pods were bound to the nodes between
+    creation and validation. ``unschedulable``: replacement pods that fit on no node, by owner UID.
+    ``evict_first``: owners whose pods must be scheduled before others are evicted.
     """
 
     phase: DisruptionPhase = DisruptionPhase.PENDING
     phase_since: datetime | None = None
     message: str = ""
-    left_out: dict[str, LeftOut] = {}
+    excluded: dict[str, NodeExclusion] = msgspec.field(default={}, name="leftOut")
     launched: dict[str, str] = {}
     moved: tuple[MovedOwner, ...] = ()
-    homeless: dict[str, str] = {}
-    evict_first: tuple[Precedence, ...] = ()
+    unschedulable: dict[str, str] = msgspec.field(default={}, name="homeless")
+    evict_first: tuple[EvictionPriority, ...] = ()
     started_at: datetime | None = None
     finished_at: datetime | None = None
-    actual: Actual | None = None
+    actual: ActualCosts | None = None
 
 
 class Disruption(Object):
@@ -182,87 +182,87 @@ class Disruption(Object):
 
     @property
     def phase(self) -> DisruptionPhase:
-        """How far it has come."""
+        """The current phase."""
         return self.status.phase
 
     @property
     def is_observed(self) -> bool:
-        """It is recorded alone; where a person has edited it, either word for that is enough."""
+        """Recorded but not executed. Either the spec or the phase suffices, in case of edits."""
         return self.spec.is_observed or self.phase is DisruptionPhase.OBSERVED
 
     @property
     def is_running(self) -> bool:
-        """Neither over nor deleted by a person, whoever may hold what is deleted."""
+        """Being executed: not finished, not observed and not being deleted."""
         return not (self.phase.is_final or self.is_deleting or self.is_observed)
 
     @property
-    def is_standing(self) -> bool:
-        """It was not carried out, and the same would still be decided."""
+    def is_active_observation(self) -> bool:
+        """Recorded in observe mode, and the decision still holds."""
         return self.is_observed and not (self.phase.is_final or self.is_deleting)
 
     @property
-    def order(self) -> tuple[datetime, datetime, str]:
-        """Puts commands in the order in which they were, by the server's clock: ours may jump."""
+    def sort_key(self) -> tuple[datetime, datetime, str]:
+        """Chronological order by the API server's clock, since the local clock may jump."""
         times = (self.metadata.creation_timestamp, self.status.finished_at)
-        made, ended = (one or FIRST for one in times)
-        return made, ended, self.name
+        created, finished = (time or MIN_TIME for time in times)
+        return created, finished, self.name
 
     @property
     def has_failed(self) -> bool:
-        """It was given up because what was to replace its nodes did not come up."""
-        reasons = {one.reason for one in self.status.left_out.values()}
-        is_over = self.phase is DisruptionPhase.CANCELLED
-        return is_over and not reasons.isdisjoint(_UNREPLACED)
+        """Cancelled because a replacement failed."""
+        reasons = {exclusion.reason for exclusion in self.status.excluded.values()}
+        is_cancelled = self.phase is DisruptionPhase.CANCELLED
+        return is_cancelled and not reasons.isdisjoint(_REPLACEMENT_FAILURES)
 
     @property
-    def was_over_limits(self) -> bool:
-        """It failed only because a Provisioner's limits left no room for a replacement."""
-        left_out = self.status.left_out.values()
-        return any(one.reason is LeftOutReason.LIMIT_EXCEEDED for one in left_out)
+    def exceeded_limits(self) -> bool:
+        """Failed only because a replacement would have exceeded a Provisioner's limits."""
+        excluded = self.status.excluded.values()
+        return any(exclusion.reason is ExclusionReason.LIMIT_EXCEEDED for exclusion in excluded)
 
     @property
-    def was_withdrawn(self) -> bool:
-        """It was given up as a whole, before anything was made or went, and by nobody's wish."""
-        reasons = {one.reason for one in self.status.left_out.values()}
-        is_over = self.phase is DisruptionPhase.CANCELLED
-        return is_over and bool(self.nodes) and reasons <= {LeftOutReason.UNFIT}
+    def failed_validation(self) -> bool:
+        """Cancelled as a whole before any launch or deletion, and not by a user."""
+        reasons = {exclusion.reason for exclusion in self.status.excluded.values()}
+        is_cancelled = self.phase is DisruptionPhase.CANCELLED
+        return is_cancelled and bool(self.nodes) and reasons <= {ExclusionReason.INELIGIBLE}
 
     @property
     def nodes(self) -> tuple[DisruptedNode, ...]:
         """The nodes it still acts on."""
-        return tuple(n for n in self.spec.nodes if n.name not in self.status.left_out)
+        return tuple(n for n in self.spec.nodes if n.name not in self.status.excluded)
 
     @property
     def moved(self) -> tuple[MovedOwner, ...]:
-        """The owners whose pods it moves: those of the beginning, and those of the last look."""
+        """The owners of the evicted pods, as of both creation and validation."""
         return (*self.spec.moved, *self.status.moved)
 
     @property
     def action(self) -> str:
-        """``<method>/delete`` or ``<method>/replace``, as metrics and reasons have it."""
+        """``<method>/delete`` or ``<method>/replace``, as used in metrics and reasons."""
         return f"{self.spec.method}/{'replace' if self.spec.replacements else 'delete'}"
 
     @property
-    def taken_back(self) -> tuple[str, ...]:
-        """Uids of the nodes that a person took back; they are left alone for a while."""
-        return self._left_out_for(LeftOutReason.UNCORDONED)
+    def uncordoned_uids(self) -> tuple[str, ...]:
+        """UIDs of the nodes that a user uncordoned."""
+        return self._excluded_uids(ExclusionReason.UNCORDONED)
 
     @property
-    def unreplaced(self) -> tuple[str, ...]:
-        """Uids of the nodes whose replacement did not come up."""
-        return self._left_out_for(*_UNREPLACED)
+    def unreplaced_uids(self) -> tuple[str, ...]:
+        """UIDs of the nodes whose replacement failed."""
+        return self._excluded_uids(*_REPLACEMENT_FAILURES)
 
     @property
-    def left_alone(self) -> tuple[str, ...]:
-        """Uids of the nodes that are left alone for a while, each for one of these reasons."""
-        return self._left_out_for(
-            LeftOutReason.UNCORDONED, LeftOutReason.WRITE_REFUSED, *_UNREPLACED
+    def cooldown_uids(self) -> tuple[str, ...]:
+        """UIDs of the nodes whose exclusion starts a cooldown."""
+        return self._excluded_uids(
+            ExclusionReason.UNCORDONED, ExclusionReason.WRITE_REFUSED, *_REPLACEMENT_FAILURES
         )
 
-    def _left_out_for(self, *reasons: LeftOutReason) -> tuple[str, ...]:
-        left_out = self.status.left_out
+    def _excluded_uids(self, *reasons: ExclusionReason) -> tuple[str, ...]:
+        excluded = self.status.excluded
         return tuple(
             node.uid
             for node in self.spec.nodes
-            if node.name in left_out and left_out[node.name].reason in reasons
+            if node.name in excluded and excluded[node.name].reason in reasons
         )

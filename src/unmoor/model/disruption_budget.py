@@ -1,7 +1,6 @@
-"""PodDisruptionBudgets: how many pods may be missing, as the API server last computed it.
+"""The PodDisruptionBudget type.
 
-Must not: predict. The server decides each eviction; these numbers say what it will probably answer
-and name the budget in reports.
+The API server decides each eviction. The status only predicts its response and is used in reports.
 """
 
 from __future__ import annotations
@@ -40,18 +39,20 @@ class PodDisruptionBudget(Object):
     status: PodDisruptionBudgetStatus = PodDisruptionBudgetStatus()
 
 
-def counts_of(spec: PodDisruptionBudgetSpec, expected: int, healthy: int) -> tuple[int, int]:
+def compute_pdb_counts(
+    spec: PodDisruptionBudgetSpec, expected: int, healthy: int
+) -> tuple[int, int]:
     """Return desiredHealthy and disruptionsAllowed, as the disruption controller counts them."""
     if spec.max_unavailable is not None:
-        desired = max(expected - scaled(spec.max_unavailable, expected), 0)
+        desired = max(expected - scale_int_or_percent(spec.max_unavailable, expected), 0)
     else:
-        desired = scaled(spec.min_available or 0, expected)
+        desired = scale_int_or_percent(spec.min_available or 0, expected)
     return desired, max(healthy - desired, 0) if expected > 0 else 0
 
 
-def scaled(value: int | str, whole: int) -> int:
-    """Return a number, or a percentage of a whole, rounded up."""
+def scale_int_or_percent(value: int | str, total: int) -> int:
+    """Return an integer as is, or a percentage of ``total`` rounded up."""
     if isinstance(value, int):
         return value
     percent = int(value.rstrip("%")) if value.rstrip("%").isdigit() else 0
-    return -(-percent * whole // 100)
+    return -(-percent * total // 100)

@@ -1,11 +1,8 @@
-"""Which field drifts, and how? The drift design's table (002), as ruled (R12, R13), as data.
+"""The drift class of each Provisioner and AWSNodeTemplate field (R12, R13).
 
-*Static*: what stands in the object is what its machines were made from. They drift when it changes,
-and never because somebody changed a node or an instance. *Dynamic*: it may mean several values, so
-what a machine has is compared with what would do now. *Behavioural*: it tells unmoor what to do,
-not how machines are, and is never drift.
-
-Must not: compare anything.
+Static: Machines drift when the field changes, never because a node or instance was edited. Dynamic:
+the field allows several values, so a Machine's actual value is compared with those allowed now.
+Behavioural: the field configures the controller and never causes drift.
 """
 
 from __future__ import annotations
@@ -18,7 +15,7 @@ PROVISIONER = "Provisioner"
 NODE_TEMPLATE = "AWSNodeTemplate"
 
 
-class Way(StrEnum):
+class DriftClass(StrEnum):
     """How a field drifts."""
 
     STATIC = "static"
@@ -31,11 +28,11 @@ class DriftField(msgspec.Struct, frozen=True):
 
     kind: str
     name: str
-    way: Way
+    drift_class: DriftClass
 
 
-class Reason(StrEnum):
-    """Why a machine has drifted, in the words of the API (spec 7.2), in their order."""
+class DriftReason(StrEnum):
+    """Why a Machine has drifted, using Karpenter's reasons, in order of precedence."""
 
     PROVISIONER = "ProvisionerDrifted"
     REQUIREMENTS = "RequirementsDrifted"
@@ -45,7 +42,7 @@ class Reason(StrEnum):
     NODE_TEMPLATE = "NodeTemplateDrift"
 
 
-_S, _D, _B = Way.STATIC, Way.DYNAMIC, Way.BEHAVIOURAL
+_S, _D, _B = DriftClass.STATIC, DriftClass.DYNAMIC, DriftClass.BEHAVIOURAL
 
 FIELDS: tuple[DriftField, ...] = (
     DriftField(PROVISIONER, "annotations", _S),
@@ -77,6 +74,6 @@ FIELDS: tuple[DriftField, ...] = (
 """Every field of the two objects."""
 
 
-def names_of(kind: str, way: Way) -> tuple[str, ...]:
-    """Return the fields of one kind that drift in one way, in the order of the table."""
-    return tuple(one.name for one in FIELDS if (one.kind, one.way) == (kind, way))
+def field_names(kind: str, drift_class: DriftClass) -> tuple[str, ...]:
+    """Return the fields of one kind and drift class, in table order."""
+    return tuple(f.name for f in FIELDS if (f.kind, f.drift_class) == (kind, drift_class))

@@ -1,14 +1,10 @@
-"""What does an EC2 machine have, and what of it is left for pods? (spec 9.10)
+"""Computes capacity and allocatable of an EC2 instance type.
 
-Pure: the type's data sheet, the Provisioner's kubelet configuration and the cluster's settings go
-in; capacity and allocatable come out, in the units of ``model.resources``. Amounts are rounded
-against us, so that what is promised to a pod is there (R35).
+The inputs are the type's data sheet, the kubelet configuration and the cluster settings. Rounding
+is conservative, so allocatable is never overestimated (R35).
 
-What a person wrote into the kubelet configuration may be anything. A value that the validation
-refuses (``model.kubelet``) changes nothing: the default stays. What is left for pods is never below
-zero, however much is reserved.
-
-Must not: raise because of what a person wrote, or know any price.
+User input never raises here: an invalid kubelet value leaves the default in place, and allocatable
+is never negative.
 """
 
 from __future__ import annotations
@@ -21,20 +17,20 @@ import msgspec
 
 from unmoor.model import quantity, resources
 from unmoor.model.aws_settings import AWSSettings
-from unmoor.model.kubelet import PERCENT_MOST, KubeletConfiguration, is_percentage
+from unmoor.model.kubelet import MAX_PERCENT, KubeletConfiguration, is_percentage
 from unmoor.model.node_template import DEFAULT_AMI_FAMILY
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS, Quantities
 
 MIB = 2**20
 GIB = 2**30
 DISK_BYTES = 20 * GIB
-"""Root volume of a machine whose node template maps none: the default size of the usual images."""
-ARM64_KEEPS_MIB = 64
+"""The root volume size without block device mappings: the default of the usual images."""
+ARM64_RESERVED_MIB = 64
 """Memory that the firmware of arm64 machines keeps for contiguous allocation."""
-PODS_WITHOUT_DENSITY = 110
-"""The kubelet's own limit, in force where addresses do not bound the pods."""
+DEFAULT_MAX_PODS = 110
+"""The kubelet's default, which applies when ENI addresses do not limit pods."""
 PODS_ON_HOST_NETWORK = 2
-"""Pods that need no address of their own: the network's and the proxy's DaemonSets."""
+"""Pods that need no IP address of their own: the CNI and kube-proxy DaemonSets."""
 
 CPU_RESERVED_MICRO = (60_000, 10_000, 5_000, 5_000)
 """Reserved of the first, second, third and fourth core, in millionths of a core."""
@@ -47,25 +43,25 @@ DISK_EVICTION_PERCENT = 10
 EVICTION_SIGNALS = {MEMORY: "memory.available", EPHEMERAL_STORAGE: "nodefs.available"}
 
 
-class Interfaces(msgspec.Struct, frozen=True):
+class NetworkLimits(msgspec.Struct, frozen=True):
     """How many network interfaces a type may have, and IPv4 addresses on each."""
 
     count: int
     addresses_each: int
 
-    def pods(self, reserved: int) -> int:
-        """So many pods find an address; 0 when no interface is left for them."""
-        left = max(self.count - max(reserved, 0), 0)
-        return left * (self.addresses_each - 1) + PODS_ON_HOST_NETWORK if left else 0
+    def max_pods(self, reserved: int) -> int:
+        """Return the ENI-limited pod count; 0 if all interfaces are reserved."""
+        usable = max(self.count - max(reserved, 0), 0)
+        return usable * (self.addresses_each - 1) + PODS_ON_HOST_NETWORK if usable else 0
 
 
 class DataSheet(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known of a type before anybody starts one."""
+    """The static hardware specification of an instance type."""
 
     arch: str
     vcpus: int
     memory_mib: int
-    network: Interfaces
+    network: NetworkLimits
     disk_bytes: int = DISK_BYTES
     devices: dict[str, int] = {}
     """GPUs and accelerators, by the name of their resource."""
@@ -78,7 +74,7 @@ class DataSheet(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AmiFamily(msgspec.Struct, frozen=True, kw_only=True):
-    """What the images of a family do differently."""
+    """The differences between AMI families that affect capacity."""
 
     limits_pods_by_addresses: bool = True
     reserves_memory_by_addresses: bool = True
@@ -116,30 +112,30 @@ AMI_FAMILIES: Mapping[str, AmiFamily] = {
 }
 
 
-def family_named(name: str) -> AmiFamily:
+def get_family(name: str) -> AmiFamily:
     """Return an AMI family; an unknown name means the default family."""
     return AMI_FAMILIES.get(name, _AL2_LIKE)
 
 
-class Amounts(msgspec.Struct, frozen=True):
-    """What a machine has, and what is left of it for pods."""
+class NodeResources(msgspec.Struct, frozen=True):
+    """The capacity and allocatable of a node."""
 
     capacity: dict[str, int]
     allocatable: dict[str, int]
 
 
-def amounts(
+def compute_resources(
     sheet: DataSheet,
     kubelet: KubeletConfiguration = KubeletConfiguration(),
     settings: AWSSettings = AWSSettings(),
     *,
     ami_family: str = DEFAULT_AMI_FAMILY,
-) -> Amounts:
-    """Return what a machine of this type has with this configuration.
+) -> NodeResources:
+    """Return capacity and allocatable of a type with this configuration.
 
-    An unknown AMI family is taken for the default one.
+    An unknown AMI family is treated as the default one.
     """
-    return CapacityModel(kubelet, settings, ami_family).amounts(sheet, sheet.disk_bytes)
+    return CapacityModel(kubelet, settings, ami_family).compute(sheet, sheet.disk_bytes)
 
 
 class CapacityModel:
@@ -149,20 +145,20 @@ class CapacityModel:
         self, kubelet: KubeletConfiguration, settings: AWSSettings, ami_family: str
     ) -> None:
         """Parse the reservations and eviction thresholds."""
-        self._kubelet, self._settings, self._family = kubelet, settings, family_named(ami_family)
-        self._kube_reserved = _given(kubelet.kube_reserved)
-        self._system_reserved = _given(kubelet.system_reserved)
+        self._kubelet, self._settings, self._family = kubelet, settings, get_family(ami_family)
+        self._kube_reserved = _parse_reserved(kubelet.kube_reserved)
+        self._system_reserved = _parse_reserved(kubelet.system_reserved)
         share = settings.vm_memory_overhead_percent
         self._overhead = Fraction(str(share)) if isfinite(share) and share > 0 else Fraction(0)
         self._evictions: dict[tuple[int, int], dict[str, int]] = {}
 
-    def amounts(self, sheet: DataSheet, disk_bytes: int) -> Amounts:
+    def compute(self, sheet: DataSheet, disk_bytes: int) -> NodeResources:
         """Return capacity and allocatable of a type with this much ephemeral storage."""
-        family, addressed = self._family, sheet.network.pods(self._settings.reserved_enis)
+        family, eni_pods = self._family, sheet.network.max_pods(self._settings.reserved_enis)
         is_eni_limited = (
             self._settings.enable_eni_limited_pod_density and family.limits_pods_by_addresses
         )
-        pods = self.limit_pods(addressed if is_eni_limited else PODS_WITHOUT_DENSITY, sheet.vcpus)
+        pods = self.limit_pods(eni_pods if is_eni_limited else DEFAULT_MAX_PODS, sheet.vcpus)
         capacity = {
             CPU: sheet.vcpus * 1000,
             MEMORY: self._memory_mib(sheet) * MIB,
@@ -172,25 +168,27 @@ class CapacityModel:
         }
         sizes = (capacity[MEMORY], disk_bytes)
         if sizes not in self._evictions:
-            self._evictions[sizes] = _eviction(capacity, self._kubelet, family)
-        counted = addressed if family.reserves_memory_by_addresses else pods
-        kube = _kube_reserved(sheet.vcpus, counted) | self._kube_reserved
-        taken = resources.add(kube, self._system_reserved, self._evictions[sizes])
-        left = {name: max(most - taken.get(name, 0), 0) for name, most in capacity.items()}
-        return Amounts(capacity, left)
+            self._evictions[sizes] = _eviction_thresholds(capacity, self._kubelet, family)
+        reserved_pods = eni_pods if family.reserves_memory_by_addresses else pods
+        kube = _kube_reserved(sheet.vcpus, reserved_pods) | self._kube_reserved
+        overhead = resources.add(kube, self._system_reserved, self._evictions[sizes])
+        allocatable = {
+            name: max(amount - overhead.get(name, 0), 0) for name, amount in capacity.items()
+        }
+        return NodeResources(capacity, allocatable)
 
     def limit_pods(self, default: int, vcpus: int) -> int:
         """Apply ``maxPods`` and ``podsPerCore`` to a type's default number of pods."""
         max_pods = self._kubelet.max_pods
         pods = max_pods if max_pods is not None and max_pods >= 0 else default
-        per_core = self._kubelet.pods_per_core or 0  # to the kubelet, 0 is no limit
+        per_core = self._kubelet.pods_per_core or 0  # 0 means no limit to the kubelet
         if per_core > 0 and self._family.has_pods_per_core:
             pods = min(pods, per_core * vcpus)
-        return min(pods, resources.AMOUNT_LIMIT)
+        return min(pods, resources.MAX_AMOUNT)
 
     def _memory_mib(self, sheet: DataSheet) -> int:
-        """The memory that the OS sees. The share is exact: 7.5 % of 8000 is 600."""
-        total = sheet.memory_mib - (ARM64_KEEPS_MIB if sheet.arch == "arm64" else 0)
+        """The memory that the OS sees. The overhead is exact: 7.5 % of 8000 is 600."""
+        total = sheet.memory_mib - (ARM64_RESERVED_MIB if sheet.arch == "arm64" else 0)
         numerator, denominator = self._overhead.as_integer_ratio()
         return max(total * (denominator - numerator) // denominator, 0) if total > 0 else 0
 
@@ -205,39 +203,41 @@ def _kube_reserved(cores: int, pods: int) -> dict[str, int]:
     }
 
 
-def _given(reserved: Quantities) -> dict[str, int]:
-    """What a person reserved, without what nobody can read and what is negative."""
-    found = {}
+def _parse_reserved(reserved: Quantities) -> dict[str, int]:
+    """Parse reserved amounts, skipping invalid and negative ones."""
+    parsed = {}
     for name, value in reserved.items():
         try:
             amount = resources.parse_amount(name, value)
         except quantity.QuantityError:
             continue
         if amount >= 0:
-            found[name] = amount
-    return found
+            parsed[name] = amount
+    return parsed
 
 
-def _eviction(
+def _eviction_thresholds(
     capacity: Mapping[str, int], kubelet: KubeletConfiguration, family: AmiFamily
 ) -> dict[str, int]:
-    """How much must stay free: below it, the kubelet evicts pods."""
-    disk_bytes = ceil(Fraction(capacity[EPHEMERAL_STORAGE] * DISK_EVICTION_PERCENT, PERCENT_MOST))
-    kept = {MEMORY: MEMORY_EVICTION_BYTES, EPHEMERAL_STORAGE: disk_bytes}
-    written = [kubelet.eviction_hard, kubelet.eviction_soft if family.has_eviction_soft else {}]
+    """Return the amounts that must stay free to avoid node-pressure eviction."""
+    disk_bytes = ceil(Fraction(capacity[EPHEMERAL_STORAGE] * DISK_EVICTION_PERCENT, MAX_PERCENT))
+    reserved = {MEMORY: MEMORY_EVICTION_BYTES, EPHEMERAL_STORAGE: disk_bytes}
+    configured = [kubelet.eviction_hard, kubelet.eviction_soft if family.has_eviction_soft else {}]
     for name, signal in EVICTION_SIGNALS.items():
-        thresholds = [_threshold(one.get(signal, ""), name, capacity[name]) for one in written]
-        known = [amount for amount in thresholds if amount is not None]
-        if known:
-            kept[name] = max(known)
-    return kept
+        thresholds = [
+            _parse_threshold(config.get(signal, ""), name, capacity[name]) for config in configured
+        ]
+        valid = [amount for amount in thresholds if amount is not None]
+        if valid:
+            reserved[name] = max(valid)
+    return reserved
 
 
-def _threshold(text: str, name: str, capacity: int) -> int | None:
-    """Read ``5%`` or ``100Mi``; None when nobody can. ``100%`` switches the threshold off."""
+def _parse_threshold(text: str, name: str, capacity: int) -> int | None:
+    """Parse ``5%`` or ``100Mi``; None if invalid. ``100%`` disables the threshold."""
     if not text.endswith("%"):
-        return _given({name: text}).get(name)
+        return _parse_reserved({name: text}).get(name)
     if not is_percentage(text):
         return None
-    share = Fraction(quantity.parse(text.removesuffix("%")), PERCENT_MOST * quantity.NANO)
+    share = Fraction(quantity.parse(text.removesuffix("%")), MAX_PERCENT * quantity.NANO)
     return 0 if share == 1 else ceil(capacity * share)

@@ -1,4 +1,4 @@
-"""What a fencing plug-in is asked, and what it answers (ADR 0025)."""
+"""Request and result types of fencing plug-ins."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class PowerState(StrEnum):
 
 
 class FencingTarget(msgspec.Struct, frozen=True):
-    """The Node whose machine is meant. ``provider_id`` is "" on a node without one."""
+    """The Node whose power state is queried. ``provider_id`` is "" if it has none."""
 
     name: str
     uid: str

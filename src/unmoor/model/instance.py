@@ -1,7 +1,6 @@
-"""What a cloud answers: instances, instance types and their offerings.
+"""Cloud provider types: instances, instance types, offerings and launch requests.
 
-These are not API objects. A provider translates its own answers into them; ``provider_id`` is the
-string that a Node carries in ``spec.providerID``, ``scheme://...``.
+These are not API objects. ``provider_id`` is a Node's ``spec.providerID``: ``scheme://...``.
 """
 
 from __future__ import annotations
@@ -15,44 +14,43 @@ import msgspec
 from unmoor.model import resources
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.ec2_capacity import DataSheet
-from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, capacity_type_in
+from unmoor.model.names import INSTANCE_TYPE, SPOT, ZONE, get_capacity_type
 from unmoor.model.node_class import NodeClass
 from unmoor.model.resources import Resources
 from unmoor.model.taint import Taint
 
-PRICE_LEAST, PRICE_MOST = 1e-9, 1e9
-"""USD per hour: no price book has less or more, whatever share of a price it counts."""
+MIN_PRICE, MAX_PRICE = 1e-9, 1e9
+"""USD per hour. Every valid price book stays in this range, including its adjustment."""
 
 
 class InstanceState(StrEnum):
-    """What a machine is doing, as far as every cloud can say it."""
+    """The provider-neutral state of an instance."""
 
     PENDING = "pending"
     RUNNING = "running"
     STOPPING = "stopping"
-    """On its way to STOPPED; it may still write to its volumes."""
+    """It may still write to its volumes."""
     STOPPED = "stopped"
     """Powered off, but not gone: it may be started again (PENDING), or terminated."""
     SHUTTING_DOWN = "shutting-down"
     TERMINATED = "terminated"
 
     @property
-    def is_going(self) -> bool:
-        """It has been told to go: garbage collection leaves it alone (spec 6.2)."""
+    def is_terminating(self) -> bool:
+        """Termination has begun or finished, so garbage collection skips it."""
         return self in {self.SHUTTING_DOWN, self.TERMINATED}
 
     @property
     def is_powered_off(self) -> bool:
-        """Nothing runs on it: it is stopped or terminated, and not just on its way there."""
+        """Fully stopped or terminated, so that nothing runs on it."""
         return self in {self.STOPPED, self.TERMINATED}
 
 
 class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
-    """One machine of the cloud. ``token``: the attempt that made it; ``cluster``: who owns it.
+    """A cloud instance. ``token`` identifies its launch attempt, ``cluster`` its owner.
 
-    ``image``, ``subnet``, ``security_groups``: their ids, empty where the cloud does not say.
-
-    ``price_usd_per_h``: as far as the cloud knows; ``price_book``: the name of the prices it is of.
+    ``image``, ``subnet`` and ``security_groups`` are IDs, empty if the cloud does not report them.
+    ``price_book`` names the source of ``price_usd_per_h``.
     """
 
     provider_id: str
@@ -76,12 +74,12 @@ class CloudInstance(msgspec.Struct, frozen=True, kw_only=True):
     """From a launch: the offerings that had no capacity before this one succeeded."""
 
     def __post_init__(self) -> None:
-        """Whatever a cloud says, its prices can be said."""
-        _without_nonsense(self)
+        """Treat an invalid price as unknown."""
+        _drop_invalid_price(self)
 
 
 class OfferingName(msgspec.Struct, frozen=True):
-    """Which offering is meant: a type in one zone at one capacity type."""
+    """Identifies an offering: instance type, zone and capacity type."""
 
     instance_type: str
     zone: str
@@ -93,9 +91,10 @@ class OfferingName(msgspec.Struct, frozen=True):
 
 
 class Offering(msgspec.Struct, frozen=True, kw_only=True):
-    """A type in one zone at one capacity type. ``price_usd_per_h`` None: unknown, never free.
+    """An instance type in one zone at one capacity type.
 
-    What is no amount of money (below zero, out of all measure, not a number) is not known either.
+    A ``price_usd_per_h`` of None is unknown, never free. Negative, out-of-range and NaN prices
+    become None.
     """
 
     zone: str
@@ -106,21 +105,21 @@ class Offering(msgspec.Struct, frozen=True, kw_only=True):
     """The account-independent name of the zone, "" when it is unknown."""
 
     def __post_init__(self) -> None:
-        """Whatever a cloud says, prices can be compared, added up and said."""
-        _without_nonsense(self)
+        """Treat an invalid price as unknown."""
+        _drop_invalid_price(self)
 
 
-def _without_nonsense(one: CloudInstance | Offering) -> None:
-    price = one.price_usd_per_h
-    if price is not None and not (price == 0 or PRICE_LEAST <= price <= PRICE_MOST):
-        msgspec.structs.force_setattr(one, "price_usd_per_h", None)
+def _drop_invalid_price(priced: CloudInstance | Offering) -> None:
+    price = priced.price_usd_per_h
+    if price is not None and not (price == 0 or MIN_PRICE <= price <= MAX_PRICE):
+        msgspec.structs.force_setattr(priced, "price_usd_per_h", None)
 
 
 class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
-    """A machine that is on sale. ``capacity``: cpu in milli-cores, all else in whole units.
+    """An instance type. ``capacity`` has cpu in millicores, all else in whole units.
 
-    What is more than can be counted counts as the most that can be. ``price_book``: the name of the
-    prices that its offerings have; ``spot_book``: of those of spot, where that is another.
+    Amounts are clamped to MAX_AMOUNT. ``price_book`` names the source of its prices, ``spot_book``
+    that of its spot prices if it differs.
     """
 
     name: str
@@ -135,46 +134,46 @@ class InstanceType(msgspec.Struct, frozen=True, kw_only=True):
     """The hardware, from which a node class derives capacity. None: the amounts above are fixed."""
 
     def __post_init__(self) -> None:
-        """Whatever a cloud says, amounts can be added up."""
+        """Clamp the amounts, so that sums cannot overflow."""
         for field in ("capacity", "allocatable"):
-            said = getattr(self, field)
-            if (counted := resources.bounded(said)) is not said:
-                msgspec.structs.force_setattr(self, field, counted)
+            reported = getattr(self, field)
+            if (clamped := resources.clamp(reported)) is not reported:
+                msgspec.structs.force_setattr(self, field, clamped)
 
     def book_of(self, capacity_type: str) -> str:
-        """Return the name of the prices that its offerings of this capacity type have."""
+        """Return the name of the price book for this capacity type."""
         return (capacity_type == SPOT and self.spot_book) or self.price_book
 
     def without(self, names: Container[str]) -> InstanceType:
-        """Mark the offerings of these names as not to be had; where it has none, return the same.
+        """Mark the named offerings as unavailable; return ``self`` if none matches.
 
-        ``names``: as an OfferingName writes itself.
+        ``names`` holds ``str(OfferingName)`` values.
         """
-        gone = [
-            str(OfferingName(self.name, one.zone, one.capacity_type)) in names
-            for one in self.offerings
+        matches = [
+            str(OfferingName(self.name, offering.zone, offering.capacity_type)) in names
+            for offering in self.offerings
         ]
-        if not any(gone):
+        if not any(matches):
             return self
         offerings = tuple(
-            msgspec.structs.replace(one, is_available=False) if is_gone else one
-            for one, is_gone in zip(self.offerings, gone, strict=True)
+            msgspec.structs.replace(offering, is_available=False) if is_match else offering
+            for offering, is_match in zip(self.offerings, matches, strict=True)
         )
         return msgspec.structs.replace(self, offerings=offerings)
 
 
-def price_at(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> float | None:
-    """Return USD per hour of the offering that these labels name, to be had or not."""
-    sold = types.get(labels.get(INSTANCE_TYPE, ""))
-    where = (labels.get(ZONE), capacity_type_in(labels))
-    for one in sold.offerings if sold is not None else ():
-        if (one.zone, one.capacity_type) == where:
-            return one.price_usd_per_h
+def price_for_labels(types: Mapping[str, InstanceType], labels: Mapping[str, str]) -> float | None:
+    """Return the hourly price of the offering that these labels name, available or not."""
+    instance_type = types.get(labels.get(INSTANCE_TYPE, ""))
+    key = (labels.get(ZONE), get_capacity_type(labels))
+    for offering in instance_type.offerings if instance_type is not None else ():
+        if (offering.zone, offering.capacity_type) == key:
+            return offering.price_usd_per_h
     return None
 
 
 class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """What to launch. The same ``token`` always means the same instance, however often asked."""
+    """What to launch. Requests with the same ``token`` always return the same instance."""
 
     token: str
     cluster: str
@@ -185,7 +184,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     tags: dict[str, str] = {}
     avoid: tuple[OfferingName, ...] = ()
-    """Taken only if there is nothing else."""
+    """Offerings to use only as a last resort."""
     node_class: NodeClass = NodeClass()
     settings: AWSSettings = AWSSettings()
     """The settings that the node was planned with."""

@@ -1,7 +1,6 @@
-"""Which kinds there are, under which path, and which struct reads each.
+"""The registry of API kinds: one constant per kind, with its path and struct.
 
-One constant per kind; there is no other list. A kind's name is unique here, so the name alone
-identifies it everywhere else.
+Kind names are unique here, so the name alone identifies a kind everywhere else.
 """
 
 from __future__ import annotations
@@ -40,12 +39,12 @@ class Resource(msgspec.Struct, Generic[T], frozen=True):
 
     @property
     def is_built_in(self) -> bool:
-        """Kubernetes brings it along: no other group may be without a dot, or end like this."""
+        """True for Kubernetes' own groups: only they lack a dot or end in ``.k8s.io``."""
         return "." not in self.group or self.group.endswith(".k8s.io")
 
     @property
     def api_version(self) -> str:
-        """``v1`` or ``group/version``, as an object's ``apiVersion`` says it."""
+        """``v1`` or ``group/version``."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     def path(self, namespace: str = "", name: str = "", subresource: str = "") -> str:
@@ -57,13 +56,13 @@ class Resource(msgspec.Struct, Generic[T], frozen=True):
         return "/" + "/".join(parts)
 
     def raw(self) -> Resource[JSON]:
-        """The same kind, decoded to plain JSON: for those who need every field."""
+        """Return the same kind decoded to plain JSON, for callers that need every field."""
         return Resource(
             self.kind, self.plural, self.group, self.version, self.is_namespaced, dict[str, Any]
         )
 
     def ref(self, name: str, namespace: str = "", uid: str = "") -> Ref:
-        """Refer to one object of this kind."""
+        """Return a reference to an object of this kind."""
         return Ref(kind=self.kind, name=name, namespace=namespace, uid=uid)
 
 
@@ -91,7 +90,7 @@ REVISIONS = Resource(
     "ControllerRevision", "controllerrevisions", "apps", "v1", True, workload.ControllerRevision
 )
 JOBS = Resource("Job", "jobs", "batch", "v1", True, workload.Job)
-BUDGETS = Resource(
+PDBS = Resource(
     "PodDisruptionBudget",
     "poddisruptionbudgets",
     "policy",
@@ -133,15 +132,15 @@ DISRUPTIONS = Resource(
 INSTANCES = Resource("Instance", "instances", SIM_GROUP, "v1alpha1", False, cluster.Instance)
 
 KINDS: dict[str, Resource[Any]] = {
-    one.kind: one for one in list(globals().values()) if isinstance(one, Resource)
+    value.kind: value for value in list(globals().values()) if isinstance(value, Resource)
 }
 """Every kind that unmoor reads or writes, by its name."""
 
-KIND_OF: dict[type[Any], str] = {resource.type: kind for kind, resource in KINDS.items()}
+KIND_BY_TYPE: dict[type[Any], str] = {resource.type: kind for kind, resource in KINDS.items()}
 """The kind of each struct."""
 
 
-def ref_of(obj: Object) -> Ref:
-    """Refer to an object by identity: kind, namespace, name and uid."""
+def object_ref(obj: Object) -> Ref:
+    """Return a reference to an object, including its UID."""
     meta = obj.metadata
-    return Ref(KIND_OF[type(obj)], meta.name, namespace=meta.namespace, uid=meta.uid)
+    return Ref(KIND_BY_TYPE[type(obj)], meta.name, namespace=meta.namespace, uid=meta.uid)

@@ -1,7 +1,4 @@
-"""How the kubelet of a node is set up: the part of a Provisioner and a Machine that says so.
-
-Must not: compute what is left of a machine for pods (that is the cloud's own model, spec 9.10).
-"""
+"""The kubelet configuration of Provisioners and Machines, and its validation."""
 
 from __future__ import annotations
 
@@ -10,10 +7,10 @@ from msgspec import field
 from unmoor.model import quantity
 from unmoor.model.base import Struct
 from unmoor.model.resources import Quantities
-from unmoor.model.validation import Findings
+from unmoor.model.validation import ErrorList
 
 RESERVABLE = ("cpu", "memory", "ephemeral-storage", "pid")
-"""What kubeReserved and systemReserved may name (spec 1.1)."""
+"""The resources allowed in kubeReserved and systemReserved."""
 EVICTION_SIGNALS = (
     "memory.available",
     "nodefs.available",
@@ -22,12 +19,12 @@ EVICTION_SIGNALS = (
     "imagefs.inodesFree",
     "pid.available",
 )
-"""What evictionHard and evictionSoft may name (spec 1.1)."""
-PERCENT_MOST = 100
+"""The signals allowed in evictionHard and evictionSoft."""
+MAX_PERCENT = 100
 
 
 class KubeletConfiguration(Struct):
-    """Kubelet arguments (spec 1.3). Quantities, percentages and durations are kept as written."""
+    """Kubelet arguments. Quantities, percentages and durations are kept as written."""
 
     cluster_dns: tuple[str, ...] = field(default=(), name="clusterDNS")
     container_runtime: str | None = None
@@ -48,47 +45,47 @@ class KubeletConfiguration(Struct):
     cpu_cfs_quota: bool | None = field(default=None, name="cpuCFSQuota")
 
 
-def check(findings: Findings, path: str, kubelet: KubeletConfiguration) -> None:
-    """Add everything that is wrong with a kubelet configuration (spec 1.1)."""
-    zero = "use zero or more"
-    findings.at_least(f"{path}.maxPods", kubelet.max_pods, 0, zero)
-    findings.at_least(f"{path}.podsPerCore", kubelet.pods_per_core, 0, zero)
+def check(errs: ErrorList, path: str, kubelet: KubeletConfiguration) -> None:
+    """Add all errors of a kubelet configuration to ``errs``."""
+    remedy = "use zero or more"
+    errs.check_min(f"{path}.maxPods", kubelet.max_pods, 0, remedy)
+    errs.check_min(f"{path}.podsPerCore", kubelet.pods_per_core, 0, remedy)
     grace_s = kubelet.eviction_max_pod_grace_period
-    findings.at_least(f"{path}.evictionMaxPodGracePeriod", grace_s, 0, zero)
-    _check_reserved(findings, f"{path}.kubeReserved", kubelet.kube_reserved)
-    _check_reserved(findings, f"{path}.systemReserved", kubelet.system_reserved)
-    _check_thresholds(findings, f"{path}.evictionHard", kubelet.eviction_hard)
-    _check_thresholds(findings, f"{path}.evictionSoft", kubelet.eviction_soft)
-    _check_soft_eviction(findings, path, kubelet)
-    _check_image_gc(findings, path, kubelet)
+    errs.check_min(f"{path}.evictionMaxPodGracePeriod", grace_s, 0, remedy)
+    _check_reserved(errs, f"{path}.kubeReserved", kubelet.kube_reserved)
+    _check_reserved(errs, f"{path}.systemReserved", kubelet.system_reserved)
+    _check_thresholds(errs, f"{path}.evictionHard", kubelet.eviction_hard)
+    _check_thresholds(errs, f"{path}.evictionSoft", kubelet.eviction_soft)
+    _check_soft_eviction(errs, path, kubelet)
+    _check_image_gc(errs, path, kubelet)
 
 
-def _check_reserved(findings: Findings, path: str, reserved: Quantities) -> None:
+def _check_reserved(errs: ErrorList, path: str, reserved: Quantities) -> None:
     for name, value in reserved.items():
         if name in RESERVABLE:
-            findings.amount(f"{path}.{name}", name, value)
+            errs.check_amount(f"{path}.{name}", name, value)
         else:
             remedy = f"use only {', '.join(RESERVABLE)}"
-            findings.add(f"{path}.{name}", value, "this resource cannot be reserved", remedy)
+            errs.add(f"{path}.{name}", value, "this resource cannot be reserved", remedy)
 
 
-def _check_thresholds(findings: Findings, path: str, thresholds: dict[str, str]) -> None:
+def _check_thresholds(errs: ErrorList, path: str, thresholds: dict[str, str]) -> None:
     for signal, value in thresholds.items():
-        _check_signal(findings, path, signal, value)
+        _check_signal(errs, path, signal, value)
         if value.endswith("%"):
             if not is_percentage(value):
-                findings.add(f"{path}.{signal}", value, "it is no percentage", "use 0% to 100%")
+                errs.add(f"{path}.{signal}", value, "it is no percentage", "use 0% to 100%")
         elif not quantity.is_quantity(value):
             remedy = "write a percentage or a quantity, as in 5% or 100Mi"
-            findings.add(f"{path}.{signal}", value, "it is no threshold", remedy)
+            errs.add(f"{path}.{signal}", value, "it is no threshold", remedy)
         elif quantity.parse(value) < 0:
-            findings.add(f"{path}.{signal}", value, "it is negative", "use zero or more")
+            errs.add(f"{path}.{signal}", value, "it is negative", "use zero or more")
 
 
-def _check_signal(findings: Findings, path: str, signal: str, value: str) -> None:
+def _check_signal(errs: ErrorList, path: str, signal: str, value: str) -> None:
     if signal not in EVICTION_SIGNALS:
         remedy = f"use only {', '.join(EVICTION_SIGNALS)}"
-        findings.add(f"{path}.{signal}", value, "the kubelet knows no such signal", remedy)
+        errs.add(f"{path}.{signal}", value, "the kubelet knows no such signal", remedy)
 
 
 def is_percentage(value: str) -> bool:
@@ -98,33 +95,29 @@ def is_percentage(value: str) -> bool:
     except quantity.QuantityError:
         return False
     is_plain = all(letter in "0123456789." for letter in value.removesuffix("%"))
-    return is_plain and nano <= PERCENT_MOST * quantity.NANO
+    return is_plain and nano <= MAX_PERCENT * quantity.NANO
 
 
-def _check_soft_eviction(findings: Findings, path: str, kubelet: KubeletConfiguration) -> None:
-    """A soft threshold without a grace period, or the reverse, means nothing to the kubelet."""
+def _check_soft_eviction(errs: ErrorList, path: str, kubelet: KubeletConfiguration) -> None:
+    """The kubelet needs a grace period for each soft threshold, and vice versa."""
     soft, grace = kubelet.eviction_soft, kubelet.eviction_soft_grace_period
     for signal, value in grace.items():
-        where = f"{path}.evictionSoftGracePeriod"
-        _check_signal(findings, where, signal, value)
-        findings.duration(f"{where}.{signal}", value)
+        grace_path = f"{path}.evictionSoftGracePeriod"
+        _check_signal(errs, grace_path, signal, value)
+        errs.check_duration(f"{grace_path}.{signal}", value)
         if signal not in soft:
             remedy = "set both, or remove this"
-            findings.add(f"{where}.{signal}", value, "evictionSoft has no such signal", remedy)
+            errs.add(f"{grace_path}.{signal}", value, "evictionSoft has no such signal", remedy)
     for signal, value in soft.items():
         if signal not in grace:
             problem = "evictionSoftGracePeriod has no such signal"
-            findings.add(
-                f"{path}.evictionSoft.{signal}", value, problem, "set both, or remove this"
-            )
+            errs.add(f"{path}.evictionSoft.{signal}", value, problem, "set both, or remove this")
 
 
-def _check_image_gc(findings: Findings, path: str, kubelet: KubeletConfiguration) -> None:
+def _check_image_gc(errs: ErrorList, path: str, kubelet: KubeletConfiguration) -> None:
     high, low = kubelet.image_gc_high_threshold_percent, kubelet.image_gc_low_threshold_percent
-    findings.between(f"{path}.imageGCHighThresholdPercent", high, 0, PERCENT_MOST)
-    findings.between(f"{path}.imageGCLowThresholdPercent", low, 0, PERCENT_MOST)
+    errs.check_range(f"{path}.imageGCHighThresholdPercent", high, 0, MAX_PERCENT)
+    errs.check_range(f"{path}.imageGCLowThresholdPercent", low, 0, MAX_PERCENT)
     if high is not None and low is not None and high < low:
         problem = f"it is below imageGCLowThresholdPercent ({low})"
-        findings.add(
-            f"{path}.imageGCHighThresholdPercent", high, problem, "raise it, or lower that"
-        )
+        errs.add(f"{path}.imageGCHighThresholdPercent", high, problem, "raise it, or lower that")

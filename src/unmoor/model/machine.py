@@ -1,9 +1,7 @@
-"""What a machine is: the promise of a node, from the launch of its instance to its end.
+"""The Machine type, which tracks an instance from launch to termination.
 
-A Machine is created before the cloud is asked for anything and goes after the instance has gone, so
-it is the one object that always says whether there is something to pay for (spec 1.2).
-
-Must not: judge what a machine should do next (``lifecycle``).
+A Machine is created before the cloud is called and removed only after its instance is gone, so
+every billed instance has one.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from datetime import datetime
 from msgspec import field
 
 from unmoor.model import names
-from unmoor.model.base import Condition, Object, Struct, condition_of
+from unmoor.model.base import Condition, Object, Struct, find_condition
 from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.requirement import NodeSelectorRequirement
 from unmoor.model.taint import Taint
@@ -22,24 +20,24 @@ MACHINE_LAUNCHED = "MachineLaunched"
 MACHINE_REGISTERED = "MachineRegistered"
 MACHINE_INITIALIZED = "MachineInitialized"
 READY = "Ready"
-"""True only when the three living conditions are."""
+"""True only when all LIFECYCLE_CONDITIONS are."""
 MACHINE_DRIFTED = "MachineDrifted"
 MACHINE_EMPTY = "MachineEmpty"
-"""R5: its lastTransitionTime is the emptiness clock, moved only when its status changes."""
+"""Its lastTransitionTime starts the emptiness TTL and changes only with its status (R5)."""
 MACHINE_EXPIRED = "MachineExpired"
 
-LIVING_CONDITIONS = (MACHINE_LAUNCHED, MACHINE_REGISTERED, MACHINE_INITIALIZED)
-"""In the order in which a machine comes to life."""
+LIFECYCLE_CONDITIONS = (MACHINE_LAUNCHED, MACHINE_REGISTERED, MACHINE_INITIALIZED)
+"""In the order in which they become true."""
 
 
-class ResourceRequirements(Struct):
-    """What the pods that a machine is launched for ask together; quantities as written."""
+class MachineResources(Struct):
+    """The total requests of the pods that a Machine is launched for; quantities as written."""
 
     requests: dict[str, str | int | float] = field(default_factory=dict)
 
 
 class TemplateRef(Struct):
-    """A reference to the provider's node template (spec 1.1, 1.2)."""
+    """A reference to the provider's node template."""
 
     name: str = ""
     api_version: str = ""
@@ -47,18 +45,18 @@ class TemplateRef(Struct):
 
 
 class MachineSpec(Struct):
-    """What was asked for (spec 1.2)."""
+    """The requested properties of a Machine."""
 
     taints: tuple[Taint, ...] = ()
     startup_taints: tuple[Taint, ...] = ()
     requirements: tuple[NodeSelectorRequirement, ...] = ()
-    resources: ResourceRequirements = ResourceRequirements()
+    resources: MachineResources = MachineResources()
     kubelet: KubeletConfiguration | None = None
     machine_template_ref: TemplateRef | None = None
 
 
 class MachineStatus(Struct):
-    """What has come of it (spec 1.2); quantities as written."""
+    """The observed state of a Machine; quantities as written."""
 
     node_name: str = ""
     provider_id: str = field(default="", name="providerID")
@@ -74,8 +72,8 @@ class Machine(Object):
     status: MachineStatus = MachineStatus()
 
     def condition(self, kind: str) -> Condition | None:
-        """Return the condition of one type, None when nobody has reported it."""
-        return condition_of(self.status.conditions, kind)
+        """Return the condition of this type, or None."""
+        return find_condition(self.status.conditions, kind)
 
     def has(self, kind: str) -> bool:
         """True when the condition of this type is "True"."""
@@ -83,13 +81,13 @@ class Machine(Object):
         return condition is not None and condition.is_true
 
     def since(self, kind: str) -> datetime | None:
-        """Return when the condition of this type became what it is; None when it is not True."""
+        """Return when the condition of this type became True; None if it is not True."""
         condition = self.condition(kind)
         return condition.last_transition_time if condition and condition.is_true else None
 
     @property
     def is_launched(self) -> bool:
-        """The cloud has said which instance it is."""
+        """The cloud has launched its instance."""
         return self.has(MACHINE_LAUNCHED)
 
     @property
@@ -114,7 +112,7 @@ class Machine(Object):
 
     @property
     def linked_to(self) -> str:
-        """The instance that a linked machine was made for, "" for all others."""
+        """The provider ID of the existing instance that it was linked to, otherwise ""."""
         return self.metadata.annotations.get(names.LINKED, "")
 
     @property
@@ -124,23 +122,23 @@ class Machine(Object):
         return f"{self.uid}-{number}" if number else ""
 
     @property
-    def claims(self) -> tuple[str, ...]:
-        """The instances that it stands for: one, normally."""
-        return tuple(dict.fromkeys(one for one in (self.provider_id, self.linked_to) if one))
+    def provider_ids(self) -> tuple[str, ...]:
+        """Its own and its linked provider ID, without duplicates: normally one."""
+        return tuple(dict.fromkeys(id_ for id_ in (self.provider_id, self.linked_to) if id_))
 
     @property
     def node_name(self) -> str:
-        """The node that has joined for it, "" before."""
+        """The name of its node, "" before registration."""
         return self.status.node_name
 
     @property
     def provisioner_name(self) -> str:
-        """The provisioner it belongs to, "" when nobody has said."""
+        """The name of the owning Provisioner, "" if there is none."""
         return self.metadata.labels.get(names.PROVISIONER_NAME, "")
 
     @property
     def instance_type(self) -> str:
-        """The machine's shape, "" before the launch."""
+        """The instance type, "" before the launch."""
         return self.metadata.labels.get(names.INSTANCE_TYPE, "")
 
     @property
@@ -155,14 +153,14 @@ class Machine(Object):
 
     @property
     def replacement_for(self) -> str:
-        """The command that it was made for, "" when there is none or that is over."""
+        """The name of the running command that created it, otherwise ""."""
         return self.metadata.annotations.get(names.REPLACEMENT_FOR, "")
 
     @property
     def replacement_since(self) -> float:
-        """When it was created (Unix time) if it came as a replacement, otherwise 0.
+        """Its creation time (Unix seconds) if it is a replacement, otherwise 0.
 
-        Ties are broken by this before the name, which a plan cannot know of a replacement.
+        Used as a tie-breaker before the name, since a plan cannot predict a replacement's name.
         """
         created = self.metadata.creation_timestamp
         is_replacement = names.REPLACEMENT in self.metadata.annotations
@@ -170,9 +168,9 @@ class Machine(Object):
 
     @property
     def replaced_types(self) -> tuple[str, ...]:
-        """The types of the nodes that it replaced, when consolidation made it for that."""
-        written = self.metadata.annotations.get(names.REPLACED_TYPES, "").split(",")
-        return tuple(name for name in map(str.strip, written) if name)
+        """The instance types that it replaced, if consolidation created it."""
+        entries = self.metadata.annotations.get(names.REPLACED_TYPES, "").split(",")
+        return tuple(name for name in map(str.strip, entries) if name)
 
     @property
     def converted_from(self) -> str:
@@ -191,5 +189,5 @@ class Machine(Object):
 
     @property
     def managed_by(self) -> str:
-        """The cluster whose unmoor runs it; "" makes it someone else's (decisions, "Ours")."""
+        """The cluster whose unmoor manages it; "" for an unmanaged Machine."""
         return self.metadata.annotations.get(names.MANAGED_BY, "")

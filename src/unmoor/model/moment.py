@@ -1,8 +1,8 @@
-"""When: one reading of both clocks, taken once for each decision.
+"""A single reading of the wall and monotonic clocks, and time arithmetic.
 
-The pure packages receive a moment and never a clock. ``wall`` stands for API time stamps and may
-jump; ``mono`` is for waits and never goes back. Two readings in one decision would make a state
-that is never true (a pod both before and after its deadline), so there is only ever one.
+Pure packages receive a Moment, never a clock. ``wall`` is for API timestamps and may jump; ``mono``
+is for waits and never goes back. Each decision uses one reading, so it cannot see a pod both before
+and after its deadline.
 """
 
 from __future__ import annotations
@@ -15,15 +15,14 @@ SECOND = 1.0
 MINUTE = 60 * SECOND
 HOUR = 60 * MINUTE
 MICROSECOND = timedelta(microseconds=1)
-DOUBLINGS_MAX = 30
-"""Keeps the power of two of a wait that doubles a small number."""
-FIRST = datetime.min.replace(tzinfo=UTC)
-LAST = datetime.max.replace(tzinfo=UTC)
-"""No time before or after these can be written."""
+MAX_DOUBLINGS = 30
+"""Bounds the exponent of a backoff."""
+MIN_TIME = datetime.min.replace(tzinfo=UTC)
+MAX_TIME = datetime.max.replace(tzinfo=UTC)
 
 
 class Moment(msgspec.Struct, frozen=True):
-    """``wall``: aware UTC time. ``mono``: seconds of a clock that only goes forward."""
+    """``wall``: aware UTC time. ``mono``: monotonic seconds."""
 
     wall: datetime
     mono: float
@@ -36,10 +35,10 @@ class Moment(msgspec.Struct, frozen=True):
         """The monotonic time at which the wall clock should read ``wall``, now if it has passed."""
         return self.after((wall - self.wall).total_seconds())
 
-    def tick_s(self, period_s: float, least_s: float = 0.0) -> float:
-        """Seconds until the wall clock next reads a multiple of the period, ``least_s`` or more."""
-        now, period = (self.wall - FIRST) // MICROSECOND, max(round(period_s * 1e6), 1)
-        ticks = max(now // period + 1, -(-(now + round(least_s * 1e6)) // period))
+    def until_tick_s(self, period_s: float, min_s: float = 0.0) -> float:
+        """Seconds, at least ``min_s``, until the wall clock is at a multiple of the period."""
+        now, period = (self.wall - MIN_TIME) // MICROSECOND, max(round(period_s * 1e6), 1)
+        ticks = max(now // period + 1, -(-(now + round(min_s * 1e6)) // period))
         return (ticks * period - now) / 1e6
 
     def since_s(self, wall: datetime | None) -> float:
@@ -51,56 +50,53 @@ class Moment(msgspec.Struct, frozen=True):
     def is_recent(self, wall: datetime | None, within_s: float) -> bool:
         """True when less than ``within_s`` seconds have passed since ``wall``.
 
-        A clock that was wrong may have written a time that is still to come: one that is as far
-        ahead says nothing.
+        A skewed clock may have written a future time; one that is ``within_s`` or more ahead is
+        ignored.
         """
         return wall is not None and abs((self.wall - wall).total_seconds()) < within_s
 
     def plus(self, delay_s: float) -> datetime:
         """The wall time ``delay_s`` seconds from now."""
-        return later(self.wall, delay_s)
+        return add_seconds(self.wall, delay_s)
 
 
-def later(wall: datetime, delay_s: float) -> datetime:
-    """The time ``delay_s`` seconds after ``wall``, or the last (or first) that can be written.
-
-    People write any number for a delay, and any year for a time.
-    """
+def add_seconds(wall: datetime, delay_s: float) -> datetime:
+    """Add seconds to a time, clamped to the datetime range, since both may be user input."""
     try:
         return wall + timedelta(seconds=delay_s)
     except OverflowError:
-        return LAST if delay_s > 0 else FIRST
+        return MAX_TIME if delay_s > 0 else MIN_TIME
 
 
-def utc(wall: datetime) -> datetime:
-    """The same time in UTC, or the last (or first) that can be written there."""
+def to_utc(wall: datetime) -> datetime:
+    """Convert to UTC, clamped to the datetime range."""
     try:
         return wall.astimezone(UTC)
     except OverflowError:
-        return LAST if wall.year > FIRST.year else FIRST
+        return MAX_TIME if wall.year > MIN_TIME.year else MIN_TIME
 
 
 def rfc3339(wall: datetime) -> str:
     """Format an aware time as the API does for metav1.Time: UTC, whole seconds, ``Z``."""
-    return _formatted(wall, "seconds")
+    return _format_time(wall, "seconds")
 
 
 def rfc3339_micro(wall: datetime) -> str:
     """Format an aware time as the API does for metav1.MicroTime (Lease, events.k8s.io)."""
-    return _formatted(wall, "microseconds")
+    return _format_time(wall, "microseconds")
 
 
-def _formatted(wall: datetime, timespec: str) -> str:
-    return utc(wall).replace(tzinfo=None).isoformat(timespec=timespec) + "Z"
+def _format_time(wall: datetime, timespec: str) -> str:
+    return to_utc(wall).replace(tzinfo=None).isoformat(timespec=timespec) + "Z"
 
 
-def doubled_s(first_s: float, times: int, most_s: float) -> float:
-    """Return ``first_s`` seconds, doubled so many times (none below 1), ``most_s`` at most."""
-    waited_s: float = first_s * 2 ** min(max(times, 0), DOUBLINGS_MAX)
-    return min(waited_s, most_s)
+def exponential_delay_s(base_s: float, doublings: int, max_s: float) -> float:
+    """Return ``base_s * 2**doublings``, capped at ``max_s``; negative counts mean 0."""
+    delay_s: float = base_s * 2 ** min(max(doublings, 0), MAX_DOUBLINGS)
+    return min(delay_s, max_s)
 
 
 def earliest(*times: float | None) -> float | None:
-    """The first of several wake times; None means "not on my account"."""
-    known = [time for time in times if time is not None]
-    return min(known) if known else None
+    """Return the earliest of the times that are not None, or None."""
+    set_times = [time for time in times if time is not None]
+    return min(set_times) if set_times else None

@@ -1,45 +1,44 @@
-"""How is money said? Wherever people read an amount: ``0.192 USD/h (catalogue us-east-1 2026-01)``.
+"""Formats prices, counts and lists of names for messages.
 
-The book is the name of the prices that the amount is made of (``model.prices``).
-
-Must not: make prices, or sums of them.
+Examples: ``0.192 USD/h (catalogue us-east-1 2026-01)``, ``2 pods``, ``a, b, c and 2 more``. Lists
+are truncated, since an API object may hold a megabyte of names.
 """
 
 from __future__ import annotations
 
 from math import floor, log10
 
-DIGITS_LEAST = 4
-"""So many significant digits are told, and as many decimals: what is small is not told as free."""
+MIN_DIGITS = 4
+"""Minimum significant digits and decimals, so that a small price never prints as zero."""
 UNKNOWN = "unknown"
 HOURS_PER_MONTH = 730
 CENTS_BELOW_USD = 10
 
 
-def usd(amount: float) -> str:
-    """Say US dollars, zero or more, without their name: ``0.192``, ``0.00156``, ``12.5``."""
-    decimals = DIGITS_LEAST
+def format_usd(amount: float) -> str:
+    """Format a non-negative amount without its unit: ``0.192``, ``0.00156``, ``12.5``."""
+    decimals = MIN_DIGITS
     if amount > 0:
-        decimals = max(decimals, DIGITS_LEAST - 1 - floor(log10(amount)))
+        decimals = max(decimals, MIN_DIGITS - 1 - floor(log10(amount)))
     return f"{amount:.{decimals}f}".rstrip("0").rstrip(".")
 
 
-def rounded_usd(amount: float) -> float:
-    """Return what is said, for whoever counts on with it."""
-    return float(usd(amount))
+def round_usd(amount: float) -> float:
+    """Round an amount to the precision of ``format_usd``."""
+    return float(format_usd(amount))
 
 
-def usd_per_h(price: float | None, book: str = "") -> str:
-    """Say what something costs in an hour, and whose prices that are; None: nobody knows."""
-    said = f"price {UNKNOWN}" if price is None else f"{usd(price)} USD/h"
-    return f"{said} ({book})" if book else said
+def format_usd_per_h(price: float | None, book: str = "") -> str:
+    """Format an hourly price (None: unknown) with the name of its price book."""
+    text = f"price {UNKNOWN}" if price is None else f"{format_usd(price)} USD/h"
+    return f"{text} ({book})" if book else text
 
 
-def dollars(amount: float) -> str:
-    """Say a monthly amount without its unit: whole dollars, and cents for a small one."""
+def format_dollars(amount: float) -> str:
+    """Format a monthly amount without its unit: whole dollars, with cents if it is small."""
     return f"{amount:,.{2 if 0 < abs(amount) < CENTS_BELOW_USD else 0}f}"
 
 
-def monthly(usd_per_month: float) -> str:
-    """Say a monthly amount: ``1,095 USD a month``, ``3.07 USD a month``."""
-    return f"{dollars(usd_per_month)} USD a month"
+def format_monthly(usd_per_month: float) -> str:
+    """Format a monthly amount: ``1,095 USD a month``, ``3.07 USD a month``."""
+    return f"{format_dollars(usd_per_month)} USD a month"

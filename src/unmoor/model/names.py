@@ -1,10 +1,7 @@
-"""Which names have a meaning: labels, annotations, taints, finalizers, and what a user may not use.
+"""Well-known labels, annotations, taints and finalizers, and validation of label syntax.
 
-Three kinds of names stand here: Kubernetes' own, those of the Karpenter API that unmoor serves
-(spec 1.6), and ours (``unmoor.dev``). Everything else in the project refers to a name by its
-constant, so that grep finds every place that acts on it.
-
-Must not: know any object, read or write anything.
+Covers the names of Kubernetes, Karpenter and unmoor. Always refer to a name by its constant, so
+that grep finds every use.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ SIM_GROUP = "sim.unmoor.dev"
 
 # Kubernetes namespaces.
 NODE_LEASES = "kube-node-lease"
-"""Where each kubelet keeps its heartbeat."""
+"""The namespace of the kubelets' heartbeat Leases."""
 
 # Kubernetes labels.
 ZONE = "topology.kubernetes.io/zone"
@@ -33,7 +30,7 @@ HOSTNAME = "kubernetes.io/hostname"
 WINDOWS_BUILD = "node.kubernetes.io/windows-build"
 EXCLUDE_FROM_LOAD_BALANCERS = "node.kubernetes.io/exclude-from-external-load-balancers"
 EXCLUDE_FROM_LOAD_BALANCERS_VALUE = "karpenter"
-"""What the label is set to while a node drains (spec 1.6); a different value is a person's."""
+"""The value that unmoor sets during a drain; any other value belongs to a user."""
 
 # Kubernetes annotations.
 MIRROR_POD = "kubernetes.io/config.mirror"
@@ -53,12 +50,12 @@ EPHEMERAL_TAINTS: tuple[tuple[str, str], ...] = (
     (UNREACHABLE, "NoSchedule"),
     (UNINITIALIZED, "NoSchedule"),
 )
-"""(key, effect) of taints that go away by themselves, whatever their value (spec 1.6).
+"""(key, effect) of taints that are removed automatically, whatever their value.
 
 Scheduling ignores them; a node is initialized only when they are gone.
 """
 
-# Kubernetes priority classes (brief 001 and R19: what a drain evicts last).
+# Kubernetes priority classes that a drain evicts last (R19).
 SYSTEM_CLUSTER_CRITICAL = "system-cluster-critical"
 SYSTEM_NODE_CRITICAL = "system-node-critical"
 
@@ -73,33 +70,33 @@ ON_DEMAND = "on-demand"
 
 # Karpenter annotations.
 CONTROLLER_MANAGED_ATTACH = "volumes.kubernetes.io/controller-managed-attach-detach"
-"""On a node: its kubelet leaves attaching and detaching volumes to the controller manager."""
+"""On a Node: kube-controller-manager attaches and detaches its volumes."""
 SELECTED_NODE = "volume.kubernetes.io/selected-node"
-"""On a claim: the node that its volume is being made for."""
+"""On a claim: the node that its volume is being provisioned for."""
 BIND_COMPLETED = "pv.kubernetes.io/bind-completed"
-"""On a claim: its controller has seen to it that it is bound."""
+"""On a claim: the PV controller has completed the binding."""
 DEFAULT_STORAGE_CLASS = "storageclass.kubernetes.io/is-default-class"
 DO_NOT_EVICT = "karpenter.sh/do-not-evict"
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
 LINKED = "karpenter.sh/linked"
 PROVISIONER_HASH = "karpenter.sh/provisioner-hash"
-"""On a Provisioner: what is static in it now. On a Machine: what was when it was created."""
+"""Hash of the static fields: current on a Provisioner, as of creation on a Machine."""
 NODE_TEMPLATE_HASH = "karpenter.k8s.aws/nodetemplate-hash"
-"""The same of an AWSNodeTemplate, on it and on a Machine."""
+"""The same for an AWSNodeTemplate."""
 VOLUNTARY_DISRUPTION = "karpenter.sh/voluntary-disruption"
-"""On a Node, as its Machine's conditions say: one of the next two (R14); else another's mark."""
-MARK_EXPIRED, MARK_DRIFTED = "expired", "drifted"
+"""On a Node: mirrors its Machine's conditions (R14). Values but the next two are foreign."""
+DISRUPTION_EXPIRED, DISRUPTION_DRIFTED = "expired", "drifted"
 KARPENTER_MANAGED_BY = "karpenter.sh/managed-by"
 EMPTINESS_TIMESTAMP = "karpenter.sh/emptiness-timestamp"
 
 TERMINATION_FINALIZER = "karpenter.sh/termination"
-"""On Node and Machine. Shared with Karpenter: never act on a node whose Machine is not ours."""
+"""On Nodes and Machines. Karpenter uses it too, so never act on an unmanaged Machine's node."""
 
 # cluster-autoscaler annotations.
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 SCALE_DOWN_DISABLED = "cluster-autoscaler.kubernetes.io/scale-down-disabled"
 
-# What v1alpha5 has no field for, on objects converted for a plan (docs/input.md).
+# Fields that v1alpha5 lacks, on objects converted for a plan (docs/input.md).
 CONVERTED_FROM = "converted.unmoor.dev/from"
 """On a Provisioner or Machine: one of the next two."""
 FROM_NODE_POOL, FROM_NODE_GROUP = "NodePool", "NodeGroup"
@@ -108,7 +105,7 @@ NODE_LABELS = "converted.unmoor.dev/node-labels"
 CONSOLIDATE_AFTER = "converted.unmoor.dev/consolidate-after"
 """On a Provisioner: how long after its last pod event a node may be consolidated; a duration."""
 LAST_POD_EVENT = "converted.unmoor.dev/last-pod-event"
-"""On a Machine: when a pod last came to its node or left it (RFC 3339)."""
+"""On a Machine: when a pod was last added to or removed from its node (RFC 3339)."""
 EXPIRE_AFTER = "converted.unmoor.dev/expire-after"
 """On a Machine: its own lifetime, which overrides its Provisioner's; a duration, or "Never"."""
 MIN_VALUES = "converted.unmoor.dev/min-values"
@@ -116,33 +113,33 @@ MIN_VALUES = "converted.unmoor.dev/min-values"
 MAX_NODES = "converted.unmoor.dev/max-nodes"
 """On a Provisioner: ``limits.nodes``."""
 NODE_CLASS = "converted.unmoor.dev/node-class"
-"""On a Provisioner: ``node_class.Imported`` as JSON."""
+"""On a Provisioner: ``ImportedNodeClass`` as JSON."""
 MIN_NODES = "converted.unmoor.dev/min-nodes"
 """On a Provisioner, and in a dump on its nodes: the minimum size of the node group."""
 
-# Ours.
+# unmoor's own names.
 MANAGED_BY = "unmoor.dev/managed-by"
-"""On a Machine: the name of the cluster whose unmoor runs it. Without it a Machine is not ours."""
+"""On a Machine: the name of the cluster whose unmoor manages it. Absent: unmanaged."""
 LAUNCH_ATTEMPT = "unmoor.dev/launch-attempt"
 """On a Machine: the number of the launch attempt, written before the cloud is called."""
-MADE_FROM = "unmoor.dev/made-from"
+STATIC_FIELDS = "unmoor.dev/made-from"
 """On a Machine: each static field as it was when its hashes were written, as JSON."""
-MADE_FOR = "unmoor.dev/made-for"
-"""On a Machine: the pods it was made for, "namespace/name" each, with commas in between."""
+CREATED_FOR = "unmoor.dev/made-for"
+"""On a Machine: the pods that it was created for, as comma-separated "namespace/name"."""
 REPLACEMENT_FOR = "unmoor.dev/replacement-for"
-"""On a Machine: the name of the Disruption that it was made for, as long as that is not over."""
+"""On a Machine: the name of the Disruption that created it, until that finishes."""
 REPLACEMENT = "unmoor.dev/replacement"
 """On a Machine: "true" if it was launched as a replacement. It is never removed."""
 REPLACED_TYPES = "unmoor.dev/replaced-types"
-"""On a Machine that consolidation made: the types of the nodes that it came for, with commas."""
+"""On a consolidation replacement: the comma-separated instance types that it replaced."""
 PRICE = "unmoor.dev/price-usd-per-hour"
-"""On a Machine: what it cost in an hour when it was launched, "unknown" when nobody knew."""
+"""On a Machine: its hourly price at launch, or "unknown"."""
 PRICE_BOOK = "unmoor.dev/price-book"
-"""On a Machine, beside its price: the name of the prices that this one is of."""
+"""On a Machine: the name of the price book that its price came from."""
 DISRUPTION = "unmoor.dev/disruption"
 """On a Node: the name of the Disruption that acts on it, set in the same patch as the cordon."""
 CORDONED = "unmoor.dev/cordoned"
-"""On a Node, with a cordon of ours: its command's name, "termination", "apply" or "shutdown"."""
+"""On a Node that unmoor cordoned: the command's name, "termination", "apply" or "shutdown"."""
 SHUTDOWN_CLAIM = "shutdown"
 """The value of ``unmoor.dev/cordoned`` with a cordon that the agent removes."""
 SHUTTING_DOWN = "unmoor.dev/shutting-down"
@@ -153,28 +150,29 @@ MOVED = "unmoor.dev/moved"
 """On a Node that ``unmoor apply`` drains: JSON, the owners whose pods must be ready again."""
 PLAN = "unmoor.dev/plan"
 """On a Disruption that ``unmoor apply`` has created: the digest of its plan."""
-GOING_SOON = "unmoor.dev/going-soon"
-"""The taint of a Node that is to go soon: pods that move had rather not go there."""
+SOFT_TAINT = "unmoor.dev/going-soon"
+"""The PreferNoSchedule taint that keeps replacement pods off likely next candidates."""
 OUT_OF_SERVICE_RECORD = "unmoor.dev/out-of-service"
-"""On a Node, with the out-of-service taint: JSON, who set it, when, and on which proof."""
+"""On a Node with the out-of-service taint: JSON, its author, time and evidence."""
 BUDGETS = "unmoor.dev/budgets"
-"""On a Provisioner: how many of its nodes may be going at the same time, a JSON list of budgets."""
+"""On a Provisioner: its disruption budgets, as a JSON list."""
 PAUSED = "unmoor.dev/paused"
-"""On a Provisioner or a Node: nothing makes it go; who says so, why and until when."""
+"""On a Provisioner or Node: pauses disruption; may give author, reason and end time."""
 OBSERVE = "unmoor.dev/observe"
-"""On a Provisioner: what would be done with its nodes is recorded, and not done."""
+"""On a Provisioner: commands for its nodes are recorded but not executed."""
 OBSERVED = "unmoor.dev/observed"
-"""The label of a Disruption that was not carried out."""
+"""The label of a Disruption that was recorded but not executed."""
 RECLAIM_AT = "unmoor.dev/reclaim-at"
 """On a Machine, after a spot warning: when the cloud reclaims its instance (RFC 3339)."""
 DRAIN_DEADLINE = "unmoor.dev/drain-deadline"
-"""On a Node: when its drain ends by force: a time (RFC 3339), or a duration from its deletion."""
+"""On a Node: when its drain is forced: a time (RFC 3339), or a duration from its deletion."""
 
 TRUE = "true"
-"""The one value that switches an annotation or a label on (spec 1.6); "True" and "1" do not."""
+"""The only value that enables an annotation or label; "True" and "1" do not."""
 FALSE = "false"
-"""The one value beside nothing that leaves an annotation of ours without effect, where any other
-holds nodes back: whoever writes one wants them to stay."""
+"""The only non-empty value that disables one of unmoor's blocking annotations. Any other value
+blocks disruption, which is the safe reading of a typo.
+"""
 
 _AWS_INSTANCE_LABELS = (
     "hypervisor",
@@ -201,7 +199,7 @@ _AWS_INSTANCE_LABELS = (
     "capability-flex",
 )
 INSTANCE_LABEL_PREFIX = f"{AWS_GROUP}/instance-"
-"""Labels that tell what a machine's type is like. A type that lacks one has no such thing."""
+"""Prefix of the labels that describe an instance type. A missing label means a missing feature."""
 INSTANCE_CATEGORY = "karpenter.k8s.aws/instance-category"
 INSTANCE_FAMILY = "karpenter.k8s.aws/instance-family"
 INSTANCE_GENERATION = "karpenter.k8s.aws/instance-generation"
@@ -233,12 +231,12 @@ PRIVATE_IPV4_ADDRESS = "vpc.amazonaws.com/PrivateIPv4Address"
 GPU = "nvidia.com/gpu"
 NEURON = "aws.amazon.com/neuron"
 DEVICE_RESOURCES = (GPU, "amd.com/gpu", NEURON, "habana.ai/gaudi")
-"""As what nodes offer their GPUs and accelerators."""
+"""The extended resources of GPUs and accelerators."""
 
 WELL_KNOWN_LABELS: frozenset[str] = frozenset(
     (PROVISIONER_NAME, ZONE, REGION, INSTANCE_TYPE, ARCH, OS, CAPACITY_TYPE, WINDOWS_BUILD)
 ) | frozenset(INSTANCE_LABEL_PREFIX + name for name in _AWS_INSTANCE_LABELS)
-"""Keys that requirements may use although their domains are restricted (spec 1.6)."""
+"""Keys that requirements may use although their domains are restricted."""
 
 PROVIDER_LABELS: frozenset[str] = WELL_KNOWN_LABELS | {
     ZONE_ID,
@@ -254,23 +252,23 @@ LABEL_ALIASES: Mapping[str, str] = {
     "beta.kubernetes.io/instance-type": INSTANCE_TYPE,
     "topology.ebs.csi.aws.com/zone": ZONE,
 }
-"""Older names of a label, and the stable one that is meant (spec 1.6)."""
+"""Deprecated label keys and their stable equivalents."""
 
 RESTRICTED_DOMAINS = ("kubernetes.io", "k8s.io", KARPENTER_GROUP, AWS_GROUP)
-"""Domains, sub-domains included, under which a user may not invent labels."""
+"""Domains, including sub-domains, in which users may not define labels."""
 RESTRICTED_DOMAIN_EXCEPTIONS: frozenset[str] = frozenset(
     ("kops.k8s.io", "node.kubernetes.io", "node-restriction.kubernetes.io")
 )
-"""Exact domains in which a user may; sub-domains of these are not excepted (spec 1.6)."""
+"""Exact domains that users may use anyway; their sub-domains stay restricted."""
 RESTRICTED_LABELS: frozenset[str] = frozenset((HOSTNAME, EMPTINESS_TIMESTAMP))
-"""Single keys that a user may not set: they are different on every node."""
+"""Keys that users may not set, since they differ on every node."""
 
 RESTRICTED_TAG_PREFIX = "kubernetes.io/cluster/"
 RESTRICTED_TAGS: frozenset[str] = frozenset((PROVISIONER_NAME, KARPENTER_MANAGED_BY))
-"""Instance tags by which a machine is found again, so a user may not set them (spec 1.4)."""
+"""Tags that identify managed instances, so users may not set them."""
 
-NAME_LIMIT_CHARS = 63
-PREFIX_LIMIT_CHARS = 253
+MAX_NAME_CHARS = 63
+MAX_PREFIX_CHARS = 253
 
 _TYPE_LABEL = re.compile(
     r"(karpenter\.(k8s\.[a-z]+|azure\.com)|eks\.amazonaws\.com)/(instance|sku)-[-a-z]+"
@@ -279,40 +277,40 @@ _NAME = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]*[A-Za-z0-9])?")
 _PREFIX = re.compile(r"[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*[a-z0-9])?)*")
 
 
-def normalised(key: str) -> str:
+def normalize_label(key: str) -> str:
     """Return the stable name of a label key; a key without an alias is returned as it is."""
     return LABEL_ALIASES.get(key, key)
 
 
 def with_aliases(labels: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels also under their older names, as kubelet, cloud and CSI driver set them."""
+    """Add the deprecated aliases of the labels, as kubelet, cloud and CSI driver do."""
     return {**labels, **{old: labels[new] for old, new in LABEL_ALIASES.items() if new in labels}}
 
 
-def describes_type(key: str) -> bool:
-    """True for a label by which a provider of Karpenter describes a node's instance type."""
+def is_instance_type_label(key: str) -> bool:
+    """True for a label with which a Karpenter provider describes an instance type."""
     return _TYPE_LABEL.fullmatch(key) is not None
 
 
-def capacity_type_in(labels: Mapping[str, str]) -> str:
-    """Return a node's capacity type, also when it belongs to a node group and lacks our label."""
+def get_capacity_type(labels: Mapping[str, str]) -> str:
+    """Return a node's capacity type, falling back to the labels of node groups."""
     if CAPACITY_TYPE in labels:
         return labels[CAPACITY_TYPE]
     return ON_DEMAND if labels.items().isdisjoint(SPOT_LABELS.items()) else SPOT
 
 
-def domain_of(key: str) -> str:
+def label_domain(key: str) -> str:
     """Return the part of a key before its first "/", "" when there is none."""
     prefix, slash, _ = key.partition("/")
     return prefix if slash else ""
 
 
-def qualified_name_problem(key: str) -> str:
-    """Say why ``key`` is no qualified name ("prefix/name" or "name"), "" when it is one."""
+def check_qualified_name(key: str) -> str:
+    """Return why ``key`` is not a qualified name ("prefix/name" or "name"), "" if it is."""
     prefix, slash, name = key.rpartition("/")
-    if slash and (len(prefix) > PREFIX_LIMIT_CHARS or not _PREFIX.fullmatch(prefix)):
+    if slash and (len(prefix) > MAX_PREFIX_CHARS or not _PREFIX.fullmatch(prefix)):
         return "the part before '/' must be a lower-case DNS name of at most 253 characters"
-    if len(name) > NAME_LIMIT_CHARS or not _NAME.fullmatch(name):
+    if len(name) > MAX_NAME_CHARS or not _NAME.fullmatch(name):
         return (
             "a name has 1 to 63 letters, digits, '-', '_' or '.', "
             "and begins and ends with a letter or digit"
@@ -320,9 +318,9 @@ def qualified_name_problem(key: str) -> str:
     return ""
 
 
-def label_value_problem(value: str) -> str:
-    """Say why ``value`` cannot be the value of a label, "" when it can."""
-    if not value or (len(value) <= NAME_LIMIT_CHARS and _NAME.fullmatch(value)):
+def check_label_value(value: str) -> str:
+    """Return why ``value`` is not a valid label value, "" if it is."""
+    if not value or (len(value) <= MAX_NAME_CHARS and _NAME.fullmatch(value)):
         return ""
     return (
         "a label value has at most 63 letters, digits, '-', '_' or '.', "
@@ -330,17 +328,16 @@ def label_value_problem(value: str) -> str:
     )
 
 
-def restricted_label_problem(key: str) -> str:
-    """Say why a user may not set or require the label ``key``, "" when it is allowed.
+def check_restricted_label(key: str) -> str:
+    """Return why users may not set or require the label ``key``, "" if they may.
 
-    ``key`` is expected in its stable form (see :func:`normalised`). Well-known labels are allowed,
-    whatever their domain (spec 1.6).
+    ``key`` must be normalized. Well-known labels are allowed in any domain.
     """
     if key in WELL_KNOWN_LABELS:
         return ""
     if key in RESTRICTED_LABELS:
         return "is set on each node by the system"
-    domain = domain_of(key)
+    domain = label_domain(key)
     if domain in RESTRICTED_DOMAIN_EXCEPTIONS:
         return ""
     for restricted in RESTRICTED_DOMAINS:
@@ -350,46 +347,44 @@ def restricted_label_problem(key: str) -> str:
 
 
 def is_restricted_tag(key: str) -> bool:
-    """True for an instance tag that belongs to the system (spec 1.4)."""
+    """True for an instance tag that is reserved for the controller."""
     return key in RESTRICTED_TAGS or key.startswith(RESTRICTED_TAG_PREFIX)
 
 
-COMPARED_CHARS_MAX = 200
-"""No name that we know is nearly as long."""
+MAX_COMPARED_CHARS = 200
+"""Far longer than any valid name."""
 
 
-def nearest(name: str, known: Iterable[str]) -> str:
-    """Return the known name that a wrong one was probably meant to be, "" when none is close.
+def closest_match(name: str, choices: Iterable[str]) -> str:
+    """Return the choice that ``name`` is probably a typo of, "" if none is close.
 
-    Close means: one contains the other, or fewer than a fifth of the letters differ (spec 9.6).
-    Of equally close names the first by name is taken. A text that is far too long for a name is
-    not compared: that takes time, and somebody waits for it at each look.
+    Close means that one contains the other, or that fewer than a fifth of the characters differ.
+    Ties are broken by name. Overlong input is not compared, since this runs in every pass.
     """
-    if len(name) > COMPARED_CHARS_MAX:
+    if len(name) > MAX_COMPARED_CHARS:
         return ""
-    close = []
-    for candidate in known:
-        within = max(len(candidate) - 1, 0) // 5
+    matches = []
+    for candidate in choices:
+        max_distance = max(len(candidate) - 1, 0) // 5
         if name and (name in candidate or candidate in name):
-            close.append((abs(len(name) - len(candidate)), candidate))
-        elif (distance := _edits(name.lower(), candidate.lower(), within)) <= within:
-            close.append((distance, candidate))
-    return min(close)[1] if close else ""
+            matches.append((abs(len(name) - len(candidate)), candidate))
+        elif (
+            distance := _edit_distance(name.lower(), candidate.lower(), max_distance)
+        ) <= max_distance:
+            matches.append((distance, candidate))
+    return min(matches)[1] if matches else ""
 
 
-def _edits(one: str, other: str, within: int) -> int:
-    """How many letters to insert, remove or replace to turn one text into the other.
-
-    Where it is more than ``within``, that it is more is all that is worked out.
-    """
-    if abs(len(one) - len(other)) > within:
-        return within + 1
-    row = list(range(len(other) + 1))
-    for i, letter in enumerate(one, start=1):
+def _edit_distance(source: str, target: str, max_distance: int) -> int:
+    """Return the Levenshtein distance, or ``max_distance + 1`` as soon as it must be larger."""
+    if abs(len(source) - len(target)) > max_distance:
+        return max_distance + 1
+    row = list(range(len(target) + 1))
+    for i, source_char in enumerate(source, start=1):
         diagonal, row[0] = row[0], i
-        for j, wanted in enumerate(other, start=1):
-            cost = min(row[j] + 1, row[j - 1] + 1, diagonal + (letter != wanted))
+        for j, target_char in enumerate(target, start=1):
+            cost = min(row[j] + 1, row[j - 1] + 1, diagonal + (source_char != target_char))
             diagonal, row[j] = row[j], cost
-        if min(row) > within:
-            return within + 1
+        if min(row) > max_distance:
+            return max_distance + 1
     return row[-1]

@@ -1,15 +1,12 @@
-"""Nodes, and the predicates that read one off.
-
-Must not: decide anything. Whether a node may go is policy; what happens next is lifecycle.
-"""
+"""The Node type and its predicates."""
 
 from __future__ import annotations
 
 from msgspec import field
 
 from unmoor.model import names
-from unmoor.model.base import Condition, Object, Struct, condition_of
-from unmoor.model.taint import Taint, is_going_soon
+from unmoor.model.base import Condition, Object, Struct, find_condition
+from unmoor.model.taint import Taint, is_soft_taint
 
 
 class NodeSpec(Struct):
@@ -45,7 +42,7 @@ class Node(Object):
 
     @property
     def provider_id(self) -> str:
-        """The machine behind the node, as ``scheme://...``; "" until the cloud has said it."""
+        """The instance, as ``scheme://...``; "" until it is set."""
         return self.spec.provider_id
 
     @property
@@ -56,17 +53,17 @@ class Node(Object):
     @property
     def is_ready(self) -> bool:
         """Its Ready condition is True; absent or Unknown is not ready."""
-        ready = condition_of(self.status.conditions, "Ready")
+        ready = find_condition(self.status.conditions, "Ready")
         return ready is not None and ready.is_true
 
     @property
     def is_initialized(self) -> bool:
-        """Labelled ``karpenter.sh/initialized=true`` (spec 2.1)."""
+        """Labelled ``karpenter.sh/initialized=true``."""
         return self.metadata.labels.get(names.INITIALIZED) == names.TRUE
 
     @property
     def provisioner_name(self) -> str:
-        """Who launched it, "" for a node that no Provisioner owns."""
+        """The name of the owning Provisioner, "" if there is none."""
         return self.metadata.labels.get(names.PROVISIONER_NAME, "")
 
     @property
@@ -75,14 +72,14 @@ class Node(Object):
         return self.metadata.annotations.get(names.DISRUPTION, "")
 
     @property
-    def is_going_soon(self) -> bool:
-        """It bears our mark of those that are to go soon."""
-        return any(map(is_going_soon, self.spec.taints))
+    def has_soft_taint(self) -> bool:
+        """It has unmoor's soft taint for likely next candidates."""
+        return any(map(is_soft_taint, self.spec.taints))
 
     @property
     def has_shutdown_taint(self) -> bool:
         """Its agent has announced a shutdown, and has not seen a cancel or a boot since."""
-        return any(one.key == names.SHUTTING_DOWN for one in self.spec.taints)
+        return any(taint.key == names.SHUTTING_DOWN for taint in self.spec.taints)
 
     @property
     def has_shutdown_claim(self) -> bool:
@@ -90,12 +87,12 @@ class Node(Object):
         return self.metadata.annotations.get(names.CORDONED) == names.SHUTDOWN_CLAIM
 
     @property
-    def is_cordoned_by_us(self) -> bool:
-        """Its cordon came with its deletion, or with the command whose name it bears (R27).
+    def has_managed_cordon(self) -> bool:
+        """Cordoned by unmoor, for its deletion or for the command that it is annotated with (R27).
 
-        The annotation alone proves nothing: ``kubectl uncordon`` leaves it, and whoever cordons the
-        node later is a person.
+        The annotation alone is not enough: ``kubectl uncordon`` leaves it in place, and a later
+        cordon is a user's.
         """
         claim = self.metadata.annotations.get(names.CORDONED, "")
-        is_under_way = self.is_deleting or claim == self.disruption
-        return self.is_cordoned and bool(claim) and is_under_way
+        is_in_progress = self.is_deleting or claim == self.disruption
+        return self.is_cordoned and bool(claim) and is_in_progress

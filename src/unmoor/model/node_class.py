@@ -1,7 +1,7 @@
 """How the nodes of a pool are built, independent of the API version that described it.
 
-An AWSNodeTemplate with the pool's kubelet configuration converts to a NodeClass. So does an
-EC2NodeClass: it becomes an AWSNodeTemplate plus an ``Imported`` with the fields that one lacks.
+An AWSNodeTemplate with the pool's kubelet configuration converts to a NodeClass. An EC2NodeClass
+first becomes an AWSNodeTemplate plus an ``ImportedNodeClass`` with the remaining fields.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from unmoor.model.node_template import (
     MetadataOptions,
 )
 from unmoor.model.provisioner import Provisioner
-from unmoor.model.selection import Selection, Wish, wish_of
+from unmoor.model.selection import Selection, SelectorTerms, template_selectors
 
 RAID0 = "RAID0"
 """The instance store policy that gives pods the local NVMe disks."""
@@ -33,10 +33,12 @@ WINDOWS_BUILDS = {
 }
 
 
-class Imported(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"):
-    """What a plan's input says about a pool's new nodes beyond its node template.
+class ImportedNodeClass(
+    msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="camel"
+):
+    """Properties of a pool's new nodes that a plan's input adds to its node template.
 
-    It is stored as JSON in an annotation of the in-memory Provisioner, so a replay sees it too.
+    Stored as JSON in an annotation of the in-memory Provisioner, so that replays see it too.
     """
 
     problem: str = ""
@@ -69,7 +71,7 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str = ""
     ami_family: str = DEFAULT_AMI_FAMILY
-    selectors: Wish | None = None
+    selectors: SelectorTerms | None = None
     kubelet: KubeletConfiguration = KubeletConfiguration()
     block_device_mappings: tuple[BlockDeviceMapping, ...] = ()
     instance_store_policy: str = ""
@@ -81,7 +83,7 @@ class NodeClass(msgspec.Struct, frozen=True, kw_only=True):
     context: str = ""
     launch_template: str = ""
     is_windows: bool = False
-    imported: Imported = Imported()
+    imported: ImportedNodeClass = ImportedNodeClass()
 
     def __repr__(self) -> str:
         """Show the name only: user data often holds credentials."""
@@ -111,7 +113,7 @@ def from_template(
     return NodeClass(
         name=template.name,
         ami_family=template.ami_family,
-        selectors=wish_of(template),
+        selectors=template_selectors(template),
         kubelet=kubelet,
         block_device_mappings=spec.block_device_mappings,
         user_data=spec.user_data or "",
@@ -132,12 +134,12 @@ def from_provisioner(provisioner: Provisioner, template: AWSNodeTemplate | None)
     """
     node_class = from_template(template, provisioner.spec.kubelet_configuration)
     imported = _decode_imported(provisioner.metadata.annotations.get(names.NODE_CLASS, "{}"))
-    is_os_open = template is None or bool(node_class.launch_template)
-    is_os_open = is_os_open or node_class.ami_family == CUSTOM_AMI_FAMILY
+    is_os_unknown = template is None or bool(node_class.launch_template)
+    is_os_unknown = is_os_unknown or node_class.ami_family == CUSTOM_AMI_FAMILY
     return msgspec.structs.replace(
         node_class,
         instance_store_policy=imported.instance_store_policy,
-        is_windows=_requires_windows(provisioner) if is_os_open else node_class.is_windows,
+        is_windows=_requires_windows(provisioner) if is_os_unknown else node_class.is_windows,
         imported=imported,
     )
 
@@ -155,15 +157,15 @@ def inline_template(provisioner: Provisioner) -> AWSNodeTemplate | None:
 
 def _requires_windows(provisioner: Provisioner) -> bool:
     return provisioner.spec.labels.get(names.OS) == names.WINDOWS or any(
-        (names.normalised(wanted.key), wanted.operator, wanted.values)
+        (names.normalize_label(req.key), req.operator, req.values)
         == (names.OS, "In", (names.WINDOWS,))
-        for wanted in provisioner.spec.requirements
+        for req in provisioner.spec.requirements
     )
 
 
 @lru_cache(1_024)
-def _decode_imported(text: str) -> Imported:
+def _decode_imported(text: str) -> ImportedNodeClass:
     try:
-        return msgspec.json.decode(text, type=Imported)
+        return msgspec.json.decode(text, type=ImportedNodeClass)
     except (msgspec.MsgspecError, RecursionError):
-        return Imported(problem=f"the annotation {names.NODE_CLASS} is malformed")
+        return ImportedNodeClass(problem=f"the annotation {names.NODE_CLASS} is malformed")

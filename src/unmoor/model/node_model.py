@@ -27,8 +27,8 @@ MAX_CACHED_CLASSES = 64
 _SIZED_BY_CLASS = frozenset({CPU, MEMORY, PODS, EPHEMERAL_STORAGE})
 
 
-class _Shape(msgspec.Struct, frozen=True, kw_only=True):
-    """The inputs that change an instance type. Classes with equal shapes share their types."""
+class _Inputs(msgspec.Struct, frozen=True, kw_only=True):
+    """The inputs that change an instance type. Classes with equal inputs share their types."""
 
     ami_family: str
     kubelet: KubeletConfiguration
@@ -54,17 +54,19 @@ def resolve_types(
     ``selection``: its subnets and images. Where it lists none, they restrict nothing: the caller
     decides whether an empty discovery result stops the launch.
     """
-    shape = _shape(node_class, node_class.imported.selection or selection or Selection(), settings)
-    resolved = _resolver(msgspec.json.encode(shape, order="sorted")).resolve(types)
+    inputs = _build_inputs(
+        node_class, node_class.imported.selection or selection or Selection(), settings
+    )
+    resolved = _get_resolver(msgspec.json.encode(inputs, order="sorted")).resolve(types)
     measured = node_class.imported.allocatable
     if not measured:
         return tuple(resolved)
     is_current = node_class.imported.sizing == node_class.sizing
     return tuple(
-        _with_measured(kind, measured[kind.name], is_current=is_current)
-        if kind.name in measured
-        else kind
-        for kind in resolved
+        _with_measured(base, measured[base.name], is_current=is_current)
+        if base.name in measured
+        else base
+        for base in resolved
     )
 
 
@@ -76,12 +78,12 @@ def configured_disk_bytes(node_class: NodeClass) -> int | None:
         return size
     if node_class.ami_family == CUSTOM_AMI_FAMILY:
         return _volume_bytes(mappings[-1]) if mappings else None
-    return sizes.get(ec2_capacity.family_named(node_class.ami_family).ephemeral_device)
+    return sizes.get(ec2_capacity.get_family(node_class.ami_family).ephemeral_device)
 
 
 def count_extra_volumes(node_class: NodeClass) -> int:
     """Return how many EBS volumes a node boots with beside its root volume."""
-    family = ec2_capacity.family_named(node_class.ami_family)
+    family = ec2_capacity.get_family(node_class.ami_family)
     return max(len(node_class.block_device_mappings) - 1, len(family.other_volumes))
 
 
@@ -94,14 +96,14 @@ def _volume_bytes(mapping: BlockDeviceMapping) -> int | None:
     return ceil(size_bytes / GIB) * GIB if size_bytes > 0 else None
 
 
-def _shape(node_class: NodeClass, selection: Selection, aws: AWSSettings) -> _Shape:
+def _build_inputs(node_class: NodeClass, selection: Selection, aws: AWSSettings) -> _Inputs:
     imported, family, kubelet = node_class.imported, node_class.ami_family, node_class.kubelet
     if imported.is_auto_mode:
         family = "Bottlerocket"
     elif node_class.is_windows and family not in WINDOWS_BUILDS:
         family = "Windows2022"  # for its capacity rules only
     zone_ids = {subnet.zone: subnet.zone_id for subnet in selection.subnets}
-    return _Shape(
+    return _Inputs(
         ami_family=family,
         kubelet=kubelet,
         settings=AWSSettings(
@@ -112,7 +114,7 @@ def _shape(node_class: NodeClass, selection: Selection, aws: AWSSettings) -> _Sh
         ),
         disk_bytes=configured_disk_bytes(node_class)
         or imported.disk_bytes
-        or ec2_capacity.family_named(family).disk_bytes,
+        or ec2_capacity.get_family(family).disk_bytes,
         uses_instance_store=node_class.instance_store_policy == RAID0,
         is_windows=node_class.is_windows,
         windows_build=imported.windows_build or WINDOWS_BUILDS.get(node_class.ami_family, ""),
@@ -123,20 +125,20 @@ def _shape(node_class: NodeClass, selection: Selection, aws: AWSSettings) -> _Sh
 
 
 @lru_cache(MAX_CACHED_CLASSES)
-def _resolver(encoded_shape: bytes) -> _Resolver:
-    return _Resolver(msgspec.json.decode(encoded_shape, type=_Shape))
+def _get_resolver(encoded_inputs: bytes) -> _Resolver:
+    return _Resolver(msgspec.json.decode(encoded_inputs, type=_Inputs))
 
 
 class _Resolver:
-    """Resolves types for one shape and memoizes each, so equal input gives identical objects.
+    """Resolves and memoizes types for one ``_Inputs``, so equal input gives identical objects.
 
-    Threads may share it: a cache entry is one immutable pair, checked against the input on use.
+    Thread-safe: a cache entry is one immutable pair, checked against the input on use.
     """
 
-    def __init__(self, shape: _Shape) -> None:
-        self._shape = shape
-        self._model = CapacityModel(shape.kubelet, shape.settings, shape.ami_family)
-        self._images = [_parse(requirements) for requirements in shape.images]
+    def __init__(self, inputs: _Inputs) -> None:
+        self._inputs = inputs
+        self._model = CapacityModel(inputs.kubelet, inputs.settings, inputs.ami_family)
+        self._images = [_parse_requirements(requirements) for requirements in inputs.images]
         self._cache: dict[str, tuple[InstanceType, InstanceType | None]] = {}
 
     def resolve(self, types: Iterable[InstanceType]) -> list[InstanceType]:
@@ -150,40 +152,40 @@ class _Resolver:
         return resolved
 
     def _apply(self, base: InstanceType) -> InstanceType | None:
-        shape, kind = self._shape, self._with_amounts(base)
-        if shape.is_windows and base.data_sheet is not None:
+        inputs, node = self._inputs, self._with_amounts(base)
+        if inputs.is_windows and base.data_sheet is not None:
             if base.arch != "amd64":
                 return None
-            kind = _as_windows(kind, shape.windows_build)
-        if not self._has_image(kind):
+            node = _as_windows(node, inputs.windows_build)
+        if not self._has_image(node):
             return None
-        if shape.is_auto_mode:
-            if not _is_in_auto_mode(kind):
+        if inputs.is_auto_mode:
+            if not _is_in_auto_mode(node):
                 return None
-            kind = replace(kind, labels=_auto_mode_labels(kind.labels))
-        if shape.zone_ids is not None:
-            kind = replace(kind, offerings=_in_zones(kind.offerings, shape.zone_ids))
-            if not kind.offerings:
+            node = replace(node, labels=_auto_mode_labels(node.labels))
+        if inputs.zone_ids is not None:
+            node = replace(node, offerings=_in_zones(node.offerings, inputs.zone_ids))
+            if not node.offerings:
                 return None
-        return base if kind == base else kind
+        return base if node == base else node
 
-    def _has_image(self, kind: InstanceType) -> bool:
+    def _has_image(self, node: InstanceType) -> bool:
         if not self._images:
             return True
-        labels = {names.ARCH: kind.arch, names.INSTANCE_TYPE: kind.name, **kind.labels}
+        labels = {names.ARCH: node.arch, names.INSTANCE_TYPE: node.name, **node.labels}
         return any(
-            image is not None and all(wanted.allows(labels.get(wanted.key)) for wanted in image)
+            image is not None and all(req.allows(labels.get(req.key)) for req in image)
             for image in self._images
         )
 
     def _with_amounts(self, base: InstanceType) -> InstanceType:
-        shape, sheet = self._shape, base.data_sheet
+        inputs, sheet = self._inputs, base.data_sheet
         if sheet is None:
             return self._with_pod_limit(base)
-        local_bytes = sheet.instance_store_bytes if shape.uses_instance_store else 0
-        amounts = self._model.amounts(sheet, local_bytes or shape.disk_bytes)
+        local_bytes = sheet.instance_store_bytes if inputs.uses_instance_store else 0
+        amounts = self._model.compute(sheet, local_bytes or inputs.disk_bytes)
         added = self._network_resources(sheet)
-        if shape.is_auto_mode:
+        if inputs.is_auto_mode:
             added[PODS] = min(amounts.capacity[PODS], AUTO_MODE_MAX_PODS)
         capacity, allocatable = amounts.capacity | added, amounts.allocatable | added
         if capacity == base.capacity and allocatable == base.allocatable:
@@ -204,14 +206,14 @@ class _Resolver:
 
     def _network_resources(self, sheet: DataSheet) -> dict[str, int]:
         added = {}
-        if self._shape.settings.enable_pod_eni and sheet.branch_interfaces:
+        if self._inputs.settings.enable_pod_eni and sheet.branch_interfaces:
             added[names.POD_ENI] = sheet.branch_interfaces
-        if self._shape.is_windows:
+        if self._inputs.is_windows:
             added[names.PRIVATE_IPV4_ADDRESS] = sheet.network.addresses_each - 1
         return added
 
 
-def _parse(requirements: Iterable[NodeSelectorRequirement]) -> Requirements | None:
+def _parse_requirements(requirements: Iterable[NodeSelectorRequirement]) -> Requirements | None:
     """An image with a malformed requirement matches no type."""
     try:
         return Requirements.from_api(requirements)
@@ -219,20 +221,20 @@ def _parse(requirements: Iterable[NodeSelectorRequirement]) -> Requirements | No
         return None
 
 
-def _as_windows(kind: InstanceType, build: str) -> InstanceType:
+def _as_windows(base: InstanceType, build: str) -> InstanceType:
     labels = {names.OS: names.WINDOWS} | ({names.WINDOWS_BUILD: build} if build else {})
     return replace(
-        kind,
-        labels=kind.labels | labels,
-        price_book=kind.price_book and f"{kind.price_book}, {WINDOWS_PRICE_NOTE}",
-        spot_book=kind.spot_book and f"{kind.spot_book}, {WINDOWS_PRICE_NOTE}",
+        base,
+        labels=base.labels | labels,
+        price_book=base.price_book and f"{base.price_book}, {WINDOWS_PRICE_NOTE}",
+        spot_book=base.spot_book and f"{base.spot_book}, {WINDOWS_PRICE_NOTE}",
     )
 
 
-def _is_in_auto_mode(kind: InstanceType) -> bool:
+def _is_in_auto_mode(instance_type: InstanceType) -> bool:
     """EKS Auto Mode launches neither single-vCPU types nor the smallest sizes."""
-    is_tiny = kind.labels.get(names.INSTANCE_SIZE) in AUTO_MODE_EXCLUDED_SIZES
-    return kind.capacity.get(CPU, 0) > 1000 and not is_tiny  # noqa: PLR2004
+    is_tiny = instance_type.labels.get(names.INSTANCE_SIZE) in AUTO_MODE_EXCLUDED_SIZES
+    return instance_type.capacity.get(CPU, 0) > 1000 and not is_tiny  # noqa: PLR2004
 
 
 def _auto_mode_labels(labels: Mapping[str, str]) -> dict[str, str]:
@@ -249,12 +251,12 @@ def _in_zones(offerings: Iterable[Offering], zone_ids: Mapping[str, str]) -> tup
 
 
 def _with_measured(
-    kind: InstanceType, measured: Mapping[str, int], *, is_current: bool
+    base: InstanceType, measured: Mapping[str, int], *, is_current: bool
 ) -> InstanceType:
     """After an edit of the class, only the extended resources of its old nodes still hold."""
     allocatable = dict(measured)
     if not is_current:
-        sized = _SIZED_BY_CLASS & kind.allocatable.keys()
-        allocatable |= {name: kind.allocatable[name] for name in sorted(sized)}
-    capacity = resources.largest(kind.capacity, allocatable)
-    return replace(kind, capacity=capacity, allocatable=allocatable)
+        sized = _SIZED_BY_CLASS & base.allocatable.keys()
+        allocatable |= {name: base.allocatable[name] for name in sorted(sized)}
+    capacity = resources.max_resources(base.capacity, allocatable)
+    return replace(base, capacity=capacity, allocatable=allocatable)

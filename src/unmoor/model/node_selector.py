@@ -1,14 +1,16 @@
-"""Which nodes a pod or a volume may use: node selector terms, as the scheduler reads them.
-
-Must not: normalise older label names (the scheduler does not), or know preferences.
-"""
+"""Node selector terms, evaluated as kube-scheduler does: label aliases are not normalized."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 from unmoor.model.base import Struct
-from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError, integer
+from unmoor.model.requirement import (
+    NodeSelectorRequirement,
+    Requirement,
+    RequirementError,
+    parse_int,
+)
 from unmoor.model.selector import SelectorError
 
 FIELD_NAME = "metadata.name"
@@ -22,15 +24,15 @@ class NodeSelectorTerm(Struct):
     match_fields: tuple[NodeSelectorRequirement, ...] = ()
 
     def matches(self, labels: Mapping[str, str], name: str) -> bool:
-        """True when a node with these labels and this name is meant.
+        """True when a node with these labels and this name matches.
 
-        Raises SelectorError for a part that cannot be evaluated.
+        Raises SelectorError for an invalid requirement.
         """
         if not self.match_expressions and not self.match_fields:
             return False
-        agreed = [_agrees(one, labels.get(one.key)) for one in self.match_expressions]
-        agreed += [_agrees_on_field(one, name) for one in self.match_fields]
-        return all(agreed)
+        results = [_matches_label(req, labels.get(req.key)) for req in self.match_expressions]
+        results += [_matches_field(req, name) for req in self.match_fields]
+        return all(results)
 
 
 class NodeSelector(Struct):
@@ -41,18 +43,18 @@ class NodeSelector(Struct):
     def matches(self, labels: Mapping[str, str], name: str) -> bool:
         """True when some term matches the node.
 
-        A term that cannot be evaluated does not hide one that matches. Raises SelectorError when
-        none matches and one of them could not be evaluated.
+        An invalid term does not hide a matching one. Raises SelectorError if no term matches and
+        one is invalid.
         """
-        bad: SelectorError | None = None
+        first_error: SelectorError | None = None
         for term in self.node_selector_terms:
             try:
                 if term.matches(labels, name):
                     return True
             except SelectorError as error:
-                bad = bad or error
-        if bad is not None:
-            raise bad
+                first_error = first_error or error
+        if first_error is not None:
+            raise first_error
         return False
 
 
@@ -61,37 +63,37 @@ def matches(selector: NodeSelector | None, labels: Mapping[str, str], name: str)
     return selector is None or selector.matches(labels, name)
 
 
-def _agrees(one: NodeSelectorRequirement, value: str | None) -> bool:
-    match one.operator:
-        case "In" if one.values:
-            return value in one.values
-        case "NotIn" if one.values:
-            return value not in one.values
-        case "Exists" if not one.values:
+def _matches_label(req: NodeSelectorRequirement, value: str | None) -> bool:
+    match req.operator:
+        case "In" if req.values:
+            return value in req.values
+        case "NotIn" if req.values:
+            return value not in req.values
+        case "Exists" if not req.values:
             return value is not None
-        case "DoesNotExist" if not one.values:
+        case "DoesNotExist" if not req.values:
             return value is None
-        case "Gt" | "Lt" if len(one.values) == 1 and integer(one.values[0]) is not None:
-            return Requirement.of(one.key, one.operator, one.values).allows(value)
+        case "Gt" | "Lt" if len(req.values) == 1 and parse_int(req.values[0]) is not None:
+            return Requirement.parse(req.key, req.operator, req.values).allows(value)
         case _:
-            raise SelectorError(f"node selector {one}: {_problem(one)}")
+            raise SelectorError(f"node selector {req}: {_describe_invalid(req)}")
 
 
-def _agrees_on_field(one: NodeSelectorRequirement, name: str) -> bool:
-    if one.key != FIELD_NAME or one.operator not in {"In", "NotIn"} or len(one.values) != 1:
+def _matches_field(req: NodeSelectorRequirement, name: str) -> bool:
+    if req.key != FIELD_NAME or req.operator not in {"In", "NotIn"} or len(req.values) != 1:
         raise SelectorError(
-            f"node selector field {one}: only {FIELD_NAME}, In or NotIn, with one value is possible"
+            f"node selector field {req}: only {FIELD_NAME}, In or NotIn, with one value is possible"
         )
-    return (name == one.values[0]) == (one.operator == "In")
+    return (name == req.values[0]) == (req.operator == "In")
 
 
-def _problem(one: NodeSelectorRequirement) -> str:
-    if one.operator in {"Exists", "DoesNotExist"}:
+def _describe_invalid(req: NodeSelectorRequirement) -> str:
+    if req.operator in {"Exists", "DoesNotExist"}:
         return "remove the values"
-    if one.operator in {"In", "NotIn"}:
+    if req.operator in {"In", "NotIn"}:
         return "name at least one value"
     try:
-        Requirement.of(one.key, one.operator, one.values)
+        Requirement.parse(req.key, req.operator, req.values)
     except RequirementError as error:
         return str(error)
     return "the Kubernetes API has no such operator"

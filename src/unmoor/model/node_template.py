@@ -1,7 +1,4 @@
-"""How AWS instances are made: the AWSNodeTemplate and the rules it must keep.
-
-Must not: resolve a selector; what the account holds is an observation.
-"""
+"""The AWSNodeTemplate type and its validation."""
 
 from __future__ import annotations
 
@@ -12,20 +9,20 @@ from msgspec import field
 from unmoor.model import names, quantity
 from unmoor.model.base import Object, Struct
 from unmoor.model.requirement import NodeSelectorRequirement
-from unmoor.model.validation import FieldError, Findings
+from unmoor.model.validation import ErrorList, FieldError
 
 AMI_FAMILIES = ("AL2", "AL2023", "Bottlerocket", "Ubuntu", "Windows2019", "Windows2022", "Custom")
-"""Spec 1.4, and AL2023 (R29)."""
+"""Karpenter's v1alpha1 families, plus AL2023 (R29)."""
 DEFAULT_AMI_FAMILY = "AL2"
 CUSTOM_AMI_FAMILY = "Custom"
 
 HTTP_ENDPOINT_STATES = ("enabled", "disabled")
 HTTP_TOKENS_STATES = ("required", "optional")
-HOP_LIMIT_LEAST = 1
-HOP_LIMIT_MOST = 64
+MIN_HOP_LIMIT = 1
+MAX_HOP_LIMIT = 64
 VOLUME_TYPES = ("standard", "io1", "io2", "gp2", "gp3", "sc1", "st1")
-VOLUME_SIZE_LEAST = "1G"
-VOLUME_SIZE_MOST = "64T"
+MIN_VOLUME_SIZE = "1G"
+MAX_VOLUME_SIZE = "64T"
 
 ID_FILTERS = ("aws-ids", "aws::ids")
 """Selector keys whose value is a comma-separated list of ids instead of a tag's value."""
@@ -35,11 +32,11 @@ ID_FORMATS = {
     "amiSelector": re.compile(r"ami-[0-9a-z]+"),
 }
 """What an id looks like, by selector."""
-BLOCK_DEVICES_MOST = 100
+MAX_BLOCK_DEVICES = 100
 
 
 class MetadataOptions(Struct):
-    """Access to the instance's metadata service (spec 1.4)."""
+    """Access to the instance metadata service."""
 
     http_endpoint: str | None = None
     http_protocol_ipv6: str | None = field(default=None, name="httpProtocolIPv6")
@@ -68,7 +65,7 @@ class BlockDeviceMapping(Struct):
 
 
 class AWSNodeTemplateSpec(Struct):
-    """What a person wrote (spec 1.4); also the form of a Provisioner's inline ``provider``."""
+    """The spec of an AWSNodeTemplate, also used for a Provisioner's inline ``provider``."""
 
     ami_family: str | None = None
     user_data: str | None = None
@@ -123,71 +120,71 @@ class AWSNodeTemplate(Object):
 
     @property
     def ami_family(self) -> str:
-        """The family, with its default (spec 1.4)."""
+        """The AMI family, with the default applied."""
         return self.spec.ami_family or DEFAULT_AMI_FAMILY
 
 
 def validate(template: AWSNodeTemplate) -> tuple[FieldError, ...]:
-    """Return everything that is wrong with it (spec 1.4, T426); () when it may be used."""
-    findings = Findings(f"awsnodetemplate/{template.name}")
-    check(findings, "spec", template.spec)
-    return findings.errors
+    """Return all validation errors, () if the template is valid (T426)."""
+    errs = ErrorList(f"awsnodetemplate/{template.name}")
+    check(errs, "spec", template.spec)
+    return errs.errors
 
 
-def check(findings: Findings, path: str, spec: AWSNodeTemplateSpec) -> None:
-    """Add everything that is wrong with a template, wherever it stands."""
-    _check_selectors(findings, path, spec)
+def check(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
+    """Add all errors of a template spec at ``path`` to ``errs``."""
+    _check_selectors(errs, path, spec)
     if spec.launch_template is not None:
-        _check_launch_template(findings, path, spec)
-    findings.one_of(f"{path}.amiFamily", spec.ami_family, AMI_FAMILIES)
+        _check_launch_template(errs, path, spec)
+    errs.check_enum(f"{path}.amiFamily", spec.ami_family, AMI_FAMILIES)
     if spec.ami_family == CUSTOM_AMI_FAMILY and not spec.ami_selector:
         problem = "amiFamily Custom has no image of its own"
-        findings.add(f"{path}.amiSelector", "", problem, "select one")
+        errs.add(f"{path}.amiSelector", "", problem, "select one")
     if spec.metadata_options is not None:
-        _check_metadata_options(findings, f"{path}.metadataOptions", spec.metadata_options)
+        _check_metadata_options(errs, f"{path}.metadataOptions", spec.metadata_options)
     mappings = spec.block_device_mappings
-    findings.at_most(f"{path}.blockDeviceMappings", len(mappings), BLOCK_DEVICES_MOST)
+    errs.check_max_items(f"{path}.blockDeviceMappings", len(mappings), MAX_BLOCK_DEVICES)
     for index, mapping in enumerate(mappings):
-        _check_mapping(findings, f"{path}.blockDeviceMappings[{index}]", mapping)
+        _check_mapping(errs, f"{path}.blockDeviceMappings[{index}]", mapping)
     for key, value in spec.tags.items():
-        where = f"{path}.tags[{key}]"
+        field_path = f"{path}.tags[{key}]"
         if not key:
-            findings.add(where, value, "the key is empty", "name the tag")
+            errs.add(field_path, value, "the key is empty", "name the tag")
         elif names.is_restricted_tag(key):
             problem = "instances are found by this tag, so the system sets it"
-            findings.add(where, value, problem, "remove it")
+            errs.add(field_path, value, problem, "remove it")
 
 
-def _check_selectors(findings: Findings, path: str, spec: AWSNodeTemplateSpec) -> None:
+def _check_selectors(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
     if not spec.subnet_selector:
-        findings.add(f"{path}.subnetSelector", "", "it is missing", "select subnets by tag or id")
+        errs.add(f"{path}.subnetSelector", "", "it is missing", "select subnets by tag or id")
     if not spec.security_group_selector and spec.launch_template is None:
         remedy = "select security groups by tag or id, or name a launchTemplate"
-        findings.add(f"{path}.securityGroupSelector", "", "it is missing", remedy)
-    _check_selector(findings, path, "subnetSelector", spec.subnet_selector)
-    _check_selector(findings, path, "securityGroupSelector", spec.security_group_selector)
-    _check_selector(findings, path, "amiSelector", spec.ami_selector)
+        errs.add(f"{path}.securityGroupSelector", "", "it is missing", remedy)
+    _check_selector(errs, path, "subnetSelector", spec.subnet_selector)
+    _check_selector(errs, path, "securityGroupSelector", spec.security_group_selector)
+    _check_selector(errs, path, "amiSelector", spec.ami_selector)
 
 
-def _check_selector(findings: Findings, path: str, name: str, selector: dict[str, str]) -> None:
+def _check_selector(errs: ErrorList, path: str, name: str, selector: dict[str, str]) -> None:
     for key, value in selector.items():
-        where = f"{path}.{name}[{key}]"
+        field_path = f"{path}.{name}[{key}]"
         if not key or not value:
             remedy = "give both; '*' selects any value of a tag"
-            findings.add(where, value, "a key or a value is empty", remedy)
+            errs.add(field_path, value, "a key or a value is empty", remedy)
         if key not in ID_FILTERS:
             continue
         if len(selector) > 1:
             others = ", ".join(sorted(set(selector) - {key}))
-            findings.add(where, value, f"ids stand beside {others}", "use the ids alone, or none")
-        for one in value.split(","):
-            if value and not ID_FORMATS[name].fullmatch(one.strip()):
+            errs.add(field_path, value, f"ids stand beside {others}", "use the ids alone, or none")
+        for item in value.split(","):
+            if value and not ID_FORMATS[name].fullmatch(item.strip()):
                 expected = ID_FORMATS[name].pattern.partition("[")[0]
-                findings.add(where, one, "it is not an id", f"ids begin with {expected}")
+                errs.add(field_path, item, "it is not an id", f"ids begin with {expected}")
 
 
-def _check_launch_template(findings: Findings, path: str, spec: AWSNodeTemplateSpec) -> None:
-    """A launch template that a person manages already says all of these (spec 1.4)."""
+def _check_launch_template(errs: ErrorList, path: str, spec: AWSNodeTemplateSpec) -> None:
+    """Reject fields that a user-managed launch template already determines."""
     excluded = {
         "securityGroupSelector": bool(spec.security_group_selector),
         "metadataOptions": spec.metadata_options is not None,
@@ -200,35 +197,35 @@ def _check_launch_template(findings: Findings, path: str, spec: AWSNodeTemplateS
     for name, is_set in excluded.items():
         if is_set:
             problem = "launchTemplate is set, and it decides this"
-            findings.add(f"{path}.{name}", "", problem, f"remove {name}, or launchTemplate")
+            errs.add(f"{path}.{name}", "", problem, f"remove {name}, or launchTemplate")
 
 
-def _check_metadata_options(findings: Findings, path: str, options: MetadataOptions) -> None:
-    findings.one_of(f"{path}.httpEndpoint", options.http_endpoint, HTTP_ENDPOINT_STATES)
-    findings.one_of(f"{path}.httpProtocolIPv6", options.http_protocol_ipv6, HTTP_ENDPOINT_STATES)
-    findings.one_of(f"{path}.httpTokens", options.http_tokens, HTTP_TOKENS_STATES)
+def _check_metadata_options(errs: ErrorList, path: str, options: MetadataOptions) -> None:
+    errs.check_enum(f"{path}.httpEndpoint", options.http_endpoint, HTTP_ENDPOINT_STATES)
+    errs.check_enum(f"{path}.httpProtocolIPv6", options.http_protocol_ipv6, HTTP_ENDPOINT_STATES)
+    errs.check_enum(f"{path}.httpTokens", options.http_tokens, HTTP_TOKENS_STATES)
     hops = options.http_put_response_hop_limit
-    findings.between(f"{path}.httpPutResponseHopLimit", hops, HOP_LIMIT_LEAST, HOP_LIMIT_MOST)
+    errs.check_range(f"{path}.httpPutResponseHopLimit", hops, MIN_HOP_LIMIT, MAX_HOP_LIMIT)
 
 
-def _check_mapping(findings: Findings, path: str, mapping: BlockDeviceMapping) -> None:
+def _check_mapping(errs: ErrorList, path: str, mapping: BlockDeviceMapping) -> None:
     if not mapping.device_name:
-        findings.add(f"{path}.deviceName", "", "it is missing", "name it, as in /dev/xvda")
+        errs.add(f"{path}.deviceName", "", "it is missing", "name it, as in /dev/xvda")
     if mapping.ebs is None:
-        findings.add(f"{path}.ebs", "", "it is missing", "describe the volume")
+        errs.add(f"{path}.ebs", "", "it is missing", "describe the volume")
         return
-    findings.one_of(f"{path}.ebs.volumeType", mapping.ebs.volume_type, VOLUME_TYPES)
+    errs.check_enum(f"{path}.ebs.volumeType", mapping.ebs.volume_type, VOLUME_TYPES)
     size = mapping.ebs.volume_size
     if size is None:
         if not mapping.ebs.snapshot_id:
             problem = "neither a size nor a snapshotID is given"
-            findings.add(f"{path}.ebs.volumeSize", "", problem, "give one of them")
+            errs.add(f"{path}.ebs.volumeSize", "", problem, "give one of them")
         return
     try:
         nano = quantity.parse(size)
     except quantity.QuantityError as error:
-        findings.add(f"{path}.ebs.volumeSize", size, "it is not a quantity", error.hint)
+        errs.add(f"{path}.ebs.volumeSize", size, "it is not a quantity", error.hint)
         return
-    if not quantity.parse(VOLUME_SIZE_LEAST) <= nano <= quantity.parse(VOLUME_SIZE_MOST):
-        remedy = f"use {VOLUME_SIZE_LEAST} to {VOLUME_SIZE_MOST}"
-        findings.add(f"{path}.ebs.volumeSize", size, "EBS has no such volumes", remedy)
+    if not quantity.parse(MIN_VOLUME_SIZE) <= nano <= quantity.parse(MAX_VOLUME_SIZE):
+        remedy = f"use {MIN_VOLUME_SIZE} to {MAX_VOLUME_SIZE}"
+        errs.add(f"{path}.ebs.volumeSize", size, "EBS has no such volumes", remedy)

@@ -1,8 +1,7 @@
-"""Answers to questions put to the outside, each with the moment it was given.
+"""Observations: timestamped results of queries to the cloud and the API server.
 
-A step that needs to know what only the outside can say (is this machine still there? was that
-eviction admitted?) returns an effect and decides next time, on the answer that it then finds in
-the view. Answers are memory of the droppable kind: losing one costs a question, never correctness.
+A step that needs external state returns an effect, and reads the result from the View on its next
+run. Observations are only a cache: losing one costs a repeated query, never correctness.
 """
 
 from __future__ import annotations
@@ -17,131 +16,134 @@ from unmoor.model.moment import Moment
 
 T = TypeVar("T")
 
-ASKED_PAUSE_MAX_S = 60.0
-"""Whoever asks us to come back later than this is asked after this time all the same."""
+MAX_RETRY_AFTER_S = 60.0
+"""Caps a server's Retry-After."""
 
 
-class Asked(StrEnum):
-    """What a question is about; its subject is in brackets."""
+class QueryKind(StrEnum):
+    """The kinds of query. Each is documented as subject -> result."""
 
     INSTANCE = "instance"
-    """Is it there? (provider id) -> CloudInstance, or a problem of kind NOT_FOUND"""
+    """Provider ID -> CloudInstance, or a NOT_FOUND problem."""
     INSTANCES = "instances"
-    """Which are there? (cluster) -> tuple of CloudInstance"""
+    """Cluster name -> tuple of CloudInstance."""
     POWER = "power"
-    """What does the fencing plug-in report? (node uid) -> PowerState"""
+    """Node UID -> the PowerState that the fencing plug-in reports."""
     LAUNCH = "launch"
-    """What came of an attempt? (token) -> CloudInstance"""
+    """Launch token -> CloudInstance."""
     TERMINATION = "termination"
-    """Was the machine told to go? (provider id) -> True"""
+    """Provider ID -> True if the cloud accepted the termination."""
     EVICTION = "eviction"
-    """Was the eviction admitted? (pod uid) -> True"""
+    """Pod UID -> True if the eviction was accepted."""
     WRITE = "write"
-    """Did the server refuse the last write to it? (uid) -> True, or a problem that stays; no answer
-    when none was refused yet, and none about pods"""
+    """Object UID -> the problem if the last write was rejected, otherwise True. Absent for pods,
+    and until the first rejection.
+    """
     CREATION = "creation"
-    """Did the server refuse the last object that was to be made for it? (uid) -> True, or a problem
-    that stays; no answer when none was refused yet"""
+    """Owner UID -> the problem if the last create for it was rejected, otherwise True. Absent until
+    the first rejection.
+    """
     PODS = "pods"
-    """Which pods are on a node? (its name) -> the monotonic time of asking; they are in the view"""
+    """Node name -> monotonic start time of the live list; the pods are in the View."""
     NODES = "nodes"
-    """Which nodes are there? ("all") -> the monotonic time of asking; they are in the view"""
+    """"all" -> monotonic start time of the live list; the nodes are in the View."""
     INSTANCE_TYPES = "instance-types"
-    """What is on sale? (the cloud's scheme) -> tuple of InstanceType"""
+    """Provider scheme -> tuple of InstanceType."""
     SELECTION = "selection"
-    """What do selectors find? (the subject of a Wish) -> Selection"""
-    STOCK_OUT = "stock-out"
-    """Was an offering refused for want of capacity? (str of its OfferingName) -> how many times in
-    a row; no answer when it never was"""
+    """``SelectorTerms.subject`` -> Selection."""
+    UNAVAILABLE_OFFERING = "stock-out"
+    """``str(OfferingName)`` -> its consecutive insufficient-capacity errors. Absent until the
+    first.
+    """
     CAPACITY = "capacity"
-    """Had the cloud any for the last machine that was launched for it? (uid) -> True, or a problem
-    of kind INSUFFICIENT_CAPACITY that stays; no answer when it always had"""
-    NO_SHOW = "no-show"
-    """Which machines have not come up? (a provisioner as it is, and str of the OfferingName) -> how
-    many in a row; as with nominations, what we know ourselves"""
+    """Owner UID -> an INSUFFICIENT_CAPACITY problem if its last launch had one, otherwise True.
+    Absent until the first such error.
+    """
+    REGISTRATION_FAILURES = "no-show"
+    """Provisioner version and ``str(OfferingName)`` -> consecutive Machines that did not come up.
+    Recorded locally.
+    """
     NOMINATION = "nomination"
-    """Which pods are to go there? (str of the Ref of a node or machine) -> tuple of pod keys; not a
-    question, but what we have answered ourselves"""
+    """``str(Ref)`` of a node or Machine -> keys of the pods nominated to it. Recorded locally."""
     DESTINATION = "destination"
-    """Where is a pod of a node with a spot warning to go? (its uid) -> Ref of a node or machine"""
-    SUPPOSED = "supposed"
-    """Which conditions would a machine have? (its uid) -> tuple of Condition; as with nominations,
-    what we know ourselves, where we only observe"""
+    """UID of a pod on a node with a spot warning -> Ref of its planned node or Machine."""
+    ASSUMED_CONDITIONS = "supposed"
+    """Machine UID -> the conditions that it would have. Recorded locally, in observe mode."""
     MESSAGES = "messages"
-    """Did the queue deliver any? (its name) -> how many; each is an answer to INTERRUPTION"""
+    """Queue name -> number of messages received; each is stored under INTERRUPTION."""
     SCHEDULED_EVENTS = "scheduled-events"
-    """Has the cloud scheduled any? (cluster) -> how many; each is an answer to INTERRUPTION"""
+    """Cluster name -> number of scheduled events; each is stored under INTERRUPTION."""
     INTERRUPTION = "interruption"
-    """A notice that is not acknowledged yet (its id) -> Interruption"""
+    """Notice ID -> Interruption, until it is acknowledged."""
     OBJECT = "object"
-    """What does the server itself say? (str of the Ref) -> the object is in the view"""
+    """``str(Ref)`` -> True after a live read; the object is in the View."""
 
 
-OF_THE_API_SERVER = frozenset((Asked.OBJECT, Asked.PODS, Asked.NODES))
-"""What is asked of the API server; all else is the cloud's to answer."""
+API_SERVER_QUERIES = frozenset((QueryKind.OBJECT, QueryKind.PODS, QueryKind.NODES))
+"""The queries that go to the API server instead of the cloud."""
 
 
 class ProblemKind(StrEnum):
-    """Why there is no answer. Closed: the interpreter translates every port error into one."""
+    """Why a request failed. The interpreter maps every port error to one of these."""
 
     NOT_FOUND = "not-found"
     CONFLICT = "conflict"
-    """A precondition did not hold: somebody else was first."""
+    """A precondition failed because of a concurrent write."""
     TOO_MANY_REQUESTS = "too-many-requests"
-    """429: for an eviction, a budget forbids it now."""
+    """HTTP 429. For an eviction, a PDB blocks it for now."""
     INSUFFICIENT_CAPACITY = "insufficient-capacity"
     INVALID = "invalid"
-    """The other side will never accept this as it is."""
+    """The request will never be accepted as it is."""
     FORBIDDEN = "forbidden"
     FAILED = "failed"
-    """Refused for another reason; nothing was done."""
+    """Rejected for another reason; nothing was changed."""
     UNKNOWN = "unknown"
-    """Nobody knows whether it was done: timeout, broken connection."""
+    """The outcome is unknown: timeout or broken connection."""
 
 
 class Problem(msgspec.Struct, frozen=True):
-    """What went wrong, in the other side's words. ``retry_after_s``: what it asked us to wait.
+    """A failed request, with the server's message and Retry-After.
 
-    ``sold_out``: of which offerings a cloud has none left, if it said so.
+    ``unavailable_offerings``: those that the cloud reported as out of capacity.
     """
 
     kind: ProblemKind
     message: str = ""
     code: int = 0
     retry_after_s: float | None = None
-    sold_out: tuple[OfferingName, ...] = ()
+    unavailable_offerings: tuple[OfferingName, ...] = ()
     keeps_token: bool = False
     """A launch failed before the cloud checked its token."""
 
 
-class Answer(msgspec.Struct, Generic[T], frozen=True):
-    """``result`` is None exactly when there is a ``problem``."""
+class Observation(msgspec.Struct, Generic[T], frozen=True):
+    """The result of a query. ``result`` is None exactly when there is a ``problem``."""
 
     at: Moment
     result: T | None = None
     problem: Problem | None = None
-    began_at: float | None = None
+    started_at: float | None = None
     previous: T | None = None
-    """For a SELECTION: the last result before this answer, if there was one."""
+    """For a SELECTION: the last result before this observation, if there was one."""
 
-    def replacing(self, earlier: Answer[T] | None) -> Answer[T]:
-        """Return this answer with the last result before it as ``previous``."""
+    def with_previous(self, earlier: Observation[T] | None) -> Observation[T]:
+        """Return a copy with the last earlier result as ``previous``."""
         if earlier is None:
             return self
         previous = earlier.previous if earlier.result is None else earlier.result
         return msgspec.structs.replace(self, previous=previous)
 
     @property
-    def asked_at(self) -> float:
-        """When the question was put (monotonic): what a slow answer says may be that old."""
-        return self.at.mono if self.began_at is None else self.began_at
+    def requested_at(self) -> float:
+        """When the query was sent (monotonic); the result may be that old."""
+        return self.at.mono if self.started_at is None else self.started_at
 
-    def again_at(self, pause_s: float) -> float:
-        """When to ask again (monotonic): after ``pause_s``, or later if that is what they want."""
-        asked_s = 0.0 if self.problem is None else self.problem.retry_after_s or 0.0
-        return self.at.after(max(pause_s, min(asked_s, ASKED_PAUSE_MAX_S)))
+    def retry_at(self, delay_s: float) -> float:
+        """Return when to query again (monotonic): after ``delay_s``, or a longer Retry-After."""
+        retry_after_s = 0.0 if self.problem is None else self.problem.retry_after_s or 0.0
+        return self.at.after(max(delay_s, min(retry_after_s, MAX_RETRY_AFTER_S)))
 
     @property
-    def is_missing(self) -> bool:
-        """The other side says that there is no such thing."""
+    def is_not_found(self) -> bool:
+        """True if the query failed with NOT_FOUND."""
         return self.problem is not None and self.problem.kind is ProblemKind.NOT_FOUND

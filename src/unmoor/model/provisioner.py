@@ -1,7 +1,4 @@
-"""What a provisioner says: which nodes it may have, and when they may go.
-
-Must not: count nodes, or compare a machine with it (``policy``).
-"""
+"""The Provisioner type, its defaults and its validation."""
 
 from __future__ import annotations
 
@@ -19,18 +16,18 @@ from unmoor.model.kubelet import KubeletConfiguration
 from unmoor.model.machine import TemplateRef
 from unmoor.model.requirement import NodeSelectorRequirement, Requirements
 from unmoor.model.taint import Taint
-from unmoor.model.validation import FieldError, Findings
+from unmoor.model.validation import ErrorList, FieldError
 
 ACTIVE = "Active"
-"""The condition: it is in order and may be used; if it is False, nothing is launched for it."""
-WEIGHT_LEAST = 1
-WEIGHT_MOST = 100
-TTL_MOST_S = 2**63 // 10**9
-"""292 years: more than the API's durations can hold."""
+"""The condition that it is valid and usable. While False, nothing is launched for it."""
+MIN_WEIGHT = 1
+MAX_WEIGHT = 100
+MAX_TTL_S = 2**63 // 10**9
+"""292 years, the longest Go duration."""
 
 
-class Policy(StrEnum):
-    """When nodes that are worth less than they cost go, by themselves (spec 1.1)."""
+class DeprovisioningPolicy(StrEnum):
+    """When empty or underutilized nodes are removed."""
 
     WHEN_UNDERUTILIZED = "WhenUnderutilized"
     WHEN_EMPTY = "WhenEmpty"
@@ -50,7 +47,7 @@ class Consolidation(Struct):
 
 
 class ProvisionerSpec(Struct):
-    """What a person wrote (spec 1.1). Nothing is defaulted here (R6)."""
+    """The spec as written, without defaults (R6)."""
 
     annotations: dict[str, str] = field(default_factory=dict)
     labels: dict[str, str] = field(default_factory=dict)
@@ -68,7 +65,7 @@ class ProvisionerSpec(Struct):
 
 
 class ProvisionerStatus(Struct):
-    """What we report about it: summed capacity, its newest machine's creation, is it in order."""
+    """Total capacity, the creation time of the newest Machine, and conditions."""
 
     resources: dict[str, str | int | float] = field(default_factory=dict)
     last_scale_time: datetime | None = None
@@ -87,18 +84,22 @@ class Provisioner(Object):
         return self.spec.consolidation is not None and self.spec.consolidation.enabled is True
 
     @property
-    def policy(self) -> Policy:
-        """The one deprovisioning policy that follows from the fields (spec 1.1)."""
+    def policy(self) -> DeprovisioningPolicy:
+        """The deprovisioning policy implied by the spec."""
         if self.is_consolidation_enabled:
-            return Policy.WHEN_UNDERUTILIZED
+            return DeprovisioningPolicy.WHEN_UNDERUTILIZED
         if self.spec.ttl_seconds_after_empty is not None:
-            return Policy.WHEN_EMPTY
-        return Policy.NEVER
+            return DeprovisioningPolicy.WHEN_EMPTY
+        return DeprovisioningPolicy.NEVER
 
     @property
     def ttl_after_empty_s(self) -> int | None:
-        """How long an empty node stays, None when emptiness makes no node go."""
-        return self.spec.ttl_seconds_after_empty if self.policy is Policy.WHEN_EMPTY else None
+        """How long an empty node is kept; None if emptiness is disabled."""
+        return (
+            self.spec.ttl_seconds_after_empty
+            if self.policy is DeprovisioningPolicy.WHEN_EMPTY
+            else None
+        )
 
     @property
     def weight(self) -> int:
@@ -112,7 +113,7 @@ class Provisioner(Object):
 
     @property
     def converted_from(self) -> str:
-        """What it stands for in a plan: "NodePool" or "NodeGroup"; "" for a real Provisioner."""
+        """In a plan, its source: "NodePool" or "NodeGroup"; "" for a real Provisioner."""
         return self.metadata.annotations.get(names.CONVERTED_FROM, "")
 
     @property
@@ -132,51 +133,50 @@ class Provisioner(Object):
 
     @property
     def requirements(self) -> tuple[NodeSelectorRequirement, ...]:
-        """What its nodes must be: as written, completed by the provider's defaults (R28)."""
+        """Its requirements, with the provider's defaults appended (R28)."""
         if not self.is_aws or self.converted_from:
             return self.spec.requirements
         return with_aws_defaults(self.spec.requirements, self.spec.labels)
 
     @property
-    def defaults(self) -> frozenset[str]:
-        """The labels that it says nothing of, and that have a default."""
-        written = len(self.spec.requirements)
-        return frozenset(one.key for one in self.requirements[written:])
+    def defaulted_keys(self) -> frozenset[str]:
+        """The label keys that are constrained only by a default requirement."""
+        explicit_count = len(self.spec.requirements)
+        return frozenset(req.key for req in self.requirements[explicit_count:])
 
 
-def requirements_of(provisioner: Provisioner) -> Requirements:
-    """Return all that a node of this provisioner is bound to: requirements, labels, its name.
+def node_requirements(provisioner: Provisioner) -> Requirements:
+    """Return all requirements on its nodes: its requirements, labels and name.
 
-    Raises RequirementError when one means nothing; an object without errors in :func:`validate`
-    never does.
+    Raises RequirementError for an invalid requirement, which :func:`validate` rules out.
     """
-    written = Requirements.from_api(provisioner.requirements)
-    return written.intersection(Requirements.from_labels(provisioner.node_labels))
+    explicit = Requirements.from_api(provisioner.requirements)
+    return explicit.intersection(Requirements.from_labels(provisioner.node_labels))
 
 
 def with_aws_defaults(
     requirements: Iterable[NodeSelectorRequirement], labels: dict[str, str]
 ) -> tuple[NodeSelectorRequirement, ...]:
-    """Append what the AWS webhook used to write for labels that nobody constrains (T417).
+    """Append the AWS webhook's default requirements for unconstrained labels (T417).
 
-    Linux on amd64, on demand; and, if nothing narrows the types down, categories c, m and r from
-    generation 3 on. A key in ``labels`` counts as constrained: the label is a requirement, too.
+    The defaults are Linux, amd64 and on-demand; and, unless the instance types are constrained,
+    categories c, m and r from generation 3 on. A key in ``labels`` counts as constrained.
     """
-    written = tuple(requirements)
-    constrained = {names.normalised(one.key) for one in written}
-    constrained |= {names.normalised(key) for key in labels}
+    explicit = tuple(requirements)
+    constrained = {names.normalize_label(req.key) for req in explicit}
+    constrained |= {names.normalize_label(key) for key in labels}
     defaults = []
     for key, value in _AWS_DEFAULTS:
         if key not in constrained:
             defaults.append(NodeSelectorRequirement(key=key, operator="In", values=(value,)))
-    if not constrained & NARROWS_TYPES:
+    if not constrained & INSTANCE_TYPE_KEYS:
         defaults += [
             NodeSelectorRequirement(
                 key=names.INSTANCE_CATEGORY, operator="In", values=("c", "m", "r")
             ),
             NodeSelectorRequirement(key=names.INSTANCE_GENERATION, operator="Gt", values=("2",)),
         ]
-    return (*written, *defaults)
+    return (*explicit, *defaults)
 
 
 _AWS_DEFAULTS = (
@@ -184,7 +184,7 @@ _AWS_DEFAULTS = (
     (names.ARCH, "amd64"),
     (names.CAPACITY_TYPE, names.ON_DEMAND),
 )
-NARROWS_TYPES = {
+INSTANCE_TYPE_KEYS = {
     names.INSTANCE_TYPE,
     names.INSTANCE_FAMILY,
     names.INSTANCE_CATEGORY,
@@ -193,57 +193,55 @@ NARROWS_TYPES = {
 
 
 def validate(provisioner: Provisioner) -> tuple[FieldError, ...]:
-    """Return everything that is wrong with it (spec 1.1, T370); () when it may be used."""
-    findings, spec = Findings(f"provisioner/{provisioner.name}"), provisioner.spec
-    _check_deprovisioning(findings, spec)
-    _check_provider(findings, provisioner)
-    findings.labels("spec.labels", spec.labels)
-    findings.taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
-    findings.requirements("spec.requirements", spec.requirements, operators=requirement.OPERATORS)
+    """Return all validation errors, () if the Provisioner is valid (T370)."""
+    errs, spec = ErrorList(f"provisioner/{provisioner.name}"), provisioner.spec
+    _check_deprovisioning(errs, spec)
+    _check_provider(errs, provisioner)
+    errs.check_labels("spec.labels", spec.labels)
+    errs.check_taints({"spec.taints": spec.taints, "spec.startupTaints": spec.startup_taints})
+    errs.check_requirements("spec.requirements", spec.requirements, operators=requirement.OPERATORS)
     if spec.kubelet_configuration is not None:
-        kubelets.check(findings, "spec.kubeletConfiguration", spec.kubelet_configuration)
-    findings.amounts("spec.limits.resources", provisioner.limits)
-    findings.between("spec.weight", spec.weight, WEIGHT_LEAST, WEIGHT_MOST)
-    return findings.errors
+        kubelets.check(errs, "spec.kubeletConfiguration", spec.kubelet_configuration)
+    errs.check_amounts("spec.limits.resources", provisioner.limits)
+    errs.check_range("spec.weight", spec.weight, MIN_WEIGHT, MAX_WEIGHT)
+    return errs.errors
 
 
-_LESS = f"use at most {TTL_MOST_S}, or remove it to switch this off"
+_TTL_REMEDY = f"use at most {MAX_TTL_S}, or remove it to switch this off"
 
 
-def _check_deprovisioning(findings: Findings, spec: ProvisionerSpec) -> None:
+def _check_deprovisioning(errs: ErrorList, spec: ProvisionerSpec) -> None:
     remedy = "use zero or more, or remove it to switch this off"
     expired, empty = spec.ttl_seconds_until_expired, spec.ttl_seconds_after_empty
-    findings.at_least("spec.ttlSecondsUntilExpired", expired, 0, remedy)
-    findings.at_least("spec.ttlSecondsAfterEmpty", empty, 0, remedy)
-    for where, ttl_s in (
+    errs.check_min("spec.ttlSecondsUntilExpired", expired, 0, remedy)
+    errs.check_min("spec.ttlSecondsAfterEmpty", empty, 0, remedy)
+    for path, ttl_s in (
         ("spec.ttlSecondsUntilExpired", expired),
         ("spec.ttlSecondsAfterEmpty", empty),
     ):
-        if ttl_s is not None and ttl_s > TTL_MOST_S:
-            findings.add(where, ttl_s, "it is longer than 292 years", _LESS)
+        if ttl_s is not None and ttl_s > MAX_TTL_S:
+            errs.add(path, ttl_s, "it is longer than 292 years", _TTL_REMEDY)
     is_consolidated = spec.consolidation is not None and spec.consolidation.enabled
     if empty is not None and is_consolidated:
         problem = "consolidation.enabled is true as well, and consolidation removes empty nodes"
         remedy = "remove ttlSecondsAfterEmpty, or set consolidation.enabled to false"
-        findings.add(
-            "spec.ttlSecondsAfterEmpty, spec.consolidation.enabled", empty, problem, remedy
-        )
+        errs.add("spec.ttlSecondsAfterEmpty, spec.consolidation.enabled", empty, problem, remedy)
 
 
-def _check_provider(findings: Findings, provisioner: Provisioner) -> None:
+def _check_provider(errs: ErrorList, provisioner: Provisioner) -> None:
     spec = provisioner.spec
     if spec.provider is not None and spec.provider_ref is not None:
         problem = "expected exactly one of them, got both"
-        findings.add("spec.provider, spec.providerRef", "", problem, "remove spec.provider")
+        errs.add("spec.provider, spec.providerRef", "", problem, "remove spec.provider")
     elif spec.provider is None and spec.provider_ref is None:
         problem = "missing one of them"
-        findings.add("spec.provider, spec.providerRef", "", problem, "name a node template")
+        errs.add("spec.provider, spec.providerRef", "", problem, "name a node template")
     if spec.provider_ref is not None and not spec.provider_ref.name:
-        findings.add("spec.providerRef.name", "", "it is empty", "name a node template")
+        errs.add("spec.providerRef.name", "", "it is empty", "name a node template")
     if spec.provider is not None:
         try:
             inline = msgspec.convert(spec.provider, node_template.AWSNodeTemplateSpec)
         except msgspec.ValidationError as error:
-            findings.add("spec.provider", "", str(error), "write it as in an AWSNodeTemplate")
+            errs.add("spec.provider", "", str(error), "write it as in an AWSNodeTemplate")
         else:
-            node_template.check(findings, "spec.provider", inline)
+            node_template.check(errs, "spec.provider", inline)

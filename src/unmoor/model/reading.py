@@ -1,8 +1,6 @@
-"""How is the value of a setting written? One reader for each kind of value.
+"""Parsers for setting values.
 
-Each takes the text and returns the value, or raises ValueError, whose text is the remedy.
-
-Must not: know any setting.
+Each takes the text and returns the value, or raises a ValueError whose message is the remedy.
 """
 
 from __future__ import annotations
@@ -16,9 +14,9 @@ from unmoor.model import duration as durations
 from unmoor.model import names
 
 ALL = "all"
-"""How all words of a list are meant by one."""
+"""Selects every choice of a list setting."""
 OFF = "off"
-"""How a limit that may be unset is switched off by name."""
+"""Disables an optional limit."""
 
 _TRUE = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE = frozenset({"0", "f", "F", "false", "FALSE", "False"})
@@ -27,126 +25,126 @@ _WHOLE_NUMBER = re.compile(r"[0-9]{1,9}")
 _DECIMAL_NUMBER = re.compile(r"[0-9]{1,9}(?:\.[0-9]{0,9})?|\.[0-9]{1,9}")
 
 
-def text(given: str) -> str:
-    """Return it as it is."""
-    return given
+def parse_text(raw: str) -> str:
+    """Return the text unchanged."""
+    return raw
 
 
-def boolean(given: str) -> bool:
-    """Read true or false, as Go writes them."""
-    if given in _TRUE or given in _FALSE:
-        return given in _TRUE
+def parse_bool(raw: str) -> bool:
+    """Parse a boolean as Go's strconv.ParseBool does."""
+    if raw in _TRUE or raw in _FALSE:
+        return raw in _TRUE
     raise ValueError("write true or false")
 
 
-def duration(least_s: float) -> Callable[[str], float]:
-    """Read seconds, at least ``least_s``."""
+def duration_parser(min_s: float) -> Callable[[str], float]:
+    """Return a parser for a duration of at least ``min_s`` seconds."""
 
-    def read_duration(given: str) -> float:
+    def parse_duration(raw: str) -> float:
         try:
-            seconds = durations.parse(given)
+            seconds = durations.parse(raw)
         except durations.DurationError:
             raise ValueError("write a duration, as in 1h30m or 300ms") from None
-        if seconds < least_s:
-            raise ValueError(f"use at least {durations.format_duration(least_s)}")
+        if seconds < min_s:
+            raise ValueError(f"use at least {durations.format_duration(min_s)}")
         return seconds
 
-    return read_duration
+    return parse_duration
 
 
-def limit(least_s: float) -> Callable[[str], float | None]:
-    """Read seconds, at least ``least_s``, or OFF."""
-    read_duration = duration(least_s)
+def optional_duration_parser(min_s: float) -> Callable[[str], float | None]:
+    """Return a parser for a duration of at least ``min_s`` seconds, or OFF."""
+    parse_duration = duration_parser(min_s)
 
-    def read_limit(given: str) -> float | None:
-        return None if given == OFF else read_duration(given)
+    def parse_optional(raw: str) -> float | None:
+        return None if raw == OFF else parse_duration(raw)
 
-    return read_limit
-
-
-def count(least: int) -> Callable[[str], int]:
-    """Read a whole number."""
-
-    def read_count(given: str) -> int:
-        if not _WHOLE_NUMBER.fullmatch(given) or int(given) < least:
-            raise ValueError(f"write a whole number, at least {least}")
-        return int(given)
-
-    return read_count
+    return parse_optional
 
 
-def most(least: int) -> Callable[[str], int | None]:
-    """Read a whole number, or OFF."""
+def int_parser(minimum: int) -> Callable[[str], int]:
+    """Return a parser for an integer of at least ``minimum``."""
 
-    def read_most(given: str) -> int | None:
+    def parse_int(raw: str) -> int:
+        if not _WHOLE_NUMBER.fullmatch(raw) or int(raw) < minimum:
+            raise ValueError(f"write a whole number, at least {minimum}")
+        return int(raw)
+
+    return parse_int
+
+
+def optional_int_parser(minimum: int) -> Callable[[str], int | None]:
+    """Return a parser for an integer of at least ``minimum``, or OFF."""
+
+    def parse_optional(raw: str) -> int | None:
         try:
-            return None if given == OFF else count(least)(given)
+            return None if raw == OFF else int_parser(minimum)(raw)
         except ValueError as error:
             raise ValueError(f"{error}, or {OFF}") from None
 
-    return read_most
+    return parse_optional
 
 
-def share(given: str) -> float:
-    """Read a decimal number that is not negative."""
-    if not _DECIMAL_NUMBER.fullmatch(given):
+def parse_decimal(raw: str) -> float:
+    """Parse a non-negative decimal number."""
+    if not _DECIMAL_NUMBER.fullmatch(raw):
         raise ValueError("write a decimal number that is not negative, as in 0.075")
-    return float(given)
+    return float(raw)
 
 
-def part(given: str) -> float:
-    """Read a decimal number from 0 to 1: above it, a percentage was meant."""
-    if not _DECIMAL_NUMBER.fullmatch(given) or float(given) > 1:
+def parse_ratio(raw: str) -> float:
+    """Parse a ratio from 0 to 1; a larger value is probably a percentage."""
+    if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) > 1:
         raise ValueError("write a share of 1, as in 0.3 for 30 %")
-    return float(given)
+    return float(raw)
 
 
-def factor(given: str) -> float | None:
-    """Read a decimal number above zero, or OFF."""
-    if given == OFF:
+def parse_factor(raw: str) -> float | None:
+    """Parse a positive decimal number, or OFF."""
+    if raw == OFF:
         return None
-    if not _DECIMAL_NUMBER.fullmatch(given) or float(given) <= 0:
+    if not _DECIMAL_NUMBER.fullmatch(raw) or float(raw) <= 0:
         raise ValueError(f"write a decimal number above zero, as in 2, or {OFF}")
-    return float(given)
+    return float(raw)
 
 
-def one_of(allowed: tuple[str, ...]) -> Callable[[str], str]:
-    """Read one of these words."""
+def choice_parser(allowed: tuple[str, ...]) -> Callable[[str], str]:
+    """Return a parser for one of the allowed values."""
 
-    def read_one_of(given: str) -> str:
-        if given not in allowed:
+    def parse_choice(raw: str) -> str:
+        if raw not in allowed:
             raise ValueError(f"write {' or '.join(allowed)}")
-        return given
+        return raw
 
-    return read_one_of
+    return parse_choice
 
 
-def some_of(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]:
-    """Read some of these words, with commas in between; each once, in their order; or ALL."""
+def choices_parser(allowed: tuple[str, ...]) -> Callable[[str], tuple[str, ...]]:
+    """Return a parser for ALL or a comma-separated subset, in the order of ``allowed``."""
 
-    def read_some_of(given: str) -> tuple[str, ...]:
-        words = {word.strip() for word in given.split(",")} - {""}
-        if words == {ALL}:
+    def parse_choices(raw: str) -> tuple[str, ...]:
+        chosen = {choice.strip() for choice in raw.split(",")} - {""}
+        if chosen == {ALL}:
             return allowed
-        if not words <= set(allowed):
-            written = f"{', '.join(allowed)}, with commas, or {ALL}, or nothing"
-            raise ValueError(f"write some of {written}")
-        return tuple(word for word in allowed if word in words)
+        if not chosen <= set(allowed):
+            options = f"{', '.join(allowed)}, with commas, or {ALL}, or nothing"
+            raise ValueError(f"write some of {options}")
+        return tuple(choice for choice in allowed if choice in chosen)
 
-    return read_some_of
+    return parse_choices
 
 
-def url(given: str) -> str:
-    """Read an absolute URL, or nothing."""
-    if given and not _ABSOLUTE_URL.fullmatch(given):
+def parse_url(raw: str) -> str:
+    """Parse an absolute URL, which may be empty."""
+    if raw and not _ABSOLUTE_URL.fullmatch(raw):
         raise ValueError("write an absolute URL, as in https://example.org, or nothing")
-    return given
+    return raw
 
 
-def tags(given: str) -> dict[str, str]:
-    """Read a JSON object of texts, without the tags that are ours."""
+def parse_tags(raw: str) -> dict[str, str]:
+    """Parse a JSON object of strings, rejecting restricted tags."""
     try:
-        tags = msgspec.json.decode(given, type=dict[str, str])
+        tags = msgspec.json.decode(raw, type=dict[str, str])
     except msgspec.MsgspecError:
         raise ValueError('write a JSON object of texts, as in {"team": "shop"}') from None
     for key in tags:

@@ -1,13 +1,10 @@
-"""Which values a label may have: the algebra behind provisioner, machine and pod requirements.
+"""Set algebra on label requirements of Provisioners, Machines and pods.
 
-A requirement is a set of label values, given by what is in it or by what is not, with optional
-integer bounds; and, apart from that, whether the label may be absent. Keeping absence as a fact of
-its own makes the algebra exact: "exists" and "not in [a]" together still ask for the label, and
-"in [a]" and "in [b]" together allow nothing, not even a missing label (spec 9.6, R11).
+A requirement is a set of values or its complement, with optional integer bounds, plus a flag for
+whether the label may be absent. The flag keeps intersections exact: Exists with NotIn [a] still
+requires the label, and In [a] with In [b] allows nothing, not even a missing label (R11).
 
-Everything is sorted by key and value, so the same requirements always print the same.
-
-Must not: know nodes or pods, or ask whether a key is allowed (``validation``).
+Keys and values are sorted, so equal requirements always print the same.
 """
 
 from __future__ import annotations
@@ -21,7 +18,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.base import Struct
-from unmoor.model.wording import joined
+from unmoor.model.wording import join_limited
 
 IN = "In"
 NOT_IN = "NotIn"
@@ -34,20 +31,20 @@ LESS_OR_EQUAL = "Lte"
 OPERATORS = (IN, NOT_IN, EXISTS, DOES_NOT_EXIST, GREATER, LESS)
 """The operators of ``karpenter.sh/v1alpha5`` and of the Kubernetes API."""
 OPERATORS_V1 = (*OPERATORS, GREATER_OR_EQUAL, LESS_OR_EQUAL)
-"""Those of ``karpenter.sh/v1`` (spec 1.7)."""
+"""The operators of ``karpenter.sh/v1``."""
 
 _INTEGER = re.compile(r"[+-]?[0-9]{1,63}")
 _INTEGERS = range(-(2**63), 2**63)
 
 
 class RequirementError(ValueError):
-    """A requirement that means nothing; the message names key, operator and values."""
+    """An invalid requirement; the message names key, operator and values."""
 
 
 class NodeSelectorRequirement(Struct):
-    """One requirement as the API writes it (API reference: core/v1 NodeSelectorRequirement).
+    """A requirement in API form (core/v1 NodeSelectorRequirement).
 
-    Any text decodes; :meth:`Requirement.of` and the validation judge it.
+    Any text decodes; it is validated separately.
     """
 
     key: str = ""
@@ -55,14 +52,14 @@ class NodeSelectorRequirement(Struct):
     values: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        """``key operator [values]``, without what is empty."""
-        values_matter = bool(self.values) or self.operator in {IN, NOT_IN}
-        values = f" [{joined(sorted(self.values))}]" if values_matter else ""
+        """Format as ``key operator [values]``, omitting empty parts."""
+        shows_values = bool(self.values) or self.operator in {IN, NOT_IN}
+        values = f" [{join_limited(sorted(self.values))}]" if shows_values else ""
         return f"{self.key} {self.operator}{values}"
 
 
-def integer(text: str) -> int | None:
-    """Return the 64-bit integer that a label value or a bound stands for, None when it is none."""
+def parse_int(text: str) -> int | None:
+    """Parse a label value or bound as a 64-bit integer; None if it is not one."""
     if not _INTEGER.fullmatch(text):
         return None
     number = int(text)
@@ -72,10 +69,10 @@ def integer(text: str) -> int | None:
 class Requirement(msgspec.Struct, frozen=True, gc=False):
     """The values that the label ``key`` may have.
 
-    With ``is_complement``, ``values`` are the excluded ones and everything else is allowed, within
-    the bounds (both exclusive, integers). Otherwise ``values`` are the allowed ones. Use
-    :meth:`of`, :func:`anything` and :meth:`intersection`: they keep the one normal form, in which
-    equal sets are equal objects.
+    With ``is_complement``, ``values`` are excluded and everything else within the exclusive integer
+    bounds is allowed. Otherwise ``values`` are the allowed ones. Build instances with
+    :meth:`parse`, :func:`unconstrained` and :meth:`intersection`, which keep a normal form in which
+    equal sets compare equal.
     """
 
     key: str
@@ -86,24 +83,24 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
     may_be_absent: bool = False
 
     @classmethod
-    def of(cls, key: str, operator: str, values: Iterable[str] = ()) -> Requirement:
-        """Build one from the API's terms; the key's older names become the stable one (spec 1.6).
+    def parse(cls, key: str, operator: str, values: Iterable[str] = ()) -> Requirement:
+        """Build a requirement from its API form, normalizing the key.
 
-        Raises RequirementError for an unknown operator, an In without values and a bound that is
+        Raises RequirementError for an unknown operator, an In without values, or a bound that is
         not exactly one integer.
         """
-        key, given = names.normalised(key), frozenset(values)
+        key, value_set = names.normalize_label(key), frozenset(values)
         match operator:
-            case "In" if given:
-                return cls(key, is_complement=False, values=given)
+            case "In" if value_set:
+                return cls(key, is_complement=False, values=value_set)
             case "NotIn":
-                return cls(key, is_complement=True, values=given, may_be_absent=True)
+                return cls(key, is_complement=True, values=value_set, may_be_absent=True)
             case "Exists":
                 return cls(key, is_complement=True)
             case "DoesNotExist":
                 return cls(key, is_complement=False, may_be_absent=True)
             case "Gt" | "Lt" | "Gte" | "Lte":
-                return _bounded(key, operator, given)
+                return _from_bound(key, operator, value_set)
             case "In":
                 raise RequirementError(f"{key} In []: name at least one value")
             case _:
@@ -119,8 +116,8 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
         return IN if self.values else DOES_NOT_EXIST
 
     @property
-    def is_nothing(self) -> bool:
-        """True when neither a value nor a missing label would do."""
+    def is_unsatisfiable(self) -> bool:
+        """True when neither a value nor a missing label satisfies it."""
         return not self.is_complement and not self.values and not self.may_be_absent
 
     @property
@@ -136,13 +133,13 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
             return self.may_be_absent
         if not self.is_complement:
             return value in self.values
-        return value not in self.values and self._is_within(value)
+        return value not in self.values and self._is_within_bounds(value)
 
-    def _is_within(self, value: str) -> bool:
-        """A value that is no integer never lies within a bound (spec 9.6)."""
+    def _is_within_bounds(self, value: str) -> bool:
+        """A non-integer value never satisfies a bound."""
         if self.greater_than is None and self.less_than is None:
             return True
-        number = integer(value)
+        number = parse_int(value)
         if number is None:
             return False
         return (self.greater_than is None or number > self.greater_than) and (
@@ -159,8 +156,8 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
             return Requirement(
                 self.key, is_complement=False, values=both, may_be_absent=may_be_absent
             )
-        greater_than = _tighter(max, self.greater_than, other.greater_than)
-        less_than = _tighter(min, self.less_than, other.less_than)
+        greater_than = _tighter_bound(max, self.greater_than, other.greater_than)
+        less_than = _tighter_bound(min, self.less_than, other.less_than)
         if greater_than is not None and less_than is not None and less_than - greater_than <= 1:
             return Requirement(self.key, is_complement=False, may_be_absent=may_be_absent)
         merged = Requirement(
@@ -170,38 +167,38 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
             less_than=less_than,
             may_be_absent=may_be_absent,
         )
-        # Excluded values outside the bounds say nothing, and would make equal sets unequal.
+        # Drop excluded values outside the bounds, so that equal sets compare equal.
         excluded = frozenset(v for v in self.values | other.values if merged.allows(v))
         return msgspec.structs.replace(merged, values=excluded)
 
     def has_intersection(self, other: Requirement) -> bool:
         """True when some value, or a missing label, satisfies both."""
-        return not self.intersection(other).is_nothing
+        return not self.intersection(other).is_unsatisfiable
 
     def to_api(self) -> tuple[NodeSelectorRequirement, ...]:
-        """Return the same in the API's terms: one requirement, or several that mean it together."""
+        """Convert to one or more API requirements whose conjunction is equivalent."""
         if not self.is_complement and self.values:
-            return (self._api(IN, *sorted(self.values)),)
-        parts = [] if self.is_complement else [self._api(DOES_NOT_EXIST)]
+            return (self._api_requirement(IN, *sorted(self.values)),)
+        parts = [] if self.is_complement else [self._api_requirement(DOES_NOT_EXIST)]
         if self.values:
-            parts.append(self._api(NOT_IN, *sorted(self.values)))
+            parts.append(self._api_requirement(NOT_IN, *sorted(self.values)))
         if self.greater_than is not None:
-            parts.append(self._api(GREATER, str(self.greater_than)))
+            parts.append(self._api_requirement(GREATER, str(self.greater_than)))
         if self.less_than is not None:
-            parts.append(self._api(LESS, str(self.less_than)))
+            parts.append(self._api_requirement(LESS, str(self.less_than)))
         has_bounds = self.greater_than is not None or self.less_than is not None
         if not self.may_be_absent and not has_bounds:
-            parts.append(self._api(EXISTS))
+            parts.append(self._api_requirement(EXISTS))
         return tuple(parts)
 
-    def _api(self, operator: str, *values: str) -> NodeSelectorRequirement:
+    def _api_requirement(self, operator: str, *values: str) -> NodeSelectorRequirement:
         return NodeSelectorRequirement(key=self.key, operator=operator, values=values)
 
     def __str__(self) -> str:
-        """As a person would write it: ``zone In [a, b]``, ``cpu > 3``."""
-        if self.is_nothing:
+        """Format for messages: ``zone In [a, b]``, ``cpu > 3``."""
+        if self.is_unsatisfiable:
             return f"{self.key} allows nothing"
-        if self == anything(self.key):
+        if self == unconstrained(self.key):
             return f"{self.key} may be anything"
         parts = []
         if self.greater_than is not None:
@@ -209,20 +206,20 @@ class Requirement(msgspec.Struct, frozen=True, gc=False):
         if self.less_than is not None:
             parts.append(f"< {self.less_than}")
         if self.values:
-            parts.append(f"{self.operator} [{joined(sorted(self.values))}]")
+            parts.append(f"{self.operator} [{join_limited(sorted(self.values))}]")
         return f"{self.key} {' and '.join(parts) or self.operator}"
 
 
-def anything(key: str) -> Requirement:
-    """Return the requirement that asks for nothing: any value, or none."""
-    return Requirement(names.normalised(key), is_complement=True, may_be_absent=True)
+def unconstrained(key: str) -> Requirement:
+    """Return the requirement that allows any value and a missing label."""
+    return Requirement(names.normalize_label(key), is_complement=True, may_be_absent=True)
 
 
-def _bounded(key: str, operator: str, values: frozenset[str]) -> Requirement:
-    bound = integer(next(iter(values))) if len(values) == 1 else None
+def _from_bound(key: str, operator: str, values: frozenset[str]) -> Requirement:
+    bound = parse_int(next(iter(values))) if len(values) == 1 else None
     if bound is None:
-        given = joined(sorted(values))
-        raise RequirementError(f"{key} {operator} [{given}]: give exactly one integer")
+        listed = join_limited(sorted(values))
+        raise RequirementError(f"{key} {operator} [{listed}]: give exactly one integer")
     match operator:
         case "Gt":
             return Requirement(key, is_complement=True, greater_than=bound)
@@ -234,58 +231,62 @@ def _bounded(key: str, operator: str, values: frozenset[str]) -> Requirement:
             return Requirement(key, is_complement=True, less_than=bound + 1)
 
 
-def _tighter(pick: Callable[[list[int]], int], one: int | None, other: int | None) -> int | None:
-    bounds = [bound for bound in (one, other) if bound is not None]
+def _tighter_bound(
+    pick: Callable[[list[int]], int], first: int | None, second: int | None
+) -> int | None:
+    bounds = [bound for bound in (first, second) if bound is not None]
     return pick(bounds) if bounds else None
 
 
-GIVE_IT = "a provisioner whose spec.labels or spec.requirements have it would do"
-"""For who asks for a label that no node to come has."""
+UNDEFINED_LABEL_HINT = "a provisioner whose spec.labels or spec.requirements have it would do"
+"""The hint for a required label that no Provisioner defines."""
 
 
-class Conflict(msgspec.Struct, frozen=True):
-    """Why two sides do not go together: the label, what is offered, what is wanted.
+class RequirementConflict(msgspec.Struct, frozen=True):
+    """A label on which the required and the offered values do not intersect.
 
-    ``offered`` is None when the offering side says nothing about the label; ``known`` are then the
-    labels that it does know.
+    ``offered`` is None when the offering side does not define the label; ``known_keys`` are then
+    the labels that it does define.
     """
 
-    wanted: Requirement
+    required: Requirement
     offered: Requirement | None = None
-    known: frozenset[str] = frozenset()
+    known_keys: frozenset[str] = frozenset()
 
     @property
     def key(self) -> str:
-        """The label that they disagree about."""
-        return self.wanted.key
+        """The conflicting label."""
+        return self.required.key
 
     @property
     def hint(self) -> str:
-        """The known label that was probably meant, "" when none is close.
+        """The defined label that the key is probably a typo of, "" if none is close.
 
-        Worked out only when somebody reads it: a search meets many conflicts and shows few.
+        Computed lazily, since a search produces many conflicts and reports few.
         """
-        return _meant(self.key, self.known)
+        return _suggest_key(self.key, self.known_keys)
 
     def __str__(self) -> str:
         """The conflict as a sentence."""
         if self.offered is None:
-            meant = self.hint
-            text = f"wanted {self.wanted}, but the label {self.key} has no known values"
-            return f"{text} ({f'did you mean {meant}?' if meant else GIVE_IT})"
-        return f"wanted {self.wanted}, but {self.offered}"
+            suggestion = self.hint
+            text = f"wanted {self.required}, but the label {self.key} has no known values"
+            return (
+                f"{text} ({f'did you mean {suggestion}?' if suggestion else UNDEFINED_LABEL_HINT})"
+            )
+        return f"wanted {self.required}, but {self.offered}"
 
 
 @lru_cache(1_000)
-def _meant(key: str, known: frozenset[str]) -> str:
-    """Hundreds of provisioners miss the same label of the same pods."""
-    return names.nearest(key, sorted(known))
+def _suggest_key(key: str, known_keys: frozenset[str]) -> str:
+    """Cached, since hundreds of Provisioners may lack the same label."""
+    return names.closest_match(key, sorted(known_keys))
 
 
 class Requirements(msgspec.Struct, frozen=True, gc=False):
-    """Requirements on any number of labels, all of which must hold; at most one for each label.
+    """A conjunction of requirements, at most one per label.
 
-    Build it with :meth:`all_of` and its friends, which intersect what concerns the same label.
+    The class methods build it, intersecting requirements on the same label.
     """
 
     by_key: dict[str, Requirement]
@@ -295,20 +296,24 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
     def all_of(cls, requirements: Iterable[Requirement]) -> Requirements:
         """Return the conjunction of all."""
         merged: dict[str, Requirement] = {}
-        for one in requirements:
-            known = merged.get(one.key)
-            merged[one.key] = one if known is None else known.intersection(one)
+        for requirement in requirements:
+            existing = merged.get(requirement.key)
+            merged[requirement.key] = (
+                requirement if existing is None else existing.intersection(requirement)
+            )
         return cls({key: merged[key] for key in sorted(merged)})
 
     @classmethod
     def from_api(cls, requirements: Iterable[NodeSelectorRequirement]) -> Requirements:
-        """Read the API's form. Raises RequirementError for the first one that means nothing."""
-        return cls.all_of(Requirement.of(one.key, one.operator, one.values) for one in requirements)
+        """Parse the API form. Raises RequirementError for the first invalid requirement."""
+        return cls.all_of(
+            Requirement.parse(req.key, req.operator, req.values) for req in requirements
+        )
 
     @classmethod
     def from_labels(cls, labels: Mapping[str, str]) -> Requirements:
-        """Return "exactly these values"; labels that are not named stay open."""
-        return cls.all_of(Requirement.of(key, IN, (value,)) for key, value in labels.items())
+        """Require exactly these label values; other labels stay unconstrained."""
+        return cls.all_of(Requirement.parse(key, IN, (value,)) for key, value in labels.items())
 
     def __iter__(self) -> Iterator[Requirement]:
         """Each requirement, sorted by key."""
@@ -320,73 +325,79 @@ class Requirements(msgspec.Struct, frozen=True, gc=False):
 
     def __contains__(self, key: str) -> bool:
         """True when the label (under any of its names) is constrained."""
-        return names.normalised(key) in self.by_key
+        return names.normalize_label(key) in self.by_key
 
     def get(self, key: str) -> Requirement:
-        """Return the requirement on a label, :func:`anything` when there is none."""
-        return self.by_key.get(names.normalised(key)) or anything(key)
+        """Return the requirement on a label, :func:`unconstrained` if there is none."""
+        return self.by_key.get(names.normalize_label(key)) or unconstrained(key)
 
     def intersection(self, other: Requirements) -> Requirements:
         """Return what both sides allow."""
         return Requirements.all_of((*self, *other))
 
-    def first_conflict(self, wanted: Requirements) -> Conflict | None:
-        """Return the first label, by name, on which nothing suits both; None when all agree.
+    def first_conflict(self, required: Requirements) -> RequirementConflict | None:
+        """Return the first label, by name, with an empty intersection; None if there is none.
 
-        A label that only one side names is no conflict.
+        A label that only one side defines is not a conflict.
         """
-        for one in wanted:
-            offered = self.by_key.get(one.key)
-            if offered is not None and not offered.has_intersection(one):
-                return Conflict(wanted=one, offered=offered)
+        for requirement in required:
+            offered = self.by_key.get(requirement.key)
+            if offered is not None and not offered.has_intersection(requirement):
+                return RequirementConflict(required=requirement, offered=offered)
         return None
 
     def has_intersection(self, other: Requirements) -> bool:
-        """True when every label that both sides name leaves something."""
+        """True when every label that both sides define has a non-empty intersection."""
         return self.first_conflict(other) is None
 
     def first_incompatibility(
-        self, wanted: Requirements, *, undefined: AbstractSet[str] = frozenset()
-    ) -> Conflict | None:
-        """Return why what we offer does not suit ``wanted``, None when it does.
+        self, required: Requirements, *, undefined: AbstractSet[str] = frozenset()
+    ) -> RequirementConflict | None:
+        """Return why these requirements cannot satisfy ``required``, None if they can.
 
-        A label that we do not name is one that the node will not have, so ``wanted`` must be
-        content with its absence; except for labels in ``undefined`` (the well-known ones, for a
-        node that does not exist yet), which still may get any value (spec 9.6).
+        A label that is not defined here will be missing on the node, so ``required`` must allow its
+        absence. Labels in ``undefined`` (the well-known ones, for a node that does not exist yet)
+        may still get any value.
         """
-        for one in wanted:
-            if one.key not in self.by_key and one.key not in undefined and not one.may_be_absent:
-                return Conflict(wanted=one, known=frozenset({*self.by_key, *undefined}))
-        return self.first_conflict(wanted)
+        for requirement in required:
+            if (
+                requirement.key not in self.by_key
+                and requirement.key not in undefined
+                and not requirement.may_be_absent
+            ):
+                return RequirementConflict(
+                    required=requirement, known_keys=frozenset({*self.by_key, *undefined})
+                )
+        return self.first_conflict(required)
 
-    def compatible(
-        self, wanted: Requirements, *, undefined: AbstractSet[str] = frozenset()
+    def is_compatible(
+        self, required: Requirements, *, undefined: AbstractSet[str] = frozenset()
     ) -> bool:
-        """True when what we offer suits ``wanted`` (see :meth:`first_incompatibility`)."""
-        return self.first_incompatibility(wanted, undefined=undefined) is None
+        """True when ``required`` can be satisfied (see :meth:`first_incompatibility`)."""
+        return self.first_incompatibility(required, undefined=undefined) is None
 
     def first_unsatisfied(self, labels: Mapping[str, str]) -> Requirement | None:
-        """Return the first requirement, by name, that a thing with these labels breaks.
+        """Return the first requirement, by name, that these labels violate.
 
         A missing label satisfies only NotIn and DoesNotExist (R11).
         """
-        stable = {names.normalised(key): value for key, value in labels.items()}
+        stable = {names.normalize_label(key): value for key, value in labels.items()}
         stable.update((key, value) for key, value in labels.items() if key in self.by_key)
-        return next((one for one in self if not one.allows(stable.get(one.key))), None)
+        return next((req for req in self if not req.allows(stable.get(req.key))), None)
 
     def allows(self, labels: Mapping[str, str]) -> bool:
-        """True when a thing with these labels satisfies every requirement."""
+        """True when these labels satisfy every requirement."""
         return self.first_unsatisfied(labels) is None
 
     def labels(self) -> dict[str, str]:
-        """Return the labels whose value is certain, because only one is allowed."""
-        certain = {one.key: one.only_value for one in self}
-        return {key: value for key, value in certain.items() if value is not None}
+        """Return the labels for which exactly one value is allowed."""
+        only_values = {req.key: req.only_value for req in self}
+        return {key: value for key, value in only_values.items() if value is not None}
 
     def to_api(self) -> tuple[NodeSelectorRequirement, ...]:
-        """Return the same in the API's terms, sorted by key."""
-        return tuple(part for one in self for part in one.to_api())
+        """Convert to the API form, sorted by key."""
+        return tuple(part for requirement in self for part in requirement.to_api())
 
     def __str__(self) -> str:
-        """Each requirement as a person would write it, sorted by key."""
-        return joined(str(one) for one in self)
+        """Format for messages, sorted by key."""
+        return join_limited(str(requirement) for requirement in self)

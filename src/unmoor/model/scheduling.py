@@ -1,9 +1,7 @@
-"""What a pod asks of the node that it is to run on, as the API writes it.
+"""The parts of a PodSpec that affect scheduling (API reference: core/v1).
 
-Requests, ports, volumes, affinity and spreading (API reference: core/v1). Structs only: any text
-decodes, and what it means, or that it means nothing, is the engine's to say.
-
-Must not: evaluate anything.
+Requests, ports, volumes, affinity and topology spread. Any value decodes; the engine validates and
+evaluates them.
 """
 
 from __future__ import annotations
@@ -28,7 +26,7 @@ class ResourceRequirements(Struct):
 
 
 class ContainerPort(Struct):
-    """A port of a container; only ``host_port`` makes pods get in each other's way."""
+    """A container port; only ``host_port`` affects scheduling."""
 
     host_port: int = 0
     protocol: str = ""
@@ -62,10 +60,10 @@ class ContainerState(Struct):
 
 
 class ContainerStatus(Struct):
-    """What a container has been given, which may not be what it asks for any more.
+    """A container's actual resources, which may differ from its spec during a resize.
 
-    ``resources``: what it runs with; ``allocated_resources``: the requests that its kubelet has
-    granted.
+    ``resources``: what it runs with. ``allocated_resources``: the requests that the kubelet has
+    admitted.
     """
 
     name: str = ""
@@ -75,14 +73,14 @@ class ContainerStatus(Struct):
 
 
 class PreferredSchedulingTerm(Struct):
-    """A node that would be better, by ``weight`` (1 to 100)."""
+    """A preferred node selector term with a ``weight`` of 1 to 100."""
 
     weight: int = 0
     preference: NodeSelectorTerm = NodeSelectorTerm()
 
 
 class NodeAffinity(Struct):
-    """Which nodes, by their labels."""
+    """API reference: v1.NodeAffinity."""
 
     required: NodeSelector | None = field(
         default=None, name="requiredDuringSchedulingIgnoredDuringExecution"
@@ -93,7 +91,7 @@ class NodeAffinity(Struct):
 
 
 class PodAffinityTerm(Struct):
-    """Which other pods, and how near: in the same domain of ``topology_key``."""
+    """API reference: v1.PodAffinityTerm."""
 
     topology_key: str = ""
     label_selector: LabelSelector | None = None
@@ -104,14 +102,14 @@ class PodAffinityTerm(Struct):
 
 
 class WeightedPodAffinityTerm(Struct):
-    """Other pods that it would be better to be near to, or far from, by ``weight`` (1 to 100)."""
+    """A preferred pod affinity term with a ``weight`` of 1 to 100."""
 
     weight: int = 0
     pod_affinity_term: PodAffinityTerm = PodAffinityTerm()
 
 
 class PodAffinity(Struct):
-    """Which other pods to be near to; as anti-affinity: to keep away from."""
+    """API reference: v1.PodAffinity and v1.PodAntiAffinity."""
 
     required: tuple[PodAffinityTerm, ...] = field(
         default=(), name="requiredDuringSchedulingIgnoredDuringExecution"
@@ -147,19 +145,19 @@ class TopologySpreadConstraint(Struct):
 
 
 class SchedulingGate(Struct):
-    """Who has not yet agreed that the pod may be scheduled."""
+    """API reference: v1.PodSchedulingGate."""
 
     name: str = ""
 
 
 class ClaimSource(Struct):
-    """Which PersistentVolumeClaim a volume is."""
+    """API reference: v1.PersistentVolumeClaimVolumeSource."""
 
     claim_name: str = ""
 
 
 class EmptyDirSource(Struct):
-    """A directory that lives and dies with the pod; what it is made of does not matter here."""
+    """API reference: v1.EmptyDirVolumeSource. Only its presence is read."""
 
 
 class ClaimSpec(Struct):
@@ -171,7 +169,7 @@ class ClaimSpec(Struct):
 
 
 class ClaimTemplate(Struct):
-    """The claim that is made for a pod's own volume."""
+    """API reference: v1.PersistentVolumeClaimTemplate."""
 
     spec: ClaimSpec = ClaimSpec()
 
@@ -183,7 +181,7 @@ class EphemeralSource(Struct):
 
 
 class CSIVolumeSource(Struct):
-    """A volume that a CSI driver makes inline, without a claim."""
+    """An inline CSI volume, without a claim."""
 
     driver: str = ""
 
@@ -218,7 +216,7 @@ class RBDDisk(Struct):
 
 
 class PodResourceClaim(Struct):
-    """Devices that a pod asks for by a ResourceClaim; which they are, the claim says."""
+    """API reference: v1.PodResourceClaim (dynamic resource allocation)."""
 
     name: str = ""
 
@@ -239,7 +237,7 @@ class HostPathSource(Struct):
 
 
 class Volume(Struct):
-    """One volume of a pod; only claims tie a pod to something that must be detached."""
+    """API reference: v1.Volume. Only claim-backed volumes are awaited for detachment."""
 
     name: str = ""
     persistent_volume_claim: ClaimSource | None = None

@@ -1,7 +1,4 @@
-"""What do the selectors of a node template find in the account? Question and answer of a cloud.
-
-Must not: ask anybody, or know how a cloud names things.
-"""
+"""Request and result types for resolving a node template's selectors in the cloud account."""
 
 from __future__ import annotations
 
@@ -10,10 +7,10 @@ import msgspec
 from unmoor.model.node_template import AMI, AWSNodeTemplate, SecurityGroup, Subnet
 
 
-class Wish(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The selectors as written, and the family that decides where there is no image selector.
+class SelectorTerms(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A template's selectors, and the AMI family that applies without an image selector.
 
-    ``is_launch_template``: a launch template of a person's own decides the rest.
+    ``is_launch_template``: a user-managed launch template determines the rest.
     """
 
     family: str = ""
@@ -24,23 +21,23 @@ class Wish(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def subject(self) -> str:
-        """How the view knows the answer: the same selectors have the same."""
+        """The key of the cached observation; equal selectors have equal keys."""
         return msgspec.json.encode(self, order="sorted").decode()
 
 
 class Selection(msgspec.Struct, frozen=True, kw_only=True):
-    """What there is now. Images the newest first; () where nothing was found."""
+    """The resolved resources, () where nothing matched. Images are sorted newest first."""
 
     subnets: tuple[Subnet, ...] = ()
     security_groups: tuple[SecurityGroup, ...] = ()
     images: tuple[AMI, ...] = ()
 
 
-def wish_of(template: AWSNodeTemplate) -> Wish:
-    """Return what a template asks for."""
+def template_selectors(template: AWSNodeTemplate) -> SelectorTerms:
+    """Return the selectors of a template."""
     spec = template.spec
     is_launch_template = spec.launch_template is not None
-    return Wish(
+    return SelectorTerms(
         family="" if is_launch_template else template.ami_family,
         images=spec.ami_selector,
         subnets=spec.subnet_selector,
@@ -49,7 +46,7 @@ def wish_of(template: AWSNodeTemplate) -> Wish:
     )
 
 
-def selection_in_status(template: AWSNodeTemplate) -> Selection | None:
+def selection_from_status(template: AWSNodeTemplate) -> Selection | None:
     """Return the discovery result stored in a template's status, None before the first."""
     status = template.status
     if status.subnets is None:
@@ -61,18 +58,18 @@ def selection_in_status(template: AWSNodeTemplate) -> Selection | None:
     )
 
 
-def wish_in(subject: str) -> Wish:
-    """Return the wish that a subject stands for."""
-    return msgspec.json.decode(subject, type=Wish)
+def decode_selectors(subject: str) -> SelectorTerms:
+    """Decode the selectors from an observation's subject."""
+    return msgspec.json.decode(subject, type=SelectorTerms)
 
 
-def empty_selectors(wish: Wish, found: Selection) -> list[str]:
-    """Return the field paths of the selectors that find nothing, though they should."""
+def find_empty_selectors(selectors: SelectorTerms, selection: Selection) -> list[str]:
+    """Return the field paths of the required selectors that match nothing."""
     empty = []
-    if not found.subnets:
+    if not selection.subnets:
         empty.append("spec.subnetSelector")
-    if not found.security_groups and wish.security_groups:
+    if not selection.security_groups and selectors.security_groups:
         empty.append("spec.securityGroupSelector")
-    if not found.images and not wish.is_launch_template:
-        empty.append("spec.amiSelector" if wish.images else "spec.amiFamily")
+    if not selection.images and not selectors.is_launch_template:
+        empty.append("spec.amiSelector" if selectors.images else "spec.amiFamily")
     return empty

@@ -1,10 +1,7 @@
-"""Which labels are selected: label selectors as structs and as text, and field selectors.
+"""Label selectors, as structs and as text, and field selectors.
 
-A selector is decoded leniently, because one object with a bad operator must not hide the rest of
-the cluster. It is judged when it is evaluated: :class:`SelectorError` names what is wrong, and the
-caller turns it into a verdict about the object that carries the selector.
-
-Must not: know what is selected; node selectors have rules of their own (``node_selector``).
+Selectors decode leniently, so that one bad operator cannot hide the rest of the cluster. Evaluating
+an invalid selector raises :class:`SelectorError`, which the caller reports on the owning object.
 """
 
 from __future__ import annotations
@@ -29,7 +26,7 @@ _ESCAPED = re.compile(r"\\(.)")
 
 
 class SelectorError(ValueError):
-    """A selector that cannot be evaluated or read; the message names the part that is wrong."""
+    """An invalid selector; the message names the offending part."""
 
 
 class LabelSelectorRequirement(Struct):
@@ -58,9 +55,9 @@ class LabelSelectorRequirement(Struct):
 
 
 class LabelSelector(Struct):
-    """All labels and all expressions must agree (API reference: metav1.LabelSelector).
+    """A conjunction of labels and expressions (metav1.LabelSelector).
 
-    An empty selector selects everything; *no* selector (None) selects nothing.
+    An empty selector selects everything; a missing one (None) selects nothing.
     """
 
     match_labels: dict[str, str] = msgspec.field(default_factory=dict)
@@ -68,32 +65,32 @@ class LabelSelector(Struct):
 
     @property
     def is_empty(self) -> bool:
-        """True when nothing is asked for, so that everything matches."""
+        """True when it has no labels or expressions, and so matches everything."""
         return not self.match_labels and not self.match_expressions
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """True when every part agrees with ``labels``. Raises SelectorError for a bad part."""
-        # Plain loops: each look at a drain asks this for each pod and budget.
-        agrees = True
+        """True when ``labels`` satisfy every part. Raises SelectorError for an invalid part."""
+        # Plain loops for speed: a drain evaluates this for every pod and PDB.
+        is_match = True
         for expression in self.match_expressions:
-            # Every one is looked at, so that the labels at hand cannot hide a bad one.
-            agrees = _agrees(expression, labels) and agrees
+            # No short circuit, so that an invalid expression always raises.
+            is_match = _matches_expression(expression, labels) and is_match
         for key, value in self.match_labels.items():
             if labels.get(key) != value:
                 return False
-        return agrees
+        return is_match
 
 
 def matches(selector: LabelSelector | None, labels: Mapping[str, str]) -> bool:
-    """True when ``selector`` selects something with these labels; None selects nothing.
+    """True when ``selector`` matches the labels; None matches nothing.
 
-    Raises SelectorError when the selector itself is wrong.
+    Raises SelectorError for an invalid selector.
     """
     return selector is not None and selector.matches(labels)
 
 
-def problem(selector: LabelSelector | None) -> str:
-    """Say what makes the selector impossible to evaluate, "" when it is in order."""
+def check_selector(selector: LabelSelector | None) -> str:
+    """Return why the selector is invalid, "" if it is valid."""
     if selector is None:
         return ""
     try:
@@ -103,7 +100,7 @@ def problem(selector: LabelSelector | None) -> str:
     return ""
 
 
-def _agrees(expression: LabelSelectorRequirement, labels: Mapping[str, str]) -> bool:
+def _matches_expression(expression: LabelSelectorRequirement, labels: Mapping[str, str]) -> bool:
     key, values = expression.key, expression.values
     if expression.operator in (IN, NOT_IN):
         if not values:
@@ -124,16 +121,16 @@ def _agrees(expression: LabelSelectorRequirement, labels: Mapping[str, str]) -> 
 
 
 def parse(text: str) -> LabelSelector:
-    """Read ``a=b,c!=d,e in (x,y),f notin (z),!g,h``; "" selects everything.
+    """Parse ``a=b,c!=d,e in (x,y),f notin (z),!g,h``; "" selects everything.
 
-    Raises SelectorError naming the text and the place.
+    Raises SelectorError naming the text and the position.
     """
-    tokens = _tokens(text)
+    tokens = _tokenize(text)
     labels: dict[str, str] = {}
     expressions: list[LabelSelectorRequirement] = []
     while tokens[-1]:
-        expression = _expression(tokens, text)
-        # a=b,a=c is legal and selects nothing: the second one has no room in match_labels.
+        expression = _parse_expression(tokens, text)
+        # a=b,a=c is legal and selects nothing; the second term cannot go into match_labels.
         if expression.operator == "=" and expression.key not in labels:
             labels[expression.key] = expression.values[0]
         else:
@@ -150,15 +147,15 @@ def parse(text: str) -> LabelSelector:
     return LabelSelector(match_labels=labels, match_expressions=tuple(expressions))
 
 
-def _tokens(text: str) -> list[str]:
-    """Split into words and marks, last first, so that pop() takes the next; "" is the end."""
+def _tokenize(text: str) -> list[str]:
+    """Return the tokens in reverse, so that pop() takes the next; "" marks the end."""
     tokens, position = [], 0
     while position < len(text.rstrip()):
-        found = _TOKEN.match(text, position)
-        if found is None:
+        match = _TOKEN.match(text, position)
+        if match is None:
             raise SelectorError(f"{text!r} is no label selector: what is {text[position:]!r}?")
-        tokens.append(found.group("word") or found.group("mark"))
-        position = found.end()
+        tokens.append(match.group("word") or match.group("mark"))
+        position = match.end()
     return ["", *reversed(tokens)]
 
 
@@ -166,58 +163,60 @@ def _is_word(token: str) -> bool:
     return bool(token) and (token[0].isalnum() or token[0] in "._/-")
 
 
-def _expect(tokens: list[str], wanted: str, text: str) -> None:
+def _expect(tokens: list[str], expected: str, text: str) -> None:
     token = tokens[-1]
-    if token != wanted:
-        found = repr(token) if token else "the end"
-        raise SelectorError(f"{text!r} is no label selector: expected {wanted!r}, found {found}")
+    if token != expected:
+        actual = repr(token) if token else "the end"
+        raise SelectorError(f"{text!r} is no label selector: expected {expected!r}, found {actual}")
     tokens.pop()
 
 
-def _word(tokens: list[str], text: str) -> str:
+def _parse_key(tokens: list[str], text: str) -> str:
     if not _is_word(tokens[-1]):
-        found = repr(tokens[-1]) if tokens[-1] else "the end"
-        raise SelectorError(f"{text!r} is no label selector: expected a key, found {found}")
+        actual = repr(tokens[-1]) if tokens[-1] else "the end"
+        raise SelectorError(f"{text!r} is no label selector: expected a key, found {actual}")
     return tokens.pop()
 
 
-def _value(tokens: list[str]) -> str:
+def _parse_value(tokens: list[str]) -> str:
     """An empty value is legal, as in ``a=`` and ``a in (,b)``."""
     return tokens.pop() if _is_word(tokens[-1]) else ""
 
 
-def _expression(tokens: list[str], text: str) -> LabelSelectorRequirement:
+def _parse_expression(tokens: list[str], text: str) -> LabelSelectorRequirement:
     if tokens[-1] == "!":
         tokens.pop()
-        return LabelSelectorRequirement(key=_word(tokens, text), operator=DOES_NOT_EXIST)
-    key = _word(tokens, text)
+        return LabelSelectorRequirement(key=_parse_key(tokens, text), operator=DOES_NOT_EXIST)
+    key = _parse_key(tokens, text)
     match tokens[-1]:
         case "=" | "==":
             tokens.pop()
-            return LabelSelectorRequirement(key=key, operator="=", values=(_value(tokens),))
+            return LabelSelectorRequirement(key=key, operator="=", values=(_parse_value(tokens),))
         case "!=":
             tokens.pop()
-            return LabelSelectorRequirement(key=key, operator=NOT_IN, values=(_value(tokens),))
+            return LabelSelectorRequirement(
+                key=key, operator=NOT_IN, values=(_parse_value(tokens),)
+            )
         case "in" | "notin":
             operator = IN if tokens.pop() == "in" else NOT_IN
-            values = _values(tokens, text)
+            values = _parse_values(tokens, text)
             return LabelSelectorRequirement(key=key, operator=operator, values=values)
         case _:
             return LabelSelectorRequirement(key=key, operator=EXISTS)
 
 
-def _values(tokens: list[str], text: str) -> tuple[str, ...]:
+def _parse_values(tokens: list[str], text: str) -> tuple[str, ...]:
     _expect(tokens, "(", text)
-    values = [_value(tokens)]
+    values = [_parse_value(tokens)]
     while tokens[-1] == ",":
         tokens.pop()
-        values.append(_value(tokens))
+        values.append(_parse_value(tokens))
     _expect(tokens, ")", text)
     return tuple(values)
 
 
 class FieldRequirement(Struct):
-    """One part of a field selector: ``path`` has, or has not, exactly ``value``."""
+    """One term of a field selector: ``path=value`` or ``path!=value``."""
 
     path: str
     value: str
@@ -230,23 +229,23 @@ class FieldRequirement(Struct):
 
 
 def parse_fields(text: str) -> tuple[FieldRequirement, ...]:
-    r"""Read ``metadata.name=x,spec.nodeName!=y``; "" asks for nothing.
+    """Parse ``metadata.name=x,spec.nodeName!=y``; "" selects everything.
 
-    In values, ``\,`` ``\=`` and ``\\`` stand for the bare characters. Raises SelectorError naming
-    the part that is wrong. Which paths exist is the server's to say.
+    In values, a backslash escapes a comma, an equals sign or a backslash. Raises SelectorError
+    naming the invalid term. Paths are not validated here.
     """
     requirements = []
     for part in _FIELD_SEPARATOR.findall(text):
         if not part.strip():
             continue
-        found = _FIELD.fullmatch(part.strip())
-        if found is None:
+        match = _FIELD.fullmatch(part.strip())
+        if match is None:
             raise SelectorError(f"{part!r} is no field selector: write path=value or path!=value")
         requirements.append(
             FieldRequirement(
-                path=found.group("path").strip(),
-                value=_ESCAPED.sub(r"\1", found.group("value")),
-                is_equal=found.group("mark") != "!=",
+                path=match.group("path").strip(),
+                value=_ESCAPED.sub(r"\1", match.group("value")),
+                is_equal=match.group("mark") != "!=",
             )
         )
     return tuple(requirements)

@@ -1,12 +1,4 @@
-"""What a person may set for the whole cluster: the ``karpenter-global-settings`` ConfigMap.
-
-Keys and defaults are those of spec 1.5, with two groups of ours: ``unmoor.*`` and ``cadence.*``.
-The values are live, but for those in ``AT_START``. A bad value must not stop a running controller,
-so it leaves the last good value of that key in force and is reported; a key that is removed returns
-to its default.
-
-Must not: read the ConfigMap, flags or the environment (``app``).
-"""
+"""Cluster-wide settings from the ``karpenter-global-settings`` ConfigMap."""
 
 from __future__ import annotations
 
@@ -17,33 +9,33 @@ import msgspec
 from msgspec import Meta
 
 from unmoor.model import duration, names, reading
-from unmoor.model.aws_settings import ASSUME_ROLE_LEAST_S, AWSSettings
-from unmoor.model.cadence import Cadence
+from unmoor.model.aws_settings import MIN_ASSUME_ROLE_S, AWSSettings
+from unmoor.model.cadence import Timing
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.reading import OFF
 from unmoor.model.validation import FieldError
 
 CONFIG_MAP_NAME = "karpenter-global-settings"
 NAMESPACE = "karpenter"
-"""Where the ConfigMap and the lease are, unless somebody says otherwise."""
+"""The default namespace of the ConfigMap and the leader election Lease."""
 
-BATCH_LEAST_S = 1.0
-CADENCE_LEAST_S = 0.001
-"""A shorter interval would keep a processor busy with nothing."""
+MIN_BATCH_S = 1.0
+MIN_INTERVAL_S = 0.001
+"""A shorter interval would be a busy loop."""
 
 FEWEST_PODS = "fewest-pods"
 LEAST_COST = "least-cost"
 CONSOLIDATION_ORDERS = (FEWEST_PODS, LEAST_COST)
-"""In which order nodes are looked at: as the page has it (R8), or by one formula (spec 3.6)."""
+"""How consolidation sorts candidates: by pod count (R8), or by disruption cost."""
 
 METHODS = ("expiration", "drift", "emptiness", "consolidation")
-"""Which may be observed; in the order in which they act (001:15)."""
+"""The disruption methods, in order of precedence."""
 
-_OURS = ("unmoor.", "cadence.")
+_OWN_PREFIXES = ("unmoor.", "cadence.")
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """All settings, checked. Seconds, unless the name says otherwise."""
+    """All settings, validated. Durations are in seconds."""
 
     batch_max_duration_s: Annotated[
         float, Meta(description="the longest wait for more pending pods; at least 1s")
@@ -139,37 +131,37 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         Meta(description="how many pods ended by a node shutdown each owner keeps; off: all"),
     ] = None
     aws: AWSSettings = AWSSettings()
-    cadence: Cadence = Cadence()
+    cadence: Timing = Timing()
 
 
 class Setting(msgspec.Struct, frozen=True):
-    """One key: its name in the ConfigMap, where its value lives, and how it is read.
+    """One ConfigMap key, with its attribute and parser.
 
-    ``read`` raises ValueError, whose text is the remedy.
+    ``parse`` raises a ValueError whose message is the remedy.
     """
 
     key: str
     group: str
     attribute: str
-    read: Callable[[str], object]
+    parse: Callable[[str], object]
 
     def value(self, settings: Settings) -> object:
-        """What the settings hold for this key."""
-        value: object = getattr(_holder(settings, self.group), self.attribute)
+        """Return this key's value in ``settings``."""
+        value: object = getattr(_get_group(settings, self.group), self.attribute)
         return value
 
     def default_text(self) -> str:
-        """The default as one would write it in the ConfigMap."""
+        """Return the default in ConfigMap syntax."""
         return self.text(DEFAULTS)
 
     def text(self, settings: Settings) -> str:
-        """What the settings hold for this key, as one would write it."""
+        """Return this key's value in ConfigMap syntax."""
         value = self.value(settings)
         if self.attribute.endswith("_s"):
             return OFF if value is None else duration.format_duration(float(str(value)))
         match value:
             case None:
-                return OFF if self._may_be_off() else ""
+                return OFF if self._accepts_off() else ""
             case bool():
                 return str(value).lower()
             case tuple():
@@ -179,16 +171,16 @@ class Setting(msgspec.Struct, frozen=True):
             case _:
                 return str(value)
 
-    def _may_be_off(self) -> bool:
+    def _accepts_off(self) -> bool:
         try:
-            return self.read(OFF) is None
+            return self.parse(OFF) is None
         except ValueError:
             return False
 
     @property
     def description(self) -> str:
-        """What it is good for, for the reference page."""
-        hints = get_type_hints(type(_holder(DEFAULTS, self.group)), include_extras=True)
+        """The description for the reference page."""
+        hints = get_type_hints(type(_get_group(DEFAULTS, self.group)), include_extras=True)
         meta: Meta = hints[self.attribute].__metadata__[0]
         return meta.description or ""
 
@@ -196,36 +188,38 @@ class Setting(msgspec.Struct, frozen=True):
 def read(
     data: Mapping[str, str], last_good: Settings | None = None, *, name: str = CONFIG_MAP_NAME
 ) -> tuple[Settings, tuple[FieldError, ...]]:
-    """Return the settings of a ConfigMap's ``data``, and what is wrong with it, sorted by key.
+    """Parse a ConfigMap's ``data`` into settings and errors, sorted by key.
 
-    ``name``: what the ConfigMap is called, for the error texts.
-    A missing key has its default. A bad value leaves that of ``last_good`` (at first: the default)
-    in force. Unknown keys are ignored, except for those that were meant for us.
+    A missing key has its default. An invalid value keeps that of ``last_good``, or the default.
+    Unknown keys are ignored unless they have one of unmoor's prefixes. ``name`` is the ConfigMap's
+    name, for messages.
     """
-    good = DEFAULTS if last_good is None else last_good
+    fallback = DEFAULTS if last_good is None else last_good
     values: dict[str, dict[str, object]] = {"": {}, "aws": {}, "cadence": {}}
     errors = []
     for setting in SETTINGS:
-        given = data.get(setting.key)
+        raw = data.get(setting.key)
         try:
-            value = setting.value(DEFAULTS) if given is None else setting.read(given)
+            value = setting.value(DEFAULTS) if raw is None else setting.parse(raw)
         except ValueError as error:
-            value = setting.value(good)
-            problem = f"it cannot be used, so it stays {setting.text(good) or 'unset'}"
-            errors.append(FieldError("", f"data[{setting.key}]", given or "", problem, str(error)))
+            value = setting.value(fallback)
+            problem = f"it cannot be used, so it stays {setting.text(fallback) or 'unset'}"
+            errors.append(FieldError("", f"data[{setting.key}]", raw or "", problem, str(error)))
         values[setting.group][setting.attribute] = value
-    errors += _unknown(data)
+    errors += _check_unknown_keys(data)
     settings = Settings(
         aws=msgspec.structs.replace(DEFAULTS.aws, **values["aws"]),
         cadence=msgspec.structs.replace(DEFAULTS.cadence, **values["cadence"]),
     )
     settings = msgspec.structs.replace(settings, **values[""])
-    settings, disagreements = _consistent(settings, good)
-    found = sorted((*errors, *disagreements))
-    return settings, tuple(msgspec.structs.replace(e, object=f"configmap/{name}") for e in found)
+    settings, conflicts = _enforce_ordering(settings, fallback)
+    all_errors = sorted((*errors, *conflicts))
+    return settings, tuple(
+        msgspec.structs.replace(e, object=f"configmap/{name}") for e in all_errors
+    )
 
 
-def _holder(settings: Settings, group: str) -> Settings | AWSSettings | Cadence:
+def _get_group(settings: Settings, group: str) -> Settings | AWSSettings | Timing:
     match group:
         case "aws":
             return settings.aws
@@ -235,29 +229,29 @@ def _holder(settings: Settings, group: str) -> Settings | AWSSettings | Cadence:
             return settings
 
 
-def _unknown(data: Mapping[str, str]) -> list[FieldError]:
-    known = [setting.key for setting in SETTINGS]
+def _check_unknown_keys(data: Mapping[str, str]) -> list[FieldError]:
+    keys = [setting.key for setting in SETTINGS]
     errors = []
     for key, value in data.items():
-        if key.startswith(_OURS) and key not in known:
-            meant = names.nearest(key, known)
-            remedy = f"did you mean {meant}?" if meant else "remove it"
+        if key.startswith(_OWN_PREFIXES) and key not in keys:
+            suggestion = names.closest_match(key, keys)
+            remedy = f"did you mean {suggestion}?" if suggestion else "remove it"
             errors.append(FieldError("", f"data[{key}]", value, "there is no such key", remedy))
     return errors
 
 
-def _consistent(settings: Settings, good: Settings) -> tuple[Settings, list[FieldError]]:
-    """Some values only make sense together; where they do not, all of them stay as they were."""
+def _enforce_ordering(settings: Settings, fallback: Settings) -> tuple[Settings, list[FieldError]]:
+    """Reset each group of timings that is out of order to its last valid values."""
     errors = []
     for attributes in _ASCENDING:
-        given = [getattr(settings.cadence, attribute) for attribute in attributes]
-        if given == sorted(given):
+        values = [getattr(settings.cadence, attribute) for attribute in attributes]
+        if values == sorted(values):
             continue
-        keys = [_camel(attribute.removesuffix("_s")) for attribute in attributes]
-        shown = " > ".join(duration.format_duration(value) for value in given)
-        last = {attribute: getattr(good.cadence, attribute) for attribute in attributes}
-        cadence = msgspec.structs.replace(settings.cadence, **last)
-        settings = msgspec.structs.replace(settings, cadence=cadence)
+        keys = [_camel_case(attribute.removesuffix("_s")) for attribute in attributes]
+        shown = " > ".join(duration.format_duration(value) for value in values)
+        previous = {attribute: getattr(fallback.cadence, attribute) for attribute in attributes}
+        timing = msgspec.structs.replace(settings.cadence, **previous)
+        settings = msgspec.structs.replace(settings, cadence=timing)
         remedy = f"keep {' <= '.join(f'cadence.{key}' for key in keys)}"
         problem = "the values contradict each other, the last good ones stay"
         errors.append(FieldError("", f"data[cadence.{keys[0]}]", shown, problem, remedy))
@@ -271,83 +265,105 @@ _ASCENDING = (
     ("replacement_backoff_s", "replacement_backoff_most_s"),
     ("watch_retry_s", "watch_retry_most_s"),
 )
-"""Cadences that must not exceed the next one."""
+"""Groups of timings in which each must not exceed the next."""
 
 
-def _camel(attribute: str) -> str:
-    first, *rest = attribute.split("_")
-    return first + "".join(word.capitalize() for word in rest)
+def _camel_case(attribute: str) -> str:
+    first, *others = attribute.split("_")
+    return first + "".join(word.capitalize() for word in others)
 
 
 SETTINGS: tuple[Setting, ...] = (
-    Setting("batchMaxDuration", "", "batch_max_duration_s", reading.duration(BATCH_LEAST_S)),
-    Setting("batchIdleDuration", "", "batch_idle_duration_s", reading.duration(BATCH_LEAST_S)),
-    Setting("featureGates.driftEnabled", "", "drift_enabled", reading.boolean),
-    Setting("unmoor.drainDeadline", "", "drain_deadline_s", reading.limit(CADENCE_LEAST_S)),
-    Setting("unmoor.loadBalancerWait", "", "load_balancer_wait_s", reading.duration(0.0)),
-    Setting("unmoor.returningPodsRounds", "", "returning_pods_rounds", reading.count(1)),
-    Setting("unmoor.keptDisruptions", "", "kept_disruptions", reading.count(0)),
-    Setting("unmoor.quietAfterStart", "", "quiet_after_start_s", reading.duration(0.0)),
-    Setting("unmoor.notReadyShareMost", "", "not_ready_share_most", reading.part),
-    Setting("unmoor.failedCommandsMost", "", "failed_commands_most", reading.count(0)),
-    Setting("unmoor.nodesGoingMost", "", "nodes_going_most", reading.most(0)),
-    Setting("unmoor.nodesGoingMostPerProvisioner", "", "nodes_going_most_of_one", reading.most(0)),
-    Setting("unmoor.paused", "", "paused", reading.text),
-    Setting("unmoor.observe", "", "observe", reading.some_of(METHODS)),
+    Setting("batchMaxDuration", "", "batch_max_duration_s", reading.duration_parser(MIN_BATCH_S)),
+    Setting("batchIdleDuration", "", "batch_idle_duration_s", reading.duration_parser(MIN_BATCH_S)),
+    Setting("featureGates.driftEnabled", "", "drift_enabled", reading.parse_bool),
     Setting(
-        "unmoor.consolidationOrder", "", "consolidation_order", reading.one_of(CONSOLIDATION_ORDERS)
+        "unmoor.drainDeadline",
+        "",
+        "drain_deadline_s",
+        reading.optional_duration_parser(MIN_INTERVAL_S),
     ),
-    Setting("unmoor.applyOnly", "", "apply_only", reading.boolean),
-    Setting("unmoor.spotToSpot", "", "spot_to_spot", reading.boolean),
-    Setting("unmoor.leastSaving", "", "least_saving", reading.part),
-    Setting("unmoor.movedWorkloadRespect", "", "moved_workload_respect_s", reading.duration(0.0)),
-    Setting("unmoor.balanced", "", "balanced_factor", reading.factor),
+    Setting("unmoor.loadBalancerWait", "", "load_balancer_wait_s", reading.duration_parser(0.0)),
+    Setting("unmoor.returningPodsRounds", "", "returning_pods_rounds", reading.int_parser(1)),
+    Setting("unmoor.keptDisruptions", "", "kept_disruptions", reading.int_parser(0)),
+    Setting("unmoor.quietAfterStart", "", "quiet_after_start_s", reading.duration_parser(0.0)),
+    Setting("unmoor.notReadyShareMost", "", "not_ready_share_most", reading.parse_ratio),
+    Setting("unmoor.failedCommandsMost", "", "failed_commands_most", reading.int_parser(0)),
+    Setting("unmoor.nodesGoingMost", "", "nodes_going_most", reading.optional_int_parser(0)),
+    Setting(
+        "unmoor.nodesGoingMostPerProvisioner",
+        "",
+        "nodes_going_most_of_one",
+        reading.optional_int_parser(0),
+    ),
+    Setting("unmoor.paused", "", "paused", reading.parse_text),
+    Setting("unmoor.observe", "", "observe", reading.choices_parser(METHODS)),
+    Setting(
+        "unmoor.consolidationOrder",
+        "",
+        "consolidation_order",
+        reading.choice_parser(CONSOLIDATION_ORDERS),
+    ),
+    Setting("unmoor.applyOnly", "", "apply_only", reading.parse_bool),
+    Setting("unmoor.spotToSpot", "", "spot_to_spot", reading.parse_bool),
+    Setting("unmoor.leastSaving", "", "least_saving", reading.parse_ratio),
+    Setting(
+        "unmoor.movedWorkloadRespect", "", "moved_workload_respect_s", reading.duration_parser(0.0)
+    ),
+    Setting("unmoor.balanced", "", "balanced_factor", reading.parse_factor),
     Setting(
         "unmoor.movedWorkloadRespectDeletions",
         "",
         "moved_workload_respect_deletions",
-        reading.boolean,
+        reading.parse_bool,
     ),
-    Setting("unmoor.replacedTypeRespect", "", "replaced_type_respect_s", reading.duration(0.0)),
-    Setting("unmoor.driftShareMost", "", "drift_share_most", reading.part),
-    Setting("unmoor.steering", "", "steering", reading.boolean),
-    Setting("unmoor.rehearsal", "", "rehearsal", reading.boolean),
-    Setting("unmoor.instanceGcStartRounds", "", "instance_gc_start_rounds", reading.count(0)),
-    Setting("unmoor.outOfService", "", "out_of_service", reading.boolean),
-    Setting("unmoor.keptShutdownPods", "", "kept_shutdown_pods", reading.most(0)),
-    Setting("aws.assumeRoleARN", "aws", "assume_role_arn", reading.text),
+    Setting(
+        "unmoor.replacedTypeRespect", "", "replaced_type_respect_s", reading.duration_parser(0.0)
+    ),
+    Setting("unmoor.driftShareMost", "", "drift_share_most", reading.parse_ratio),
+    Setting("unmoor.steering", "", "steering", reading.parse_bool),
+    Setting("unmoor.rehearsal", "", "rehearsal", reading.parse_bool),
+    Setting("unmoor.instanceGcStartRounds", "", "instance_gc_start_rounds", reading.int_parser(0)),
+    Setting("unmoor.outOfService", "", "out_of_service", reading.parse_bool),
+    Setting("unmoor.keptShutdownPods", "", "kept_shutdown_pods", reading.optional_int_parser(0)),
+    Setting("aws.assumeRoleARN", "aws", "assume_role_arn", reading.parse_text),
     Setting(
         "aws.assumeRoleDuration",
         "aws",
         "assume_role_duration_s",
-        reading.duration(ASSUME_ROLE_LEAST_S),
+        reading.duration_parser(MIN_ASSUME_ROLE_S),
     ),
-    Setting("aws.clusterCABundle", "aws", "cluster_ca_bundle", reading.text),
-    Setting("aws.clusterName", "aws", "cluster_name", reading.text),
-    Setting("aws.clusterEndpoint", "aws", "cluster_endpoint", reading.url),
-    Setting("aws.defaultInstanceProfile", "aws", "default_instance_profile", reading.text),
-    Setting("aws.enablePodENI", "aws", "enable_pod_eni", reading.boolean),
+    Setting("aws.clusterCABundle", "aws", "cluster_ca_bundle", reading.parse_text),
+    Setting("aws.clusterName", "aws", "cluster_name", reading.parse_text),
+    Setting("aws.clusterEndpoint", "aws", "cluster_endpoint", reading.parse_url),
+    Setting("aws.defaultInstanceProfile", "aws", "default_instance_profile", reading.parse_text),
+    Setting("aws.enablePodENI", "aws", "enable_pod_eni", reading.parse_bool),
     Setting(
-        "aws.enableENILimitedPodDensity", "aws", "enable_eni_limited_pod_density", reading.boolean
+        "aws.enableENILimitedPodDensity",
+        "aws",
+        "enable_eni_limited_pod_density",
+        reading.parse_bool,
     ),
-    Setting("aws.isolatedVPC", "aws", "isolated_vpc", reading.boolean),
-    Setting("aws.vmMemoryOverheadPercent", "aws", "vm_memory_overhead_percent", reading.share),
-    Setting("aws.interruptionQueueName", "aws", "interruption_queue_name", reading.text),
-    Setting("aws.tags", "aws", "tags", reading.tags),
-    Setting("aws.reservedENIs", "aws", "reserved_enis", reading.count(0)),
+    Setting("aws.isolatedVPC", "aws", "isolated_vpc", reading.parse_bool),
+    Setting(
+        "aws.vmMemoryOverheadPercent", "aws", "vm_memory_overhead_percent", reading.parse_decimal
+    ),
+    Setting("aws.interruptionQueueName", "aws", "interruption_queue_name", reading.parse_text),
+    Setting("aws.tags", "aws", "tags", reading.parse_tags),
+    Setting("aws.reservedENIs", "aws", "reserved_enis", reading.int_parser(0)),
     *(
         Setting(
-            f"cadence.{_camel(attribute.removesuffix('_s'))}",
+            f"cadence.{_camel_case(attribute.removesuffix('_s'))}",
             "cadence",
             attribute,
-            reading.duration(CADENCE_LEAST_S),
+            reading.duration_parser(MIN_INTERVAL_S),
         )
-        for attribute in Cadence.__struct_fields__
+        for attribute in Timing.__struct_fields__
     ),
 )
 """Every key, in the order of the reference page."""
 
-NOT_YET = frozenset(
+UNUSED_KEYS = frozenset(
     {
         "cadence.unsyncedWait",
         "cadence.multiConsolidationLimit",
@@ -358,8 +374,8 @@ NOT_YET = frozenset(
         "cadence.nodeMetrics",
     }
 )
-"""Keys that are checked, and that nothing asks for yet."""
-AT_START = frozenset({"cadence.leaseDuration", "cadence.leaseRenewLimit", "cadence.leaseRetry"})
-"""Keys that are looked at once, when a process starts (``app.process``)."""
+"""Keys that are validated but have no effect yet."""
+STARTUP_KEYS = frozenset({"cadence.leaseDuration", "cadence.leaseRenewLimit", "cadence.leaseRetry"})
+"""Keys that are read only at process start."""
 
 DEFAULTS = Settings()

@@ -1,16 +1,10 @@
-"""Has the static part of a provisioner or node template changed? One text that says so, equal for
-what means the same.
+"""Hashes the static fields of Provisioners and node templates for drift detection.
 
-The static part is what a node cannot change any more once it is there (spec 1.1, 1.4, 7.3; which
-fields: ``drift_fields``). Order does not count, nor does it matter whether something empty or a
-default of the provider is written down. A quantity counts by its amount (R12), so 1Gi and 1024Mi
-are the same, and so do thresholds and durations. 0 and false count: to the kubelet they are not
-"unset".
+Equivalent specs hash the same: order, empty values and explicit provider defaults are ignored, and
+quantities, thresholds and durations are compared by value, so 1Gi equals 1024Mi (R12). 0 and false
+are significant, since the kubelet does not treat them as unset.
 
-A version stands in front: a text of another version, or of another program, says nothing about
-whether something has changed.
-
-Must not: decide what follows from a difference.
+Each hash has a version prefix. A hash of another version or program is not comparable.
 """
 
 from __future__ import annotations
@@ -29,12 +23,12 @@ from unmoor.model.resources import Quantities
 from unmoor.model.taint import Taint
 
 VERSION = "unmoor-3-"
-"""To be counted up whenever the same specification gets another hash."""
+"""Increment whenever the hash of an unchanged spec changes."""
 DIGITS = 16
-"""64 bits: enough for those who have no interest in a collision but their own confusion."""
-SHOWN_CHARS_MAX = 120
-"""A field that is longer is recorded as its digest."""
-NEVER_SHOWN = frozenset({"userData"})
+"""64 bits, which is enough against accidental collisions."""
+MAX_SHOWN_CHARS = 120
+"""Longer fields are recorded as their digest."""
+REDACTED_FIELDS = frozenset({"userData"})
 METADATA_DEFAULTS = {
     "httpEndpoint": "enabled",
     "httpProtocolIPv6": "disabled",
@@ -42,45 +36,45 @@ METADATA_DEFAULTS = {
     "httpTokens": "required",
 }
 
-Fields: TypeAlias = dict[str, Any]
-"""By name, what each means; what is empty is not there."""
+StaticFields: TypeAlias = dict[str, Any]
+"""Normalized values by field name, without empty ones."""
 
 
-def hash_of(provisioner: Provisioner) -> str:
-    """Return ``unmoor-3-`` and sixteen hexadecimal digits. Any object that decodes has one."""
-    return digest(provisioner_fields(provisioner))
+def provisioner_hash(provisioner: Provisioner) -> str:
+    """Return the version prefix and 16 hex digits. Works for invalid Provisioners too."""
+    return hash_fields(provisioner_fields(provisioner))
 
 
-def template_hash_of(template: AWSNodeTemplate) -> str:
-    """The same of a node template."""
-    return digest(template_fields(template))
+def template_hash(template: AWSNodeTemplate) -> str:
+    """Return the hash of a node template's static fields."""
+    return hash_fields(template_fields(template))
 
 
-def digest(fields: Fields) -> str:
-    """Return the hash of what is static."""
-    return VERSION + _digits(fields)
+def hash_fields(fields: StaticFields) -> str:
+    """Return the versioned hash of static fields."""
+    return VERSION + _hex_digest(fields)
 
 
 def is_current(text: str) -> bool:
-    """True for a hash that this version has made; any other says nothing."""
+    """True for a hash of the current version; others are not comparable."""
     return text.startswith(VERSION)
 
 
-def provisioner_fields(provisioner: Provisioner) -> Fields:
-    """Return what is static in a provisioner, in one form for one meaning."""
+def provisioner_fields(provisioner: Provisioner) -> StaticFields:
+    """Return a Provisioner's static fields in normalized form."""
     spec = provisioner.spec
     static = {
         "annotations": spec.annotations,
-        "labels": _labels(spec.labels),
-        "taints": _taints(spec.taints),
-        "startupTaints": _taints(spec.startup_taints),
-        "kubeletConfiguration": _kubelet(spec.kubelet_configuration),
+        "labels": _normalize_labels(spec.labels),
+        "taints": _normalize_taints(spec.taints),
+        "startupTaints": _normalize_taints(spec.startup_taints),
+        "kubeletConfiguration": _normalize_kubelet(spec.kubelet_configuration),
     }
     return _without_empty(static)
 
 
-def template_fields(template: AWSNodeTemplate) -> Fields:
-    """The same of a node template. What is not set counts as its default."""
+def template_fields(template: AWSNodeTemplate) -> StaticFields:
+    """Return a node template's static fields in normalized form, with defaults applied."""
     spec = template.spec
     static = {
         "instanceProfile": spec.instance_profile,
@@ -88,109 +82,107 @@ def template_fields(template: AWSNodeTemplate) -> Fields:
         "userData": spec.user_data,
         "context": spec.context,
         "tags": spec.tags,
-        "metadataOptions": _metadata_options(spec.metadata_options),
-        "blockDeviceMappings": _mappings(spec.block_device_mappings),
+        "metadataOptions": _normalize_metadata_options(spec.metadata_options),
+        "blockDeviceMappings": _normalize_mappings(spec.block_device_mappings),
         "detailedMonitoring": spec.detailed_monitoring or None,
     }
     return _without_empty(static)
 
 
-def record_of(fields: Fields) -> dict[str, str]:
-    """Return each static field as text, so that it can be said later what has changed.
+def serialize_fields(fields: StaticFields) -> dict[str, str]:
+    """Return each static field as text, so that a later change can be described.
 
-    What is long, or nobody else's business (user data may hold secrets), is there as its digest.
+    Long fields and user data, which may hold secrets, are stored as digests.
     """
     texts = {
         name: msgspec.json.encode(value, order="sorted").decode() for name, value in fields.items()
     }
     return {
-        name: f"#{_digits({name: fields[name]})}"
-        if name in NEVER_SHOWN or len(text) > SHOWN_CHARS_MAX
+        name: f"#{_hex_digest({name: fields[name]})}"
+        if name in REDACTED_FIELDS or len(text) > MAX_SHOWN_CHARS
         else text
         for name, text in texts.items()
     }
 
 
-def _digits(fields: Fields) -> str:
+def _hex_digest(fields: StaticFields) -> str:
     text = msgspec.json.encode(fields, order="sorted")
     return hashlib.sha256(text).hexdigest()[:DIGITS]
 
 
-def _metadata_options(options: MetadataOptions | None) -> Fields:
-    """Spec 1.4: these are the defaults where nothing is written."""
+def _normalize_metadata_options(options: MetadataOptions | None) -> StaticFields:
     if options is None:
         return dict(METADATA_DEFAULTS)
     return _without_empty(msgspec.to_builtins(options))
 
 
-def _mappings(mappings: Iterable[BlockDeviceMapping]) -> list[Fields]:
-    """A size counts by its amount; in which order they stand does not."""
-    found = []
-    for one in mappings:
-        written = _without_empty(msgspec.to_builtins(one))
-        size = one.ebs.volume_size if one.ebs is not None else None
+def _normalize_mappings(mappings: Iterable[BlockDeviceMapping]) -> list[StaticFields]:
+    """Compare sizes by value and ignore the order."""
+    normalized = []
+    for mapping in mappings:
+        fields = _without_empty(msgspec.to_builtins(mapping))
+        size = mapping.ebs.volume_size if mapping.ebs is not None else None
         if size is not None:
-            written["ebs"] = {**written["ebs"], **_amounts({"volumeSize": size})}
-        found.append(written)
-    return sorted(found, key=lambda one: msgspec.json.encode(one, order="sorted"))
+            fields["ebs"] = {**fields["ebs"], **_normalize_amounts({"volumeSize": size})}
+        normalized.append(fields)
+    return sorted(normalized, key=lambda item: msgspec.json.encode(item, order="sorted"))
 
 
-def _labels(labels: dict[str, str]) -> dict[str, str]:
-    """An older name means the stable one; where names of one label differ in value, all count."""
+def _normalize_labels(labels: dict[str, str]) -> dict[str, str]:
+    """Replace aliases by the stable key, unless the aliases of one label have different values."""
     values: dict[str, set[str]] = {}
     for name, value in labels.items():
-        values.setdefault(names.normalised(name), set()).add(value)
-    is_clear = {key for key, given in values.items() if len(given) == 1}
+        values.setdefault(names.normalize_label(name), set()).add(value)
+    unambiguous = {key for key, seen in values.items() if len(seen) == 1}
     return {
-        key if (key := names.normalised(name)) in is_clear else name: value
+        key if (key := names.normalize_label(name)) in unambiguous else name: value
         for name, value in labels.items()
     }
 
 
-def _taints(taints: Iterable[Taint]) -> list[tuple[str, str, str]]:
-    """When a taint was added is no part of what was asked for."""
-    return sorted((one.key, one.effect, one.value) for one in taints)
+def _normalize_taints(taints: Iterable[Taint]) -> list[tuple[str, str, str]]:
+    """Ignore the order and ``time_added``."""
+    return sorted((taint.key, taint.effect, taint.value) for taint in taints)
 
 
-def _kubelet(kubelet: KubeletConfiguration | None) -> dict[str, Any]:
+def _normalize_kubelet(kubelet: KubeletConfiguration | None) -> dict[str, Any]:
     if kubelet is None:
         return {}
-    written: dict[str, Any] = msgspec.to_builtins(kubelet)
-    meant = {
+    raw: dict[str, Any] = msgspec.to_builtins(kubelet)
+    normalized = {
         "clusterDNS": sorted(kubelet.cluster_dns),
-        "kubeReserved": _amounts(kubelet.kube_reserved),
-        "systemReserved": _amounts(kubelet.system_reserved),
-        "evictionHard": _thresholds(kubelet.eviction_hard),
-        "evictionSoft": _thresholds(kubelet.eviction_soft),
-        "evictionSoftGracePeriod": _durations(kubelet.eviction_soft_grace_period),
+        "kubeReserved": _normalize_amounts(kubelet.kube_reserved),
+        "systemReserved": _normalize_amounts(kubelet.system_reserved),
+        "evictionHard": _normalize_thresholds(kubelet.eviction_hard),
+        "evictionSoft": _normalize_thresholds(kubelet.eviction_soft),
+        "evictionSoftGracePeriod": _normalize_durations(kubelet.eviction_soft_grace_period),
     }
-    return _without_empty({**written, **meant})
+    return _without_empty({**raw, **normalized})
 
 
-def _amounts(quantities: Quantities) -> dict[str, str]:
-    """What is no quantity counts as it is written. An amount may be too large for JSON."""
+def _normalize_amounts(quantities: Quantities) -> dict[str, str]:
+    """Keep invalid quantities as written. Use strings, as an amount may be too large for JSON."""
     return {
         name: str(quantity.parse(value) if quantity.is_quantity(value) else value)
         for name, value in quantities.items()
     }
 
 
-def _thresholds(thresholds: dict[str, str]) -> dict[str, str]:
-    """An amount, or a share of what there is."""
-    shares = {
+def _normalize_thresholds(thresholds: dict[str, str]) -> dict[str, str]:
+    percentages = {
         name: f"{quantity.parse(value.removesuffix('%'))}%"
         for name, value in thresholds.items()
         if value.endswith("%") and is_percentage(value)
     }
-    return _amounts(thresholds) | shares
+    return _normalize_amounts(thresholds) | percentages
 
 
-def _durations(durations: dict[str, str]) -> dict[str, str]:
-    """What is no duration counts as it is written."""
-    return {name: _seconds(value) for name, value in durations.items()}
+def _normalize_durations(durations: dict[str, str]) -> dict[str, str]:
+    """Keep invalid durations as written."""
+    return {name: _normalize_duration(value) for name, value in durations.items()}
 
 
-def _seconds(value: str) -> str:
+def _normalize_duration(value: str) -> str:
     try:
         return f"{duration.parse(value)}s"
     except duration.DurationError:

@@ -1,4 +1,4 @@
-"""Volumes: claims, volumes, classes, what a node can attach, and what is attached."""
+"""Storage types: claims, volumes, StorageClasses, CSINodes and VolumeAttachments."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class PersistentVolumeClaim(Object):
 
     @property
     def is_bound(self) -> bool:
-        """It names its volume, and its controller has agreed: before that, nobody may use it."""
+        """It names a volume and the PV controller has completed the binding."""
         return bool(self.spec.volume_name) and names.BIND_COMPLETED in self.metadata.annotations
 
 
@@ -30,14 +30,14 @@ class VolumeNodeAffinity(Struct):
 
 
 class CSIVolume(Struct):
-    """A volume of a CSI driver; the handle says whether two are the same."""
+    """A CSI volume, identified by driver and handle."""
 
     driver: str = ""
     volume_handle: str = ""
 
 
 class DiskSource(Struct):
-    """A volume of one of the plugins that Kubernetes once had built in."""
+    """A volume of a legacy in-tree plugin."""
 
     volume_id: str = field(default="", name="volumeID")
 
@@ -80,17 +80,17 @@ class StorageClass(Object):
 
     @property
     def is_default(self) -> bool:
-        """Claims that name no class get this one, or the newest of several that say so."""
+        """Annotated as the default class. If several are, the newest applies."""
         return self.metadata.annotations.get(names.DEFAULT_STORAGE_CLASS) == names.TRUE
 
     @property
-    def is_waiting(self) -> bool:
-        """A volume is made only when a pod that uses it has been given a node."""
+    def waits_for_consumer(self) -> bool:
+        """Its binding mode is WaitForFirstConsumer."""
         return self.volume_binding_mode == "WaitForFirstConsumer"
 
 
-class DriverRoom(Struct):
-    """How many volumes of one driver a node can have; None: as many as one likes."""
+class VolumeNodeResources(Struct):
+    """The attach limit of one driver on a node; None: unlimited."""
 
     count: int | None = None
 
@@ -100,7 +100,7 @@ class CSINodeDriver(Struct):
 
     name: str = ""
     node_id: str = field(default="", name="nodeID")
-    allocatable: DriverRoom | None = None
+    allocatable: VolumeNodeResources | None = None
 
 
 class CSINodeSpec(Struct):
@@ -124,10 +124,10 @@ class CSINode(Object):
         }
 
 
-def csi_node_with(name: str, limits: Mapping[str, int]) -> CSINode:
+def build_csi_node(name: str, limits: Mapping[str, int]) -> CSINode:
     """Build the CSINode of a node with these limits by driver."""
     drivers = tuple(
-        CSINodeDriver(name=driver, node_id=name, allocatable=DriverRoom(count=limit))
+        CSINodeDriver(name=driver, node_id=name, allocatable=VolumeNodeResources(count=limit))
         for driver, limit in sorted(limits.items())
     )
     return CSINode(metadata=ObjectMeta(name=name), spec=CSINodeSpec(drivers=drivers))

@@ -1,15 +1,13 @@
-"""How does one read a table as it was, while it goes on? By what it held before each later change.
+"""A dictionary with O(1) snapshots.
 
-To copy 150,000 entries takes tens of milliseconds, in which nobody else has a turn. A ``Past``
-costs nothing when it is made: it looks into the table itself, and into what its changes have
-replaced since. A ``Table`` tells its pasts before it changes; a past that nobody keeps is told
-nothing more.
+Copying 150,000 entries would block the event loop for tens of milliseconds. A ``TableSnapshot``
+instead reads the live table and overlays the old values of the keys that have changed since. The
+table records those values in every snapshot that is still referenced.
 
-A past may be read on another thread than the one that changes the table. Each look into a
-dictionary is one step, and their order does the rest: whoever reads looks into the table first and
-at what was replaced afterwards, and whoever writes does it the other way round.
+A snapshot may be read on another thread. Each dict operation is atomic, and ordering does the rest:
+readers check the table and then the overlay; the writer updates the overlay and then the table.
 
-Must not: be changed by two threads, or by anything but ``put`` and ``remove``.
+Only one thread may write, and only through ``put`` and ``remove``.
 """
 
 from __future__ import annotations
@@ -24,116 +22,123 @@ V = TypeVar("V")
 _ABSENT: Final[Any] = object()
 
 
-class Table(dict[K, V]):
-    """A dictionary that can be remembered."""
+class VersionedTable(dict[K, V]):
+    """A dictionary that supports snapshots."""
 
-    __slots__ = ("_latest", "_pasts")
+    __slots__ = ("_latest", "_snapshots")
 
     def __init__(self) -> None:
-        """Start empty, with no past."""
+        """Start empty."""
         super().__init__()
-        self._pasts: list[ref[Past[K, V]]] = []
-        self._latest: Past[K, V] | None = None
+        self._snapshots: list[ref[TableSnapshot[K, V]]] = []
+        self._latest: TableSnapshot[K, V] | None = None
 
     def put(self, key: K, value: V) -> None:
-        """Have ``value`` there from now on."""
-        if self._pasts:
-            self._remember(key)
+        """Set the value of a key."""
+        if self._snapshots:
+            self._save_old_value(key)
         self[key] = value
 
     def remove(self, key: K) -> V | None:
-        """Have nothing there from now on; return what was there."""
-        if self._pasts:
-            self._remember(key)
+        """Remove a key and return its value, None if it was absent."""
+        if self._snapshots:
+            self._save_old_value(key)
         return self.pop(key, None)
 
-    def past(self) -> Past[K, V]:
-        """The table as it is now, for as long as it is kept. Until it changes, all share one."""
+    def snapshot(self) -> TableSnapshot[K, V]:
+        """Return a snapshot. Calls share one snapshot until the next write."""
         latest = self._latest
         if latest is None:
-            latest = self._latest = Past(self)
-            self._pasts = [*(one for one in self._pasts if one() is not None), ref(latest)]
+            latest = self._latest = TableSnapshot(self)
+            self._snapshots = [
+                *(weak for weak in self._snapshots if weak() is not None),
+                ref(latest),
+            ]
         return latest
 
-    def _remember(self, key: K) -> None:
+    def _save_old_value(self, key: K) -> None:
         self._latest = None
-        for one in self._pasts:
-            past = one()
-            if past is not None:
-                past.note(key, self.get(key, _ABSENT))
+        for weak in self._snapshots:
+            snapshot = weak()
+            if snapshot is not None:
+                snapshot.save_old_value(key, self.get(key, _ABSENT))
 
 
-class Past(Mapping[K, V], Generic[K, V]):
-    """A table as it was at one moment. To look a key up is cheap, to go through all is a copy."""
+class TableSnapshot(Mapping[K, V], Generic[K, V]):
+    """A table's state at one moment. Lookups are cheap; iteration copies the table."""
 
-    __slots__ = ("__weakref__", "_before", "_table")
+    __slots__ = ("__weakref__", "_old_values", "_table")
 
-    def __init__(self, table: Table[K, V]) -> None:
-        """Begin now."""
+    def __init__(self, table: VersionedTable[K, V]) -> None:
+        """Capture the table's current state."""
         self._table = table
-        self._before: dict[K, V] = {}
+        self._old_values: dict[K, V] = {}
 
-    def since(self, later: Table[K, V] | Past[K, V]) -> Collection[K] | None:
+    def changed_keys(
+        self, later: VersionedTable[K, V] | TableSnapshot[K, V]
+    ) -> Collection[K] | None:
         """Return the keys that may differ in a later state of the same table.
 
-        None when ``later`` is neither the table nor one of its pasts: nobody knows.
+        None if ``later`` is neither the table nor one of its snapshots.
         """
-        if later is self._table or (isinstance(later, Past) and later.shows(self._table)):
-            return self._before.copy().keys()
+        if later is self._table or (
+            isinstance(later, TableSnapshot) and later.is_backed_by(self._table)
+        ):
+            return self._old_values.copy().keys()
         return None
 
-    def shows(self, table: Table[K, V]) -> bool:
-        """True when it is a past of this table."""
+    def is_backed_by(self, table: VersionedTable[K, V]) -> bool:
+        """True if this is a snapshot of ``table``."""
         return self._table is table
 
-    def note(self, key: K, value: V) -> None:
-        """Be told what is about to be replaced."""
-        self._before.setdefault(key, value)
+    def save_old_value(self, key: K, value: V) -> None:
+        """Record a key's value before it is first overwritten."""
+        self._old_values.setdefault(key, value)
 
     def __getitem__(self, key: K) -> V:
-        """What was there; raises KeyError."""
-        now = self._table.get(key, _ABSENT)
-        value: V = self._before.get(key, now)
+        """Return the value at snapshot time; raises KeyError."""
+        current = self._table.get(key, _ABSENT)
+        value: V = self._old_values.get(key, current)
         if value is _ABSENT:
             raise KeyError(key)
         return value
 
     def get(self, key: K, default: Any = None) -> Any:
-        """What was there, or the default."""
-        now = self._table.get(key, _ABSENT)
-        value = self._before.get(key, now)
+        """Return the value at snapshot time, or the default."""
+        current = self._table.get(key, _ABSENT)
+        value = self._old_values.get(key, current)
         return default if value is _ABSENT else value
 
     def __contains__(self, key: object) -> bool:
-        """Whether something was there."""
+        """True if the key existed at snapshot time."""
         return self.get(key, _ABSENT) is not _ABSENT  # type: ignore[arg-type]
 
     def __iter__(self) -> Iterator[K]:
         """Every key, in no particular order."""
-        return iter(self.whole())
+        return iter(self.to_dict())
 
     def __len__(self) -> int:
-        """How many there were."""
-        return len(self.whole())
+        """The number of entries at snapshot time."""
+        return len(self.to_dict())
 
     def keys(self) -> KeysView[K]:
         """Every key."""
-        return self.whole().keys()
+        return self.to_dict().keys()
 
     def values(self) -> ValuesView[V]:
         """Every value."""
-        return self.whole().values()
+        return self.to_dict().values()
 
     def items(self) -> ItemsView[K, V]:
         """Every key with its value."""
-        return self.whole().items()
+        return self.to_dict().items()
 
-    def whole(self) -> dict[K, V]:
-        """All of it as a dictionary, for whoever looks up most of it."""
-        whole = dict(self._table)
-        for key, value in self._before.copy().items():
+    def to_dict(self) -> dict[K, V]:
+        """Return a plain copy, which is faster for many lookups."""
+        result = dict(self._table)
+        for key, value in self._old_values.copy().items():
             if value is _ABSENT:
-                whole.pop(key, None)
+                result.pop(key, None)
             else:
-                whole[key] = value
-        return whole
+                result[key] = value
+        return result

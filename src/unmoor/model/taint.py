@@ -1,10 +1,7 @@
-"""Which pods may be on a tainted node, and which taints are the same.
+"""Taints and tolerations.
 
-A taint is identified by key and effect; its value does not make it another taint, because the API
-server refuses two of them on one node (API reference: Node.spec.taints).
-
-Must not: know nodes or pods. Values are judged by :mod:`unmoor.model.validation`, so any text
-decodes here; a toleration with an operator that nobody knows simply tolerates nothing.
+A taint is identified by key and effect, since the API server rejects two such taints on one node
+whatever their values. Any text decodes; a toleration with an unknown operator tolerates nothing.
 """
 
 from __future__ import annotations
@@ -21,8 +18,8 @@ PREFER_NO_SCHEDULE = "PreferNoSchedule"
 NO_EXECUTE = "NoExecute"
 EFFECTS = (NO_SCHEDULE, PREFER_NO_SCHEDULE, NO_EXECUTE)
 
-KEEPS_OUT = (NO_SCHEDULE, NO_EXECUTE)
-"""The effects that a pod must tolerate in order to be placed."""
+HARD_EFFECTS = (NO_SCHEDULE, NO_EXECUTE)
+"""The effects that a pod must tolerate to be scheduled."""
 
 EXISTS = "Exists"
 GREATER = "Gt"
@@ -33,7 +30,7 @@ _INTEGER = re.compile(r"0|-?[1-9][0-9]{0,18}")
 
 
 class Taint(Struct):
-    """A mark on a node that keeps pods away (API reference: core/v1 Taint)."""
+    """API reference: core/v1 Taint."""
 
     key: str = ""
     value: str = ""
@@ -56,7 +53,7 @@ class Taint(Struct):
 
 
 class Toleration(Struct):
-    """What a pod puts up with (API reference: core/v1 Toleration). ``operator`` "" means Equal."""
+    """API reference: core/v1 Toleration. An empty ``operator`` means Equal."""
 
     key: str = ""
     operator: str = ""
@@ -67,22 +64,22 @@ class Toleration(Struct):
 
 CORDON = Taint(key=names.UNSCHEDULABLE, effect=NO_SCHEDULE)
 """A pod that tolerates this may be bound to a cordoned node."""
-GOING_SOON = Taint(key=names.GOING_SOON, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
-"""Ours, on nodes that are to go soon. With another value it is a person's."""
+SOFT_TAINT = Taint(key=names.SOFT_TAINT, value=names.TRUE, effect=PREFER_NO_SCHEDULE)
+"""unmoor's taint on likely next candidates. With another value, the taint is a user's."""
 
 
-def is_going_soon(one: Taint) -> bool:
-    """True for our own mark of a node that is to go soon, whenever it was set."""
-    return one.identity == GOING_SOON.identity and one.value == GOING_SOON.value
+def is_soft_taint(taint: Taint) -> bool:
+    """True for unmoor's soft taint, ignoring ``time_added``."""
+    return taint.identity == SOFT_TAINT.identity and taint.value == SOFT_TAINT.value
 
 
 def tolerates(toleration: Toleration, taint: Taint) -> bool:
-    """True when the toleration covers the taint, for however long.
+    """True when the toleration matches the taint, ignoring ``toleration_seconds``.
 
-    An empty key or effect covers every key or effect. Gt and Lt compare the *taint's* value with
-    the toleration's as 64-bit integers; a value that is no integer is not tolerated (Kubernetes
-    1.35 and later, behind the gate TaintTolerationComparisonOperators: where the gate is off, the
-    server refuses such pods, so there is nothing to switch here).
+    An empty key or effect matches all. Gt and Lt compare the taint's value with the toleration's as
+    64-bit integers; a non-integer is not tolerated. They need the feature gate
+    TaintTolerationComparisonOperators (Kubernetes 1.35); without it the server rejects such pods,
+    so no switch is needed here.
     """
     if toleration.effect and toleration.effect != taint.effect:
         return False
@@ -94,7 +91,7 @@ def tolerates(toleration: Toleration, taint: Taint) -> bool:
         case "Exists":
             return True
         case "Gt" | "Lt":
-            return _compares(toleration.operator, toleration.value, taint.value)
+            return _compare(toleration.operator, toleration.value, taint.value)
         case _:
             return False
 
@@ -103,12 +100,12 @@ def first_untolerated(
     tolerations: Iterable[Toleration],
     taints: Iterable[Taint],
     *,
-    effects: tuple[str, ...] = KEEPS_OUT,
+    effects: tuple[str, ...] = HARD_EFFECTS,
 ) -> Taint | None:
-    """Return the first taint with one of ``effects`` that nothing covers: the witness of a no."""
-    known = tuple(tolerations)
+    """Return the first taint with one of ``effects`` that is not tolerated."""
+    all_tolerations = tuple(tolerations)
     for taint in taints:
-        if taint.effect in effects and not any(tolerates(one, taint) for one in known):
+        if taint.effect in effects and not any(tolerates(t, taint) for t in all_tolerations):
             return taint
     return None
 
@@ -117,20 +114,20 @@ def tolerates_all(
     tolerations: Iterable[Toleration],
     taints: Iterable[Taint],
     *,
-    effects: tuple[str, ...] = KEEPS_OUT,
+    effects: tuple[str, ...] = HARD_EFFECTS,
 ) -> bool:
     """True when every taint with one of ``effects`` is covered by some toleration."""
     return first_untolerated(tolerations, taints, effects=effects) is None
 
 
-def is_same(one: Taint, other: Taint) -> bool:
+def is_same(taint: Taint, other: Taint) -> bool:
     """True when key and effect agree; the values may differ."""
-    return one.identity == other.identity
+    return taint.identity == other.identity
 
 
-def has(taints: Iterable[Taint], wanted: Taint) -> bool:
-    """True when one of ``taints`` is the same as ``wanted``."""
-    return any(is_same(taint, wanted) for taint in taints)
+def has(taints: Iterable[Taint], target: Taint) -> bool:
+    """True when one of ``taints`` has the key and effect of ``target``."""
+    return any(is_same(taint, target) for taint in taints)
 
 
 def merge(existing: Iterable[Taint], added: Iterable[Taint]) -> tuple[Taint, ...]:
@@ -146,18 +143,18 @@ def merge(existing: Iterable[Taint], added: Iterable[Taint]) -> tuple[Taint, ...
 
 def without(taints: Iterable[Taint], removed: Iterable[Taint]) -> tuple[Taint, ...]:
     """Return the taints that are not the same as any of ``removed``, in their order."""
-    gone = {taint.identity for taint in removed}
-    return tuple(taint for taint in taints if taint.identity not in gone)
+    identities = {taint.identity for taint in removed}
+    return tuple(taint for taint in taints if taint.identity not in identities)
 
 
-def _compares(operator: str, tolerated: str, tainted: str) -> bool:
-    threshold, value = _integer(tolerated), _integer(tainted)
+def _compare(operator: str, tolerated: str, tainted: str) -> bool:
+    threshold, value = _parse_int64(tolerated), _parse_int64(tainted)
     if threshold is None or value is None:
         return False
     return value > threshold if operator == GREATER else value < threshold
 
 
-def _integer(text: str) -> int | None:
+def _parse_int64(text: str) -> int | None:
     if not _INTEGER.fullmatch(text):
         return None
     number = int(text)

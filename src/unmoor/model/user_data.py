@@ -1,4 +1,4 @@
-"""Finds user data that no launch could use. Messages never quote it: it often holds credentials."""
+"""Validates user data before launch. Messages never quote it, as it may hold credentials."""
 
 from __future__ import annotations
 

@@ -1,11 +1,7 @@
-"""What is wrong with what a person wrote, said so that they can mend it.
+"""Field errors, and the validation rules that several kinds share.
 
-Objects decode leniently, so that one bad object cannot hide the others; then each is judged by the
-``validate`` of its own module, which collects *every* error. A controller leaves an invalid object
-alone and reports its errors. Here are the error, the collector, and the checks that several kinds
-share (spec 1.1, 1.4).
-
-Must not: know a whole kind, or repair anything.
+Objects decode leniently, so that one bad object cannot hide the others. Each kind's ``validate``
+then collects all errors. A controller skips an invalid object and reports its errors.
 """
 
 from __future__ import annotations
@@ -21,22 +17,22 @@ from unmoor.model.taint import Taint
 
 AT_LEAST_ONE_VALUE = frozenset({"In"})
 ONE_INTEGER = frozenset({"Gt", "Lt", "Gte", "Lte"})
-BOUND = "0*[0-9]{1,18}"
-"""An integer that is not negative and that 64 bits hold, whatever is one more."""
-BOUND_NAMED = "one integer that is not negative and has 18 digits or fewer"
-LABELS_MOST = 100
-TAINTS_MOST = 100
+BOUND_PATTERN = "0*[0-9]{1,18}"
+"""A non-negative integer that still fits 64 bits after adding one."""
+BOUND_DESCRIPTION = "one integer that is not negative and has 18 digits or fewer"
+MAX_LABELS = 100
+MAX_TAINTS = 100
 """In each of taints and startupTaints."""
-REQUIREMENTS_MOST = 100
-"""The API server wants these bounds: it runs rules over each entry."""
-SHOWN_CHARS_MAX = 200
-"""So much of a text that somebody wrote is repeated to them; an API object may hold a megabyte."""
+MAX_REQUIREMENTS = 100
+"""The API server requires these limits to bound the cost of CEL rules."""
+MAX_SHOWN_CHARS = 200
+"""How much of a user's value a message repeats; an API object may hold a megabyte."""
 
 
 class FieldError(msgspec.Struct, frozen=True, order=True):
-    """One thing that is wrong: where, what stands there, why it cannot be, what to do instead.
+    """One validation error: object, field, value, problem and remedy.
 
-    ``object`` is named as in ``provisioner/default``, ``field`` is the path as the API spells it.
+    ``object`` is written as ``provisioner/default``; ``field`` is the API field path.
     """
 
     object: str
@@ -46,76 +42,82 @@ class FieldError(msgspec.Struct, frozen=True, order=True):
     remedy: str
 
     def __str__(self) -> str:
-        """``provisioner/default: spec.weight is '200': it is above 100; use 1 to 100``."""
-        stands = f" is {self.value!r}" if self.value else ""
-        return f"{self.object}: {self.field}{stands}: {self.problem}; {self.remedy}"
+        """Format as ``object: field is 'value': problem; remedy``."""
+        value = f" is {self.value!r}" if self.value else ""
+        return f"{self.object}: {self.field}{value}: {self.problem}; {self.remedy}"
 
 
-def cut(text: str, most: int = SHOWN_CHARS_MAX) -> str:
-    """The beginning of a text longer than ``most`` characters, and how long it is."""
-    if len(text) <= most:
+def truncate_text(text: str, max_chars: int = MAX_SHOWN_CHARS) -> str:
+    """Truncate a text to ``max_chars`` characters, appending its original length."""
+    if len(text) <= max_chars:
         return text
-    return f"{text[:most]}... ({len(text)} characters)"
+    return f"{text[:max_chars]}... ({len(text)} characters)"
 
 
-class Findings:
-    """Collects the errors of one object, in the order in which the rules are read."""
+class ErrorList:
+    """Collects the validation errors of one object, in the order of the checks."""
 
     def __init__(self, subject: str) -> None:
-        """``subject``: the object as a person would name it."""
+        """``subject`` names the object in messages."""
         self._subject = subject
         self._errors: list[FieldError] = []
 
     @property
     def errors(self) -> tuple[FieldError, ...]:
-        """Everything found so far."""
+        """The errors collected so far."""
         return tuple(self._errors)
 
     def add(self, field: str, value: object, problem: str, remedy: str) -> None:
-        """Note one error. ``value`` is shown as it stands there; "" when nothing does."""
+        """Add an error. ``value`` is the offending value, "" if there is none."""
         self._errors.append(
-            FieldError(self._subject, cut(field), cut(str(value)), cut(problem), remedy)
+            FieldError(
+                self._subject,
+                truncate_text(field),
+                truncate_text(str(value)),
+                truncate_text(problem),
+                remedy,
+            )
         )
 
-    def qualified_name(self, field: str, key: str) -> bool:
-        """Check a label, annotation or taint key; True when it is in order."""
-        problem = names.qualified_name_problem(key) if key else "it is empty"
+    def check_key(self, field: str, key: str) -> bool:
+        """Check a label, annotation or taint key; True if it is valid."""
+        problem = names.check_qualified_name(key) if key else "it is empty"
         if problem:
             self.add(field, key, f"the key {key!r} is not valid: {problem}", "rename the key")
         return not problem
 
-    def label_value(self, field: str, value: str) -> None:
+    def check_label_value(self, field: str, value: str) -> None:
         """Check a value that becomes the value of a label or a taint."""
-        problem = names.label_value_problem(value)
+        problem = names.check_label_value(value)
         if problem:
             self.add(field, value, problem, "change the value")
 
-    def at_least(self, field: str, value: int | None, least: int, remedy: str) -> None:
+    def check_min(self, field: str, value: int | None, minimum: int, remedy: str) -> None:
         """Check a number that may be unset."""
-        if value is not None and value < least:
-            self.add(field, value, f"it is below {least}", remedy)
+        if value is not None and value < minimum:
+            self.add(field, value, f"it is below {minimum}", remedy)
 
-    def at_most(self, field: str, count: int, most: int) -> None:
+    def check_max_items(self, field: str, count: int, maximum: int) -> None:
         """Check how many entries a list or a map has."""
-        if count > most:
-            self.add(field, f"{count} entries", f"it has more than {most}", "remove some")
+        if count > maximum:
+            self.add(field, f"{count} entries", f"it has more than {maximum}", "remove some")
 
-    def between(self, field: str, value: int | None, least: int, most: int) -> None:
-        """Check a number that may be unset, limits included."""
-        if value is not None and not least <= value <= most:
-            side = f"below {least}" if value < least else f"above {most}"
-            self.add(field, value, f"it is {side}", f"use {least} to {most}")
+    def check_range(self, field: str, value: int | None, minimum: int, maximum: int) -> None:
+        """Check an optional number against an inclusive range."""
+        if value is not None and not minimum <= value <= maximum:
+            side = f"below {minimum}" if value < minimum else f"above {maximum}"
+            self.add(field, value, f"it is {side}", f"use {minimum} to {maximum}")
 
-    def one_of(self, field: str, value: str | None, allowed: Iterable[str]) -> None:
-        """Check a choice that may be unset."""
+    def check_enum(self, field: str, value: str | None, allowed: Iterable[str]) -> None:
+        """Check an optional value against the allowed ones."""
         choices = tuple(allowed)
         if value is not None and value not in choices:
-            meant = names.nearest(value, choices)
-            hint = f" (did you mean {meant}?)" if meant else ""
+            suggestion = names.closest_match(value, choices)
+            hint = f" (did you mean {suggestion}?)" if suggestion else ""
             remedy = f"use one of {', '.join(choices)}{hint}"
             self.add(field, value, "it is not a known choice", remedy)
 
-    def duration(self, field: str, text: str) -> None:
+    def check_duration(self, field: str, text: str) -> None:
         """Check a duration, which must not be negative."""
         try:
             duration.parse(text)
@@ -125,13 +127,13 @@ class Findings:
         if text.startswith("-"):
             self.add(field, text, "it is negative", "use zero or more")
 
-    def amounts(self, field: str, quantities: resources.Quantities) -> None:
+    def check_amounts(self, field: str, quantities: resources.Quantities) -> None:
         """Check quantities by resource name, none of which may be negative."""
         for name, value in quantities.items():
-            self.amount(f"{field}.{name}", name, value)
+            self.check_amount(f"{field}.{name}", name, value)
 
-    def amount(self, field: str, name: str, value: str | float) -> None:
-        """Check one quantity of a resource: readable, not negative, and one we can count with."""
+    def check_amount(self, field: str, name: str, value: str | float) -> None:
+        """Check that a quantity parses, is not negative and is below MAX_AMOUNT."""
         try:
             amount = resources.parse_amount(name, value)
         except quantity.QuantityError as error:
@@ -139,69 +141,69 @@ class Findings:
             return
         if amount < 0:
             self.add(field, value, "it is negative", "use zero or more")
-        elif amount >= resources.AMOUNT_LIMIT:
+        elif amount >= resources.MAX_AMOUNT:
             self.add(field, value, "it is more than can be counted", "use a smaller quantity")
 
-    def labels(self, field: str, labels: Mapping[str, str]) -> None:
-        """Check labels that a person wants on every node (spec 1.1)."""
-        self.at_most(field, len(labels), LABELS_MOST)
+    def check_labels(self, field: str, labels: Mapping[str, str]) -> None:
+        """Check user-defined node labels."""
+        self.check_max_items(field, len(labels), MAX_LABELS)
         for key, value in labels.items():
-            where = f"{field}[{key}]"
+            path = f"{field}[{key}]"
             if key == names.PROVISIONER_NAME:
-                self.add(where, value, "this label is set by the system", "remove it")
+                self.add(path, value, "this label is set by the system", "remove it")
                 continue
-            if self.qualified_name(where, key):
-                self._restricted(where, key, value)
-            self.label_value(where, value)
+            if self.check_key(path, key):
+                self._check_restricted(path, key, value)
+            self.check_label_value(path, value)
 
-    def _restricted(self, field: str, key: str, value: str) -> None:
-        problem = names.restricted_label_problem(key)
+    def _check_restricted(self, field: str, key: str, value: str) -> None:
+        problem = names.check_restricted_label(key)
         if problem:
             remedy = "use a label of your own domain, or node-restriction.kubernetes.io"
             self.add(field, value, f"the label {key} {problem}", remedy)
 
-    def taints(self, fields: Mapping[str, tuple[Taint, ...]]) -> None:
-        """Check taints by the field they stand in; across all of them none may appear twice."""
+    def check_taints(self, fields: Mapping[str, tuple[Taint, ...]]) -> None:
+        """Check taints by field path; a key and effect may appear only once across all fields."""
         seen: dict[tuple[str, str], str] = {}
         for field, taints in fields.items():
-            self.at_most(field, len(taints), TAINTS_MOST)
-            for index, one in enumerate(taints):
-                where = f"{field}[{index}]"
-                self.qualified_name(f"{where}.key", one.key)
-                self.label_value(f"{where}.value", one.value)
-                if one.effect:
-                    self.one_of(f"{where}.effect", one.effect, taint.EFFECTS)
-                first = seen.setdefault(one.identity, where)
-                if first != where:
+            self.check_max_items(field, len(taints), MAX_TAINTS)
+            for index, entry in enumerate(taints):
+                path = f"{field}[{index}]"
+                self.check_key(f"{path}.key", entry.key)
+                self.check_label_value(f"{path}.value", entry.value)
+                if entry.effect:
+                    self.check_enum(f"{path}.effect", entry.effect, taint.EFFECTS)
+                first = seen.setdefault(entry.identity, path)
+                if first != path:
                     problem = f"the same key and effect stand in {first}"
-                    self.add(where, one.identity_text, problem, "remove one of them")
+                    self.add(path, entry.identity_text, problem, "remove one of them")
 
-    def requirements(
+    def check_requirements(
         self,
         field: str,
         requirements: Sequence[NodeSelectorRequirement],
         *,
         operators: tuple[str, ...] = OPERATORS,
     ) -> None:
-        """Check requirements on node labels that a person wrote (spec 1.1)."""
-        self.at_most(field, len(requirements), REQUIREMENTS_MOST)
-        for index, one in enumerate(requirements):
-            where = f"{field}[{index}]"
-            key = names.normalised(one.key)
+        """Check user-defined requirements on node labels."""
+        self.check_max_items(field, len(requirements), MAX_REQUIREMENTS)
+        for index, requirement in enumerate(requirements):
+            path = f"{field}[{index}]"
+            key = names.normalize_label(requirement.key)
             if key == names.PROVISIONER_NAME:
-                self.add(f"{where}.key", key, "this label is set by the system", "remove it")
-            elif self.qualified_name(f"{where}.key", key):
-                self._restricted(f"{where}.key", key, key)
-            self.one_of(f"{where}.operator", one.operator, operators)
-            for value in one.values:
-                self.label_value(f"{where}.values", value)
-            self._arity(f"{where}.values", one)
+                self.add(f"{path}.key", key, "this label is set by the system", "remove it")
+            elif self.check_key(f"{path}.key", key):
+                self._check_restricted(f"{path}.key", key, key)
+            self.check_enum(f"{path}.operator", requirement.operator, operators)
+            for value in requirement.values:
+                self.check_label_value(f"{path}.values", value)
+            self._check_arity(f"{path}.values", requirement)
 
-    def _arity(self, field: str, one: NodeSelectorRequirement) -> None:
-        given = ", ".join(one.values)
-        if one.operator in AT_LEAST_ONE_VALUE and not one.values:
-            self.add(field, given, f"{one.operator} has no values", "name at least one")
-        is_bound = len(one.values) == 1 and re.fullmatch(BOUND, one.values[0]) is not None
-        if one.operator in ONE_INTEGER and not is_bound:
-            problem = f"{one.operator} compares with {BOUND_NAMED}"
-            self.add(field, given, problem, "give exactly one, as in [8]")
+    def _check_arity(self, field: str, req: NodeSelectorRequirement) -> None:
+        values = ", ".join(req.values)
+        if req.operator in AT_LEAST_ONE_VALUE and not req.values:
+            self.add(field, values, f"{req.operator} has no values", "name at least one")
+        is_bound = len(req.values) == 1 and re.fullmatch(BOUND_PATTERN, req.values[0]) is not None
+        if req.operator in ONE_INTEGER and not is_bound:
+            problem = f"{req.operator} compares with {BOUND_DESCRIPTION}"
+            self.add(field, values, problem, "give exactly one, as in [8]")

@@ -1,7 +1,6 @@
-"""The owners of pods: who makes another one when a pod is gone, and how many are ready.
+"""Workload controllers: ReplicaSet, Deployment, StatefulSet, DaemonSet and Job.
 
-Only what R3 needs (has the owner as many ready pods as before?), what reports name, and what the
-controllers of a simulated cluster keep.
+Only the fields needed for workload recovery (R3), reports and the simulated controllers.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ DAEMON_TOLERATIONS = tuple(
         (names.UNSCHEDULABLE, taint.NO_SCHEDULE),
     )
 )
-"""What every DaemonSet pod puts up with (API reference: DaemonSet, taints and tolerations)."""
+"""The tolerations that the DaemonSet controller adds to every pod."""
 
 
 class WorkloadSpec(Struct):
@@ -61,7 +60,7 @@ class Deployment(Object):
 
 
 class StatefulSetStatus(WorkloadStatus):
-    """Observed counts of a StatefulSet; ``current_revision`` names the templates all pods had."""
+    """Observed counts of a StatefulSet, and its ``current_revision``."""
 
     current_revision: str = ""
 
@@ -74,7 +73,7 @@ class StatefulSet(Object):
 
 
 class TemplateMeta(Struct):
-    """Labels and annotations of the pods to come."""
+    """The labels and annotations of a template."""
 
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
@@ -88,14 +87,14 @@ class DaemonSetStatus(Struct):
 
 
 class PodTemplate(Struct):
-    """What each pod of an owner starts as (API reference: v1.PodTemplateSpec)."""
+    """API reference: v1.PodTemplateSpec."""
 
     metadata: TemplateMeta = TemplateMeta()
     spec: PodSpec = PodSpec()
 
 
 class DaemonSetSpec(Struct):
-    """Which pods are its own, and what each starts as."""
+    """API reference: apps/v1 DaemonSetSpec."""
 
     selector: LabelSelector | None = None
     template: PodTemplate = PodTemplate()
@@ -132,7 +131,7 @@ class Job(Object):
 
     @property
     def is_finished(self) -> bool:
-        """Complete or Failed: no pod of it will come back."""
+        """Complete or Failed, so it creates no more pods."""
         return any(c.type in {"Complete", "Failed"} and c.is_true for c in self.status.conditions)
 
 

@@ -1,8 +1,4 @@
-"""What should change, and why not the rest?
+"""Disruption, provisioning and shutdown decisions, with a verdict for each node.
 
-Candidates, drift, one module per deprovisioning method, and a verdict with its evidence for each
-node that stays as it is.
-
-May import: engine and below.
-Must not: do any I/O, read any clock, carry anything out.
+This package does no I/O and reads no clock.
 """

@@ -1,12 +1,10 @@
-"""Which of these nodes may go now, with those of their provisioner that are going already?
+"""Applies disruption budgets and concurrency limits to candidates.
 
-A look is about nodes that go, or about those whose going is only observed, never about both.
+A pass covers either the nodes that are acted on or the observed ones, never both.
 
-A provisioner's budgets count its nodes that are up; those that are deleted, are in a command, or
-are not ready use them up, whoever made them so (spec 4.3). The limits that the settings set count
-nodes alone, those of the command with those that are deleted or in a command already.
-
-Must not: order nodes, or read budgets (``budgets``).
+A provisioner's budgets are based on its initialized nodes. Nodes that are deleted, in a command or
+NotReady consume them, whatever the cause. The limits in the settings count only the command's nodes
+and those already deleted or in a command.
 """
 
 from __future__ import annotations
@@ -21,222 +19,254 @@ from unmoor.model.kinds import NODES
 from unmoor.model.node import Node
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import budgets, observing
-from unmoor.policy.budgets import Allowed
-from unmoor.policy.command import Candidate, Found, Judged, refused
-from unmoor.policy.look import Look
-from unmoor.policy.ownership import is_ours
+from unmoor.policy.budgets import AllowedDisruptions
+from unmoor.policy.command import Candidate, CandidateResult, CandidateScan, reject_candidate
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.ownership import is_managed_node
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-OF_ALL = "unmoor.nodesGoingMost"
-OF_ONE = "unmoor.nodesGoingMostPerProvisioner"
+CLUSTER_LIMIT_KEY = "unmoor.nodesGoingMost"
+PROVISIONER_LIMIT_KEY = "unmoor.nodesGoingMostPerProvisioner"
 
 
-class _Census(msgspec.Struct):
-    """Of each provisioner: how many nodes it has up, how many use up budgets, how many leave."""
+class _NodeCounts(msgspec.Struct):
+    """Per provisioner: initialized nodes, those that consume budgets, and those being removed."""
 
     nodes: Counter[str]
-    going: Counter[str]
-    leaving: Counter[str]
+    unavailable: Counter[str]
+    disrupting: Counter[str]
 
 
-def within(
-    look: Look,
-    found: Found,
+def select_within_budgets(
+    ctx: DisruptionContext,
+    scan: CandidateScan,
     ordered: Sequence[Candidate],
     reason: str,
-    besides: Iterable[Candidate] = (),
-) -> tuple[Found, tuple[Candidate, ...]]:
-    """Return those of ``ordered`` that may go together, the first first; the others with a verdict.
+    already_selected: Iterable[Candidate] = (),
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    """Select, in order, the nodes that budgets allow together. The others get a verdict.
 
-    ``reason``: what it is for, as budgets name it. ``besides``: who may go in the same command.
+    ``reason`` is the budget reason. ``already_selected`` may join the same command.
     """
-    found, mine = _of_this_look(look, found, ordered)
-    if not _is_limited(look, mine):
-        return found, mine
-    room = _Room(look, besides)
-    kept, held = [], {}
-    for one in mine:
-        if why := room.why_not(one, reason):
-            held[one.node.uid] = _refused(one, found, *why)
+    scan, eligible = _filter_by_mode(ctx, scan, ordered)
+    if not _is_limited(ctx, eligible):
+        return scan, eligible
+    tracker = _BudgetTracker(ctx, already_selected)
+    selected, blocked = [], {}
+    for candidate in eligible:
+        if failure := tracker.check(candidate, reason):
+            blocked[candidate.node.uid] = _build_verdict(candidate, scan, *failure)
         else:
-            room.take(one)
-            kept.append(one)
-    return _with(found, held), tuple(kept)
+            tracker.consume(candidate)
+            selected.append(candidate)
+    return _apply_verdicts(scan, blocked), tuple(selected)
 
 
-def alone(
-    look: Look, found: Found, ordered: Sequence[Candidate], reasons: Callable[[Candidate], str]
-) -> tuple[Found, tuple[Candidate, ...]]:
-    """Return those of ``ordered`` that may go by themselves; the others with a verdict.
+def filter_individually_allowed(
+    ctx: DisruptionContext,
+    scan: CandidateScan,
+    ordered: Sequence[Candidate],
+    get_reason: Callable[[Candidate], str],
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    """Return the nodes that budgets allow individually. The others get a verdict.
 
-    So one that cannot go stands in no other's way. ``reasons``: what it is for, of each.
+    No budget is consumed, so a node that cannot be removed does not block another.
     """
-    found, mine = _of_this_look(look, found, ordered)
-    if not _is_limited(look, mine):
-        return found, mine
-    room = _Room(look)
-    held = {
-        one.node.uid: _refused(one, found, *why)
-        for one in mine
-        if (why := room.why_not(one, reasons(one))) is not None
+    scan, eligible = _filter_by_mode(ctx, scan, ordered)
+    if not _is_limited(ctx, eligible):
+        return scan, eligible
+    tracker = _BudgetTracker(ctx)
+    blocked = {
+        candidate.node.uid: _build_verdict(candidate, scan, *failure)
+        for candidate in eligible
+        if (failure := tracker.check(candidate, get_reason(candidate))) is not None
     }
-    return _with(found, held), tuple(one for one in mine if one.node.uid not in held)
+    return _apply_verdicts(scan, blocked), tuple(
+        candidate for candidate in eligible if candidate.node.uid not in blocked
+    )
 
 
-def spent(
-    look: Look,
+def find_over_budget(
+    ctx: DisruptionContext,
     command: Disruption,
     nodes: Sequence[Candidate],
     method: Method,
-    reasons: Callable[[Candidate], str],
+    get_reason: Callable[[Candidate], str],
 ) -> tuple[Verdict, ...]:
-    """Return which nodes of a command may not go any more, as less may go than when it was made."""
-    if not _is_limited(look, nodes):
+    """Return a verdict for each node of a command that budgets no longer allow."""
+    if not _is_limited(ctx, nodes):
         return ()
-    room, held = _Room(look, running=command.name), []
-    for one in nodes:
-        if why := room.why_not(one, reasons(one)):
-            held.append(refused(one, method, *why))
+    tracker, blocked = _BudgetTracker(ctx, running=command.name), []
+    for candidate in nodes:
+        if failure := tracker.check(candidate, get_reason(candidate)):
+            blocked.append(reject_candidate(candidate, method, *failure))
         else:
-            room.take(one)
-    return tuple(held)
+            tracker.consume(candidate)
+    return tuple(blocked)
 
 
-def left(
-    look: Look, nodes: Sequence[Candidate], reasons: Callable[[Candidate], str]
+def get_allowed_disruptions(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], get_reason: Callable[[Candidate], str]
 ) -> dict[str, int]:
-    """Return how many nodes the budgets let go now, by the provisioners of these that have any."""
-    if not _is_limited(look, nodes):
+    """Return the allowed disruptions for each of these nodes' provisioners with a budget."""
+    if not _is_limited(ctx, nodes):
         return {}
-    room, found = _Room(look), dict[str, int]()
-    for one in nodes:
-        if (most := room.left(one.provisioner, reasons(one))) is not None:
-            found[one.provisioner.name] = max(most, found.get(one.provisioner.name, 0))
-    return found
+    tracker, allowed = _BudgetTracker(ctx), dict[str, int]()
+    for candidate in nodes:
+        if (
+            remaining := tracker.get_remaining(candidate.provisioner, get_reason(candidate))
+        ) is not None:
+            allowed[candidate.provisioner.name] = max(
+                remaining, allowed.get(candidate.provisioner.name, 0)
+            )
+    return allowed
 
 
-def counts(look: Look, provisioner: str) -> tuple[int, int]:
-    """Return how many nodes a provisioner's budgets count, and how many use them up."""
-    found = _census(look)
-    return found.nodes[provisioner], found.going[provisioner]
+def get_budget_counts(ctx: DisruptionContext, provisioner: str) -> tuple[int, int]:
+    """Return a provisioner's node count and how many of them consume its budgets."""
+    totals = _count_nodes(ctx)
+    return totals.nodes[provisioner], totals.unavailable[provisioner]
 
 
-class _Room:
-    """How many more may go, as it is used up."""
+class _BudgetTracker:
+    """Tracks the remaining budget as candidates are selected."""
 
-    def __init__(self, look: Look, besides: Iterable[Candidate] = (), *, running: str = "") -> None:
-        self._look = look
-        self._census = _census(look, running)
-        self._answers: dict[tuple[str, str], Allowed] = {}
-        for one in besides:
-            self.take(one)
+    def __init__(
+        self,
+        ctx: DisruptionContext,
+        already_selected: Iterable[Candidate] = (),
+        *,
+        running: str = "",
+    ) -> None:
+        self._ctx = ctx
+        self._counts = _count_nodes(ctx, running)
+        self._allowed_cache: dict[tuple[str, str], AllowedDisruptions] = {}
+        for candidate in already_selected:
+            self.consume(candidate)
 
-    def why_not(self, one: Candidate, reason: str) -> tuple[Reason, str] | None:
-        """Why it may not go now, None when it may."""
-        settings, name = self._look.view.settings, one.provisioner.name
-        counts = self._census
-        answer = self._allowed(one.provisioner, reason)
-        if answer.most is not None and counts.going[name] >= answer.most:
-            if not answer.most:
-                return Reason.BUDGET_SPENT, answer.why
-            words = f"{answer.why}, and {counts.going[name]} are; others of it come first"
-            return Reason.BUDGET_SPENT, words
+    def check(self, candidate: Candidate, reason: str) -> tuple[Reason, str] | None:
+        """Return why the node exceeds a budget or limit, or None if it does not."""
+        settings, name = self._ctx.view.settings, candidate.provisioner.name
+        counts = self._counts
+        allowed = self._get_allowed(candidate.provisioner, reason)
+        if allowed.max_nodes is not None and counts.unavailable[name] >= allowed.max_nodes:
+            if not allowed.max_nodes:
+                return Reason.BUDGET_EXHAUSTED, allowed.message
+            message = (
+                f"{allowed.message}, and {counts.unavailable[name]} are; others of it come first"
+            )
+            return Reason.BUDGET_EXHAUSTED, message
         limits = (
-            (settings.nodes_going_most_of_one, counts.leaving[name], f" of {name}", OF_ONE),
-            (settings.nodes_going_most, counts.leaving.total(), "", OF_ALL),
+            (
+                settings.nodes_going_most_of_one,
+                counts.disrupting[name],
+                f" of {name}",
+                PROVISIONER_LIMIT_KEY,
+            ),
+            (settings.nodes_going_most, counts.disrupting.total(), "", CLUSTER_LIMIT_KEY),
         )
-        for most, leaving, whose, key in limits:
-            if most is not None and leaving >= most:
-                words = f"{key} lets {counted(most, 'node')}{whose} go at once"
-                if not most:
-                    return Reason.AT_LIMIT, words
-                return Reason.AT_LIMIT, f"{words}, and {leaving} go; others come first"
+        for limit, disrupting, scope, key in limits:
+            if limit is not None and disrupting >= limit:
+                message = f"{key} lets {pluralize(limit, 'node')}{scope} go at once"
+                if not limit:
+                    return Reason.AT_LIMIT, message
+                return Reason.AT_LIMIT, f"{message}, and {disrupting} go; others come first"
         return None
 
-    def left(self, provisioner: Provisioner, reason: str) -> int | None:
-        """How many more its budgets let go, None for any number."""
-        most = self._allowed(provisioner, reason).most
-        return None if most is None else most - self._census.going[provisioner.name]
+    def get_remaining(self, provisioner: Provisioner, reason: str) -> int | None:
+        """Return the remaining budget, or None if it is unlimited."""
+        limit = self._get_allowed(provisioner, reason).max_nodes
+        return None if limit is None else limit - self._counts.unavailable[provisioner.name]
 
-    def take(self, one: Candidate) -> None:
-        """It goes as well."""
-        self._census.going[one.provisioner.name] += 1
-        self._census.leaving[one.provisioner.name] += 1
+    def consume(self, candidate: Candidate) -> None:
+        """Count the node as being disrupted."""
+        self._counts.unavailable[candidate.provisioner.name] += 1
+        self._counts.disrupting[candidate.provisioner.name] += 1
 
-    def _allowed(self, provisioner: Provisioner, reason: str) -> Allowed:
+    def _get_allowed(self, provisioner: Provisioner, reason: str) -> AllowedDisruptions:
         key = (provisioner.name, reason)
-        if key not in self._answers:
-            nodes, now = self._census.nodes[provisioner.name], self._look.moment.wall
-            self._answers[key] = budgets.allowed(provisioner, reason, nodes, now)
-        return self._answers[key]
+        if key not in self._allowed_cache:
+            nodes, now = self._counts.nodes[provisioner.name], self._ctx.moment.wall
+            self._allowed_cache[key] = budgets.get_allowed(provisioner, reason, nodes, now)
+        return self._allowed_cache[key]
 
 
-def _is_limited(look: Look, ordered: Iterable[Candidate]) -> bool:
-    settings = look.view.settings
+def _is_limited(ctx: DisruptionContext, ordered: Iterable[Candidate]) -> bool:
+    settings = ctx.view.settings
     if (settings.nodes_going_most, settings.nodes_going_most_of_one) != (None, None):
         return True
-    return any(budgets.is_limited(one.provisioner) for one in ordered)
+    return any(budgets.has_budgets(candidate.provisioner) for candidate in ordered)
 
 
-def _refused(one: Candidate, found: Found, reason: Reason, message: str) -> Verdict:
-    return refused(one, found.method, reason, message)
+def _build_verdict(
+    candidate: Candidate, scan: CandidateScan, reason: Reason, message: str
+) -> Verdict:
+    return reject_candidate(candidate, scan.method, reason, message)
 
 
-def _of_this_look(
-    look: Look, found: Found, ordered: Sequence[Candidate]
-) -> tuple[Found, tuple[Candidate, ...]]:
-    others = {
-        one.node.uid: verdict
-        for one in ordered
-        if (verdict := _is_for_another_look(look, found, one)) is not None
+def _filter_by_mode(
+    ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+) -> tuple[CandidateScan, tuple[Candidate, ...]]:
+    excluded = {
+        candidate.node.uid: verdict
+        for candidate in ordered
+        if (verdict := _check_mode(ctx, scan, candidate)) is not None
     }
-    mine = tuple(one for one in ordered if one.node.uid not in others)
-    return _with(found, others) if others else found, mine
+    eligible = tuple(candidate for candidate in ordered if candidate.node.uid not in excluded)
+    return _apply_verdicts(scan, excluded) if excluded else scan, eligible
 
 
-def _is_for_another_look(look: Look, found: Found, one: Candidate) -> Verdict | None:
-    """Why this look is not about a node, None when it is."""
-    if look.is_observing and one.node.name in look.gone:
-        message = f"node {one.node.name} would be gone by now: that is recorded already"
-        return refused(one, found.method, Reason.OBSERVED, message)
-    words = observing.why(look.view, found.method, one.provisioner)
-    if bool(words) is look.is_observing:
+def _check_mode(
+    ctx: DisruptionContext, scan: CandidateScan, candidate: Candidate
+) -> Verdict | None:
+    """Return a verdict if the node is outside this pass's observe mode."""
+    if ctx.is_observing and candidate.node.name in ctx.assumed_removed:
+        message = f"node {candidate.node.name} would be gone by now: that is recorded already"
+        return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
+    observe_reason = observing.get_observe_reason(ctx.view, scan.method, candidate.provisioner)
+    if bool(observe_reason) is ctx.is_observing:
         return None
-    message = f"node {one.node.name} is only observed: {words}" if words else "it is not observed"
-    return refused(one, found.method, Reason.OBSERVED, message)
-
-
-def _with(found: Found, held: Mapping[str, Verdict]) -> Found:
-    """The same, with these nodes held back, by uid."""
-    judged = tuple(
-        Judged(held[one.candidate.node.uid])
-        if one.candidate is not None and one.candidate.node.uid in held
-        else one
-        for one in found.judged
+    message = (
+        f"node {candidate.node.name} is only observed: {observe_reason}"
+        if observe_reason
+        else "it is not observed"
     )
-    return Found(found.method, judged)
+    return reject_candidate(candidate, scan.method, Reason.OBSERVED, message)
 
 
-def _census(look: Look, running: str = "") -> _Census:
-    """``running``: what goes by this command is not counted."""
-    view, found = look.view, _Census(Counter(), Counter(), Counter())
-    for node in _ours(view):
-        owner = node.provisioner_name
-        found.nodes[owner] += 1
-        machine = view.machine_of(node)
-        is_going = node.is_deleting or (machine is not None and machine.is_deleting)
-        is_going = is_going or node.name in look.gone or bool(node.disruption)
-        is_its_own = bool(running) and node.disruption == running
-        if is_going and not is_its_own:
-            found.leaving[owner] += 1
-        if (is_going or not node.is_ready) and not is_its_own:
-            found.going[owner] += 1
-    return found
+def _apply_verdicts(scan: CandidateScan, blocked: Mapping[str, Verdict]) -> CandidateScan:
+    """Return the scan with these verdicts, keyed by node UID, replacing the results."""
+    results = tuple(
+        CandidateResult(blocked[result.candidate.node.uid])
+        if result.candidate is not None and result.candidate.node.uid in blocked
+        else result
+        for result in scan.results
+    )
+    return CandidateScan(scan.method, results)
 
 
-def _ours(view: View) -> Iterable[Node]:
+def _count_nodes(ctx: DisruptionContext, running: str = "") -> _NodeCounts:
+    """Count nodes, ignoring disruptions by the command named ``running``."""
+    view, totals = ctx.view, _NodeCounts(Counter(), Counter(), Counter())
+    for node in _list_managed_nodes(view):
+        provisioner = node.provisioner_name
+        totals.nodes[provisioner] += 1
+        machine = view.machine_for_node(node)
+        is_disrupting = node.is_deleting or (machine is not None and machine.is_deleting)
+        is_disrupting = is_disrupting or node.name in ctx.assumed_removed or bool(node.disruption)
+        is_in_command = bool(running) and node.disruption == running
+        if is_disrupting and not is_in_command:
+            totals.disrupting[provisioner] += 1
+        if (is_disrupting or not node.is_ready) and not is_in_command:
+            totals.unavailable[provisioner] += 1
+    return totals
+
+
+def _list_managed_nodes(view: View) -> Iterable[Node]:
     return (
-        node for node in view.all(NODES).values() if node.is_initialized and is_ours(view, node)
+        node
+        for node in view.all(NODES).values()
+        if node.is_initialized and is_managed_node(view, node)
     )

@@ -1,9 +1,6 @@
-"""When may what has failed be tried again? Later after each failure, up to a limit.
+"""Exponential backoff for commands that failed validation or whose replacements failed.
 
-The failures are commands in the ledger, so a restart forgets none. Those that are long over do not
-count.
-
-Must not: know what has failed.
+Failures are read from the Disruption history, so they survive a restart. Old failures expire.
 """
 
 from __future__ import annotations
@@ -11,20 +8,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from unmoor.model.cadence import Cadence
-from unmoor.model.moment import Moment, doubled_s, later
+from unmoor.model.cadence import Timing
+from unmoor.model.moment import Moment, add_seconds, exponential_delay_s
 
 
-def is_counted(ended: datetime | None, cadence: Cadence, moment: Moment) -> bool:
-    """True for a failure that is not long over."""
-    return moment.is_recent(ended, 2 * cadence.replacement_backoff_most_s)
+def is_recent_failure(finished_at: datetime | None, timing: Timing, moment: Moment) -> bool:
+    """Return whether a failure is recent enough to count towards the backoff."""
+    return moment.is_recent(finished_at, 2 * timing.replacement_backoff_most_s)
 
 
-def until(counted: Iterable[datetime], cadence: Cadence, moment: Moment) -> datetime | None:
-    """Return when it may be tried again after failures that count; None: it may be now."""
-    times = sorted(counted)
+def get_retry_time(failures: Iterable[datetime], timing: Timing, moment: Moment) -> datetime | None:
+    """Return when to retry after these failures, or None if a retry is allowed now."""
+    times = sorted(failures)
     if not times:
         return None
-    most_s = cadence.replacement_backoff_most_s
-    waits_s = doubled_s(cadence.replacement_backoff_s, len(times) - 1, most_s)
-    return later(times[-1], waits_s) if moment.is_recent(times[-1], waits_s) else None
+    max_delay_s = timing.replacement_backoff_most_s
+    delay_s = exponential_delay_s(timing.replacement_backoff_s, len(times) - 1, max_delay_s)
+    return add_seconds(times[-1], delay_s) if moment.is_recent(times[-1], delay_s) else None

@@ -1,11 +1,8 @@
-"""Does what is saved outweigh what is disturbed? (R9, spec 3.11: Balanced; off by default)
+"""Balanced consolidation: weighs savings against disruption. Off by default (R9).
 
-A command takes a share of what a provisioner's nodes cost, and disturbs a share of what runs on
-them, each pod counted as in the order of disruption. Where the first is less than so much of the
-second, nothing of it goes: with ``unmoor.balanced: "2"``, half as much. Nodes without such pods
-disturb nobody.
-
-Must not: find out what is saved (``removal``).
+A command saves a fraction of a provisioner's cost and disrupts a fraction of its pods, weighted by
+eviction cost. It is rejected if the ratio of the two is below 1 / ``unmoor.balanced``. Nodes
+without such pods always pass.
 """
 
 from __future__ import annotations
@@ -18,72 +15,82 @@ from unmoor.model.kinds import NODES
 from unmoor.model.pod import Pod
 from unmoor.policy import disruption_cost, ownership, pods
 from unmoor.policy.command import Candidate
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import Simulation
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import SchedulingSimulation
 
-ROUNDING = 1e-9
+EPSILON = 1e-9
 
 
-class Weight(msgspec.Struct):
-    """What nodes cost in an hour, and what it would count to disturb all that runs on them."""
+class BalanceWeight(msgspec.Struct):
+    """The hourly price of some nodes, and the total eviction cost of their pods."""
 
     price: float = 0.0
     disruption: float = 0.0
 
 
-def why_not(look: Look, nodes: Sequence[Candidate], saving: float | None) -> str:
-    """Say why so little is not worth so much, "" when it is, or nobody asks."""
-    factor, simulation = look.view.settings.balanced_factor, look.simulation
+def check_balance(ctx: DisruptionContext, nodes: Sequence[Candidate], saving: float | None) -> str:
+    """Return why the saving does not justify the disruption, or "" if it does or is off."""
+    factor, simulation = ctx.view.settings.balanced_factor, ctx.simulation
     if factor is None or simulation is None:
         return ""
-    going = _weights(nodes, simulation)
-    whole = sum(one.price for one in going.values())
-    totals = _totals(look, simulation) if any(one.disruption for one in going.values()) else {}
-    for name in sorted(going):
-        mine, all_of_it = going[name], totals.get(name, Weight())
-        if not mine.disruption:
+    removed = _get_candidate_weights(nodes, simulation)
+    removed_price = sum(weight.price for weight in removed.values())
+    totals = (
+        _get_total_weights(ctx, simulation)
+        if any(weight.disruption for weight in removed.values())
+        else {}
+    )
+    for name in sorted(removed):
+        weight, total = removed[name], totals.get(name, BalanceWeight())
+        if not weight.disruption:
             continue
-        part = (saving or 0.0) * mine.price / whole if whole else 0.0
-        reached = score(part, mine.disruption, all_of_it)
-        if reached * factor < 1 - ROUNDING:
+        pool_saving = (saving or 0.0) * weight.price / removed_price if removed_price else 0.0
+        ratio = compute_balance_score(pool_saving, weight.disruption, total)
+        if ratio * factor < 1 - EPSILON:
             return (
-                f"it would save {part / (all_of_it.price or 1):.1%} of what provisioner {name} "
-                f"costs and disturb {mine.disruption / (all_of_it.disruption or 1):.1%} of it: "
+                f"it would save {pool_saving / (total.price or 1):.1%} of what provisioner {name} "
+                f"costs and disturb {weight.disruption / (total.disruption or 1):.1%} of it: "
                 f"less than unmoor.balanced ({factor:g}) asks for"
             )
     return ""
 
 
-def score(saving: float, disruption: float, total: Weight) -> float:
-    """Return the share that is saved, in shares that are disturbed; 0 where nothing is saved."""
+def compute_balance_score(saving: float, disruption: float, total: BalanceWeight) -> float:
+    """Return the fraction saved divided by the fraction disrupted, or 0 without a saving."""
     if saving <= 0 or total.price <= 0 or total.disruption <= 0:
         return 0.0
     return (saving / total.price) / (disruption / total.disruption)
 
 
-def _weights(nodes: Sequence[Candidate], simulation: Simulation) -> Mapping[str, Weight]:
-    found: dict[str, Weight] = {}
-    for one in nodes:
-        weight = found.setdefault(one.provisioner.name, Weight())
-        weight.price += simulation.price_at(one.node.metadata.labels) or 0.0
-        weight.disruption += _disruption(one.pods)
-    return found
+def _get_candidate_weights(
+    nodes: Sequence[Candidate], simulation: SchedulingSimulation
+) -> Mapping[str, BalanceWeight]:
+    weights: dict[str, BalanceWeight] = {}
+    for candidate in nodes:
+        weight = weights.setdefault(candidate.provisioner.name, BalanceWeight())
+        weight.price += simulation.get_price(candidate.node.metadata.labels) or 0.0
+        weight.disruption += _sum_eviction_costs(candidate.pods)
+    return weights
 
 
-def _totals(look: Look, simulation: Simulation) -> Mapping[str, Weight]:
-    """Of all nodes of ours, whether they may go or not."""
-    if look.totals is None:
-        view, found = look.view, dict[str, Weight]()
-        patience = pods.patience_of(view)
+def _get_total_weights(
+    ctx: DisruptionContext, simulation: SchedulingSimulation
+) -> Mapping[str, BalanceWeight]:
+    """Sum over all managed nodes, whether or not they are candidates."""
+    if ctx.balance_totals is None:
+        view, weights = ctx.view, dict[str, BalanceWeight]()
+        timeouts = pods.get_stuck_timeouts(view)
         for node in view.sorted(NODES):
-            if node.is_initialized and ownership.is_ours(view, node):
-                weight = found.setdefault(node.provisioner_name, Weight())
-                weight.price += simulation.price_at(node.metadata.labels) or 0.0
-                there = pods.counted(view.pods_on(node.name), look.moment, patience)
-                weight.disruption += _disruption(there)
-        look.totals = {name: (one.price, one.disruption) for name, one in found.items()}
-    return {name: Weight(*both) for name, both in look.totals.items()}
+            if node.is_initialized and ownership.is_managed_node(view, node):
+                weight = weights.setdefault(node.provisioner_name, BalanceWeight())
+                weight.price += simulation.get_price(node.metadata.labels) or 0.0
+                node_pods = pods.filter_counted(view.pods_on(node.name), ctx.moment, timeouts)
+                weight.disruption += _sum_eviction_costs(node_pods)
+        ctx.balance_totals = {
+            name: (weight.price, weight.disruption) for name, weight in weights.items()
+        }
+    return {name: BalanceWeight(*pair) for name, pair in ctx.balance_totals.items()}
 
 
-def _disruption(there: Sequence[Pod]) -> float:
-    return sum(max(disruption_cost.eviction_cost(pod), 0.0) for pod in there)
+def _sum_eviction_costs(node_pods: Sequence[Pod]) -> float:
+    return sum(max(disruption_cost.get_eviction_cost(pod), 0.0) for pod in node_pods)

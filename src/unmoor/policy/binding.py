@@ -1,6 +1,6 @@
-"""Where does kube-scheduler bind the successors of evicted pods, by its default scores?
+"""Simulates a drain with kube-scheduler's default scoring, before the drain begins.
 
-Must not: know any method, or decide whether a command runs (``stranding``).
+It predicts the node of each replacement pod for a given eviction order.
 """
 
 from __future__ import annotations
@@ -10,235 +10,278 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 
 from unmoor.engine import judge
-from unmoor.engine.requests import Requests
-from unmoor.engine.scheduler.filtering import refusals_at, takers
-from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import scores_of
-from unmoor.engine.scheduler.scoring import totals_of
-from unmoor.engine.sites import Standing
-from unmoor.engine.weights import weight_of
-from unmoor.engine.wish import Wish
+from unmoor.engine.requests import RequestsCache
+from unmoor.engine.scheduler.filtering import feasible_nodes, filter_one_node
+from unmoor.engine.scheduler.floor import Cache
+from unmoor.engine.scheduler.placing import score_nodes
+from unmoor.engine.scheduler.scoring import weighted_totals
+from unmoor.engine.sites import ExistingNode
+from unmoor.engine.weights import size_class
+from unmoor.engine.wish import PodInfo
 from unmoor.model import kinds
 from unmoor.model.base import Key
-from unmoor.model.disruption import Precedence
+from unmoor.model.disruption import EvictionPriority
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.policy import drain
-from unmoor.policy.pods import may_return
+from unmoor.policy.pods import tolerates_cordon
 
-NODES_MAX = 100
-"""Of more nodes kube-scheduler may score only a part, and a dump does not tell which
-(its ``percentageOfNodesToScore``)."""
-NODES_IN_ORDER_MAX = 10
-"""In a larger command equal pods are evicted from all nodes at once: each would add a look."""
+MAX_FULLY_SCORED_NODES = 100
+"""In larger clusters kube-scheduler may score only some nodes (``percentageOfNodesToScore``), and a
+dump does not show which.
+"""
+MAX_SEQUENTIAL_NODES = 10
+"""Larger commands evict equal pods from all nodes at once, since each node adds a reconcile."""
 
 
-def size_of(pod: Pod, known: Requests | None = None) -> int:
-    """Return how large a pod is (``weight_of``); 0 where nobody can read it.
+def get_pod_size(pod: Pod, requests: RequestsCache | None = None) -> int:
+    """Return a pod's size bucket, or 0 if its requests are invalid.
 
-    ``known``: what other pods were found to ask.
+    ``requests`` caches parsed requests across calls.
     """
     try:
-        return weight_of(pod, (known or Requests()).of(pod))
+        return size_class(pod, (requests or RequestsCache()).get(pod))
     except QuantityError:
         return 0
 
 
-def turns_of(first: Iterable[Precedence]) -> Callable[[Pod], float]:
-    """Return what tells the turn of a pod: the lowest goes first, infinite without precedence."""
-    turns = {one.uid: one.turn for one in first}
-    return lambda pod: turns.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
+def make_group_lookup(priorities: Iterable[EvictionPriority]) -> Callable[[Pod], float]:
+    """Return a function that gives a pod's eviction group: lowest first, else infinity."""
+    groups = {priority.uid: priority.batch for priority in priorities}
+    return lambda pod: groups.get(owner.uid, inf) if (owner := pod.metadata.controller) else inf
 
 
-def waves_of(
+def build_eviction_waves(
     view: View,
-    going: Sequence[str],
+    node_names: Sequence[str],
     moved: Iterable[Key],
     *,
-    is_by_size: bool,
-    first: Iterable[Precedence] = (),
+    largest_first: bool,
+    priorities: Iterable[EvictionPriority] = (),
     is_reversed: bool = False,
 ) -> list[list[Pod]]:
-    """Return the pods in the order of their successors: by tier, precedence and budget's turn.
+    """Group pods in rescheduling order: by tier, eviction priority and PDB batch.
 
-    ``going``: their nodes, in the command's order. ``is_by_size``: the largest are evicted first.
-    ``is_reversed``: pods that may come in any order come the other way round.
+    ``node_names`` is in command order. ``is_reversed`` reverses pods whose order is arbitrary.
     """
-    nodes, turn_of = {name: at for at, name in enumerate(going)}, turns_of(first)
+    nodes, get_group = (
+        {name: index for index, name in enumerate(node_names)},
+        make_group_lookup(priorities),
+    )
     pods = [view.all(kinds.PODS)[key] for key in moved]
-    known = Requests()
-    late = {pod.key: (-size_of(pod, known) if is_by_size else 0, _delay(pod)) for pod in pods}
+    requests = RequestsCache()
+    sort_keys = {
+        pod.key: (-get_pod_size(pod, requests) if largest_first else 0, _get_creation_delay(pod))
+        for pod in pods
+    }
 
     def rank(pod: Pod) -> tuple[object, ...]:
-        return (late[pod.key], nodes.get(pod.node_name, -1), -(pod.spec.priority or 0), pod.key)
+        return (
+            sort_keys[pod.key],
+            nodes.get(pod.node_name, -1),
+            -(pod.spec.priority or 0),
+            pod.key,
+        )
 
     evicted = Counter[tuple[float, Key]]()
     waves: dict[tuple[int, float, int], list[Pod]] = {}
     for pod in sorted(pods, key=rank):
-        ahead, turn = turn_of(pod), 0
-        for budget in drain.budgets_over(view, pod):
-            turn = evicted[ahead, budget.key] // max(budget.status.disruptions_allowed, 1)
-            evicted[ahead, budget.key] += 1
-        waves.setdefault((drain.tier_of(pod), ahead, turn), []).append(pod)
+        group, batch = get_group(pod), 0
+        for pdb in drain.get_pdbs(view, pod):
+            batch = evicted[group, pdb.key] // max(pdb.status.disruptions_allowed, 1)
+            evicted[group, pdb.key] += 1
+        waves.setdefault((drain.get_tier(pod), group, batch), []).append(pod)
     if is_reversed:
-        for (_, _, turn), wave in waves.items():
+        for (_, _, batch), wave in waves.items():
             wave.reverse()
-            if not turn:  # Later turns come whenever a budget recovers, whatever their size.
-                wave.sort(key=lambda pod: late[pod.key])
+            if not batch:  # Later batches start whenever a PDB recovers, regardless of size.
+                wave.sort(key=lambda pod: sort_keys[pod.key])
     return [waves[key] for key in sorted(waves)]
 
 
-def batches_of(going: Sequence[str], *, is_by_size: bool) -> Callable[[Pod], tuple[int, int]]:
-    """Return what tells when a pod of a wave is evicted: the lowest first, equal ones together."""
-    if not is_by_size:
-        return _at_once
-    known = Requests()
-    nodes = {name: at for at, name in enumerate(going) if len(going) <= NODES_IN_ORDER_MAX}
-    return lambda pod: (-size_of(pod, known), nodes.get(pod.node_name, 0))
+def make_batch_key(
+    node_names: Sequence[str], *, largest_first: bool
+) -> Callable[[Pod], tuple[int, int]]:
+    """Return a key for when a pod of a wave is evicted: lowest first, equal keys together."""
+    if not largest_first:
+        return _single_batch
+    requests = RequestsCache()
+    nodes = {
+        name: index
+        for index, name in enumerate(node_names)
+        if len(node_names) <= MAX_SEQUENTIAL_NODES
+    }
+    return lambda pod: (-get_pod_size(pod, requests), nodes.get(pod.node_name, 0))
 
 
-def _at_once(_: Pod) -> tuple[int, int]:
+def _single_batch(_: Pod) -> tuple[int, int]:
     return (0, 0)
 
 
-def has_new_claim(pod: Pod) -> bool:
-    """True when a claim is made for each successor, which cannot be bound before that."""
-    return any(one.ephemeral for one in pod.spec.volumes)
+def has_ephemeral_volume(pod: Pod) -> bool:
+    """Return whether each replacement pod needs a new PVC before it can be bound."""
+    return any(volume.ephemeral for volume in pod.spec.volumes)
 
 
-def _delay(pod: Pod) -> int:
-    """Of pods that are evicted together, the successors of the lowest are bound first."""
-    return 2 if _is_stateful(pod) else int(has_new_claim(pod))
+def _get_creation_delay(pod: Pod) -> int:
+    """Among pods evicted together, those with a lower value are rescheduled first."""
+    return 2 if _is_stateful(pod) else int(has_ephemeral_volume(pod))
 
 
 def _is_stateful(pod: Pod) -> bool:
-    """Its successor is made only when it is gone."""
+    """A StatefulSet recreates a pod only after the old one is gone."""
     owner = pod.metadata.controller
     return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
 
 
-def left_pending(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
-    """Try to ``bind`` each pod, and again while one may have let another in. Return the rest."""
-    while len(left := [pod for pod in pods if not bind(pod)]) < len(pods):
-        pods = left
+def bind_until_stable(pods: list[Pod], bind: Callable[[Pod], bool]) -> list[Pod]:
+    """Try to ``bind`` each pod, retrying while any succeeds. Return the unbound pods."""
+    while len(unbound := [pod for pod in pods if not bind(pod)]) < len(pods):
+        pods = unbound
     return pods
 
 
-class Binding:
-    """The pods of one command, bound one after the other.
+class PodBinder:
+    """Binds the pods of one command, one at a time.
 
-    ``after``: without the nodes that go. ``during``: what is scored, with their pods and the
-    steering taints. ``variants``: of each replacement, by its name.
+    ``after`` is the cluster without the drained nodes. ``during`` includes them and the soft
+    taints, and is used for scoring. ``variants`` holds each replacement's possible nodes by name.
     """
 
     def __init__(
         self,
-        after: Floor,
-        during: Floor,
-        variants: Mapping[str, list[Standing]],
+        after: Cache,
+        during: Cache,
+        variants: Mapping[str, list[ExistingNode]],
         *,
         is_strict: bool = False,
     ) -> None:
-        """Bind nothing yet. The floors and variants are changed as pods are bound.
+        """The caches and variants are modified as pods are bound.
 
-        ``is_strict``: a move must also be legal ``after``, which the scheduler does not ask.
+        With ``is_strict``, each move must also be valid in ``after``, which the scheduler does not
+        check.
         """
         self._after, self._during, self._variants = after, during, variants
         self._is_strict = is_strict
-        self.is_legal_after = True
-        """False once a topology spread was met only by counting the drained nodes."""
+        self.is_valid_after_drain = True
+        """False once a topology spread was satisfied only by counting the drained nodes."""
         self.placements: dict[Key, str] = {}
-        self.given_up: dict[Key, tuple[str, ...]] = {}
+        self.relaxed: dict[Key, tuple[str, ...]] = {}
         self.returned: list[Pod] = []
-        """Those that land on a drained node first."""
-        self.lost: dict[Key, str] = {}
-        """Those that may land on a node that is down, and that node; ``placements`` has another."""
+        """Pods that are first scheduled back onto a drained node."""
+        self.on_down_node: dict[Key, str] = {}
+        """Pods that may be bound to a NotReady node, and that node. ``placements`` has another."""
 
     def bind_all(
-        self, waves: list[list[Pod]], batch_of: Callable[[Pod], tuple[int, int]] = _at_once
+        self, waves: list[list[Pod]], get_batch: Callable[[Pod], tuple[int, int]] = _single_batch
     ) -> list[Pod]:
-        """Return the pods that find no node, although they are tried again after the rest.
+        """Bind the pods wave by wave, with retries. Return those that stay Pending.
 
-        ``batch_of``: see :func:`batches_of`. A pod counts for a spread until it is evicted.
+        ``get_batch`` comes from :func:`make_batch_key`. A pod counts for spreads until it is
+        evicted.
         """
         waiting: list[Pod] = []
         for wave in waves:
-            running = deque(sorted(wave, key=batch_of))
+            running = deque(sorted(wave, key=get_batch))
             for pod in wave:
-                while running and batch_of(running[0]) <= batch_of(pod):
+                while running and get_batch(running[0]) <= get_batch(pod):
                     self._during.terminate(running.popleft())
                 if _is_stateful(pod):
                     self._during.finish(pod)
-                if self._returns(pod):
+                if self._returns_to_drained_node(pod):
                     self.returned.append(pod)
                 elif not self._bind(pod, is_early=True):
                     waiting.append(pod)
-            waiting = left_pending(waiting, self._bind)
-        return left_pending([*waiting, *self.returned], self._bind) if self.returned else waiting
+            waiting = bind_until_stable(waiting, self._bind)
+        return (
+            bind_until_stable([*waiting, *self.returned], self._bind) if self.returned else waiting
+        )
 
-    def _returns(self, pod: Pod) -> bool:
-        """R1: it lands on a node that is drained, so it gets a lasting place after all others.
+    def _returns_to_drained_node(self, pod: Pod) -> bool:
+        """Return whether the pod lands on a drained node and so is placed last (R1).
 
-        It is noted if it may land on a node that is down instead: chance decides a tie.
+        Also record if it may land on a NotReady node, since ties are broken at random.
         """
-        if not may_return(pod):
+        if not tolerates_cordon(pod):
             return False
-        wish = self._during.wish_of(pod)
-        if not (sites := takers(wish, self._during)):
+        pod_info = self._during.get_pod_info(pod)
+        if not (feasible := feasible_nodes(pod_info, self._during)):
             return False
-        totals = totals_of(len(sites), scores_of(wish, sites, self._during))
-        most, staying = max(totals), self._after.sites
-        best = [one.name for one, total in zip(sites, totals, strict=True) if total == most]
-        if down := [name for name in best if name in staying and staying[name].place.is_going]:
-            self.lost[pod.key] = down[0]
-        return best[0] not in staying
+        totals = weighted_totals(len(feasible), score_nodes(pod_info, feasible, self._during))
+        top_score, remaining = max(totals), self._after.nodes
+        best = [
+            node_info.name
+            for node_info, total in zip(feasible, totals, strict=True)
+            if total == top_score
+        ]
+        if down := [
+            name
+            for name in best
+            if name in remaining and remaining[name].state_node.is_marked_for_deletion
+        ]:
+            self.on_down_node[pod.key] = down[0]
+        return best[0] not in remaining
 
     def _bind(self, pod: Pod, *, is_early: bool = False) -> bool:
-        wish = self._after.wish_of(pod)
-        allowed = lasting = [one.name for one in takers(wish, self._after)]
-        if is_early and self._depends_on_others(wish):
-            meanwhile = {one.name for one in takers(wish, self._during)}
+        pod_info = self._after.get_pod_info(pod)
+        allowed = feasible_after = [
+            node_info.name for node_info in feasible_nodes(pod_info, self._after)
+        ]
+        if is_early and self._depends_on_others(pod_info):
+            feasible_during = {
+                node_info.name for node_info in feasible_nodes(pod_info, self._during)
+            }
             # Required affinity must still hold when the drained nodes are gone.
-            up = (name for name, one in self._after.sites.items() if not one.place.is_going)
-            among = lasting if self._is_strict or wish.near else up
-            allowed = [name for name in among if name in meanwhile]
-        if (node := self._best(wish, allowed)) is None:
+            remaining = (
+                name
+                for name, node_info in self._after.nodes.items()
+                if not node_info.state_node.is_marked_for_deletion
+            )
+            eligible = feasible_after if self._is_strict or pod_info.pod_affinity else remaining
+            allowed = [name for name in eligible if name in feasible_during]
+        if (node := self._select_node(pod_info, allowed)) is None:
             return False
-        self.is_legal_after &= node in lasting
+        self.is_valid_after_drain &= node in feasible_after
         self.placements[pod.key] = node
-        if lost := _given_up(wish, self._after, node):
-            self.given_up[pod.key] = lost
-        self._after.take(node, wish)
-        self._during.take(node, wish)
+        if relaxed := _get_relaxed_preferences(pod_info, self._after, node):
+            self.relaxed[pod.key] = relaxed
+        self._after.assume(node, pod_info)
+        self._during.assume(node, pod_info)
         for variant in self._variants.get(node, ()):
-            variant.put(wish)
+            variant.add_pod(pod_info)
         return True
 
-    def _depends_on_others(self, wish: Wish) -> bool:
-        """True when the drained nodes and their pods may rule out a node while they are there."""
-        is_repelled = any(self._during.guards.selecting(wish.pod))
-        return bool(wish.near or wish.apart or wish.spreads or is_repelled)
+    def _depends_on_others(self, pod_info: PodInfo) -> bool:
+        """Return whether pods on the drained nodes can make other nodes infeasible."""
+        has_anti_affinity = any(self._during.anti_affinity_terms.selecting(pod_info.pod))
+        return bool(
+            pod_info.pod_affinity
+            or pod_info.pod_anti_affinity
+            or pod_info.spreads
+            or has_anti_affinity
+        )
 
-    def _best(self, wish: Wish, allowed: Iterable[str]) -> str | None:
-        feasible = [self._during.sites[name] for name in allowed]
+    def _select_node(self, pod_info: PodInfo, allowed: Iterable[str]) -> str | None:
+        feasible = [self._during.nodes[name] for name in allowed]
         while feasible:
-            totals = totals_of(len(feasible), scores_of(wish, feasible, self._during))
+            totals = weighted_totals(len(feasible), score_nodes(pod_info, feasible, self._during))
             best = feasible.pop(totals.index(max(totals)))
             if not any(
-                judge.room_refusals(wish.requests, one.free) or judge.node_refusals(wish, one.place)
-                for one in self._variants.get(best.name, ())
+                judge.filter_resources(pod_info.requests, variant.free)
+                or judge.filter_node(pod_info, variant.state_node)
+                for variant in self._variants.get(best.name, ())
             ):
                 return best.name
         return None
 
 
-def _given_up(musts: Wish, floor: Floor, node: str) -> tuple[str, ...]:
-    """The preferences that the pod drops, in the engine's order, until the node takes it."""
-    is_tainted = bool(floor.sites[node].place.taints)
-    for level in range(musts.level):
-        wish = floor.wish_of(musts.pod, level)
-        is_certain = level == musts.level - 1 and not is_tainted
-        if is_certain or not refusals_at(wish, floor, node):
-            return wish.given_up
-    return musts.given_up
+def _get_relaxed_preferences(required: PodInfo, cache: Cache, node: str) -> tuple[str, ...]:
+    """Return the preferences that are relaxed, in order, until the pod fits the node."""
+    is_tainted = bool(cache.nodes[node].state_node.taints)
+    for relaxation in range(required.relaxation):
+        pod_info = cache.get_pod_info(required.pod, relaxation)
+        is_certain = relaxation == required.relaxation - 1 and not is_tainted
+        if is_certain or not filter_one_node(pod_info, cache, node):
+            return pod_info.relaxed
+    return required.relaxed

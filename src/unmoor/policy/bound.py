@@ -1,17 +1,14 @@
-"""What must this cluster cost at the least, whatever consolidation does?
+"""Lower bound on the cluster cost that consolidation can reach.
 
-A bound by the same rules. Nodes stay, and are paid, of which only a person can say that they may
-go; what passes by itself (a budget that is spent, a nomination) keeps nobody here. Who stays keeps
-its pods. Others are where they may run by themselves (selectors, affinity to nodes, taints,
-volumes): on nodes that stay, or on what the Provisioners may buy, at the cheapest offering, less
-what DaemonSets take. What is bought costs no more than the nodes that it is bought for, and a spot
-node is none of them (R9), unless ``unmoor.spotToSpot``. So no plan that is carried out as planned
-ends below it. Machines that somebody buys for pods that found no place are no part of any plan.
+Nodes with a permanent blocker stay, with their pods; transient blockers (an exhausted budget, a
+nomination) are ignored. Other pods run wherever their selectors, node affinity, tolerations and
+volumes allow: on remaining nodes, or on the cheapest offerings of the Provisioners, less DaemonSet
+overhead. New capacity costs no more than the nodes that it replaces, and spot nodes are replaced
+only with ``unmoor.spotToSpot`` (R9). No plan that runs as planned ends below the bound. Machines
+launched for unschedulable pods are not part of any plan.
 
-Left aside: what other pods say (spreading, affinity among pods, host ports), limits, pods that wait
-already. It may all make a cluster dearer, not cheaper.
-
-Must not: decide anything. It says how good what was decided is.
+Topology spread, inter-pod affinity, host ports, limits and pending pods are ignored, since they can
+only raise the cost. The bound is for reporting and affects no decision.
 """
 
 from __future__ import annotations
@@ -22,21 +19,21 @@ from enum import StrEnum
 import msgspec
 
 from unmoor.engine import liquid, pouring
-from unmoor.engine.liquid import Liquid
-from unmoor.engine.pouring import Fate
-from unmoor.engine.scene import Place, Scene
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.liquid import Relaxation
+from unmoor.engine.pouring import NodeOptions
+from unmoor.engine.scene import ClusterState, StateNode
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.policy import candidates, stock
-from unmoor.policy.consolidation import METHOD, wants
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import is_moved
+from unmoor.policy.consolidation import METHOD, should_disrupt
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import is_reschedulable
 from unmoor.policy.verdict import Reason
 
-LASTING = frozenset(
+PERMANENT_BLOCKERS = frozenset(
     {
-        Reason.NOT_OURS,
+        Reason.NOT_MANAGED,
         Reason.NO_MACHINE,
         Reason.LABEL_MISSING,
         Reason.PROVISIONER_MISSING,
@@ -45,94 +42,115 @@ LASTING = frozenset(
         Reason.DO_NOT_CONSOLIDATE,
         Reason.DO_NOT_DISRUPT,
         Reason.DO_NOT_EVICT,
-        Reason.TWO_BUDGETS,
+        Reason.MULTIPLE_PDBS,
         Reason.UNREADABLE_POD,
     }
 )
-"""What keeps a node until a person changes it."""
+"""Reasons that block a node until a user changes something."""
 
 
-class How(StrEnum):
-    """How a bound was found."""
+class BoundMethod(StrEnum):
+    """How a bound was computed."""
 
     LINEAR_PROGRAM = "linear-program"
     RESOURCES = "resources"
-    """From cpu and memory alone: never above the other, often far below it."""
+    """From CPU and memory alone. Never above the LP bound, and often far below it."""
 
 
-class Bound(msgspec.Struct, frozen=True):
-    """The least that a cluster may come to cost. ``why``: why nobody has found a better one.
+class LowerBound(msgspec.Struct, frozen=True):
+    """The minimum cluster cost. ``fallback_reason``: why the LP was not solved.
 
-    ``staying_usd_per_h``: the part of it that is paid for nodes that nothing may remove.
+    ``fixed_usd_per_h`` is the part paid for unremovable nodes.
     """
 
     usd_per_h: float
-    staying_usd_per_h: float
-    how: How
-    why: str = ""
+    fixed_usd_per_h: float
+    method: BoundMethod
+    fallback_reason: str = ""
 
 
-def bound_of(look: Look, how: How | None = None, *, is_buying: bool = True) -> Bound | None:
-    """Return it, None while the cloud has not said what it sells.
+def compute_lower_bound(
+    ctx: DisruptionContext, method: BoundMethod | None = None, *, allow_launch: bool = True
+) -> LowerBound | None:
+    """Return the bound, or None if the instance types are not known yet.
 
-    ``how`` None: the best that is installed. Raises NoSolver, which says what to install, where the
-    linear program is asked for and cannot be had. ``is_buying`` False: what deleting alone would
-    come to.
+    ``method`` defaults to the best one installed. Requesting the linear program without a solver
+    raises an error that names the package to install. With ``allow_launch`` false, only deletions
+    are considered.
     """
     from unmoor.engine.bulk import flow  # noqa: PLC0415 - numpy takes a tenth of a second
 
-    sold = stock.types_of(look.view)
-    if sold is None or sold.result is None:
+    instance_types = stock.get_observed_types(ctx.view)
+    if instance_types is None or instance_types.result is None:
         return None
-    asked = liquid_of(look, sold.result)
-    if not is_buying:
-        asked = asked.without_offers
-    why = ""
-    if how is not How.RESOURCES:
+    relaxation = build_relaxation(ctx, instance_types.result)
+    if not allow_launch:
+        relaxation = relaxation.without_offerings
+    fallback_reason = ""
+    if method is not BoundMethod.RESOURCES:
         try:
-            least = flow.least_usd_per_h(asked)
-        except (flow.NoSolver, flow.Unsolved) as error:
-            if how is How.LINEAR_PROGRAM:
+            min_cost = flow.solve_lower_bound(relaxation)
+        except (flow.SolverMissingError, flow.SolverError) as error:
+            if method is BoundMethod.LINEAR_PROGRAM:
                 raise
-            why = str(error)
+            fallback_reason = str(error)
         else:
-            return Bound(least, asked.kept_usd_per_h, How.LINEAR_PROGRAM)
-    return Bound(liquid.by_resources(asked), asked.kept_usd_per_h, How.RESOURCES, why)
-
-
-def liquid_of(look: Look, sold: tuple[InstanceType, ...]) -> Liquid:
-    """Return the question that the bound answers. ``sold``: sold out or not, it may come back."""
-    scene = scene_of(look.view, sold)
-    return pouring.liquid_of(scene, _fates(look, scene, sold), is_moved)
-
-
-def _fates(look: Look, scene: Scene, sold: Iterable[InstanceType]) -> dict[str, Fate]:
-    """What may become of each place, by name."""
-    prices = {
-        (one.name, each.zone, each.capacity_type): each.price_usd_per_h or 0.0
-        for one in sold
-        for each in one.offerings
-    }
-    found = candidates.find(look.view, METHOD, wants, look.moment)
-    staying = {
-        why.subject.name for one in found.judged for why in one.verdicts if why.reason in LASTING
-    }
-    return {place.name: _fate(look, place, prices, staying) for place in scene.places}
-
-
-def _fate(
-    look: Look, place: Place, prices: Mapping[tuple[str, str, str], float], staying: Collection[str]
-) -> Fate:
-    """A place that is no node yet may go when it is one."""
-    labels, node = place.labels, look.view.node(place.name)
-    sold_as = names.capacity_type_in(labels)
-    price = prices.get(
-        (labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, ""), sold_as), 0.0
+            return LowerBound(min_cost, relaxation.fixed_usd_per_h, BoundMethod.LINEAR_PROGRAM)
+    return LowerBound(
+        liquid.bound_by_resources(relaxation),
+        relaxation.fixed_usd_per_h,
+        BoundMethod.RESOURCES,
+        fallback_reason,
     )
-    is_spot = sold_as == names.SPOT
-    return Fate(
+
+
+def build_relaxation(
+    ctx: DisruptionContext, instance_types: tuple[InstanceType, ...]
+) -> Relaxation:
+    """Build the LP relaxation. Unavailable offerings are included, since they may return."""
+    state = build_cluster_state(ctx.view, instance_types)
+    return pouring.build_relaxation(
+        state, _classify_nodes(ctx, state, instance_types), is_reschedulable
+    )
+
+
+def _classify_nodes(
+    ctx: DisruptionContext, state: ClusterState, instance_types: Iterable[InstanceType]
+) -> dict[str, NodeOptions]:
+    prices = {
+        (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h or 0.0
+        for instance_type in instance_types
+        for offering in instance_type.offerings
+    }
+    scan = candidates.scan_nodes(ctx.view, METHOD, should_disrupt, ctx.moment)
+    unremovable = {
+        verdict.subject.name
+        for result in scan.results
+        for verdict in result.verdicts
+        if verdict.reason in PERMANENT_BLOCKERS
+    }
+    return {
+        state_node.name: _classify_node(ctx, state_node, prices, unremovable)
+        for state_node in state.nodes
+    }
+
+
+def _classify_node(
+    ctx: DisruptionContext,
+    state_node: StateNode,
+    prices: Mapping[tuple[str, str, str], float],
+    unremovable: Collection[str],
+) -> NodeOptions:
+    """A machine without a node counts as removable, since it will be once registered."""
+    labels, node = state_node.labels, ctx.view.node(state_node.name)
+    capacity_type = names.get_capacity_type(labels)
+    price = prices.get(
+        (labels.get(names.INSTANCE_TYPE, ""), labels.get(names.ZONE, ""), capacity_type), 0.0
+    )
+    is_spot = capacity_type == names.SPOT
+    return NodeOptions(
         price_usd_per_h=price,
-        may_go=not place.is_node or place.name not in staying,
-        may_be_replaced=price > 0 and (look.view.settings.spot_to_spot or not is_spot),
-        may_be_open=node is not None and bool(node.disruption),
+        is_removable=not state_node.is_node or state_node.name not in unremovable,
+        is_replaceable=price > 0 and (ctx.view.settings.spot_to_spot or not is_spot),
+        can_uncordon=node is not None and bool(node.disruption),
     )

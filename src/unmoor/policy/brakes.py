@@ -1,16 +1,14 @@
-"""Is this a moment to make nodes go at all? Not while the cluster has other troubles.
+"""Circuit breakers: cluster-wide conditions that stop voluntary disruption.
 
-| brake | why |
+| condition | rationale |
 |---|---|
-| many nodes are not ready | fewer nodes do not help (``unmoor.notReadyShareMost``) |
-| pods that a command moved have no place | the last plan was wrong; the next one would be, too |
-| commands fail one after the other | a person looks first (``unmoor.failedCommandsMost``) |
-| unmoor has just started | what it sees may not be all there is (``unmoor.quietAfterStart``) |
+| many nodes are NotReady | fewer nodes do not help (``unmoor.notReadyShareMost``) |
+| moved pods are unschedulable | the last simulation was wrong, so the next may be too |
+| consecutive commands failed | an operator should check (``unmoor.failedCommandsMost``) |
+| the controller just started | its view may be incomplete (``unmoor.quietAfterStart``) |
 
-A command that runs is carried on: it has cordoned its nodes already. What a person deletes, or the
-cloud takes, goes as ever.
-
-Must not: know any method.
+A running command continues, since its nodes are already cordoned. Manual deletions and cloud
+interruptions are not affected.
 """
 
 from __future__ import annotations
@@ -19,91 +17,100 @@ from collections.abc import Iterator
 
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import DISRUPTIONS, NODES
-from unmoor.model.moment import Moment, later, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, named
+from unmoor.model.wording import format_names, pluralize
 from unmoor.policy import settling
 
-NOT_READY_LEAST = 3
-"""So many nodes may be not ready in any cluster, however small."""
+TOLERATED_NOT_READY = 3
+"""This many NotReady nodes never open the breaker, however small the cluster."""
 
 
-def why(view: View, since: float, moment: Moment) -> tuple[str, ...]:
-    """Say why no node is made to go now, () when nothing is in the way; see :func:`by_name`."""
-    return tuple(filter(None, by_name(view, since, moment).values()))
+def list_open_breakers(view: View, started_at: float, moment: Moment) -> tuple[str, ...]:
+    """Return the message of each open circuit breaker."""
+    return tuple(filter(None, evaluate_breakers(view, started_at, moment).values()))
 
 
-def by_name(view: View, since: float, moment: Moment) -> dict[str, str]:
-    """Say of each brake why it lets no node go now, "" when it is off.
+def evaluate_breakers(view: View, started_at: float, moment: Moment) -> dict[str, str]:
+    """Return each circuit breaker's message by name, or "" if it is closed.
 
-    ``since``: when this unmoor first looked, on the monotonic clock.
+    ``started_at`` is the monotonic time of the controller's first pass.
     """
-    found = {
-        "quiet-after-start": _quiet(view, since, moment),
-        "nodes-not-ready": _not_ready(view),
-        "moved-pods-pending": _homeless(view, moment),
-        "failed-commands": _failing(view),
+    breakers = {
+        "quiet-after-start": _check_startup_delay(view, started_at, moment),
+        "nodes-not-ready": _check_not_ready(view),
+        "moved-pods-pending": _check_unschedulable_pods(view, moment),
+        "failed-commands": _check_failed_commands(view),
     }
-    return {name: next(words, "") for name, words in found.items()}
+    return {name: next(messages, "") for name, messages in breakers.items()}
 
 
-def apply_only(view: View) -> tuple[str, ...]:
-    """Say why the controller starts nothing by itself; plans are made and applied all the same."""
-    is_on = view.settings.apply_only and not view.identity.is_observing
-    return ("unmoor waits for `unmoor apply` (unmoor.applyOnly)",) if is_on else ()
+def check_apply_only(view: View) -> tuple[str, ...]:
+    """Return a message if the controller only runs commands from ``unmoor apply``."""
+    is_enabled = view.settings.apply_only and not view.identity.is_observing
+    return ("unmoor waits for `unmoor apply` (unmoor.applyOnly)",) if is_enabled else ()
 
 
-def _quiet(view: View, since: float, moment: Moment) -> Iterator[str]:
-    quiet_s = view.settings.quiet_after_start_s
-    if moment.mono < since + quiet_s:  # in the same words all the while: one event
-        whole = format_duration(quiet_s)
-        yield f"unmoor has just started, and looks on for {whole} first (unmoor.quietAfterStart)"
+def _check_startup_delay(view: View, started_at: float, moment: Moment) -> Iterator[str]:
+    delay_s = view.settings.quiet_after_start_s
+    if moment.mono < started_at + delay_s:  # a constant message, so that it is one event
+        delay = format_duration(delay_s)
+        yield f"unmoor has just started, and looks on for {delay} first (unmoor.quietAfterStart)"
 
 
-def _not_ready(view: View) -> Iterator[str]:
-    """Nodes on their way out, or up, are no trouble."""
-    up = [one for one in view.sorted(NODES) if not one.is_deleting and one.is_initialized]
-    silent = tuple(one.name for one in up if not one.is_ready)
-    most = view.settings.not_ready_share_most
-    if len(silent) > NOT_READY_LEAST and len(silent) > most * len(up):
+def _check_not_ready(view: View) -> Iterator[str]:
+    """Nodes that are deleted or not yet initialized do not count."""
+    initialized = [
+        node for node in view.sorted(NODES) if not node.is_deleting and node.is_initialized
+    ]
+    not_ready = tuple(node.name for node in initialized if not node.is_ready)
+    max_ratio = view.settings.not_ready_share_most
+    if len(not_ready) > TOLERATED_NOT_READY and len(not_ready) > max_ratio * len(initialized):
         yield (
-            f"{len(silent)} of {counted(len(up), 'node')} are not ready ({named(silent)}), more "
-            f"than unmoor.notReadyShareMost ({most:g}) allows"
+            f"{len(not_ready)} of {pluralize(len(initialized), 'node')} are not ready "
+            f"({format_names(not_ready)}), more than unmoor.notReadyShareMost ({max_ratio:g}) "
+            "allows"
         )
 
 
-def _failing(view: View) -> Iterator[str]:
-    """It lasts until a person has taken one of them out of the ledger, or a command succeeds.
+def _check_failed_commands(view: View) -> Iterator[str]:
+    """Stay open until a user deletes one of the failed Disruptions, or a command succeeds.
 
-    A limit that holds is no fault: such a command neither adds to a series of failures nor ends it.
+    A command cancelled by a resource limit neither extends nor ends a series of failures.
     """
-    most = view.settings.failed_commands_most
-    begun = [one for one in view.sorted(DISRUPTIONS) if not one.spec.is_observed]
-    over = [one for one in begun if one.status.finished_at and not one.was_over_limits]
-    over.sort(key=lambda one: one.order)
-    last = over[-most:] if most else []
-    if most and len(last) == most and all(one.has_failed for one in last):
+    max_failures = view.settings.failed_commands_most
+    executed = [command for command in view.sorted(DISRUPTIONS) if not command.spec.is_observed]
+    finished = [
+        command
+        for command in executed
+        if command.status.finished_at and not command.exceeded_limits
+    ]
+    finished.sort(key=lambda command: command.sort_key)
+    last = finished[-max_failures:] if max_failures else []
+    if max_failures and len(last) == max_failures and all(command.has_failed for command in last):
         yield (
-            f"the last {counted(most, 'command')} failed, at last {last[-1].name}: "
+            f"the last {pluralize(max_failures, 'command')} failed, at last {last[-1].name}: "
             f"{last[-1].status.message}; once that is mended, kubectl delete disruption "
             f"{last[-1].name} (unmoor.failedCommandsMost)"
         )
 
 
-def _homeless(view: View, moment: Moment) -> Iterator[str]:
-    """As long as R3 waits for moved pods, so long their having no place counts afterwards."""
+def _check_unschedulable_pods(view: View, moment: Moment) -> Iterator[str]:
+    """Unschedulable moved pods count for the recovery timeout after their command ends (R3)."""
     limit_s = view.settings.cadence.moved_pods_limit_s
     for command in view.sorted(DISRUPTIONS):
-        ended = command.status.finished_at
-        if ended is None or not moment.is_recent(ended, limit_s):
+        finished_at = command.status.finished_at
+        if finished_at is None or not moment.is_recent(finished_at, limit_s):
             continue
-        if not settling.has_moved(view, command):
+        if not settling.has_moved_pods(view, command):
             continue
-        for one in settling.unsettled(view, command.moved, command.metadata.creation_timestamp):
-            if one.unplaceable:
+        for workload in settling.find_unrecovered(
+            view, command.moved, command.metadata.creation_timestamp
+        ):
+            if workload.unschedulable_pod:
                 yield (
-                    f"pod {one.unplaceable}, moved by {command.name}, has no place: make room for "
-                    f"it, or wait until {format_duration(limit_s)} after that command"
-                    f" (until {rfc3339(later(ended, limit_s))})"
+                    f"pod {workload.unschedulable_pod}, moved by {command.name}, has no place: "
+                    f"make room for it, or wait until {format_duration(limit_s)} after that "
+                    f"command (until {rfc3339(add_seconds(finished_at, limit_s))})"
                 )
                 return

@@ -1,13 +1,10 @@
-"""How many nodes of a provisioner may be going at the same time? (spec 1.7, 4.3)
+"""Parses and evaluates a Provisioner's disruption budgets.
 
-Budgets are written as NodePools of Karpenter have them, a JSON list in the Provisioner's annotation
-``unmoor.dev/budgets``: so many nodes or such a share of them, for all reasons or for some, always
-or within windows that a schedule opens, in UTC. Of those that apply the smallest counts. Where one
-cannot be read, no node goes until it is mended: whoever wrote it wanted fewer to go, not more.
+The annotation ``unmoor.dev/budgets`` holds a JSON list in the format of Karpenter's NodePool
+budgets: a node count or percentage, optionally limited to some reasons and to scheduled windows in
+UTC. The most restrictive active budget applies. An invalid budget allows no disruptions.
 
-What is forced (an interruption, ``kubectl delete node``) asks no budget, and counts as going.
-
-Must not: know pods, or their budgets (``drain``).
+Forced disruptions (interruptions, ``kubectl delete node``) ignore budgets but consume them.
 """
 
 from __future__ import annotations
@@ -22,21 +19,21 @@ import msgspec
 from cronsim import CronSim, CronSimError
 
 from unmoor.model import duration, names
-from unmoor.model.moment import later
+from unmoor.model.moment import add_seconds
 from unmoor.model.provisioner import Provisioner
-from unmoor.model.validation import FieldError, cut
+from unmoor.model.validation import FieldError, truncate_text
 
 EMPTY = "Empty"
 DRIFTED = "Drifted"
 UNDERUTILIZED = "Underutilized"
 EXPIRED = "Expired"
 REASONS = (UNDERUTILIZED, EMPTY, DRIFTED, EXPIRED)
-"""Those of Karpenter, and ours for expiration, which asks no budget there."""
-BUDGETS_MAX = 50
-WINDOWS_MAX = 1_000
-PERCENT_MOST = 100
-FIELDS = 5
-"""Of a schedule: minute, hour, day of the month, month, day of the week."""
+"""Karpenter's reasons plus Expired. In Karpenter, expiration ignores budgets."""
+MAX_BUDGETS = 50
+MAX_WINDOWS = 1_000
+MAX_PERCENT = 100
+CRON_FIELDS = 5
+"""Minute, hour, day of the month, month and day of the week."""
 MACROS: Mapping[str, str] = MappingProxyType(
     {
         "@yearly": "0 0 1 1 *",
@@ -54,10 +51,10 @@ _WHOLE_MINUTES = re.compile(r"(?=[0-9])(?:[0-9]{1,9}h)?(?:[0-9]{1,9}m)?(?:0s)?")
 
 
 class Budget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One budget as it is written. ``nodes``: a number, or a share as in ``10%``.
+    """One budget. ``nodes`` is a count or a percentage such as ``10%``.
 
-    ``schedule`` (cron, UTC) opens a window of ``duration``; both or neither. ``reasons``: absent
-    means all.
+    ``schedule`` (cron, UTC) opens a window of ``duration``; set both or neither. Without
+    ``reasons`` it applies to all.
     """
 
     nodes: str | int = "10%"
@@ -66,85 +63,97 @@ class Budget(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reasons: tuple[str, ...] | None = None
 
 
-class Allowed(msgspec.Struct, frozen=True):
-    """How many nodes may be going; ``most`` None: as many as like. ``why``: in words."""
+class AllowedDisruptions(msgspec.Struct, frozen=True):
+    """How many nodes may be disrupted at once. ``max_nodes`` is None if unlimited."""
 
-    most: int | None = None
-    why: str = ""
+    max_nodes: int | None = None
+    message: str = ""
 
 
-def budgets_of(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
-    """Return what is written, and what is wrong with it."""
+def parse_budgets(provisioner: Provisioner) -> tuple[tuple[Budget, ...], tuple[FieldError, ...]]:
+    """Return the provisioner's budgets and their validation errors."""
     text = provisioner.metadata.annotations.get(names.BUDGETS)
     if text is None:
         return (), ()
     try:
-        found = msgspec.json.decode(text, type=tuple[Budget, ...])
+        parsed = msgspec.json.decode(text, type=tuple[Budget, ...])
     except msgspec.MsgspecError as error:
         remedy = f'write a JSON list, as in [{{"nodes": "10%"}}]: {error}'
-        return (), (_error(provisioner, "", text, "it cannot be read", remedy),)
-    if len(found) > BUDGETS_MAX:
-        remedy = f"use at most {BUDGETS_MAX} budgets"
-        return (), (_error(provisioner, "", str(len(found)), "there are too many", remedy),)
+        return (), (_build_error(provisioner, "", text, "it cannot be read", remedy),)
+    if len(parsed) > MAX_BUDGETS:
+        remedy = f"use at most {MAX_BUDGETS} budgets"
+        return (), (_build_error(provisioner, "", str(len(parsed)), "there are too many", remedy),)
     errors = [
-        _error(provisioner, f"[{number}].{field}", str(value), problem, remedy)
-        for number, one in enumerate(found)
-        for field, value, problem, remedy in _problems(one)
+        _build_error(provisioner, f"[{index}].{field}", str(value), problem, remedy)
+        for index, budget in enumerate(parsed)
+        for field, value, problem, remedy in _validate_budget(budget)
     ]
-    return found, tuple(errors)
+    return parsed, tuple(errors)
 
 
-def is_limited(provisioner: Provisioner) -> bool:
-    """True when anything is written."""
+def has_budgets(provisioner: Provisioner) -> bool:
+    """Return whether the provisioner has the budgets annotation."""
     return names.BUDGETS in provisioner.metadata.annotations
 
 
-def allowed(provisioner: Provisioner, reason: str, nodes: int, now: datetime) -> Allowed:
-    """Return how many of its ``nodes`` may be going for this reason."""
-    found, errors = budgets_of(provisioner)
+def get_allowed(
+    provisioner: Provisioner, reason: str, nodes: int, now: datetime
+) -> AllowedDisruptions:
+    """Return how many of the provisioner's ``nodes`` may be disrupted for this reason."""
+    parsed, errors = parse_budgets(provisioner)
     if errors:
-        return Allowed(0, f"nothing goes until a budget is mended: {errors[0]}")
-    return least(found, reason, nodes, now)
+        return AllowedDisruptions(0, f"nothing goes until a budget is mended: {errors[0]}")
+    return get_most_restrictive(parsed, reason, nodes, now)
 
 
-def least(budgets: Iterable[Budget], reason: str, nodes: int, now: datetime) -> Allowed:
-    """Return what the tightest of these allows; each must be valid."""
-    active = [one for one in budgets if is_for(one, reason) and is_active(one, now)]
+def get_most_restrictive(
+    budgets: Iterable[Budget], reason: str, nodes: int, now: datetime
+) -> AllowedDisruptions:
+    """Return what the most restrictive active budget allows. All must be valid."""
+    active = [budget for budget in budgets if applies_to(budget, reason) and is_active(budget, now)]
     if not active:
-        return Allowed()
-    tightest = min(active, key=lambda one: amount(one, nodes))
+        return AllowedDisruptions()
+    tightest = min(active, key=lambda budget: get_node_limit(budget, nodes))
     window = f" within the window of {tightest.schedule}" if tightest.schedule else ""
-    return Allowed(
-        amount(tightest, nodes),
+    return AllowedDisruptions(
+        get_node_limit(tightest, nodes),
         f"a budget allows {tightest.nodes} of {nodes} nodes to be going{window}",
     )
 
 
-def next_allowed(
-    provisioner: Provisioner, reason: str, nodes: int, going: int, now: datetime
+def get_next_allowed_time(
+    provisioner: Provisioner, reason: str, nodes: int, disrupting: int, now: datetime
 ) -> datetime | None:
-    """Return the first time from ``now`` on at which one more than ``going`` nodes may go.
+    """Return the first time from ``now`` at which more than ``disrupting`` nodes are allowed.
 
-    None when waiting does not help, or not within ``WINDOWS_MAX`` windows.
+    Return None if that never happens, or not within ``MAX_WINDOWS`` windows.
     """
-    found, errors = budgets_of(provisioner)
+    parsed, errors = parse_budgets(provisioner)
     if errors:
         return None
-    spent = [one for one in found if is_for(one, reason) and amount(one, nodes) <= going]
+    exhausted = [
+        budget
+        for budget in parsed
+        if applies_to(budget, reason) and get_node_limit(budget, nodes) <= disrupting
+    ]
     at = now
-    for _ in range(WINDOWS_MAX):
-        active = next((one for one in spent if is_active(one, at)), None)
+    for _ in range(MAX_WINDOWS):
+        active = next((budget for budget in exhausted if is_active(budget, at)), None)
         if active is None:
             return at
         if active.schedule is None or active.duration is None:
             break
-        hits = CronSim(_fields(active.schedule), later(at.astimezone(UTC), 1), reverse=True)
-        at = later(next(hits, at), duration.parse(active.duration) + 1)  # its end is within it
+        hits = CronSim(
+            _expand_macro(active.schedule), add_seconds(at.astimezone(UTC), 1), reverse=True
+        )
+        at = add_seconds(
+            next(hits, at), duration.parse(active.duration) + 1
+        )  # the end is inclusive
     return None
 
 
-def is_for(budget: Budget, reason: str) -> bool:
-    """True when it applies to this reason."""
+def applies_to(budget: Budget, reason: str) -> bool:
+    """Return whether the budget applies to this reason."""
     return budget.reasons is None or reason in budget.reasons
 
 
@@ -152,51 +161,56 @@ def is_active(budget: Budget, now: datetime) -> bool:
     """True when it has no schedule, or its window is open (a hit at or after now - duration)."""
     if budget.schedule is None or budget.duration is None:
         return True
-    opened = later(now.astimezone(UTC), -duration.parse(budget.duration))
-    for hit in CronSim(_fields(budget.schedule), later(opened, -1)):
-        if hit >= opened:
+    earliest_start = add_seconds(now.astimezone(UTC), -duration.parse(budget.duration))
+    for hit in CronSim(_expand_macro(budget.schedule), add_seconds(earliest_start, -1)):
+        if hit >= earliest_start:
             return hit <= now
     return False
 
 
-def amount(budget: Budget, nodes: int) -> int:
-    """Return the number that it allows; a share is rounded up."""
+def get_node_limit(budget: Budget, nodes: int) -> int:
+    """Return the number of nodes that the budget allows, rounding a percentage up."""
     text = str(budget.nodes)
-    found = _PERCENT.fullmatch(text)
-    return int(text) if found is None else ceil(int(found[1]) * nodes / PERCENT_MOST)
+    match = _PERCENT.fullmatch(text)
+    return int(text) if match is None else ceil(int(match[1]) * nodes / MAX_PERCENT)
 
 
-def _fields(schedule: str) -> str:
+def _expand_macro(schedule: str) -> str:
     return MACROS.get(schedule, schedule)
 
 
-def _problems(budget: Budget) -> Iterable[tuple[str, object, str, str]]:
-    """Field, value, problem and remedy of each thing that is wrong (V407)."""
+def _validate_budget(budget: Budget) -> Iterable[tuple[str, object, str, str]]:
+    """Yield the field, value, problem and remedy of each error (V407)."""
     text = str(budget.nodes)
-    share = _PERCENT.fullmatch(text)
-    is_share = share is not None and int(share[1]) <= PERCENT_MOST
-    if not is_share and not _COUNT.fullmatch(text):
+    percent = _PERCENT.fullmatch(text)
+    is_percent = percent is not None and int(percent[1]) <= MAX_PERCENT
+    if not is_percent and not _COUNT.fullmatch(text):
         yield "nodes", text, "it is no number of nodes", 'write 0 or more, or a share as in "10%"'
     if (budget.schedule is None) != (budget.duration is None):
         missing = "duration" if budget.duration is None else "schedule"
         yield missing, "", "schedule and duration go together", "write both, or neither"
-    if budget.schedule is not None and (why := _why_no_schedule(budget.schedule)):
+    if budget.schedule is not None and (problem := _check_schedule(budget.schedule)):
         remedy = (
             'write five fields of cron, as in "0 9 * * mon-fri", or @daily; what goes past the end '
             'of a week, a day or a year is a list, as in "0 0 * * sat,sun"'
         )
-        yield "schedule", cut(budget.schedule), why, remedy
-    if budget.duration is not None and (why := _why_no_duration(budget.duration)):
-        yield "duration", cut(budget.duration), why, 'write hours or minutes: "8h"'
+        yield "schedule", truncate_text(budget.schedule), problem, remedy
+    if budget.duration is not None and (problem := _check_duration(budget.duration)):
+        yield "duration", truncate_text(budget.duration), problem, 'write hours or minutes: "8h"'
     elif budget.duration is not None and not duration.parse(budget.duration):
         remedy = 'write how long the window is open; all day is "24h" from "@daily" on'
         yield "duration", budget.duration, "the window is never open", remedy
     for reason in budget.reasons or ():
         if reason not in REASONS:
-            yield "reasons", cut(reason), "there is no such reason", f"use {', '.join(REASONS)}"
+            yield (
+                "reasons",
+                truncate_text(reason),
+                "there is no such reason",
+                f"use {', '.join(REASONS)}",
+            )
 
 
-def _why_no_duration(text: str) -> str:
+def _check_duration(text: str) -> str:
     if not _WHOLE_MINUTES.fullmatch(text):
         return "it is no duration"
     try:
@@ -206,9 +220,9 @@ def _why_no_duration(text: str) -> str:
     return ""
 
 
-def _why_no_schedule(schedule: str) -> str:
-    fields = _fields(schedule)
-    if len(fields.split()) != FIELDS:
+def _check_schedule(schedule: str) -> str:
+    fields = _expand_macro(schedule)
+    if len(fields.split()) != CRON_FIELDS:
         return "it is no schedule"
     try:
         CronSim(fields, datetime(2000, 1, 1))  # noqa: DTZ001 - any day will do
@@ -217,8 +231,10 @@ def _why_no_schedule(schedule: str) -> str:
     return ""
 
 
-def _error(
-    provisioner: Provisioner, where: str, value: str, problem: str, remedy: str
+def _build_error(
+    provisioner: Provisioner, path: str, value: str, problem: str, remedy: str
 ) -> FieldError:
-    field = f"metadata.annotations[{names.BUDGETS}]{where}"
-    return FieldError(f"provisioner/{provisioner.name}", field, cut(value), problem, remedy)
+    field = f"metadata.annotations[{names.BUDGETS}]{path}"
+    return FieldError(
+        f"provisioner/{provisioner.name}", field, truncate_text(value), problem, remedy
+    )

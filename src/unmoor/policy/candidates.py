@@ -1,13 +1,9 @@
-"""May this node go, if a method wants it to? The checks of spec 2.2 and 2.3, in their order.
+"""Decides which nodes are disruption candidates for a method.
 
-First comes what makes a node none at all, which is for ``explain`` alone. Then the method is asked.
-What blocks a node that the method wants is told as the event ``DeprovisioningBlocked`` on Node and
-Machine, since a person may not expect it: all of it, so that no reason hides another. Among it is
-what protects pods, so that no method can forget it: a budget that is exhausted, and the
-do-not-evict annotation. Whether the node's instance type is still on offer (check 8) needs a
-catalogue and comes with provisioning.
-
-Must not: know any method.
+Ineligible nodes are filtered first; only ``explain`` shows those verdicts. Then the method's
+``should_disrupt`` runs. Everything that blocks a node which the method would disrupt is published
+as a ``DeprovisioningBlocked`` event on the Node and Machine, so that no reason hides another. PDBs
+and the do-not-evict annotation are checked here so that no method can skip them.
 """
 
 from __future__ import annotations
@@ -20,267 +16,296 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.base import condition_of
-from unmoor.model.kinds import ref_of
+from unmoor.model.base import find_condition
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import Machine
-from unmoor.model.moment import Moment, later, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import backoff, drain, nomination, ownership, pause, pods, protection, stalls
-from unmoor.policy.command import Candidate, Found, Judged
-from unmoor.policy.roster import Roster
+from unmoor.policy.command import Candidate, CandidateResult, CandidateScan
+from unmoor.policy.roster import CandidateCache
 from unmoor.policy.shutdown import status
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-BLOCKED = "DeprovisioningBlocked"
+BLOCKED_EVENT = "DeprovisioningBlocked"
 REQUIRED_LABELS = (names.CAPACITY_TYPE, names.ZONE)
 
-Wants: TypeAlias = Callable[[Candidate, Moment], Verdict]
-"""What a method says of one node: a refusal, or a verdict that is none when it wants the node."""
-TOLD_MAX = 3
-"""Of so many pods on one node that block for the same reason it is told."""
+ShouldDisrupt: TypeAlias = Callable[[Candidate, Moment], Verdict]
+"""A method's eligibility test. Its verdict is not a refusal if the node should be disrupted."""
+MAX_VERDICTS_PER_REASON = 3
+"""Caps the pods reported per node for the same reason."""
 
 
-def find(
-    view: View, method: Method, wants: Wants, moment: Moment, roster: Roster | None = None
-) -> Found:
-    """Look at every node for one method. ``roster``: of this view and moment, for all methods."""
-    known = roster or Roster(view, moment, is_of_all=True)
-    judged = (_judged(known, node, method, wants) for node in known.nodes)
-    return Found(method, tuple(judged))
+def scan_nodes(
+    view: View,
+    method: Method,
+    should_disrupt: ShouldDisrupt,
+    moment: Moment,
+    cache: CandidateCache | None = None,
+) -> CandidateScan:
+    """Evaluate every node for one method. ``cache`` must be for this view and moment."""
+    node_cache = cache or CandidateCache(view, moment, index_pods=True)
+    results = (_evaluate(node_cache, node, method, should_disrupt) for node in node_cache.nodes)
+    return CandidateScan(method, tuple(results))
 
 
-def judge(
-    view: View, node: Node, method: Method, wants: Wants, moment: Moment, *, running: str = ""
-) -> Judged:
-    """Return the candidate, or why it is none.
+def evaluate_node(
+    view: View,
+    node: Node,
+    method: Method,
+    should_disrupt: ShouldDisrupt,
+    moment: Moment,
+    *,
+    running: str = "",
+) -> CandidateResult:
+    """Return the node as a candidate, or the verdicts that block it.
 
-    ``running``: the command that already acts on the node, for the look that it takes before it
-    becomes irrevocable; without it a node in any command is refused.
+    ``running`` names the command that is validating its own node. A node in any other command is
+    rejected.
     """
-    return _judged(Roster(view, moment), node, method, wants, running)
+    return _evaluate(CandidateCache(view, moment), node, method, should_disrupt, running)
 
 
-def _judged(roster: Roster, node: Node, method: Method, wants: Wants, running: str = "") -> Judged:
-    if (known := roster.candidates.get(node.name)) is not None:
-        return _asked(roster, known, method, wants)
-    view, machine = roster.view, roster.machine_of(node)
+def _evaluate(
+    cache: CandidateCache,
+    node: Node,
+    method: Method,
+    should_disrupt: ShouldDisrupt,
+    running: str = "",
+) -> CandidateResult:
+    if (cached := cache.candidates.get(node.name)) is not None:
+        return _evaluate_candidate(cache, cached, method, should_disrupt)
+    view, machine = cache.view, cache.get_machine(node)
     if machine is None:
-        return Judged(_is_foreign(view, node, method))
-    out = _is_out(view, node, machine, method, running)
-    if out is not None:
-        return Judged(out)
+        return CandidateResult(_explain_unmanaged(view, node, method))
+    ineligible = _check_eligibility(view, node, machine, method, running)
+    if ineligible is not None:
+        return CandidateResult(ineligible)
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is None:
-        # Nobody can say whether a method wants it; that is told.
+        # Without a provisioner the method cannot evaluate the node, so this is always published.
         message = f'its provisioner "{node.provisioner_name}" does not exist'
-        missing = _blocked(node, machine, method, Reason.PROVISIONER_MISSING, message)
-        return _staying(*_protecting(node, machine, method), missing)
-    candidate = Candidate(node, machine, provisioner, roster.counted(node.name))
-    roster.candidates[node.name] = candidate
-    return _asked(roster, candidate, method, wants)
+        missing = _blocked_verdict(node, machine, method, Reason.PROVISIONER_MISSING, message)
+        return _blocked_result(*_check_node_metadata(node, machine, method), missing)
+    candidate = Candidate(node, machine, provisioner, cache.get_counted_pods(node.name))
+    cache.candidates[node.name] = candidate
+    return _evaluate_candidate(cache, candidate, method, should_disrupt)
 
 
-def _asked(roster: Roster, candidate: Candidate, method: Method, wants: Wants) -> Judged:
+def _evaluate_candidate(
+    cache: CandidateCache, candidate: Candidate, method: Method, should_disrupt: ShouldDisrupt
+) -> CandidateResult:
     node, machine = candidate.node, candidate.machine
-    verdict = wants(candidate, roster.moment)
+    verdict = should_disrupt(candidate, cache.moment)
     if verdict.is_refusal and not verdict.event:
-        return Judged(verdict)
+        return CandidateResult(verdict)
     blocked = (
-        *_protecting(node, machine, method),
-        *_holding(roster, candidate, method),
-        *roster.blocking(candidate, method, partial(_blocking_pods, roster, candidate, method)),
+        *_check_node_metadata(node, machine, method),
+        *_check_node_state(cache, candidate, method),
+        *cache.get_pod_verdicts(candidate, method, partial(_check_pods, cache, candidate, method)),
     )
     if verdict.is_refusal:
-        return _staying(verdict, *blocked)
-    return _staying(*blocked) if blocked else Judged(verdict, candidate)
+        return _blocked_result(verdict, *blocked)
+    return _blocked_result(*blocked) if blocked else CandidateResult(verdict, candidate)
 
 
-def _staying(first: Verdict, *more: Verdict) -> Judged:
-    return Judged(first, more=more)
+def _blocked_result(first: Verdict, *more: Verdict) -> CandidateResult:
+    return CandidateResult(first, other_verdicts=more)
 
 
-# What makes a node no candidate, whatever a method wants.
+# Checks that make a node ineligible for every method.
 
 
-def _is_foreign(view: View, node: Node, method: Method) -> Verdict:
-    machine = view.machine_of(node)
-    if not ownership.is_ours(view, node):
-        message = ownership.why_not_ours(view, node)
-        return _refuse(node, machine, method, Reason.NOT_OURS, message)
+def _explain_unmanaged(view: View, node: Node, method: Method) -> Verdict:
+    machine = view.machine_for_node(node)
+    if not ownership.is_managed_node(view, node):
+        message = ownership.explain_unmanaged_node(view, node)
+        return _ineligible_verdict(node, machine, method, Reason.NOT_MANAGED, message)
     message = f"node {node.name} has no machine, or more than one"
-    return _refuse(node, machine, method, Reason.NO_MACHINE, message)
+    return _ineligible_verdict(node, machine, method, Reason.NO_MACHINE, message)
 
 
-def _is_out(
+def _check_eligibility(
     view: View, node: Node, machine: Machine, method: Method, running: str
 ) -> Verdict | None:
     if node.is_deleting or machine.is_deleting:
         message = f"node {node.name} is being deleted"
-        return _refuse(node, machine, method, Reason.BEING_DELETED, message)
+        return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
     if node.disruption not in {"", running}:
         message = f"node {node.name} is part of disruption {node.disruption}"
-        return _refuse(node, machine, method, Reason.IN_DISRUPTION, message)
+        return _ineligible_verdict(node, machine, method, Reason.IN_DISRUPTION, message)
     if not node.is_initialized:
         message = f"node {node.name} is not initialized"
-        return _refuse(node, machine, method, Reason.NOT_INITIALIZED, message)
+        return _ineligible_verdict(node, machine, method, Reason.NOT_INITIALIZED, message)
     if not node.provisioner_name:
         message = f'node {node.name} has no label "{names.PROVISIONER_NAME}"'
-        return _refuse(node, machine, method, Reason.LABEL_MISSING, message)
+        return _ineligible_verdict(node, machine, method, Reason.LABEL_MISSING, message)
     provisioner = view.provisioner(node.provisioner_name)
     if provisioner is not None and provisioner.is_deleting:
-        # T07: the cascade takes its nodes; nobody else picks victims among them.
+        # Cascading deletion removes its nodes, so no method selects them (T07).
         message = f"provisioner {provisioner.name} is being deleted, and its nodes with it"
-        return _refuse(node, machine, method, Reason.BEING_DELETED, message)
+        return _ineligible_verdict(node, machine, method, Reason.BEING_DELETED, message)
     return None
 
 
-# What blocks a node that a method wants.
+# Checks that block a node which a method would disrupt.
 
 
-def _protecting(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
-    if annotation := protection.of_node(node, machine):
+def _check_node_metadata(node: Node, machine: Machine, method: Method) -> Iterator[Verdict]:
+    if annotation := protection.get_node_protection(node, machine):
         message = f'it carries the annotation "{annotation}"; remove it to allow this'
-        yield _blocked(node, machine, method, Reason.DO_NOT_DISRUPT, message)
+        yield _blocked_verdict(node, machine, method, Reason.DO_NOT_DISRUPT, message)
     for label in REQUIRED_LABELS:
         if label not in node.metadata.labels and not machine.converted_from:
             message = f'the required label "{label}" is absent'
-            yield _blocked(node, machine, method, Reason.LABEL_MISSING, message)
+            yield _blocked_verdict(node, machine, method, Reason.LABEL_MISSING, message)
 
 
-def _holding(roster: Roster, candidate: Candidate, method: Method) -> Iterator[Verdict]:
-    view, moment = roster.view, roster.moment
+def _check_node_state(
+    cache: CandidateCache, candidate: Candidate, method: Method
+) -> Iterator[Verdict]:
+    view, moment = cache.view, cache.moment
     node, machine = candidate.node, candidate.machine
-    if paused := pause.why(view, node, candidate.provisioner, moment):
-        yield _blocked(node, machine, method, Reason.PAUSED, paused)
-    errors = roster.errors_of(candidate.provisioner)
+    if paused := pause.explain_pause(view, node, candidate.provisioner, moment):
+        yield _blocked_verdict(node, machine, method, Reason.PAUSED, paused)
+    errors = cache.get_errors(candidate.provisioner)
     if errors:
         message = f"its provisioner is not valid: {errors[0]}"
-        yield _blocked(node, machine, method, Reason.PROVISIONER_INVALID, message)
-    if words := _why_held_by_shutdown(view, node, moment):
-        yield _blocked(node, machine, method, Reason.SHUTTING_DOWN, words)
-    coming = nomination.nominated_for(view, node, moment)
-    if coming is not None:
-        message = f"it is nominated for the pending pod {coming.namespace}/{coming.name}"
-        yield _blocked(node, machine, method, Reason.NOMINATED, message)
-    if words := _is_unreplaced(view, candidate, method, moment):
-        yield _blocked(node, machine, method, Reason.REPLACEMENT_FAILED, words)
-    if (left_alone := _left_alone(view, candidate, method, moment)) is not None:
-        yield left_alone
+        yield _blocked_verdict(node, machine, method, Reason.PROVISIONER_INVALID, message)
+    if blocker := _check_shutdown(view, node, moment):
+        yield _blocked_verdict(node, machine, method, Reason.SHUTTING_DOWN, blocker)
+    nominated = nomination.find_nominated_pod(view, node, moment)
+    if nominated is not None:
+        message = f"it is nominated for the pending pod {nominated.namespace}/{nominated.name}"
+        yield _blocked_verdict(node, machine, method, Reason.NOMINATED, message)
+    if blocker := _check_replacement_backoff(view, candidate, method, moment):
+        yield _blocked_verdict(node, machine, method, Reason.REPLACEMENT_FAILED, blocker)
+    if (cooldown := _check_exclusion_cooldown(view, candidate, method, moment)) is not None:
+        yield cooldown
 
 
-def _why_held_by_shutdown(view: View, node: Node, moment: Moment) -> str:
-    """A reboot is no reason to remove a node. One that stays off must not be kept for ever."""
+def _check_shutdown(view: View, node: Node, moment: Moment) -> str:
+    """Skip a rebooting node, but only for a limited time, since it may stay off."""
     if status.is_announced_by_kubelet(node) or (node.has_shutdown_taint and node.is_ready):
         return "it is shutting down"
-    ready = condition_of(node.status.conditions, "Ready") if node.has_shutdown_taint else None
+    ready = find_condition(node.status.conditions, "Ready") if node.has_shutdown_taint else None
     since = ready.last_transition_time if ready else None
     limit_s = view.settings.cadence.reboot_limit_s
     if since is None or not moment.is_recent(since, limit_s):
         return ""
-    return f"it may be rebooting; it is left alone until {rfc3339(later(since, limit_s))}"
+    return f"it may be rebooting; it is left alone until {rfc3339(add_seconds(since, limit_s))}"
 
 
-def _left_alone(view: View, candidate: Candidate, method: Method, moment: Moment) -> Verdict | None:
-    """The latest command that went on without it says why."""
+def _check_exclusion_cooldown(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> Verdict | None:
+    """Block a node that a recent command had to exclude, using the latest such command."""
     node, machine = candidate.node, candidate.machine
-    respect_s = view.settings.cadence.uncordon_respect_s
-    for command in view.disruptions_without(node.uid):
+    cooldown_s = view.settings.cadence.uncordon_respect_s
+    for command in view.disruptions_excluding(node.uid):
         since = command.status.finished_at
-        is_over = since is None or not moment.is_recent(since, respect_s)
-        if since is None or is_over or node.uid in command.unreplaced:
+        is_expired = since is None or not moment.is_recent(since, cooldown_s)
+        if since is None or is_expired or node.uid in command.unreplaced_uids:
             continue
-        until = later(since, respect_s)
-        if node.uid in command.taken_back:
+        until = add_seconds(since, cooldown_s)
+        if node.uid in command.uncordoned_uids:
             message = (
                 f"a person took it back from disruption {command.name}; "
                 f"it is left alone until {rfc3339(until)}"
             )
-            return _blocked(node, machine, method, Reason.TAKEN_BACK, message)
-        why = command.status.left_out[node.name].message
+            return _blocked_verdict(node, machine, method, Reason.MANUALLY_UNCORDONED, message)
+        cause = command.status.excluded[node.name].message
         message = (
-            f"disruption {command.name} went on without it: {why}; "
+            f"disruption {command.name} went on without it: {cause}; "
             f"it is left alone until {rfc3339(until)}"
         )
-        return _blocked(node, machine, method, Reason.WRITE_REFUSED, message)
+        return _blocked_verdict(node, machine, method, Reason.WRITE_REFUSED, message)
     return None
 
 
-def _is_unreplaced(view: View, candidate: Candidate, method: Method, moment: Moment) -> str:
-    """What was to replace it did not come up: the same is not tried again at once.
+def _check_replacement_backoff(
+    view: View, candidate: Candidate, method: Method, moment: Moment
+) -> str:
+    """Back off after a failed replacement of this node.
 
-    An empty node needs no replacement, and what another method wants may be another one.
+    Empty nodes need no replacement, and other methods may choose a different one.
     """
-    cadence, uid = view.settings.cadence, candidate.node.uid
+    timing, uid = view.settings.cadence, candidate.node.uid
     failed = [
         (command.status.finished_at, command.name)
-        for command in view.disruptions_without(uid)
-        if uid in command.unreplaced
+        for command in view.disruptions_excluding(uid)
+        if uid in command.unreplaced_uids
         and command.spec.method == method
         and command.status.finished_at is not None
-        and backoff.is_counted(command.status.finished_at, cadence, moment)
+        and backoff.is_recent_failure(command.status.finished_at, timing, moment)
     ]
-    until = backoff.until((ended for ended, _ in failed), cadence, moment)
+    until = backoff.get_retry_time((finished_at for finished_at, _ in failed), timing, moment)
     if until is None or not candidate.pods:
         return ""
     _, name = max(failed)
     return f"its replacement in disruption {name} failed; it is left alone until {rfc3339(until)}"
 
 
-def _blocking_pods(roster: Roster, candidate: Candidate, method: Method) -> Iterator[Verdict]:
-    """Spec 2.3 as ruled: budgets first, then the annotation; of those pods that may block.
+def _check_pods(cache: CandidateCache, candidate: Candidate, method: Method) -> Iterator[Verdict]:
+    """Check PDBs, then annotations, reporting a few verdicts per reason.
 
-    A pod that cannot be read may be any pod. Of each kind of reason a few are told.
+    A pod that cannot be decoded blocks the node, since it could be protected.
     """
-    view, node, machine = roster.view, candidate.node, candidate.machine
-    for unreadable in view.unreadable_pods_on(node.name)[:TOLD_MAX]:
-        message = pods.about_unreadable(*unreadable)
-        yield _blocked(node, machine, method, Reason.UNREADABLE_POD, message)
-    blocking = pods.blocking(candidate.pods, roster.moment, pods.patience_of(view))
-    yield from islice(_budgets_of(roster, candidate, blocking, method), TOLD_MAX)
-    for kept in islice(protection.of_pods(view, candidate, blocking, roster.moment), TOLD_MAX):
+    view, node, machine = cache.view, candidate.node, candidate.machine
+    for unreadable in view.unreadable_pods_on(node.name)[:MAX_VERDICTS_PER_REASON]:
+        message = pods.describe_unreadable(*unreadable)
+        yield _blocked_verdict(node, machine, method, Reason.UNREADABLE_POD, message)
+    blocking = pods.filter_blocking(candidate.pods, cache.moment, pods.get_stuck_timeouts(view))
+    yield from islice(_check_pdbs(cache, candidate, blocking, method), MAX_VERDICTS_PER_REASON)
+    for protected in islice(
+        protection.find_protected_pods(view, candidate, blocking, cache.moment),
+        MAX_VERDICTS_PER_REASON,
+    ):
         message = (
-            f"pod {kept.pod.namespace}/{kept.pod.name} carries the annotation "
-            f'"{kept.annotation}"; {kept.remedy}'
+            f"pod {protected.pod.namespace}/{protected.pod.name} carries the annotation "
+            f'"{protected.annotation}"; {protected.remedy}'
         )
-        yield _blocked(node, machine, method, Reason.DO_NOT_EVICT, message)
+        yield _blocked_verdict(node, machine, method, Reason.DO_NOT_EVICT, message)
 
 
-def _budgets_of(
-    roster: Roster, candidate: Candidate, blocking: Sequence[Pod], method: Method
+def _check_pdbs(
+    cache: CandidateCache, candidate: Candidate, blocking: Sequence[Pod], method: Method
 ) -> Iterator[Verdict]:
-    """Each budget is told once, however many of its pods are there."""
+    """Report each PDB once, however many of its pods are on the node."""
     node, machine = candidate.node, candidate.machine
-    told: set[tuple[str, ...]] = set()
+    reported: set[tuple[str, ...]] = set()
     for pod in blocking:
-        budgets = roster.budgets_over(pod)
-        if not budgets:
+        pdbs = cache.get_pdbs(pod)
+        if not pdbs:
             continue
-        names_of = tuple(f"{one.namespace}/{one.name}" for one in budgets)
-        is_two = len(budgets) > 1
-        if names_of in told or not drain.is_held(pod, budgets):
+        pdb_names = tuple(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
+        has_multiple = len(pdbs) > 1
+        if pdb_names in reported or not drain.is_blocked_by_pdbs(pod, pdbs):
             continue
-        told.add(names_of)
-        message = drain.about_budgets(pod, budgets)
-        if is_two:
-            yield _blocked(node, machine, method, Reason.TWO_BUDGETS, message)
+        reported.add(pdb_names)
+        message = drain.describe_pdb_block(pod, pdbs)
+        if has_multiple:
+            yield _blocked_verdict(node, machine, method, Reason.MULTIPLE_PDBS, message)
         else:
-            yield _held(candidate, method, names_of[0], message)
-    for budget in stalls.stalling(blocking, roster.budgets_over):
-        yield _held(candidate, method, "/".join(budget.key), stalls.about(budget))
+            yield _pdb_verdict(candidate, method, pdb_names[0], message)
+    for pdb in stalls.find_deadlocked_pdbs(blocking, cache.get_pdbs):
+        yield _pdb_verdict(candidate, method, "/".join(pdb.key), stalls.describe_deadlock(pdb))
 
 
-def _held(candidate: Candidate, method: Method, budget: str, message: str) -> Verdict:
-    held = _blocked(candidate.node, candidate.machine, method, Reason.BUDGET, message)
-    return msgspec.structs.replace(held, evidence={**held.evidence, "budget": budget})
+def _pdb_verdict(candidate: Candidate, method: Method, pdb_name: str, message: str) -> Verdict:
+    verdict = _blocked_verdict(
+        candidate.node, candidate.machine, method, Reason.PDB_BLOCKED, message
+    )
+    return msgspec.structs.replace(verdict, evidence={**verdict.evidence, "budget": pdb_name})
 
 
-def _refuse(
+def _ineligible_verdict(
     node: Node, machine: Machine | None, method: Method, reason: Reason, message: str
 ) -> Verdict:
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=method,
         reason=reason,
         message=message,
@@ -288,14 +313,16 @@ def _refuse(
     )
 
 
-def _blocked(node: Node, machine: Machine, method: Method, reason: Reason, message: str) -> Verdict:
-    """A refusal that is told on Node and Machine (10.2)."""
+def _blocked_verdict(
+    node: Node, machine: Machine, method: Method, reason: Reason, message: str
+) -> Verdict:
+    """Return a verdict that is published as an event on the Node and the Machine."""
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=method,
         reason=reason,
         message=f"{method} is blocked: {message}",
         evidence={"machine": machine.name},
-        event=BLOCKED,
-        also_on=(ref_of(machine),),
+        event=BLOCKED_EVENT,
+        also_on=(object_ref(machine),),
     )

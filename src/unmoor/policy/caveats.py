@@ -1,9 +1,7 @@
-"""Which pods does a person's drain evict of which a person should know first, and why?
+"""Warnings about the pods that a manual drain evicts.
 
-They go all the same: pods that nobody makes again (R7), whose emptyDir data go with them, or that
-ask not to be evicted (R17). ``kubectl drain`` refuses the first two unless it is told to.
-
-Must not: hold a pod back.
+Bare pods (R7), pods with emptyDir data and do-not-evict pods (R17) are evicted anyway. ``kubectl
+drain`` rejects the first two without extra flags.
 """
 
 from __future__ import annotations
@@ -14,59 +12,60 @@ from enum import StrEnum
 from unmoor.model import names
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
-from unmoor.model.wording import named
+from unmoor.model.wording import format_names
 from unmoor.policy import pods
-from unmoor.policy.pods import Patience
+from unmoor.policy.pods import StuckPodTimeouts
 
 
-class Caveat(StrEnum):
-    """What there is to know; the value is for programs."""
+class DrainWarning(StrEnum):
+    """A warning about a pod. The values are machine-readable."""
 
     BARE = "bare"
     EMPTY_DIR = "emptyDir"
     DO_NOT_EVICT = "do-not-evict"
 
 
-ABOUT_ONE = {
-    Caveat.BARE: "nobody makes another one",
-    Caveat.EMPTY_DIR: "its emptyDir data are lost",
-    Caveat.DO_NOT_EVICT: (
+SINGLE_POD_MESSAGES = {
+    DrainWarning.BARE: "nobody makes another one",
+    DrainWarning.EMPTY_DIR: "its emptyDir data are lost",
+    DrainWarning.DO_NOT_EVICT: (
         f"it is annotated {names.DO_NOT_EVICT}, which a drain by hand does not heed"
     ),
 }
-"""Said of one pod."""
-ABOUT_SOME = {
-    Caveat.BARE: "that nobody makes again",
-    Caveat.EMPTY_DIR: "whose emptyDir data are lost",
-    Caveat.DO_NOT_EVICT: f"annotated {names.DO_NOT_EVICT}",
+"""Messages for one pod."""
+SUMMARY_MESSAGES = {
+    DrainWarning.BARE: "that nobody makes again",
+    DrainWarning.EMPTY_DIR: "whose emptyDir data are lost",
+    DrainWarning.DO_NOT_EVICT: f"annotated {names.DO_NOT_EVICT}",
 }
-"""Said of a number of pods."""
+"""Phrases that follow a pod count."""
 
 
-def caveats_of(pod: Pod) -> tuple[Caveat, ...]:
-    """Return what there is to know of a pod before it is evicted."""
-    holds = {
-        Caveat.BARE: pod.is_naked,
-        Caveat.EMPTY_DIR: pod.has_empty_dir,
-        Caveat.DO_NOT_EVICT: pod.is_do_not_evict,
+def get_warnings(pod: Pod) -> tuple[DrainWarning, ...]:
+    """Return the warnings for evicting a pod."""
+    checks = {
+        DrainWarning.BARE: pod.is_unmanaged,
+        DrainWarning.EMPTY_DIR: pod.has_empty_dir,
+        DrainWarning.DO_NOT_EVICT: pod.is_do_not_evict,
     }
-    return tuple(caveat for caveat, is_so in holds.items() if is_so)
+    return tuple(warning for warning, applies in checks.items() if applies)
 
 
-def by_caveat(
-    on_node: Iterable[Pod], moment: Moment, patience: Patience
-) -> dict[Caveat, tuple[str, ...]]:
-    """Return the pods that a drain will evict, by what there is to know, as namespace/name."""
-    found: dict[Caveat, list[str]] = {caveat: [] for caveat in Caveat}
-    for pod in pods.evicted(on_node, moment, patience):
-        for caveat in caveats_of(pod):
-            found[caveat].append("/".join(pod.key))
-    return {caveat: tuple(those) for caveat, those in found.items() if those}
+def group_by_warning(
+    node_pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
+) -> dict[DrainWarning, tuple[str, ...]]:
+    """Return ``namespace/name`` of the pods that a drain evicts, grouped by warning."""
+    groups: dict[DrainWarning, list[str]] = {warning: [] for warning in DrainWarning}
+    for pod in pods.filter_evictable(node_pods, moment, timeouts):
+        for warning in get_warnings(pod):
+            groups[warning].append("/".join(pod.key))
+    return {warning: tuple(pod_names) for warning, pod_names in groups.items() if pod_names}
 
 
-def about(found: dict[Caveat, tuple[str, ...]]) -> str:
-    """Say it in a sentence; "" when there is nothing to say."""
+def describe_warnings(groups: dict[DrainWarning, tuple[str, ...]]) -> str:
+    """Summarize the warnings in one sentence, or return "" if there are none."""
     parts = [
-        f"{len(those):,} {ABOUT_SOME[caveat]} ({named(those)})" for caveat, those in found.items()
+        f"{len(pod_names):,} {SUMMARY_MESSAGES[warning]} ({format_names(pod_names)})"
+        for warning, pod_names in groups.items()
     ]
     return f"evicted all the same: {'; '.join(parts)}" if parts else ""

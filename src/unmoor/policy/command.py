@@ -1,9 +1,6 @@
-"""What a method proposes: a command, or why not, node by node.
+"""Candidates, commands and proposals: the types that all disruption methods share.
 
-One command at a time: a node that could go as well, but is not in it, waits for the next one and
-says so.
-
-Must not: know any method.
+One command runs at a time. A candidate that is not part of it gets a verdict that it must wait.
 """
 
 from __future__ import annotations
@@ -13,23 +10,23 @@ from itertools import chain
 
 import msgspec
 
-from unmoor.engine.plan import NewMachine, Plan
+from unmoor.engine.plan import NewMachine, SchedulingResult
 from unmoor.model.disruption import DisruptedNode
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-NODES_MAX = 1_000
-"""So many nodes go in one command; the rest in the next. One object must name them all."""
-NAMED_NODES_MAX = 2
-"""So many nodes are named in a command's summary; the rest are counted."""
+MAX_COMMAND_NODES = 1_000
+"""Caps the nodes per command, since one Disruption object must list them all."""
+MAX_SUMMARY_NODES = 2
+"""Number of nodes named in a command's summary. The others are counted."""
 
 
 class Candidate(msgspec.Struct, frozen=True, gc=False):
-    """A node that may go, with all that a method looks at. ``pods``: those that count."""
+    """A node that may be disrupted. ``pods`` are those that make it non-empty."""
 
     node: Node
     machine: Machine
@@ -38,7 +35,7 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def identity(self) -> DisruptedNode:
-        """Node and machine by name and uid, as a command names them."""
+        """The node and machine by name and UID, as a command refers to them."""
         return DisruptedNode(
             name=self.node.name,
             uid=self.node.uid,
@@ -47,69 +44,69 @@ class Candidate(msgspec.Struct, frozen=True, gc=False):
         )
 
 
-class Judged(msgspec.Struct, frozen=True, gc=False):
-    """One method's look at one node. ``candidate`` None: the verdict says why it stays.
+class CandidateResult(msgspec.Struct, frozen=True, gc=False):
+    """One method's result for one node. If ``candidate`` is None, the verdicts say why.
 
-    ``more``: what else keeps it, for no reason hides another.
+    ``other_verdicts`` lists further blockers, so that no reason hides another.
     """
 
     verdict: Verdict
     candidate: Candidate | None = None
-    more: tuple[Verdict, ...] = ()
+    other_verdicts: tuple[Verdict, ...] = ()
 
     @property
     def verdicts(self) -> tuple[Verdict, ...]:
-        """All that is said of it, the first reason first."""
-        return (self.verdict, *self.more)
+        """All verdicts, the primary one first."""
+        return (self.verdict, *self.other_verdicts)
 
 
-class Found(msgspec.Struct, frozen=True):
-    """One method's look at all nodes, in the order of their names."""
+class CandidateScan(msgspec.Struct, frozen=True):
+    """One method's results for all nodes, sorted by node name."""
 
     method: Method
-    judged: tuple[Judged, ...]
+    results: tuple[CandidateResult, ...]
 
     @property
     def candidates(self) -> tuple[Candidate, ...]:
-        """The nodes that the method wants and nothing blocks."""
-        return tuple(one.candidate for one in self.judged if one.candidate is not None)
+        """The nodes that the method should disrupt and that nothing blocks."""
+        return tuple(result.candidate for result in self.results if result.candidate is not None)
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True):
-    """Nodes that go together.
+    """Nodes to disrupt together.
 
-    ``plan``: where their pods go, and the machines that come first. ``saving_usd_per_h``: what is
-    paid less afterwards, None when a price is unknown or nobody asked.
+    ``plan`` holds the pod placements and the replacements. ``saving_usd_per_h`` is None if a price
+    is unknown or the saving was not computed.
     """
 
     method: Method
     reason: str
     nodes: tuple[DisruptedNode, ...]
-    plan: Plan = Plan()
+    plan: SchedulingResult = SchedulingResult()
     saving_usd_per_h: float | None = None
 
     @property
     def action(self) -> str:
-        """``<method>/delete`` or ``/replace``, as metrics and reasons have it (spec 3.0)."""
+        """``<method>/delete`` or ``<method>/replace``, as used in metrics and reasons."""
         return f"{self.method}/{'replace' if self.replacements else 'delete'}"
 
     @property
     def replacements(self) -> tuple[NewMachine, ...]:
-        """The machines that are to be up before a node of it goes (001:20)."""
+        """The machines that must be ready before any node is deleted."""
         return self.plan.machines
 
     @property
     def summary(self) -> str:
-        """Its nodes as a table cell: ``kubectl`` shows only the first item of a list."""
-        named = ", ".join(node.name for node in self.nodes[:NAMED_NODES_MAX])
-        more = len(self.nodes) - NAMED_NODES_MAX
+        """The nodes as one table cell, since ``kubectl`` shows only a list's first item."""
+        named = ", ".join(node.name for node in self.nodes[:MAX_SUMMARY_NODES])
+        more = len(self.nodes) - MAX_SUMMARY_NODES
         return f"{named} and {more} more" if more > 0 else named
 
 
 class Proposal(msgspec.Struct, frozen=True):
-    """``command`` None: nothing to do.
+    """The methods' result. ``command`` is None if there is nothing to do.
 
-    ``eligible``: how many nodes each method that was asked has found (10.1).
+    ``eligible`` is the number of candidates for each method that ran.
     """
 
     command: Command | None = None
@@ -117,45 +114,42 @@ class Proposal(msgspec.Struct, frozen=True):
     eligible: dict[Method, int] = {}
 
 
-def proposal(
-    found: Found,
+def build_proposal(
+    scan: CandidateScan,
     chosen: Iterable[Candidate],
     reason: str,
-    plan: Plan = Plan(),
+    plan: SchedulingResult = SchedulingResult(),
     saving_usd_per_h: float | None = None,
 ) -> Proposal:
-    """Propose that ``chosen``, some of those that were found, go together.
-
-    ``plan`` and ``saving_usd_per_h``: of the command.
-    """
-    nodes = tuple(candidate.identity for candidate in chosen)[:NODES_MAX]
-    eligible = {found.method: len(found.candidates)}
+    """Propose a command for the ``chosen`` candidates, with verdicts for all nodes."""
+    nodes = tuple(candidate.identity for candidate in chosen)[:MAX_COMMAND_NODES]
+    eligible = {scan.method: len(scan.candidates)}
     if not nodes:
-        said = tuple(chain.from_iterable(one.verdicts for one in found.judged))
-        return Proposal(verdicts=said, eligible=eligible)
+        all_verdicts = tuple(chain.from_iterable(result.verdicts for result in scan.results))
+        return Proposal(verdicts=all_verdicts, eligible=eligible)
     command = Command(
-        method=found.method,
+        method=scan.method,
         reason=reason,
         nodes=nodes,
         plan=plan,
         saving_usd_per_h=saving_usd_per_h,
     )
-    going = {node.uid for node in nodes}
+    chosen_uids = {node.uid for node in nodes}
     verdicts = (
-        one.verdicts
-        if one.candidate is None or one.candidate.node.uid in going
-        else (_waits(one.candidate, command),)
-        for one in found.judged
+        result.verdicts
+        if result.candidate is None or result.candidate.node.uid in chosen_uids
+        else (_next_command_verdict(result.candidate, command),)
+        for result in scan.results
     )
     return Proposal(command, tuple(chain.from_iterable(verdicts)), eligible)
 
 
-def refused(
+def reject_candidate(
     candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: float
 ) -> Verdict:
-    """Say why a method does not want a node."""
+    """Return a verdict that the method does not disrupt this node."""
     return Verdict(
-        subject=ref_of(candidate.node),
+        subject=object_ref(candidate.node),
         method=method,
         reason=reason,
         message=message,
@@ -163,15 +157,15 @@ def refused(
     )
 
 
-def wanted(
+def accept_candidate(
     candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: float
 ) -> Verdict:
-    """Say why a method wants a node to go."""
-    verdict = refused(candidate, method, reason, message, **evidence)
+    """Return a verdict that the method should disrupt this node."""
+    verdict = reject_candidate(candidate, method, reason, message, **evidence)
     return msgspec.structs.replace(verdict, is_refusal=False)
 
 
-def _waits(candidate: Candidate, command: Command) -> Verdict:
+def _next_command_verdict(candidate: Candidate, command: Command) -> Verdict:
     name = candidate.node.name
     message = f"node {name} waits until the command that takes {command.summary} is over"
-    return refused(candidate, command.method, Reason.NEXT_COMMAND, message)
+    return reject_candidate(candidate, command.method, Reason.NEXT_COMMAND, message)

@@ -1,12 +1,10 @@
-"""Which nodes cost more than what runs on them needs? (001:77-107, spec 3.4 to 3.10, R8 to R10)
+"""The consolidation method: removes or replaces underutilized nodes (R8 to R10).
 
-Three searches, in the page's order: all empty nodes at once; several nodes together; each by
-itself, the least disruptive first, and every one of them in every look. A node goes when its pods
-fit onto the others, or onto those and one machine more that is cheaper. Only provisioners with
-``consolidation.enabled: true`` are concerned; for each node of theirs that stays there is a reason,
-which is told as the event ``Unconsolidatable``.
-
-Must not: carry anything out, or wait (``lifecycle``).
+Three searches run in order: all empty nodes, multi-node, and single-node. The single-node search
+visits every candidate in each pass, least disruptive first. A node is consolidated if its pods fit
+on the other nodes, or on those plus one cheaper replacement. Only provisioners with
+``consolidation.enabled: true`` take part. Each of their remaining nodes gets an
+``Unconsolidatable`` event with the reason.
 """
 
 from __future__ import annotations
@@ -17,11 +15,11 @@ import msgspec
 
 from unmoor.model import names, resources
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
-from unmoor.model.money import usd_per_h
+from unmoor.model.money import format_usd_per_h
 from unmoor.model.resources import Resources
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import (
     allowance,
     budgets,
@@ -34,223 +32,265 @@ from unmoor.policy import (
     stranding,
 )
 from unmoor.policy.command import (
-    NODES_MAX,
+    MAX_COMMAND_NODES,
     Candidate,
-    Found,
-    Judged,
+    CandidateResult,
+    CandidateScan,
     Proposal,
-    proposal,
-    refused,
-    wanted,
+    accept_candidate,
+    build_proposal,
+    reject_candidate,
 )
-from unmoor.policy.look import Look
-from unmoor.policy.pods import may_return
-from unmoor.policy.removal import Refused, Removal, no_place, price_at, price_of, removal_of
-from unmoor.policy.second_thoughts import backed_off
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.removal import (
+    Removal,
+    RemovalRejection,
+    evaluate_removal,
+    get_offering_price,
+    get_total_price,
+    reject_unschedulable,
+)
+from unmoor.policy.second_thoughts import check_backoff
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 METHOD = Method.CONSOLIDATION
 UNCONSOLIDATABLE = "Unconsolidatable"
-LACKS_ROOM = frozenset({Reason.NO_PLACE, Reason.NEEDS_MACHINES, Reason.NOT_CHEAPER})
-"""Reasons that may end when a node that is coming up is ready for pods (T022)."""
-YOUNG = "its pods would fit onto a node that is not initialized yet"
+CAPACITY_REASONS = frozenset({Reason.PODS_UNSCHEDULABLE, Reason.NEEDS_MACHINES, Reason.NOT_CHEAPER})
+"""Reasons that may clear once a starting node is initialized (T022)."""
+UNINITIALIZED_HINT = "its pods would fit onto a node that is not initialized yet"
 
 
-def wants(candidate: Candidate, moment: Moment) -> Verdict:
-    """Say whether the node may be consolidated at all; whether it pays is found out together."""
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    """Return whether the node is eligible. Savings are evaluated later."""
     node, provisioner = candidate.node, candidate.provisioner
     if not provisioner.is_consolidation_enabled:
         message = f"provisioner {provisioner.name} does not set consolidation.enabled"
-        return refused(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
+        return reject_candidate(candidate, Method.CONSOLIDATION, Reason.NOT_CONFIGURED, message)
     if node.metadata.annotations.get(names.DO_NOT_CONSOLIDATE) == names.TRUE:  # R16
         message = f'it carries the annotation "{names.DO_NOT_CONSOLIDATE}"; remove it to allow this'
-        return _told(candidate, Refused(Reason.DO_NOT_CONSOLIDATE, message))
-    if (waiting := protection.consolidate_after(candidate, METHOD, moment)) is not None:
+        return _to_event_verdict(candidate, RemovalRejection(Reason.DO_NOT_CONSOLIDATE, message))
+    if (waiting := protection.check_consolidate_after(candidate, METHOD, moment)) is not None:
         return waiting
     message = f"node {node.name} may be consolidated"
-    return wanted(candidate, Method.CONSOLIDATION, Reason.UNDERUTILIZED, message)
+    return accept_candidate(candidate, Method.CONSOLIDATION, Reason.UNDERUTILIZED, message)
 
 
-def propose(look: Look) -> Proposal:
-    """Return the first command of the three searches, or why each node stays."""
-    every = _with_budgets(
-        candidates.find(look.view, Method.CONSOLIDATION, wants, look.moment, look.roster)
+def propose(ctx: DisruptionContext) -> Proposal:
+    """Return the first command that a search finds, or a verdict for each node."""
+    full_scan = _relabel_pdb_verdicts(
+        candidates.scan_nodes(
+            ctx.view, Method.CONSOLIDATION, should_disrupt, ctx.moment, ctx.candidate_cache
+        )
     )
-    order = look.view.settings.consolidation_order
-    ordered = disruption_cost.ordered(every.candidates, order, look.moment)
-    empties = [one for one in ordered if not one.pods]
-    found, empty = allowance.within(look, every, empties, budgets.EMPTY)
-    together = _chosen(look, empty[:NODES_MAX]) if empty else None
-    if isinstance(together, Removal) and not together.is_replacement:
-        return _proposed(found, together, "empty")
-    # Else some of them are needed for pods that have none yet.
-    others = [one for one in ordered if one.pods]
-    found, filled = allowance.within(look, found, others, budgets.UNDERUTILIZED, empty)
-    if look.is_search_resting:
-        single = _one_by_one(look, every, (*empties, *others))
+    order = ctx.view.settings.consolidation_order
+    ordered = disruption_cost.sort_candidates(full_scan.candidates, order, ctx.moment)
+    empties = [candidate for candidate in ordered if not candidate.pods]
+    scan, empty = allowance.select_within_budgets(ctx, full_scan, empties, budgets.EMPTY)
+    empty_removal = _try_removal(ctx, empty[:MAX_COMMAND_NODES]) if empty else None
+    if isinstance(empty_removal, Removal) and not empty_removal.is_replacement:
+        return _build_proposal(scan, empty_removal, "empty")
+    # Otherwise, some of the empty nodes are needed for pending pods.
+    others = [candidate for candidate in ordered if candidate.pods]
+    scan, non_empty = allowance.select_within_budgets(
+        ctx, scan, others, budgets.UNDERUTILIZED, empty
+    )
+    if ctx.is_search_throttled:
+        single = _propose_single_node(ctx, full_scan, (*empties, *others))
         if single.command is None:
             return single
-    over = look.roster.budgets_over
-    several = stalls.together(stalls.safe_from_returns((*empty, *filled), over), over)
-    removal = multi_node.find(look, several, lambda one: _held_back(look, one) is None)
+    get_pdbs = ctx.candidate_cache.get_pdbs
+    combinable = stalls.filter_deadlock_free(
+        stalls.filter_safe_from_returning_pods((*empty, *non_empty), get_pdbs), get_pdbs
+    )
+    removal = multi_node.find_best_removal(
+        ctx, combinable, lambda option: _check_blocked(ctx, option) is None
+    )
     if removal is not None:
-        return _proposed(found, removal, _words(removal))
-    return _one_by_one(look, every, (*empties, *others))
+        return _build_proposal(scan, removal, _describe_removal(removal))
+    return _propose_single_node(ctx, full_scan, (*empties, *others))
 
 
-def _one_by_one(look: Look, found: Found, ordered: Sequence[Candidate]) -> Proposal:
-    """001:87: each by itself, until one can go; how many may go at once is no matter here."""
-    found, eligible = allowance.alone(look, found, ordered, reason_of)
-    refusals = _hopeless(look, eligible)
-    for one in eligible:
-        if one.node.uid in refusals:
+def _propose_single_node(
+    ctx: DisruptionContext, scan: CandidateScan, ordered: Sequence[Candidate]
+) -> Proposal:
+    """Try each node alone until one can be removed. Budgets are applied per node."""
+    scan, eligible = allowance.filter_individually_allowed(ctx, scan, ordered, get_budget_reason)
+    rejections = _find_unremovable(ctx, eligible)
+    for candidate in eligible:
+        if candidate.node.uid in rejections:
             continue
-        single = _chosen(look, [one])
+        single = _try_removal(ctx, [candidate])
         if isinstance(single, Removal):
-            return _proposed(found, single, _words(single))
-        refusals[one.node.uid] = single
-    return proposal(_with_reasons(look, found, refusals), (), "")
+            return _build_proposal(scan, single, _describe_removal(single))
+        rejections[candidate.node.uid] = single
+    return build_proposal(_apply_rejections(ctx, scan, rejections), (), "")
 
 
-def _chosen(look: Look, nodes: Sequence[Candidate]) -> Removal | Refused:
-    """What it takes, unless it is held back."""
-    found = removal_of(look, nodes)
-    if isinstance(found, Refused):
-        return found
-    return _held_back(look, found) or found
+def _try_removal(ctx: DisruptionContext, nodes: Sequence[Candidate]) -> Removal | RemovalRejection:
+    removal = evaluate_removal(ctx, nodes)
+    if isinstance(removal, RemovalRejection):
+        return removal
+    return _check_blocked(ctx, removal) or removal
 
 
-def _held_back(look: Look, removal: Removal) -> Refused | None:
-    # A drain that never ends holds up every later command (R3): no saving is worth that risk.
-    tolerating = (pod for one in removal.nodes for pod in one.pods if may_return(pod))
-    for budget, needed in stalls.too_narrow(tolerating, look.roster.budgets_over).items():
-        message = f"the drain might never end: {stalls.about_returns(budget, needed)}"
-        return Refused(Reason.BUDGET, message, {"budget": "/".join(budget)})
-    return backed_off(look, removal, METHOD) or stranding.about(look, removal, is_for_price=True)
+def _check_blocked(ctx: DisruptionContext, removal: Removal) -> RemovalRejection | None:
+    # A drain that never ends blocks every later command, which no saving justifies (R3).
+    tolerating = (
+        pod for candidate in removal.nodes for pod in candidate.pods if tolerates_cordon(pod)
+    )
+    for pdb_key, needed in stalls.find_too_strict_pdbs(
+        tolerating, ctx.candidate_cache.get_pdbs
+    ).items():
+        message = f"the drain might never end: {stalls.describe_returning_pods(pdb_key, needed)}"
+        return RemovalRejection(Reason.PDB_BLOCKED, message, {"budget": "/".join(pdb_key)})
+    return check_backoff(ctx, removal, METHOD) or stranding.check_reschedulable(
+        ctx, removal, is_cost_driven=True
+    )
 
 
-def reason_of(one: Candidate) -> str:
-    """As budgets name it."""
-    return budgets.UNDERUTILIZED if one.pods else budgets.EMPTY
+def get_budget_reason(candidate: Candidate) -> str:
+    """Return the disruption budget reason for consolidating this node."""
+    return budgets.UNDERUTILIZED if candidate.pods else budgets.EMPTY
 
 
-def _hopeless(look: Look, eligible: Sequence[Candidate]) -> dict[str, Refused]:
-    """Those of which it is certain before anything is simulated, by the uid of the node."""
-    if not eligible or look.simulation is None:
+def _find_unremovable(
+    ctx: DisruptionContext, eligible: Sequence[Candidate]
+) -> dict[str, RemovalRejection]:
+    """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
+    if not eligible or ctx.simulation is None:
         return {}
-    why = look.simulation.hopeless([one.node.name for one in eligible])
-    return {one.node.uid: no_place(why[one.node.name]) for one in eligible if one.node.name in why}
+    reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in eligible])
+    return {
+        candidate.node.uid: reject_unschedulable(reasons[candidate.node.name])
+        for candidate in eligible
+        if candidate.node.name in reasons
+    }
 
 
-def holds(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> Verdict | None:
-    """Return why a command is not right any more, None while it is (spec 3.10)."""
-    if look.simulation is None:
+def validate(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return why a command is no longer valid, or None if it is."""
+    if ctx.simulation is None:
         return None
-    removal = removal_of(look, nodes)
+    removal = evaluate_removal(ctx, nodes)
     if not isinstance(removal, Removal):
-        return _told(nodes[0], removal)
-    known = {name for one in removal.plan.machines for name in one.instance_types}
-    for name in (name for one in command.spec.replacements for name in one.instance_types):
-        if name not in known:
+        return _to_event_verdict(nodes[0], removal)
+    cheaper_types = {name for machine in removal.plan.machines for name in machine.instance_types}
+    for name in (name for machine in command.spec.replacements for name in machine.instance_types):
+        if name not in cheaper_types:
             message = f"a machine of type {name} may come for it, which is not cheaper any more"
-            return _told(nodes[0], Refused(Reason.NOT_CHEAPER, message))
+            return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
     return None
 
 
-def pays(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> Verdict | None:
-    """Return why it costs more to go on than not to, None where it does not: fewer nodes go."""
-    simulation = look.simulation
+def validate_savings(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return a verdict if the replacements cost more than the nodes left in the command."""
+    simulation = ctx.simulation
     if simulation is None:
         return None
-    price = price_of(nodes, simulation)
-    machines = (look.view.machine(one.name) for one in command.spec.replacements)
-    there = [price_at(one.metadata.labels, simulation) for one in machines if one is not None]
-    costs = sum(one or 0.0 for one in there)
-    if price is not None and all(there) and price > costs:
+    price = get_total_price(nodes, simulation)
+    machines = (ctx.view.machine(machine.name) for machine in command.spec.replacements)
+    prices = [
+        get_offering_price(machine.metadata.labels, simulation)
+        for machine in machines
+        if machine is not None
+    ]
+    costs = sum(amount or 0.0 for amount in prices)
+    if price is not None and all(prices) and price > costs:
         return None
     message = (
-        f"of its {counted(len(command.spec.nodes), 'node')} only {len(nodes)} would go, which cost "
-        f"{usd_per_h(price)}; what came for them costs {usd_per_h(costs if all(there) else None)}"
+        f"of its {pluralize(len(command.spec.nodes), 'node')} only {len(nodes)} would go, which "
+        f"cost {format_usd_per_h(price)}; what came for them costs "
+        f"{format_usd_per_h(costs if all(prices) else None)}"
     )
-    return _told(nodes[0], Refused(Reason.NOT_CHEAPER, message))
+    return _to_event_verdict(nodes[0], RemovalRejection(Reason.NOT_CHEAPER, message))
 
 
-def _proposed(found: Found, removal: Removal, reason: str) -> Proposal:
-    return proposal(found, removal.nodes, reason, removal.plan, removal.saving_usd_per_h)
+def _build_proposal(scan: CandidateScan, removal: Removal, reason: str) -> Proposal:
+    return build_proposal(scan, removal.nodes, reason, removal.plan, removal.saving_usd_per_h)
 
 
-def _words(removal: Removal) -> str:
-    """Why, as the command says it."""
-    number = len(removal.plan.placements)
-    moved = f"{counted(number, 'pod')} {'fits' if number == 1 else 'fit'} elsewhere"
-    saved = f", saves {usd_per_h(removal.saving_usd_per_h)}" if removal.saving_usd_per_h else ""
+def _describe_removal(removal: Removal) -> str:
+    count = len(removal.plan.placements)
+    moved = f"{pluralize(count, 'pod')} {'fits' if count == 1 else 'fit'} elsewhere"
+    saved = (
+        f", saves {format_usd_per_h(removal.saving_usd_per_h)}" if removal.saving_usd_per_h else ""
+    )
     return f"{moved} with one cheaper machine{saved}" if removal.is_replacement else moved + saved
 
 
-def _with_reasons(look: Look, found: Found, refusals: dict[str, Refused]) -> Found:
-    """Say of each node that could go, but for this, why it stays."""
-    rooms = _rooms_to_come(look, found) if refusals else []
+def _apply_rejections(
+    ctx: DisruptionContext, scan: CandidateScan, rejections: dict[str, RemovalRejection]
+) -> CandidateScan:
+    """Replace the result of each rejected candidate with its reason."""
+    upcoming = _get_upcoming_capacity(ctx, scan) if rejections else []
 
-    def told(candidate: Candidate) -> Verdict:
-        why, simulation = refusals[candidate.node.uid], look.simulation
-        if rooms and simulation is not None and why.reason in LACKS_ROOM:
-            used = simulation.load_of(candidate.node.name).used
-            if any(resources.fits(used, room) for room in rooms):
-                why = Refused(why.reason, f"{why.message}; {YOUNG}")
-        return _told(candidate, why)
+    def build_verdict(candidate: Candidate) -> Verdict:
+        rejection, simulation = rejections[candidate.node.uid], ctx.simulation
+        if upcoming and simulation is not None and rejection.reason in CAPACITY_REASONS:
+            used = simulation.get_load(candidate.node.name).used
+            if any(resources.fits(used, free) for free in upcoming):
+                rejection = RemovalRejection(
+                    rejection.reason, f"{rejection.message}; {UNINITIALIZED_HINT}"
+                )
+        return _to_event_verdict(candidate, rejection)
 
-    judged = tuple(
-        one
-        if one.candidate is None or one.candidate.node.uid not in refusals
-        else Judged(told(one.candidate))
-        for one in found.judged
+    results = tuple(
+        result
+        if result.candidate is None or result.candidate.node.uid not in rejections
+        else CandidateResult(build_verdict(result.candidate))
+        for result in scan.results
     )
-    return Found(found.method, judged)
+    return CandidateScan(scan.method, results)
 
 
-def _rooms_to_come(look: Look, found: Found) -> list[Resources]:
-    """What is free on each node that is coming up, and not for somebody who waits."""
-    if look.simulation is None:
+def _get_upcoming_capacity(ctx: DisruptionContext, scan: CandidateScan) -> list[Resources]:
+    """Return the free capacity of each uninitialized node without nominated pods."""
+    if ctx.simulation is None:
         return []
-    names_of = (
-        one.verdict.subject.name
-        for one in found.judged
-        if one.verdict.reason is Reason.NOT_INITIALIZED
+    node_names = (
+        result.verdict.subject.name
+        for result in scan.results
+        if result.verdict.reason is Reason.NOT_INITIALIZED
     )
-    nodes = (look.view.node(name) for name in names_of)
+    nodes = (ctx.view.node(name) for name in node_names)
     return [
-        look.simulation.load_of(node.name).free
+        ctx.simulation.get_load(node.name).free
         for node in nodes
-        if node is not None and nomination.nominated_for(look.view, node, look.moment) is None
+        if node is not None and nomination.find_nominated_pod(ctx.view, node, ctx.moment) is None
     ]
 
 
-def _with_budgets(found: Found) -> Found:
-    """R10: what a budget keeps from being consolidated is told like every other reason for it."""
-    return Found(found.method, tuple(map(_with_budget, found.judged)))
+def _relabel_pdb_verdicts(scan: CandidateScan) -> CandidateScan:
+    """Publish PDB verdicts as ``Unconsolidatable``, like every other reason (R10)."""
+    return CandidateScan(scan.method, tuple(map(_relabel_result, scan.results)))
 
 
-def _with_budget(judged: Judged) -> Judged:
-    if all(one.reason is not Reason.BUDGET for one in judged.verdicts):
-        return judged
-    first, *more = map(_about_budget, judged.verdicts)
-    return Judged(first, judged.candidate, tuple(more))
+def _relabel_result(result: CandidateResult) -> CandidateResult:
+    if all(verdict.reason is not Reason.PDB_BLOCKED for verdict in result.verdicts):
+        return result
+    first, *more = map(_relabel_verdict, result.verdicts)
+    return CandidateResult(first, result.candidate, tuple(more))
 
 
-def _about_budget(verdict: Verdict) -> Verdict:
-    if verdict.reason is not Reason.BUDGET:
+def _relabel_verdict(verdict: Verdict) -> Verdict:
+    if verdict.reason is not Reason.PDB_BLOCKED:
         return verdict
-    message = f"pdb {verdict.evidence['budget']} prevents pod evictions"  # 001:106
+    message = f"pdb {verdict.evidence['budget']} prevents pod evictions"
     return msgspec.structs.replace(verdict, message=message, event=UNCONSOLIDATABLE)
 
 
-def _told(candidate: Candidate, why: Refused) -> Verdict:
-    verdict = refused(candidate, Method.CONSOLIDATION, why.reason, why.message)
-    if why.reason is Reason.TYPES_UNKNOWN:
-        return verdict  # a moment after the start, and no reason of this node's
+def _to_event_verdict(candidate: Candidate, rejection: RemovalRejection) -> Verdict:
+    verdict = reject_candidate(candidate, Method.CONSOLIDATION, rejection.reason, rejection.message)
+    if rejection.reason is Reason.TYPES_UNKNOWN:
+        return verdict  # happens briefly after startup and is not specific to this node
     return msgspec.structs.replace(
         verdict,
         event=UNCONSOLIDATABLE,
-        also_on=(ref_of(candidate.machine),),
-        evidence={"machine": candidate.machine.name, **why.evidence},
+        also_on=(object_ref(candidate.machine),),
+        evidence={"machine": candidate.machine.name, **rejection.evidence},
     )

@@ -1,12 +1,11 @@
-"""Whose turn is it to leave, and what holds a pod back?
+"""Drain planning: which pods to evict next, drain deadlines, and PDB lookups.
 
-A drain goes through tiers (R19): workloads, then system-cluster-critical, then system-node-critical
-pods. A tier's turn comes when every pod of the one before is gone or stuck; only a pod whose grace
-no longer fits before the deadline is asked to go out of turn. Within a tier, with a deadline, the
-longest grace comes first.
+A drain proceeds in tiers: workloads, then system-cluster-critical, then system-node-critical pods
+(R19). A tier starts when every pod of the previous one is gone or stuck. A pod is evicted early
+only if its grace period would no longer fit before the deadline. With a deadline, the longest grace
+period in a tier goes first.
 
-Must not: ask for anything, count attempts (``lifecycle.drain``), or predict what the server will
-say to an eviction: what is said here about a budget is for people.
+PDB checks here are advisory; the Eviction API decides.
 """
 
 from __future__ import annotations
@@ -18,227 +17,235 @@ import msgspec
 
 from unmoor.model import duration, names
 from unmoor.model.base import with_meta
-from unmoor.model.disruption import Precedence
+from unmoor.model.disruption import EvictionPriority
 from unmoor.model.disruption_budget import PodDisruptionBudget
-from unmoor.model.moment import FIRST, Moment, later, utc
+from unmoor.model.moment import MIN_TIME, Moment, add_seconds, to_utc
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.selector import SelectorError, matches
 from unmoor.model.snapshot import View
-from unmoor.model.validation import cut
-from unmoor.model.wording import counted
+from unmoor.model.validation import truncate_text
+from unmoor.model.wording import pluralize
 from unmoor.policy import pods
 
 TIERS = ("", names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
-"""By ``priorityClassName``; the number does not matter (spec 5.2). "" is every other pod."""
+"""By ``priorityClassName``, regardless of the priority value. "" is every other pod."""
 DEADLINE_SLACK_S = 2.0
-"""A pod that ends this much after the deadline ends in time: the API counts whole seconds."""
-SHORTEST_GRACE_S = 1
+"""A pod that ends this much after the deadline is on time: the API uses whole seconds."""
+MIN_GRACE_S = 1
 
 
-class Deadline(msgspec.Struct, frozen=True):
-    """When a drain ends by force. ``problem``: a value that could not be read, and was ignored.
+class DrainDeadline(msgspec.Struct, frozen=True):
+    """When a drain is forced to end. ``problem`` describes an ignored invalid value.
 
-    ``length_s``: how long that is from the node's deletion, by the clock of whoever stamped it.
-    ``first``: it does not pass before this time of our own clock.
+    ``length_s`` is the time from the node's deletion timestamp. The deadline does not expire before
+    ``not_before`` on the local clock.
     """
 
     at: datetime | None = None
     problem: str = ""
     length_s: float | None = None
-    first: datetime = FIRST
+    not_before: datetime = MIN_TIME
 
-    def left_s(self, now: datetime) -> float | None:
-        """Seconds until then, negative when it has passed, None when there is none."""
-        return None if self.at is None else (max(self.at, self.first) - now).total_seconds()
+    def get_remaining_s(self, now: datetime) -> float | None:
+        """Return the seconds until the deadline, negative if past, or None without one."""
+        return None if self.at is None else (max(self.at, self.not_before) - now).total_seconds()
 
-    def held_to(self, least_s: float, begun_at: float, moment: Moment) -> Deadline:
-        """The same, but not before ``least_s`` have gone by since ``begun_at`` (monotonic).
+    def with_min_duration(self, min_s: float, started_at: float, moment: Moment) -> DrainDeadline:
+        """Return a deadline that expires no sooner than ``min_s`` after ``started_at`` (monotonic).
 
-        A shorter one keeps its own length. Pods are forced out by this, so a wall clock that is
-        wrong must not make it pass at once.
+        A shorter deadline keeps its own length. Pods are force-deleted at the deadline, so a skewed
+        wall clock must not make it expire immediately.
         """
         if self.at is None or self.length_s is None:
             return self
-        first = later(moment.wall, begun_at + min(self.length_s, least_s) - moment.mono)
-        return msgspec.structs.replace(self, first=first)
+        not_before = add_seconds(moment.wall, started_at + min(self.length_s, min_s) - moment.mono)
+        return msgspec.structs.replace(self, not_before=not_before)
 
 
-def deadline_of(node: Node, default_s: float | None) -> Deadline:
-    """Return the earlier of the setting and the node's own annotation, from its deletion on.
+def get_deadline(node: Node, default_s: float | None) -> DrainDeadline:
+    """Return the earlier of the setting and the node's annotation, counted from its deletion.
 
-    The annotation is a duration ("10m") or a time (RFC 3339). Off unless someone sets it (R6).
+    The annotation is a duration ("10m") or an RFC 3339 time. By default there is no deadline (R6).
     """
     since = node.metadata.deletion_timestamp
-    times = [] if since is None or default_s is None else [later(since, default_s)]
+    times = [] if since is None or default_s is None else [add_seconds(since, default_s)]
     text = node.metadata.annotations.get(names.DRAIN_DEADLINE, "")
-    at, problem = _read(text, since) if text else (None, "")
-    first = min([*times, *([at] if at else [])], default=None)
-    length_s = None if first is None or since is None else (first - since).total_seconds()
-    return Deadline(first, problem, length_s)
+    at, problem = _parse_deadline(text, since) if text else (None, "")
+    earliest = min([*times, *([at] if at else [])], default=None)
+    length_s = None if earliest is None or since is None else (earliest - since).total_seconds()
+    return DrainDeadline(earliest, problem, length_s)
 
 
-def allowed_s(view: View, node: Node, moment: Moment) -> float | None:
-    """Return how many seconds a drain of the node may take if it begins now; None: any."""
+def get_allowed_duration_s(view: View, node: Node, moment: Moment) -> float | None:
+    """Return how long a drain of the node may take if it begins now, or None if unlimited."""
     deleted = with_meta(node, deletion_timestamp=moment.wall)
-    return deadline_of(deleted, view.settings.drain_deadline_s).length_s
+    return get_deadline(deleted, view.settings.drain_deadline_s).length_s
 
 
-def _read(text: str, since: datetime | None) -> tuple[datetime | None, str]:
+def _parse_deadline(text: str, since: datetime | None) -> tuple[datetime | None, str]:
     try:
         at = datetime.fromisoformat(text)
     except ValueError:
         at = None
     if at is not None and at.tzinfo is not None:
-        return utc(at), ""
+        return to_utc(at), ""
     try:
         after_s = duration.parse(text)
     except duration.DurationError:
         return None, (
-            f'annotation {names.DRAIN_DEADLINE} is "{cut(text)}": write a duration such as "10m" '
-            'or a time such as "2024-05-01T12:00:00Z"'
+            f'annotation {names.DRAIN_DEADLINE} is "{truncate_text(text)}": write a duration such '
+            'as "10m" or a time such as "2024-05-01T12:00:00Z"'
         )
     if after_s < 0:
         return None, f'annotation {names.DRAIN_DEADLINE} is "{text}": it must not be negative'
-    return (None if since is None else later(since, after_s)), ""
+    return (None if since is None else add_seconds(since, after_s)), ""
 
 
-class Plan(msgspec.Struct, frozen=True):
-    """One look at a node's pods; each is in at most one of ``turn``, ``late`` and ``forced``."""
+class DrainPlan(msgspec.Struct, frozen=True):
+    """A node's pods by next action. The three action lists are disjoint."""
 
     waiting: tuple[Pod, ...] = ()
-    """All that must still go, terminating or not, whosever turn it is."""
-    turn: tuple[Pod, ...] = ()
-    """Whose eviction is to be asked for, in this order."""
-    late: tuple[Pod, ...] = ()
-    """Terminating, but with a grace that ends after the deadline: it shrinks (E10)."""
-    forced: tuple[Pod, ...] = ()
-    """Still not terminating at the deadline: deleted past their budget, and reported (E12)."""
+    """All pods that the drain still waits for, in any tier, terminating or not."""
+    to_evict: tuple[Pod, ...] = ()
+    """Pods to evict now, in this order."""
+    to_shorten: tuple[Pod, ...] = ()
+    """Terminating pods whose grace period must be shortened to meet the deadline (E10)."""
+    to_force_delete: tuple[Pod, ...] = ()
+    """Pods not terminating at the deadline: deleted regardless of PDBs, and reported (E12)."""
     stuck: tuple[Pod, ...] = ()
-    """Should be gone by now and are not: no longer waited for (T078)."""
-    behind: Precedence | None = None
-    """The owner whose pods must have a node before some of these are asked."""
+    """Stuck terminating pods, which are no longer waited for (T078)."""
+    waiting_for: EvictionPriority | None = None
+    """The owner whose pods must be rescheduled before some of these are evicted."""
 
 
-def tier_of(pod: Pod) -> int:
-    """Return the place in :data:`TIERS`."""
+def get_tier(pod: Pod) -> int:
+    """Return the pod's index in :data:`TIERS`."""
     name = pod.spec.priority_class_name
     return TIERS.index(name) if name in TIERS else 0
 
 
-def plan(
-    on_node: Iterable[Pod],
+def plan_drain(
+    node_pods: Iterable[Pod],
     moment: Moment,
     *,
-    patience: pods.Patience,
-    deadline: Deadline = Deadline(),
-    passed: frozenset[str] = frozenset(),
+    timeouts: pods.StuckPodTimeouts,
+    deadline: DrainDeadline = DrainDeadline(),
+    abandoned: frozenset[str] = frozenset(),
     returning: frozenset[str] = frozenset(),
-) -> Plan:
-    """Sort a node's pods. ``returning`` (R1): uids of pods that keep coming back, which hold up no
-    tier but their own end; ``passed``: those of them that are no longer waited for.
+) -> DrainPlan:
+    """Sort a node's pods by next action.
+
+    ``returning`` are UIDs of pods that keep coming back; they delay the end of the drain but no
+    tier (R1). ``abandoned`` are those among them that are no longer waited for.
     """
-    everyone = tuple(on_node)
+    all_pods = tuple(node_pods)
     now = moment.wall
     waiting = tuple(
-        pod for pod in pods.waited_for(everyone, moment, patience) if pod.uid not in passed
+        pod for pod in pods.filter_awaited(all_pods, moment, timeouts) if pod.uid not in abandoned
     )
-    left_s = deadline.left_s(now)
-    staying = [pod for pod in waiting if not pod.is_deleting]
-    stuck = pods.stuck(everyone, moment, patience)
+    left_s = deadline.get_remaining_s(now)
+    running = [pod for pod in waiting if not pod.is_deleting]
+    stuck = pods.filter_stuck(all_pods, moment, timeouts)
     if left_s is not None and left_s <= 0:
-        return Plan(waiting, (), _late(waiting, deadline, left_s), tuple(staying), stuck)
-    tier = min((tier_of(pod) for pod in waiting if pod.uid not in returning), default=0)
-    turn = [
+        return DrainPlan(
+            waiting, (), _find_overrunning(waiting, deadline, left_s), tuple(running), stuck
+        )
+    tier = min((get_tier(pod) for pod in waiting if pod.uid not in returning), default=0)
+    to_evict = [
         pod
-        for pod in staying
-        if tier_of(pod) == tier or pod.uid in returning or _is_urgent(pod, left_s)
+        for pod in running
+        if get_tier(pod) == tier or pod.uid in returning or _is_urgent(pod, left_s)
     ]
     if left_s is not None:
-        turn.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
-    return Plan(waiting, tuple(turn), _late(waiting, deadline, left_s), (), stuck)
+        to_evict.sort(key=lambda pod: (-pod.grace_s, pod.key))  # R19: the longest grace first
+    return DrainPlan(
+        waiting, tuple(to_evict), _find_overrunning(waiting, deadline, left_s), (), stuck
+    )
 
 
-def is_hurried(view: View, on_node: Iterable[Pod], left_s: float | None) -> bool:
-    """True when a deadline is too near for these pods to wait for others of their command.
+def is_deadline_near(view: View, node_pods: Iterable[Pod], left_s: float | None) -> bool:
+    """Return whether the deadline is too near for these pods to wait for eviction ordering.
 
-    They wait for ``cadence.movedPodsLimit`` at most, and as much again must be left for budgets.
+    They wait up to ``cadence.movedPodsLimit``, and as much time again must remain for PDBs.
     """
     if left_s is None:
         return False
-    grace_s = max((pod.grace_s for pod in on_node), default=0)
+    grace_s = max((pod.grace_s for pod in node_pods), default=0)
     return left_s <= grace_s + 2 * view.settings.cadence.moved_pods_limit_s
 
 
 def _is_urgent(pod: Pod, left_s: float | None) -> bool:
-    """E10: what asks for more than is left goes at once, to get all of what is left."""
+    """Evict a pod at once if its grace period exceeds the remaining time (E10)."""
     return left_s is not None and pod.grace_s >= left_s
 
 
-def _late(waiting: tuple[Pod, ...], deadline: Deadline, left_s: float | None) -> tuple[Pod, ...]:
+def _find_overrunning(
+    waiting: tuple[Pod, ...], deadline: DrainDeadline, left_s: float | None
+) -> tuple[Pod, ...]:
     if deadline.at is None or left_s is None:
         return ()
-    limit = later(deadline.at, DEADLINE_SLACK_S)
+    limit = add_seconds(deadline.at, DEADLINE_SLACK_S)
     return tuple(
         pod
         for pod in waiting
-        if pod.gone_by is not None and pod.gone_by > limit and _is_shorter(left_s, pod)
+        if pod.gone_by is not None and pod.gone_by > limit and _can_shorten(left_s, pod)
     )
 
 
-def shortened_s(left_s: float) -> int:
-    """Return the grace to ask for: 0 would erase the pod object while its containers still run."""
-    return max(int(left_s), SHORTEST_GRACE_S)
+def get_shortened_grace_s(left_s: float) -> int:
+    """Return the grace period to request. 0 would delete the pod while containers still run."""
+    return max(int(left_s), MIN_GRACE_S)
 
 
-def _is_shorter(left_s: float, pod: Pod) -> bool:
-    """The server only ever shortens."""
-    asked_s = pod.metadata.deletion_grace_period_seconds
-    return asked_s is None or shortened_s(left_s) < asked_s
+def _can_shorten(left_s: float, pod: Pod) -> bool:
+    """The API server only ever shortens a grace period."""
+    current_s = pod.metadata.deletion_grace_period_seconds
+    return current_s is None or get_shortened_grace_s(left_s) < current_s
 
 
-def budgets_over(view: View, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
-    """Return the disruption budgets that select a pod.
+def get_pdbs(view: View, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+    """Return the PDBs that select a pod.
 
-    An empty selector selects all pods of the namespace, none selects nothing (spec 2.3). One that
-    cannot be evaluated is counted in: nobody knows that it does not hold the pod.
+    An empty selector matches all pods in the namespace, and a missing one matches none. An invalid
+    selector is assumed to match.
     """
-    return tuple(budget for budget in view.budgets_near(pod) if _selects(budget, pod))
+    return tuple(pdb for pdb in view.candidate_pdbs(pod) if _selects(pdb, pod))
 
 
-def _selects(budget: PodDisruptionBudget, pod: Pod) -> bool:
+def _selects(pdb: PodDisruptionBudget, pod: Pod) -> bool:
     try:
-        return matches(budget.spec.selector, pod.metadata.labels)
+        return matches(pdb.spec.selector, pod.metadata.labels)
     except SelectorError:
         return True
 
 
-def is_exhausted(budget: PodDisruptionBudget, pod: Pod) -> bool:
-    """True when the budget would refuse the pod now (spec 2.3, C01)."""
-    if budget.spec.unhealthy_pod_eviction_policy == "AlwaysAllow" and not pod.is_ready:
+def is_pdb_exhausted(pdb: PodDisruptionBudget, pod: Pod) -> bool:
+    """Return whether the PDB would reject the pod's eviction now (C01)."""
+    if pdb.spec.unhealthy_pod_eviction_policy == "AlwaysAllow" and not pod.is_ready:
         return False
-    return budget.status.disruptions_allowed <= 0
+    return pdb.status.disruptions_allowed <= 0
 
 
-def is_held(pod: Pod, budgets: tuple[PodDisruptionBudget, ...]) -> bool:
-    """True when the budgets over a pod would refuse it now; several always do."""
-    return len(budgets) > 1 or any(is_exhausted(one, pod) for one in budgets)
+def is_blocked_by_pdbs(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> bool:
+    """Return whether the PDBs would reject the eviction now. Multiple PDBs always do."""
+    return len(pdbs) > 1 or any(is_pdb_exhausted(pdb, pod) for pdb in pdbs)
 
 
-def about_budgets(pod: Pod, budgets: tuple[PodDisruptionBudget, ...]) -> str:
-    """Say for a person which budget holds a pod, with its numbers and what would lift it."""
+def describe_pdb_block(pod: Pod, pdbs: tuple[PodDisruptionBudget, ...]) -> str:
+    """Describe the PDB that blocks a pod, with its status and the remedy."""
     name = f"{pod.namespace}/{pod.name}"
-    listed = ", ".join(f"{budget.namespace}/{budget.name}" for budget in budgets)
-    if len(budgets) > 1:
-        # E01: the Eviction API answers 500 for as long as both are there.
+    listed = ", ".join(f"{pdb.namespace}/{pdb.name}" for pdb in pdbs)
+    if len(pdbs) > 1:
+        # The Eviction API returns 500 as long as both exist (E01).
         return (
-            f"pod {name} is under {len(budgets)} disruption budgets ({listed}), and the Eviction "
+            f"pod {name} is under {len(pdbs)} disruption budgets ({listed}), and the Eviction "
             "API refuses such pods: delete a budget, or narrow its selector"
         )
-    status = budgets[0].status
+    status = pdbs[0].status
     return (
         f"pod {name} is held by disruption budget {listed}: "
-        f"{counted(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} of "
-        f"{status.expected_pods} pods healthy, {status.desired_healthy} needed); more ready pods "
-        "or a wider budget would let it go"
+        f"{pluralize(status.disruptions_allowed, 'disruption')} allowed ({status.current_healthy} "
+        f"of {status.expected_pods} pods healthy, {status.desired_healthy} needed); more ready "
+        "pods or a wider budget would let it go"
     )

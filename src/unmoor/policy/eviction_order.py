@@ -1,18 +1,15 @@
-"""Of all the pods that a command moves, who is asked to go now, and who waits for others?
+"""Orders evictions across the nodes of a command.
 
-A scheduler spreads: it puts each pod that comes onto the emptiest node, so that soon a little is
-free everywhere and nowhere much. A large pod that comes late finds no place then, though all would
-have had one. So a consolidation asks the large ones first, on all of its nodes, and smaller ones
-when those have a node: sizes by halves, so that there are few turns. Nobody waits for a larger pod
-that a budget holds, that fits nowhere, or that takes long; after a while nobody waits at all.
-In a small command equal pods are asked node by node, as it was rehearsed (``binding.waves_of``).
+kube-scheduler spreads pods, which fragments free capacity, so a large pod that is evicted late may
+not fit. Consolidation therefore evicts large pods first, on all its nodes, and smaller ones once
+those are bound. Sizes are bucketed by powers of two to keep the batches few. Pods do not wait for a
+larger pod that is blocked by a PDB, unschedulable or slow, and after a timeout they do not wait at
+all. In a small command, equal pods are evicted node by node, as in the drain simulation.
 
-Before them, in any method, come the owners with precedence (``precedence``). Their pods are waited
-for even while a budget holds them, but not once one of them fits nowhere.
+In every method, owners with eviction priority come first. Their pods are waited for even while a
+PDB blocks them, but not once one of them is unschedulable.
 
-What is simulated before a set of nodes is chosen has the same order (``engine.bulk.spreading``).
-
-Must not: ask anybody (``lifecycle.eviction``).
+The simulation that verifies a node set uses the same order.
 """
 
 from __future__ import annotations
@@ -22,234 +19,281 @@ from math import inf
 
 import msgspec
 
-from unmoor.engine.requests import Requests
-from unmoor.model.disruption import Disruption, DisruptionPhase, MovedOwner, Precedence
+from unmoor.engine.requests import RequestsCache
+from unmoor.model.disruption import Disruption, DisruptionPhase, EvictionPriority, MovedOwner
 from unmoor.model.kinds import STATEFUL_SETS
-from unmoor.model.moment import FIRST, Moment
+from unmoor.model.moment import MIN_TIME, Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked, ProblemKind
+from unmoor.model.observation import ProblemKind, QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import drain, methods, reclaim, settling
-from unmoor.policy.binding import NODES_IN_ORDER_MAX, has_new_claim, size_of, turns_of
-from unmoor.policy.drain import Plan, tier_of
-from unmoor.policy.pods import may_return
+from unmoor.policy.binding import (
+    MAX_SEQUENTIAL_NODES,
+    get_pod_size,
+    has_ephemeral_volume,
+    make_group_lookup,
+)
+from unmoor.policy.drain import DrainPlan, get_tier
+from unmoor.policy.pods import tolerates_cordon
 
-LIMIT_S = 60.0
-"""So long after its nodes were let go, a command's pods are asked in any order, unless some
-have precedence: then it is as long as moved pods are waited for."""
+ORDERING_TIMEOUT_S = 60.0
+"""Ordering ends this long after the nodes are deleted. With eviction priorities, it lasts for the
+workload recovery timeout instead.
+"""
 
 
-def in_turn(view: View, node: Node, plan: Plan, moment: Moment, left_s: float | None) -> Plan:
-    """Return the plan of a node's drain without those whose turn has not come in its command.
+def apply_eviction_order(
+    view: View, node: Node, plan: DrainPlan, moment: Moment, left_s: float | None
+) -> DrainPlan:
+    """Return the node's drain plan without the pods that must wait for others.
 
-    ``left_s``: until the drain's deadline; when that is near, nobody waits.
+    ``left_s`` is the time until the drain deadline. If that is near, no pod waits.
     """
     command = view.disruption(node.disruption)
-    if command is None or not plan.turn or not _is_on(view, command, moment):
+    if command is None or not plan.to_evict or not _is_ordering_active(view, command, moment):
         return plan
-    if drain.is_hurried(view, view.pods_on(node.name), left_s):
+    if drain.is_deadline_near(view, view.pods_on(node.name), left_s):
         return plan
-    ahead, turn_of = _ahead(view, command, moment), turns_of(command.status.evict_first)
-    now = inf if ahead is None else ahead.turn
-    due = [pod for pod in plan.turn if turn_of(pod) <= now]
-    behind = ahead if len(due) < len(plan.turn) else None
-    if _is_by_size(command) and (workloads := [pod for pod in due if not tier_of(pod)]):
-        awaited = (pod for pod in _awaited(view, command, moment) if turn_of(pod) <= now)
-        before = (pod for pod in _on_earlier_nodes(view, node) if turn_of(pod) <= now)
-        largest = _largest(workloads, awaited, before)
-        early = {pod.uid for pod in _not_overtaking(view, command, largest, now, moment)}
-        due = [pod for pod in due if pod.uid in early or tier_of(pod)]
-    # R19, over all nodes of the command.
-    elsewhere = (pod.node_name != node.name for pod in _awaited(view, command, moment))
-    if any(map(tier_of, due)) and any(elsewhere):
-        due = [pod for pod in due if not tier_of(pod)]
-    return msgspec.structs.replace(plan, turn=tuple(due), behind=behind)
+    priority_owner, get_group = (
+        _get_priority_owner(view, command, moment),
+        make_group_lookup(command.status.evict_first),
+    )
+    current_group = inf if priority_owner is None else priority_owner.batch
+    due = [pod for pod in plan.to_evict if get_group(pod) <= current_group]
+    waiting_for = priority_owner if len(due) < len(plan.to_evict) else None
+    if _is_largest_first(command) and (workloads := [pod for pod in due if not get_tier(pod)]):
+        awaited = (
+            pod
+            for pod in _list_awaited_pods(view, command, moment)
+            if get_group(pod) <= current_group
+        )
+        earlier = (pod for pod in _list_earlier_pods(view, node) if get_group(pod) <= current_group)
+        largest = _select_largest(workloads, awaited, earlier)
+        ready_uids = {
+            pod.uid
+            for pod in _defer_behind_stateful_sets(view, command, largest, current_group, moment)
+        }
+        due = [pod for pod in due if pod.uid in ready_uids or get_tier(pod)]
+    # Critical pods go last across all nodes of the command (R19).
+    elsewhere = (pod.node_name != node.name for pod in _list_awaited_pods(view, command, moment))
+    if any(map(get_tier, due)) and any(elsewhere):
+        due = [pod for pod in due if not get_tier(pod)]
+    return msgspec.structs.replace(plan, to_evict=tuple(due), waiting_for=waiting_for)
 
 
-def _largest(due: list[Pod], awaited: Iterable[Pod], before: Iterable[Pod]) -> list[Pod]:
-    """Those that are no smaller than any ``awaited`` pod, and not as large as one ``before``."""
-    known = Requests()
-    sizes = {pod.uid: size_of(pod, known) for pod in due}
-    least, largest = 0, max(sizes.values())
+def _select_largest(due: list[Pod], awaited: Iterable[Pod], earlier: Iterable[Pod]) -> list[Pod]:
+    """Return pods at least as large as all ``awaited`` and unequal in size to any ``earlier``."""
+    requests = RequestsCache()
+    sizes = {pod.uid: get_pod_size(pod, requests) for pod in due}
+    min_size, largest = 0, max(sizes.values())
     for pod in awaited:
-        least = max(least, size_of(pod, known))
-        if least > largest:
+        min_size = max(min_size, get_pod_size(pod, requests))
+        if min_size > largest:
             return []
-    taken = {size_of(pod, known) for pod in before}
-    return [pod for pod in due if sizes[pod.uid] >= least and sizes[pod.uid] not in taken]
+    earlier_sizes = {get_pod_size(pod, requests) for pod in earlier}
+    return [
+        pod for pod in due if sizes[pod.uid] >= min_size and sizes[pod.uid] not in earlier_sizes
+    ]
 
 
-def _not_overtaking(
-    view: View, command: Disruption, due: list[Pod], turn: float, moment: Moment
+def _defer_behind_stateful_sets(
+    view: View, command: Disruption, due: list[Pod], group: float, moment: Moment
 ) -> list[Pod]:
-    """Without those that are smaller than a StatefulSet's pod that is about to be made.
+    """Drop pods that are smaller than a StatefulSet pod which is about to be recreated.
 
-    Its size is that of a sibling; without one, it is taken to be the largest.
+    Its size is taken from a sibling. Without one, it is assumed to be the largest.
     """
     since_s = moment.since_s(command.status.phase_since) - view.settings.load_balancer_wait_s
-    if not due or since_s >= LIMIT_S:
+    if not due or since_s >= ORDERING_TIMEOUT_S:
         return due
-    turns, known = {one.uid: one.turn for one in command.status.evict_first}, Requests()
-    sizes = (
-        max((size_of(pod, known) for pod in view.pods_of(one.uid)), default=inf)
-        for one in command.moved
-        if turns.get(one.uid, inf) <= turn and _is_between_pods(view, one)
+    groups, requests = (
+        {owner.uid: owner.batch for owner in command.status.evict_first},
+        RequestsCache(),
     )
-    least = max(sizes, default=0)
-    return [pod for pod in due if size_of(pod, known) >= least]
+    sizes = (
+        max((get_pod_size(pod, requests) for pod in view.pods_owned_by(owner.uid)), default=inf)
+        for owner in command.moved
+        if groups.get(owner.uid, inf) <= group and _is_recreating_pod(view, owner)
+    )
+    min_size = max(sizes, default=0)
+    return [pod for pod in due if get_pod_size(pod, requests) >= min_size]
 
 
-def neighbours(view: View, name: str) -> tuple[list[str], list[str]]:
-    """Return the deleted nodes whose equal pods are asked before this node's, and those after."""
+def get_adjacent_nodes(view: View, name: str) -> tuple[list[str], list[str]]:
+    """Return the deleted nodes whose equal pods are evicted before and after this node's."""
     node = view.node(name)
     command = view.disruption(node.disruption) if node is not None else None
-    if command is None or len(command.nodes) > NODES_IN_ORDER_MAX or not _is_by_size(command):
+    if (
+        command is None
+        or len(command.nodes) > MAX_SEQUENTIAL_NODES
+        or not _is_largest_first(command)
+    ):
         return [], []
-    going = {one.name for one in view.nodes_in(command.name) if one.is_deleting}
-    order = [one.name for one in command.nodes if one.name in going]
+    deleting = {member.name for member in view.nodes_in(command.name) if member.is_deleting}
+    order = [ref.name for ref in command.nodes if ref.name in deleting]
     if name not in order:
         return [], []
     return order[: order.index(name)], order[order.index(name) + 1 :]
 
 
-def _on_earlier_nodes(view: View, node: Node) -> Iterator[Pod]:
-    """The pods that could be evicted now from the nodes that come before this one."""
-    for pod in (pod for name in neighbours(view, node.name)[0] for pod in view.pods_on(name)):
+def _list_earlier_pods(view: View, node: Node) -> Iterator[Pod]:
+    """Yield the evictable pods on the nodes that are drained before this one."""
+    for pod in (
+        pod for name in get_adjacent_nodes(view, node.name)[0] for pod in view.pods_on(name)
+    ):
         if _is_workload(pod) and not (
-            pod.is_deleting or may_return(pod) or _stays_refused(view, pod)
+            pod.is_deleting or tolerates_cordon(pod) or _is_still_rejected(view, pod)
         ):
             yield pod
 
 
 def is_queued(view: View, pod: Pod, moment: Moment) -> bool:
-    """True while a pod waits for its turn in a command that has found a place for it."""
+    """Return whether a pod is waiting for its batch in a command that has placed it."""
     node = view.node(pod.node_name)
-    if node is None or reclaim.reclaim_at(view, node) is not None:
+    if node is None or reclaim.get_reclaim_time(view, node) is not None:
         return False
     command = view.disruption(node.disruption)
-    return command is not None and command.is_running and _is_on(view, command, moment)
+    return command is not None and command.is_running and _is_ordering_active(view, command, moment)
 
 
-def _is_by_size(command: Disruption) -> bool:
-    row = methods.row_of(command)
-    return row is not None and row.is_for_price
+def _is_largest_first(command: Disruption) -> bool:
+    method_spec = methods.get_method_spec(command)
+    return method_spec is not None and method_spec.is_cost_driven
 
 
-def _is_on(view: View, command: Disruption, moment: Moment) -> bool:
-    """By the server's clock: one that is wrong only makes them go in any order."""
-    since, first = command.status.phase_since, command.status.evict_first
-    if not (first or _is_by_size(command)):
+def _is_ordering_active(view: View, command: Disruption, moment: Moment) -> bool:
+    """This compares with a server timestamp; clock skew only disables the ordering."""
+    since, priorities = command.status.phase_since, command.status.evict_first
+    if not (priorities or _is_largest_first(command)):
         return False
     if command.phase is not DisruptionPhase.DELETING or since is None or since > moment.wall:
         return False
-    limit_s = max(view.settings.cadence.moved_pods_limit_s, LIMIT_S) if first else LIMIT_S
+    limit_s = (
+        max(view.settings.cadence.moved_pods_limit_s, ORDERING_TIMEOUT_S)
+        if priorities
+        else ORDERING_TIMEOUT_S
+    )
     return moment.since_s(since) < view.settings.load_balancer_wait_s + limit_s
 
 
-def _ahead(view: View, command: Disruption, moment: Moment) -> Precedence | None:
-    """The foremost owner with precedence that has not got all of its pods onto other nodes yet."""
-    first = sorted(command.status.evict_first, key=lambda one: one.turn)
-    return next((one for one in first if _is_moving(view, command, one, moment)), None)
+def _get_priority_owner(view: View, command: Disruption, moment: Moment) -> EvictionPriority | None:
+    """Return the first priority owner whose pods are not all on other nodes yet."""
+    priorities = sorted(command.status.evict_first, key=lambda owner: owner.batch)
+    return next(
+        (owner for owner in priorities if _is_rescheduling(view, command, owner, moment)), None
+    )
 
 
-def _is_moving(view: View, command: Disruption, owner: Precedence, moment: Moment) -> bool:
-    going = {one.name for one in command.nodes}
-    pods = [pod for pod in view.pods_of(owner.uid) if not (pod.is_deleting or pod.is_terminal)]
-    coming = [pod for pod in pods if not (pod.node_name or pod.is_gated) and _is_new(pod, command)]
-    # A new pod is refused for a moment while its claim is made, or its predecessor terminates.
+def _is_rescheduling(
+    view: View, command: Disruption, owner: EvictionPriority, moment: Moment
+) -> bool:
+    node_names = {ref.name for ref in command.nodes}
+    pods = [
+        pod for pod in view.pods_owned_by(owner.uid) if not (pod.is_deleting or pod.is_terminal)
+    ]
+    unbound = [pod for pod in pods if not (pod.node_name or pod.is_gated) and _is_new(pod, command)]
+    # A new pod is briefly unschedulable while its PVC is created or the old pod terminates.
     retry_s = view.settings.cadence.scheduler_retry_s
-    refused = (pod.metadata.creation_timestamp for pod in coming if pod.is_unschedulable)
-    if not all(moment.is_recent(born, retry_s) for born in refused):
+    unschedulable_since = (
+        pod.metadata.creation_timestamp for pod in unbound if pod.is_unschedulable
+    )
+    if not all(moment.is_recent(created_at, retry_s) for created_at in unschedulable_since):
         return False
-    is_there = any(pod.node_name in going for pod in pods)
-    return bool(coming) or is_there or _lacks_successor(view, command, owner)
+    has_unmoved_pods = any(pod.node_name in node_names for pod in pods)
+    return bool(unbound) or has_unmoved_pods or _lacks_replacement_pod(view, command, owner)
 
 
-def _lacks_successor(view: View, command: Disruption, owner: Precedence) -> bool:
-    """A StatefulSet makes it once the old pod is gone; others while that terminates, or never."""
-    going, pods = {one.name for one in command.nodes}, view.pods_of(owner.uid)
-    is_leaving = any(pod.is_deleting and pod.node_name in going for pod in pods)
-    wanted = (settling.wanted_by(view, one) for one in command.moved if one.uid == owner.uid)
-    is_short = sum(not pod.is_deleting for pod in pods) < max(wanted, default=0)
-    return is_short and (is_leaving or owner.kind == STATEFUL_SETS.kind)
+def _lacks_replacement_pod(view: View, command: Disruption, owner: EvictionPriority) -> bool:
+    """A StatefulSet recreates a pod once it is gone; other owners do so while it terminates."""
+    node_names, pods = {ref.name for ref in command.nodes}, view.pods_owned_by(owner.uid)
+    is_terminating = any(pod.is_deleting and pod.node_name in node_names for pod in pods)
+    desired = (
+        settling.get_desired_ready(view, moved) for moved in command.moved if moved.uid == owner.uid
+    )
+    is_short = sum(not pod.is_deleting for pod in pods) < max(desired, default=0)
+    return is_short and (is_terminating or owner.kind == STATEFUL_SETS.kind)
 
 
-def _awaited(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
-    """Those who come before others: without a node yet, or still to be asked."""
-    owners = {one.uid: one for one in command.spec.moved}
+def _list_awaited_pods(view: View, command: Disruption, moment: Moment) -> Iterator[Pod]:
+    """Yield the pods that others wait for: those not yet bound or not yet evicted."""
+    owners = {moved.uid: moved for moved in command.spec.moved}
     for pod in view.pods_without_node():
-        if _owner_of(pod) in owners and _is_on_its_way(view, pod, moment):
+        if _get_owner_uid(pod) in owners and _is_being_scheduled(view, pod, moment):
             yield pod
-    lacks: dict[str, bool] = {}
+    is_expected: dict[str, bool] = {}
     for node in view.nodes_in(command.name):
         for pod in filter(_is_workload, view.pods_on(node.name)) if node.is_deleting else ():
-            if _is_new(pod, command) and may_return(pod):
-                continue  # R1: it has come back, and may do so until the node is gone.
-            owner = _owner_of(pod)
-            if pod.is_deleting and owner not in lacks:
-                lacks[owner] = owner in owners and _is_to_come(view, command, owners[owner])
-            is_awaited = lacks[owner] if pod.is_deleting else not _is_refused(view, pod)
+            if _is_new(pod, command) and tolerates_cordon(pod):
+                continue  # It returned to the node, and may do so until the node is gone (R1).
+            owner = _get_owner_uid(pod)
+            if pod.is_deleting and owner not in is_expected:
+                is_expected[owner] = owner in owners and _is_replacement_expected(
+                    view, command, owners[owner]
+                )
+            is_awaited = (
+                is_expected[owner] if pod.is_deleting else not _is_eviction_rejected(view, pod)
+            )
             if is_awaited:
                 yield pod
 
 
 def _is_workload(pod: Pod) -> bool:
-    """It is not critical, and gets a successor."""
-    return not (pod.is_of_its_node or pod.is_terminal or pod.is_naked or tier_of(pod))
+    """Return whether the pod is non-critical and is recreated after eviction."""
+    return not (pod.is_of_its_node or pod.is_terminal or pod.is_unmanaged or get_tier(pod))
 
 
-def _is_on_its_way(view: View, pod: Pod, moment: Moment) -> bool:
+def _is_being_scheduled(view: View, pod: Pod, moment: Moment) -> bool:
     if pod.is_deleting or pod.is_gated:
         return False
     if not pod.is_unschedulable:
         return True
-    # The scheduler refuses it until its claim is made.
+    # The pod is unschedulable until its PVC is created.
     retry_s = view.settings.cadence.scheduler_retry_s
-    return has_new_claim(pod) and moment.is_recent(pod.metadata.creation_timestamp, retry_s)
+    return has_ephemeral_volume(pod) and moment.is_recent(pod.metadata.creation_timestamp, retry_s)
 
 
-def _is_to_come(view: View, command: Disruption, owner: MovedOwner) -> bool:
-    """The successor of a terminating pod is not made yet. One that fits nowhere counts as made."""
+def _is_replacement_expected(view: View, command: Disruption, owner: MovedOwner) -> bool:
+    """Return whether a replacement pod is still to be created. An unschedulable one exists."""
     if owner.kind == STATEFUL_SETS.kind:
-        return settling.wanted_by(view, owner) > 0
-    pods = (pod for pod in view.pods_of(owner.uid) if not pod.is_deleting)
-    there = (pod.node_name or (pod.is_unschedulable and _is_new(pod, command)) for pod in pods)
-    return sum(map(bool, there)) < owner.ready
+        return settling.get_desired_ready(view, owner) > 0
+    pods = (pod for pod in view.pods_owned_by(owner.uid) if not pod.is_deleting)
+    created = (pod.node_name or (pod.is_unschedulable and _is_new(pod, command)) for pod in pods)
+    return sum(map(bool, created)) < owner.ready
 
 
-def _is_between_pods(view: View, owner: MovedOwner) -> bool:
-    """A StatefulSet's pod is gone, and nothing keeps it from making the next."""
+def _is_recreating_pod(view: View, owner: MovedOwner) -> bool:
+    """Return whether a StatefulSet lacks a pod and nothing prevents it from creating one."""
     if owner.kind != STATEFUL_SETS.kind:
         return False
-    pods = view.pods_of(owner.uid)
-    is_short = len(pods) < settling.wanted_by(view, owner)
+    pods = view.pods_owned_by(owner.uid)
+    is_short = len(pods) < settling.get_desired_ready(view, owner)
     return is_short and all(pod.is_ready and not pod.is_deleting for pod in pods)
 
 
 def _is_new(pod: Pod, command: Disruption) -> bool:
-    born, began = (one.metadata.creation_timestamp or FIRST for one in (pod, command))
-    return born >= began
+    created_at, started_at = (obj.metadata.creation_timestamp or MIN_TIME for obj in (pod, command))
+    return created_at >= started_at
 
 
-def _owner_of(pod: Pod) -> str:
+def _get_owner_uid(pod: Pod) -> str:
     owner = pod.metadata.controller
     return owner.uid if owner is not None else ""
 
 
-def _is_refused(view: View, pod: Pod) -> bool:
-    answer = view.answer(Asked.EVICTION, pod.uid)
-    return answer is not None and answer.problem is not None
+def _is_eviction_rejected(view: View, pod: Pod) -> bool:
+    observation = view.observation(QueryKind.EVICTION, pod.uid)
+    return observation is not None and observation.problem is not None
 
 
-def _stays_refused(view: View, pod: Pod) -> bool:
-    """It was refused, and not by a budget that would let it go by now.
+def _is_still_rejected(view: View, pod: Pod) -> bool:
+    """Return whether the eviction was rejected, other than by a PDB that has since recovered.
 
-    Only equal pods wait for one whose budget has recovered: they may be under the same budget.
+    Only equal pods wait for a pod whose PDB has recovered, since they may share that PDB.
     """
-    answer = view.answer(Asked.EVICTION, pod.uid)
-    if answer is None or answer.problem is None:
+    observation = view.observation(QueryKind.EVICTION, pod.uid)
+    if observation is None or observation.problem is None:
         return False
-    budgets = drain.budgets_over(view, pod)
-    is_by_budget = bool(budgets) and answer.problem.kind is ProblemKind.TOO_MANY_REQUESTS
-    return not is_by_budget or drain.is_held(pod, budgets)
+    pdbs = drain.get_pdbs(view, pod)
+    is_pdb_rejection = bool(pdbs) and observation.problem.kind is ProblemKind.TOO_MANY_REQUESTS
+    return not is_pdb_rejection or drain.is_blocked_by_pdbs(pod, pdbs)

@@ -1,9 +1,6 @@
-"""Which nodes have lived for long enough? (001:54, spec 3.1, R6)
+"""The expiration method: replaces nodes older than ``ttlSecondsUntilExpired`` (R6).
 
-The Machine's ``MachineExpired`` condition says so; only a provisioner with
-``ttlSecondsUntilExpired`` makes a node go, and expiration is as gentle as any other method.
-
-Must not: set the condition (``lifecycle``).
+It follows the Machine's ``MachineExpired`` condition, and is as graceful as the other methods.
 """
 
 from __future__ import annotations
@@ -13,47 +10,56 @@ from unmoor.model.duration import format_duration
 from unmoor.model.machine import MACHINE_EXPIRED
 from unmoor.model.moment import Moment
 from unmoor.policy import budgets, graceful, lifetime
-from unmoor.policy.command import Candidate, Proposal, refused, wanted
-from unmoor.policy.graceful import Way
-from unmoor.policy.look import Look
+from unmoor.policy.command import Candidate, Proposal, accept_candidate, reject_candidate
+from unmoor.policy.graceful import RollingMethod
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-WAY = Way(
-    Method.EXPIRATION, MACHINE_EXPIRED, names.MARK_EXPIRED, budgets.EXPIRED, is_oldest_first=True
+ROLLING_METHOD = RollingMethod(
+    Method.EXPIRATION,
+    MACHINE_EXPIRED,
+    names.DISRUPTION_EXPIRED,
+    budgets.EXPIRED,
+    is_oldest_first=True,
 )
-"""Many expire in the same second after a restart, a shortened TTL, or in a plan for later."""
+"""Ties go to the oldest: many nodes expire at once after a restart or a shortened TTL."""
 
 
-def propose(look: Look) -> Proposal:
-    """Return one command for all expired nodes without pods, else for the one expired longest."""
-    found = graceful.find(look, WAY, wants)
-    why = {
-        one.node.uid: f"older than ttlSecondsUntilExpired ({format_duration(_ttl_s(one) or 0)})"
-        for one in found.candidates
+def propose(ctx: DisruptionContext) -> Proposal:
+    """Return a command for all empty expired nodes, else for the one expired longest."""
+    scan = graceful.scan_candidates(ctx, ROLLING_METHOD, should_disrupt)
+    reasons = {
+        candidate.node.uid: (
+            "older than ttlSecondsUntilExpired "
+            f"({format_duration(_get_candidate_ttl_s(candidate) or 0)})"
+        )
+        for candidate in scan.candidates
     }
-    return graceful.propose(look, WAY, wants, found, why)
+    return graceful.propose(ctx, ROLLING_METHOD, should_disrupt, scan, reasons)
 
 
-def wants(candidate: Candidate, moment: Moment) -> Verdict:
-    """Say whether the node has expired."""
-    node, ttl_s = candidate.node, _ttl_s(candidate)
+def should_disrupt(candidate: Candidate, moment: Moment) -> Verdict:
+    """Return whether the node has expired."""
+    node, ttl_s = candidate.node, _get_candidate_ttl_s(candidate)
     if ttl_s is None:
         message = f"provisioner {candidate.provisioner.name} does not set ttlSecondsUntilExpired"
-        return refused(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
-    expired_s = graceful.age_s(candidate, MACHINE_EXPIRED, moment)
+        return reject_candidate(candidate, Method.EXPIRATION, Reason.NOT_CONFIGURED, message)
+    expired_s = graceful.get_condition_age_s(candidate, MACHINE_EXPIRED, moment)
     if expired_s is None:
         message = f"node {node.name} has not expired (its TTL is {format_duration(ttl_s)})"
-        return refused(candidate, Method.EXPIRATION, Reason.NOT_EXPIRED, message, ttl_s=ttl_s)
-    if (others := graceful.others_mark(candidate, WAY)) is not None:
-        return others
+        return reject_candidate(
+            candidate, Method.EXPIRATION, Reason.NOT_EXPIRED, message, ttl_s=ttl_s
+        )
+    if (conflict := graceful.check_other_controller(candidate, ROLLING_METHOD)) is not None:
+        return conflict
     message = (
         f"node {node.name} has been expired for {format_duration(expired_s)} "
         f"(its TTL is {format_duration(ttl_s)})"
     )
-    return wanted(
+    return accept_candidate(
         candidate, Method.EXPIRATION, Reason.EXPIRED, message, expired_s=expired_s, ttl_s=ttl_s
     )
 
 
-def _ttl_s(candidate: Candidate) -> int | None:
-    return lifetime.ttl_s(candidate.machine, candidate.provisioner)
+def _get_candidate_ttl_s(candidate: Candidate) -> int | None:
+    return lifetime.get_ttl_s(candidate.machine, candidate.provisioner)

@@ -1,10 +1,11 @@
-"""How expiration and drift let nodes go: both the same way. (001:15-24, spec 3.1, 3.2)
+"""Rolling replacement, shared by expiration and drift.
 
-All nodes without pods go together. Else one node with all that runs on it, the one that has waited
-longest first; as many machines as its pods need come before it, whatever they cost. A node whose
-pods would have no place stays, says so, and the next one is tried.
+All empty nodes are deleted in one command. Otherwise one node is replaced, the one that has waited
+longest, with as many machines as its pods need, whatever they cost. A node whose pods would be
+unschedulable gets a verdict, and the next one is tried.
 
-Must not: know what makes a node want to go (``expiration``, ``drift``).
+Pods are not planned onto nodes that are due for the same method, or they would move again with each
+step. ``unmoor.steering`` disables this together with the soft taint that enforces it.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import (
     allowance,
     candidates,
@@ -26,142 +27,197 @@ from unmoor.policy import (
     rolling,
     stranding,
 )
-from unmoor.policy.candidates import BLOCKED
-from unmoor.policy.command import Candidate, Found, Judged, Proposal, proposal, refused
-from unmoor.policy.look import Look
-from unmoor.policy.removal import Refused, Removal
-from unmoor.policy.second_thoughts import backed_off
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.candidates import BLOCKED_EVENT
+from unmoor.policy.command import (
+    Candidate,
+    CandidateResult,
+    CandidateScan,
+    Proposal,
+    build_proposal,
+    reject_candidate,
+)
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.removal import Removal, RemovalRejection
+from unmoor.policy.second_thoughts import check_backoff
+from unmoor.policy.simulation import SchedulingOutcome
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-class Way(msgspec.Struct, frozen=True):
-    """What differs: the condition that is the clock, the node's mark, and the budgets' name.
+class RollingMethod(msgspec.Struct, frozen=True):
+    """A rolling method's Machine condition, node annotation value and budget reason.
 
-    ``is_oldest_first``: age decides between machines that got the condition in the same second.
+    With ``is_oldest_first``, age breaks ties between conditions set in the same second.
     """
 
     method: Method
     condition: str
-    mark: str
-    budget: str
+    annotation_value: str
+    budget_reason: str
     is_oldest_first: bool = False
 
 
-def others_mark(candidate: Candidate, way: Way) -> Verdict | None:
-    """R14: whoever else marks a node has it; None when nobody does."""
-    held = candidate.node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
-    if held in {None, names.MARK_EXPIRED, names.MARK_DRIFTED}:
+def check_other_controller(candidate: Candidate, rolling_spec: RollingMethod) -> Verdict | None:
+    """Return a verdict if another controller is disrupting the node (R14)."""
+    value = candidate.node.metadata.annotations.get(names.VOLUNTARY_DISRUPTION)
+    if value in {None, names.DISRUPTION_EXPIRED, names.DISRUPTION_DRIFTED}:
         return None
     message = (
-        f'{way.method} is blocked: its annotation "{names.VOLUNTARY_DISRUPTION}" is "{held}", so '
-        "another controller disrupts it; remove it to allow this"
+        f'{rolling_spec.method} is blocked: its annotation "{names.VOLUNTARY_DISRUPTION}" is '
+        f'"{value}", so another controller disrupts it; remove it to allow this'
     )
-    return _told(candidate, way.method, Reason.MARKED_BY_OTHERS, message)
+    return _to_event_verdict(candidate, rolling_spec.method, Reason.MARKED_BY_OTHERS, message)
 
 
 def propose(
-    look: Look, way: Way, wants: candidates.Wants, found: Found, why: Mapping[str, str]
+    ctx: DisruptionContext,
+    rolling_spec: RollingMethod,
+    should_disrupt: candidates.ShouldDisrupt,
+    scan: CandidateScan,
+    reasons: Mapping[str, str],
 ) -> Proposal:
-    """Return the next command. ``why``: of each node by uid, what the command says."""
-    ordered = sorted(found.candidates, key=lambda one: order(one.node, one.machine, way))
-    empties = [one for one in ordered if not one.pods]
-    found, empty = allowance.within(look, found, empties, way.budget)
+    """Return the next command. ``reasons`` holds the command reason by node UID."""
+    ordered = sorted(
+        scan.candidates,
+        key=lambda candidate: get_sort_key(candidate.node, candidate.machine, rolling_spec),
+    )
+    empties = [candidate for candidate in ordered if not candidate.pods]
+    scan, empty = allowance.select_within_budgets(ctx, scan, empties, rolling_spec.budget_reason)
     if empty:
-        return proposal(found, empty, f"{way.mark}, and empty")
-    filled = [one for one in ordered if one.pods]
-    found, allowed = allowance.alone(look, found, filled, lambda _: way.budget)
-    refusals = _hopeless(look, way, allowed)
-    for one in allowed:
-        if one.node.uid in refusals:
+        return build_proposal(scan, empty, f"{rolling_spec.annotation_value}, and empty")
+    non_empty = [candidate for candidate in ordered if candidate.pods]
+    scan, allowed = allowance.filter_individually_allowed(
+        ctx, scan, non_empty, lambda _: rolling_spec.budget_reason
+    )
+    rejections = _find_unremovable(ctx, rolling_spec, allowed)
+    for candidate in allowed:
+        if candidate.node.uid in rejections:
             continue
-        if look.simulation is None:
-            message = f"{way.method} is blocked: the cloud has not said yet what it sells"
-            refusals[one.node.uid] = refused(one, way.method, Reason.TYPES_UNKNOWN, message)
-            continue
-        outcome = look.simulation.without([one.node.name])
-        if outcome.is_possible and (waits := _held_back(look, way, one, outcome)):
-            message = f"{way.method} is blocked: {waits.message}"
-            refusals[one.node.uid] = _told(one, way.method, waits.reason, message, **waits.evidence)
-            continue
-        if outcome.is_possible:
-            ways = rolling.outcomes(look, way.method, wants, [one.node.name], plain := outcome)
-            outcome = next(
-                each for each in ways if each is plain or not _held_back(look, way, one, each)
+        if ctx.simulation is None:
+            message = f"{rolling_spec.method} is blocked: the cloud has not said yet what it sells"
+            rejections[candidate.node.uid] = reject_candidate(
+                candidate, rolling_spec.method, Reason.TYPES_UNKNOWN, message
             )
-            reason = f"{why[one.node.uid]}; {_what_it_takes(one, len(outcome.machines))}"
-            return proposal(_without(found, refusals), [one], reason, outcome.plan)
-        refusals[one.node.uid] = _no_place(one, way, look.why_not(outcome))
-    return proposal(_without(found, refusals), (), "")
+            continue
+        outcome = ctx.simulation.simulate_removal([candidate.node.name])
+        if outcome.is_feasible and (
+            rejection := _check_blocked(ctx, rolling_spec, candidate, outcome)
+        ):
+            message = f"{rolling_spec.method} is blocked: {rejection.message}"
+            rejections[candidate.node.uid] = _to_event_verdict(
+                candidate, rolling_spec.method, rejection.reason, message, **rejection.evidence
+            )
+            continue
+        if outcome.is_feasible:
+            alternatives = rolling.rank_outcomes(
+                ctx, rolling_spec.method, should_disrupt, [candidate.node.name], default := outcome
+            )
+            outcome = next(
+                option
+                for option in alternatives
+                if option is default or not _check_blocked(ctx, rolling_spec, candidate, option)
+            )
+            reason = (
+                f"{reasons[candidate.node.uid]}; {_describe_work(candidate, len(outcome.machines))}"
+            )
+            return build_proposal(
+                _apply_verdicts(scan, rejections), [candidate], reason, outcome.plan
+            )
+        rejections[candidate.node.uid] = _unschedulable_verdict(
+            candidate, rolling_spec, ctx.explain_unschedulable(outcome)
+        )
+    return build_proposal(_apply_verdicts(scan, rejections), (), "")
 
 
-def _held_back(look: Look, way: Way, candidate: Candidate, outcome: Outcome) -> Refused | None:
-    if breach := pool_bounds.why_not_launched(look, [candidate], outcome.machines):
-        return Refused(Reason.POOL_BOUND, breach.message, breach.evidence)
+def _check_blocked(
+    ctx: DisruptionContext,
+    rolling_spec: RollingMethod,
+    candidate: Candidate,
+    outcome: SchedulingOutcome,
+) -> RemovalRejection | None:
+    if violation := pool_bounds.check_launch_limits(ctx, [candidate], outcome.machines):
+        return RemovalRejection(Reason.POOL_LIMIT, violation.message, violation.evidence)
     removal = Removal((candidate,), outcome.plan, None, None)
-    return backed_off(look, removal, way.method) or stranding.about(
-        look, removal, is_for_price=False
+    return check_backoff(ctx, removal, rolling_spec.method) or stranding.check_reschedulable(
+        ctx, removal, is_cost_driven=False
     )
 
 
-def _hopeless(look: Look, way: Way, allowed: Sequence[Candidate]) -> dict[str, Verdict]:
-    """Those of which it is certain before anything is simulated, by the uid of the node."""
-    if not allowed or look.simulation is None:
+def _find_unremovable(
+    ctx: DisruptionContext, rolling_spec: RollingMethod, allowed: Sequence[Candidate]
+) -> dict[str, Verdict]:
+    """Return the nodes that certainly cannot be emptied, by UID, without simulating."""
+    if not allowed or ctx.simulation is None:
         return {}
-    why = look.simulation.hopeless([one.node.name for one in allowed])
-    found = ((one, why.get(one.node.name)) for one in allowed)
-    return {one.node.uid: _no_place(one, way, words) for one, words in found if words is not None}
+    reasons = ctx.simulation.find_unremovable([candidate.node.name for candidate in allowed])
+    pairs = ((candidate, reasons.get(candidate.node.name)) for candidate in allowed)
+    return {
+        candidate.node.uid: _unschedulable_verdict(candidate, rolling_spec, message)
+        for candidate, message in pairs
+        if message is not None
+    }
 
 
-def _no_place(candidate: Candidate, way: Way, why_not: str) -> Verdict:
-    message = f"{way.method} is blocked: not all of its pods would have a place: {why_not}"
-    return _told(candidate, way.method, Reason.NO_PLACE, message)
+def _unschedulable_verdict(
+    candidate: Candidate, rolling_spec: RollingMethod, details: str
+) -> Verdict:
+    message = f"{rolling_spec.method} is blocked: not all of its pods would have a place: {details}"
+    return _to_event_verdict(candidate, rolling_spec.method, Reason.PODS_UNSCHEDULABLE, message)
 
 
-def find(look: Look, way: Way, wants: candidates.Wants) -> Found:
-    """Look at every node."""
-    return candidates.find(look.view, way.method, wants, look.moment, look.roster)
+def scan_candidates(
+    ctx: DisruptionContext, rolling_spec: RollingMethod, should_disrupt: candidates.ShouldDisrupt
+) -> CandidateScan:
+    """Evaluate every node for a rolling method."""
+    return candidates.scan_nodes(
+        ctx.view, rolling_spec.method, should_disrupt, ctx.moment, ctx.candidate_cache
+    )
 
 
-def age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
-    """Return for how long the machine has had a condition, None when it has not."""
+def get_condition_age_s(candidate: Candidate, condition: str, moment: Moment) -> int | None:
+    """Return how long the machine has had a condition, or None if it does not have it."""
     since = candidate.machine.since(condition)
     return None if since is None else round(moment.since_s(since))
 
 
-def order(node: Node, machine: Machine | None, way: Way) -> tuple[float, float, str]:
-    """Return a sort key: the one that has had the condition longest first (T050, T062)."""
-    since = None if machine is None else machine.since(way.condition)
-    born = (machine or node).metadata.creation_timestamp if way.is_oldest_first else None
-    since_s, born_s = (float("inf") if one is None else one.timestamp() for one in (since, born))
-    return since_s, born_s, node.name
+def get_sort_key(
+    node: Node, machine: Machine | None, rolling_spec: RollingMethod
+) -> tuple[float, float, str]:
+    """Return a sort key that puts the node with the oldest condition first (T050, T062)."""
+    since = None if machine is None else machine.since(rolling_spec.condition)
+    created_at = (
+        (machine or node).metadata.creation_timestamp if rolling_spec.is_oldest_first else None
+    )
+    since_s, created_s = (
+        float("inf") if time is None else time.timestamp() for time in (since, created_at)
+    )
+    return since_s, created_s, node.name
 
 
-def _what_it_takes(candidate: Candidate, machines: int) -> str:
-    moved = counted(len(candidate.pods), "pod")
+def _describe_work(candidate: Candidate, machines: int) -> str:
+    moved = pluralize(len(candidate.pods), "pod")
     if not machines:
         return f"{moved} to move, onto other nodes"
-    return f"{moved} to move, {counted(machines, 'machine')} first"
+    return f"{moved} to move, {pluralize(machines, 'machine')} first"
 
 
-def _without(found: Found, refusals: Mapping[str, Verdict]) -> Found:
-    """Those that stay say why."""
-    judged = tuple(
-        one
-        if one.candidate is None or one.candidate.node.uid not in refusals
-        else Judged(refusals[one.candidate.node.uid])
-        for one in found.judged
+def _apply_verdicts(scan: CandidateScan, rejections: Mapping[str, Verdict]) -> CandidateScan:
+    """Replace the result of each rejected candidate with its verdict."""
+    results = tuple(
+        result
+        if result.candidate is None or result.candidate.node.uid not in rejections
+        else CandidateResult(rejections[result.candidate.node.uid])
+        for result in scan.results
     )
-    return Found(found.method, judged)
+    return CandidateScan(scan.method, results)
 
 
-def _told(
+def _to_event_verdict(
     candidate: Candidate, method: Method, reason: Reason, message: str, **evidence: str
 ) -> Verdict:
-    verdict = refused(candidate, method, reason, message)
+    verdict = reject_candidate(candidate, method, reason, message)
     return msgspec.structs.replace(
         verdict,
-        event=BLOCKED,
-        also_on=(ref_of(candidate.machine),),
+        event=BLOCKED_EVENT,
+        also_on=(object_ref(candidate.machine),),
         evidence={"machine": candidate.machine.name, **evidence},
     )

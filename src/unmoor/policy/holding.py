@@ -1,11 +1,8 @@
-"""Is a command that was decided on still right? (spec 3.10)
+"""Validates a command against fresh state before its nodes are deleted.
 
-What was simulated when it was decided is simulated again, on fresh state: all pods of its nodes
-must find places, with as many new machines as were announced, and with none once those are up. What
-a method asks besides (whether it still pays) is that method's own question: before anything is paid
-for, and once more where fewer nodes go than it was paid for.
-
-Must not: know any method.
+The simulation is repeated. All pods must fit with the planned number of replacements, or with none
+once those are ready. The method's own checks run before any replacement is launched, and again if
+nodes were excluded afterwards.
 """
 
 from __future__ import annotations
@@ -14,119 +11,155 @@ from collections.abc import Sequence
 from functools import partial
 
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import drain, methods, moving, rolling, stalls
-from unmoor.policy.command import Candidate, refused
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.command import Candidate, reject_candidate
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import SchedulingOutcome
 from unmoor.policy.verdict import Reason, Verdict
 
-_NOT_BEGUN = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
+_NOT_STARTED = frozenset({DisruptionPhase.PENDING, DisruptionPhase.OBSERVED})
 
 
-def is_simple(command: Disruption, nodes: Sequence[Candidate]) -> bool:
-    """True when nobody has to find a place, and no replacement has to be justified again."""
-    row = methods.row_of(command)
-    may_not_pay = bool(command.status.left_out) and row is not None and row.pays is not None
-    is_bought = bool(command.spec.replacements) and (command.phase in _NOT_BEGUN or may_not_pay)
-    return not (is_bought or any(one.pods for one in nodes))
+def can_skip_simulation(command: Disruption, nodes: Sequence[Candidate]) -> bool:
+    """Return whether no pod needs rescheduling and no replacement needs revalidation."""
+    method_spec = methods.get_method_spec(command)
+    may_lose_savings = (
+        bool(command.status.excluded)
+        and method_spec is not None
+        and method_spec.validate_savings is not None
+    )
+    checks_replacements = bool(command.spec.replacements) and (
+        command.phase in _NOT_STARTED or may_lose_savings
+    )
+    return not (checks_replacements or any(candidate.pods for candidate in nodes))
 
 
-def why_not(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> Verdict | None:
-    """Return why a command is not right any more, None while it is. The types must be known."""
-    if is_simple(command, nodes):
+def validate_command(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> Verdict | None:
+    """Return why a command is no longer valid, or None. Instance types must be known."""
+    if can_skip_simulation(command, nodes):
         return None
-    assert look.simulation is not None
-    going, row = [one.node.name for one in nodes], methods.row_of(command)
-    outcome = look.simulation.without(going)
-    words = _misfit(command, outcome)
-    if words and row is not None and row.is_roll:
-        ways = rolling.outcomes(look, row.method, row.wants, going, outcome)
-        words = words if all(_misfit(command, one) for one in ways) else ""
-    if words and command.phase not in _NOT_BEGUN:
-        # With the replacement among the nodes, a greedy packing may miss the one that was found.
-        recorded = look.simulation.with_promised(moving.recorded(look.view, command)).without(going)
-        words = "" if recorded.is_possible and not recorded.machines else words
-    if words:
-        return _withdrawn(command, words)
-    if row is None:
+    assert ctx.simulation is not None
+    node_names, method_spec = (
+        [candidate.node.name for candidate in nodes],
+        methods.get_method_spec(command),
+    )
+    outcome = ctx.simulation.simulate_removal(node_names)
+    message = _check_fit(command, outcome)
+    if message and method_spec is not None and method_spec.is_rolling:
+        alternatives = rolling.rank_outcomes(
+            ctx, method_spec.method, method_spec.should_disrupt, node_names, outcome
+        )
+        message = (
+            message if all(_check_fit(command, alternative) for alternative in alternatives) else ""
+        )
+    if message and command.phase not in _NOT_STARTED:
+        # With the replacement as an existing node, greedy packing may miss the original result.
+        recorded = ctx.simulation.with_nominations(
+            moving.get_recorded_placements(ctx.view, command)
+        ).simulate_removal(node_names)
+        message = "" if recorded.is_feasible and not recorded.machines else message
+    if message:
+        return _cancelled_verdict(command, message)
+    if method_spec is None:
         return None
-    if command.phase in _NOT_BEGUN:
-        return row.holds(look, command, nodes) if row.holds is not None else None
-    if row.pays is None or not command.status.left_out:
-        return None  # What was paid for is not weighed again.
-    return row.pays(look, command, nodes)
+    if command.phase in _NOT_STARTED:
+        return (
+            method_spec.validate(ctx, command, nodes) if method_spec.validate is not None else None
+        )
+    if method_spec.validate_savings is None or not command.status.excluded:
+        return None  # Replacements that are already launched are not re-evaluated.
+    return method_spec.validate_savings(ctx, command, nodes)
 
 
-def too_many(look: Look, command: Disruption, nodes: Sequence[Candidate]) -> tuple[Verdict, ...]:
-    """Return those of several nodes that had better stay, so that the others may go; () for none.
+def find_nodes_to_exclude(
+    ctx: DisruptionContext, command: Disruption, nodes: Sequence[Candidate]
+) -> tuple[Verdict, ...]:
+    """Return verdicts for the nodes to exclude so that the others can proceed, or ().
 
-    Pods that have come since have their place, or those of these nodes have none.
+    A node is excluded if one of its pods no longer fits, for example because new pods arrived.
     """
-    if command.phase in _NOT_BEGUN and command.spec.replacements:
-        return ()  # One machine was to come for all.
-    assert look.simulation is not None
-    outcome = look.simulation.without([one.node.name for one in nodes])
-    outside = {key for one in outcome.machines for key in one.pods} | set(outcome.refused)
-    staying = [(one, next((p for p in one.pods if p.key in outside), None)) for one in nodes]
-    found = [(one, pod) for one, pod in staying if pod is not None]
-    if len(found) == len(nodes):
+    if command.phase in _NOT_STARTED and command.spec.replacements:
+        return ()  # One replacement was planned for all nodes.
+    assert ctx.simulation is not None
+    outcome = ctx.simulation.simulate_removal([candidate.node.name for candidate in nodes])
+    unplaced = {key for machine in outcome.machines for key in machine.pods} | set(
+        outcome.unschedulable
+    )
+    pairs = [
+        (candidate, next((pod for pod in candidate.pods if pod.key in unplaced), None))
+        for candidate in nodes
+    ]
+    blocked = [(candidate, pod) for candidate, pod in pairs if pod is not None]
+    if len(blocked) == len(nodes):
         return ()
     return tuple(
-        refused(
-            one,
-            methods.method_of(command),
-            Reason.NO_PLACE,
+        reject_candidate(
+            candidate,
+            methods.get_method(command),
+            Reason.PODS_UNSCHEDULABLE,
             f"pod {pod.namespace}/{pod.name} would find no place any more",
         )
-        for one, pod in found
+        for candidate, pod in blocked
     )
 
 
-def stalled(view: View, command: Disruption, nodes: Sequence[Candidate]) -> tuple[Verdict, ...]:
-    """Return those that must stay, as draining them with the others would never end (R69)."""
-    over = partial(drain.budgets_over, view)
-    going = {one.node.uid: one.pods for one in stalls.together(nodes, over)}
-    evicted = [pod for pods in going.values() for pod in pods]
+def find_deadlocked_nodes(
+    view: View, command: Disruption, nodes: Sequence[Candidate]
+) -> tuple[Verdict, ...]:
+    """Return verdicts for nodes whose drain would deadlock together with the others (R69)."""
+    get_pdbs = partial(drain.get_pdbs, view)
+    drainable = {
+        candidate.node.uid: candidate.pods
+        for candidate in stalls.filter_deadlock_free(nodes, get_pdbs)
+    }
+    evicted = [pod for pods in drainable.values() for pod in pods]
     return tuple(
-        refused(one, methods.method_of(command), Reason.BUDGET, stalls.about(budget))
-        for one in nodes
-        if one.node.uid not in going
-        for budget in stalls.stalling([*evicted, *one.pods], over)[:1]
+        reject_candidate(
+            candidate,
+            methods.get_method(command),
+            Reason.PDB_BLOCKED,
+            stalls.describe_deadlock(pdb),
+        )
+        for candidate in nodes
+        if candidate.node.uid not in drainable
+        for pdb in stalls.find_deadlocked_pdbs([*evicted, *candidate.pods], get_pdbs)[:1]
     )
 
 
-def types_unknown(command: Disruption, words: str) -> Verdict:
-    """Say that nobody knows whether the pods would find a place."""
-    return _withdrawn(command, f"the cloud does not say what it sells: {words}")
+def build_types_unknown_verdict(command: Disruption, error: str) -> Verdict:
+    """Return the verdict that cancels a command because instance types are unknown."""
+    return _cancelled_verdict(command, f"the cloud does not say what it sells: {error}")
 
 
-def _misfit(command: Disruption, outcome: Outcome) -> str:
-    if not outcome.is_possible:
-        return f"not all pods would find a place any more: {outcome.why_not}"
-    is_begun = command.phase not in _NOT_BEGUN
-    announced = () if is_begun else command.spec.replacements
-    if len(outcome.machines) != len(announced):
-        needed = counted(len(outcome.machines), "new machine")
-        beside = f" beside its {len(command.spec.replacements)}" if is_begun else ""
-        planned = "" if is_begun else f", not {len(announced)}"
-        return f"its pods would need {needed}{beside}{planned}"
-    if len(announced) == 1:
-        # What is to come must still do for these pods, whatever the cloud picks of it.
-        lacking = set(announced[0].instance_types) - set(outcome.machines[0].instance_types)
-        if lacking:
-            return f"its pods would not fit onto a machine of type {min(lacking)} any more"
+def _check_fit(command: Disruption, outcome: SchedulingOutcome) -> str:
+    if not outcome.is_feasible:
+        return f"not all pods would find a place any more: {outcome.diagnosis}"
+    is_started = command.phase not in _NOT_STARTED
+    expected = () if is_started else command.spec.replacements
+    if len(outcome.machines) != len(expected):
+        needed = pluralize(len(outcome.machines), "new machine")
+        extra_note = f" beside its {len(command.spec.replacements)}" if is_started else ""
+        planned_note = "" if is_started else f", not {len(expected)}"
+        return f"its pods would need {needed}{extra_note}{planned_note}"
+    if len(expected) == 1:
+        # The pods must still fit on every instance type that the cloud may pick.
+        too_small = set(expected[0].instance_types) - set(outcome.machines[0].instance_types)
+        if too_small:
+            return f"its pods would not fit onto a machine of type {min(too_small)} any more"
     return ""
 
 
-def _withdrawn(command: Disruption, words: str) -> Verdict:
+def _cancelled_verdict(command: Disruption, message: str) -> Verdict:
     return Verdict(
-        subject=ref_of(command),
-        method=methods.method_of(command),
-        reason=Reason.NO_LONGER_RIGHT,
-        message=f"{command.name} is cancelled: {words}",
+        subject=object_ref(command),
+        method=methods.get_method(command),
+        reason=Reason.VALIDATION_FAILED,
+        message=f"{command.name} is cancelled: {message}",
         evidence={"phase": command.phase},
         event="DeprovisioningCancelled",
     )

@@ -1,9 +1,7 @@
-"""Have the pods that a command moved landed where they were planned?
+"""Measures whether moved pods were scheduled where the command planned them.
 
-A pod that moves is another pod afterwards, so they are compared by owner: of so many that were to
-go to a node, so many new ones of that owner are there.
-
-Must not: count a pod that was there before.
+An evicted pod is replaced by a new one, so placements are compared per owner and node. Pods that
+existed before the command are not counted.
 """
 
 from __future__ import annotations
@@ -19,69 +17,77 @@ from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
-MACHINE = f"{MACHINES.kind.lower()}/"
-NODE = f"{NODES.kind.lower()}/"
+MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
+NODE_PREFIX = f"{NODES.kind.lower()}/"
 
 
-class Landed(StrEnum):
-    """Where a moved pod has come to run."""
+class PlacementResult(StrEnum):
+    """Where a moved pod was scheduled."""
 
     PLANNED = "planned"
-    GOING_SOON = "going-soon"
+    SOFT_TAINTED = "going-soon"
     ELSEWHERE = "elsewhere"
 
 
-class Expected(msgspec.Struct, frozen=True):
-    """What a command was to move: by owner, how many pods to which place, and who was there."""
+class ExpectedPlacements(msgspec.Struct, frozen=True):
+    """Per owner UID: the planned pod count per target, and the pods that already existed."""
 
     command: str
-    places: Mapping[str, Mapping[str, int]] = {}
-    before: Mapping[str, frozenset[str]] = {}
+    targets: Mapping[str, Mapping[str, int]] = {}
+    existing_pods: Mapping[str, frozenset[str]] = {}
 
 
-def expected(view: View, command: Disruption) -> Expected:
-    """Note what is planned, while the pods that are to move are still there."""
-    places: dict[str, Counter[str]] = {}
-    for place, pods in sorted(command.spec.moves.items()):
-        for written in pods:
-            namespace, _, name = written.partition("/")
+def record_expected(view: View, command: Disruption) -> ExpectedPlacements:
+    """Record the planned placements while the pods to be moved still exist."""
+    targets: dict[str, Counter[str]] = {}
+    for target, pods in sorted(command.spec.moves.items()):
+        for pod_name in pods:
+            namespace, _, name = pod_name.partition("/")
             pod = view.get(PODS, name, namespace)
             owner = pod.metadata.controller if pod is not None else None
             if owner is not None:
-                places.setdefault(owner.uid, Counter())[place] += 1
-    before = {uid: frozenset(pod.uid for pod in view.pods_of(uid)) for uid in places}
-    return Expected(command.name, {uid: dict(many) for uid, many in places.items()}, before)
+                targets.setdefault(owner.uid, Counter())[target] += 1
+    existing = {uid: frozenset(pod.uid for pod in view.pods_owned_by(uid)) for uid in targets}
+    return ExpectedPlacements(
+        command.name, {uid: dict(count) for uid, count in targets.items()}, existing
+    )
 
 
-def landed(view: View, plan: Expected) -> dict[Landed, int]:
-    """Return where the moved pods are by now; those that have no node yet are left out."""
-    found: Counter[Landed] = Counter()
-    for uid, places in sorted(plan.places.items()):
-        nodes = Counter({_node_of(view, place): many for place, many in sorted(places.items())})
-        # An owner may have grown meanwhile: no more have moved than were to.
-        left = sum(places.values())
-        others: list[Landed] = []
-        for pod in _new(view, uid, plan.before[uid]):
-            if left > 0 and nodes[pod.node_name] > 0:
+def count_placements(view: View, plan: ExpectedPlacements) -> dict[PlacementResult, int]:
+    """Count the moved pods by result, ignoring those that are not bound yet."""
+    counts: Counter[PlacementResult] = Counter()
+    for uid, targets in sorted(plan.targets.items()):
+        nodes = Counter(
+            {_resolve_node_name(view, target): count for target, count in sorted(targets.items())}
+        )
+        # The owner may have scaled up, so count no more pods than were moved.
+        remaining = sum(targets.values())
+        others: list[PlacementResult] = []
+        for pod in _list_new_pods(view, uid, plan.existing_pods[uid]):
+            if remaining > 0 and nodes[pod.node_name] > 0:
                 nodes[pod.node_name] -= 1
-                found[Landed.PLANNED] += 1
-                left -= 1
+                counts[PlacementResult.PLANNED] += 1
+                remaining -= 1
                 continue
             node = view.node(pod.node_name)
-            is_soon = node is not None and (node.is_going_soon or bool(node.disruption))
-            others.append(Landed.GOING_SOON if is_soon else Landed.ELSEWHERE)
-        found.update(others[: max(left, 0)])
-    return {where: found[where] for where in Landed if found[where]}
+            is_disrupted_next = node is not None and (node.has_soft_taint or bool(node.disruption))
+            others.append(
+                PlacementResult.SOFT_TAINTED if is_disrupted_next else PlacementResult.ELSEWHERE
+            )
+        counts.update(others[: max(remaining, 0)])
+    return {result: counts[result] for result in PlacementResult if counts[result]}
 
 
-def _new(view: View, owner: str, before: frozenset[str]) -> Iterator[Pod]:
-    for pod in sorted(view.pods_of(owner), key=lambda one: one.key):
-        if pod.uid not in before and pod.node_name and not pod.is_deleting:
+def _list_new_pods(view: View, owner: str, existing: frozenset[str]) -> Iterator[Pod]:
+    for pod in sorted(view.pods_owned_by(owner), key=lambda pod: pod.key):
+        if pod.uid not in existing and pod.node_name and not pod.is_deleting:
             yield pod
 
 
-def _node_of(view: View, place: str) -> str:
-    if place.startswith(NODE):
-        return place[len(NODE) :]
-    machine = view.machine(place[len(MACHINE) :]) if place.startswith(MACHINE) else None
-    return machine.node_name if machine is not None else place
+def _resolve_node_name(view: View, target: str) -> str:
+    if target.startswith(NODE_PREFIX):
+        return target[len(NODE_PREFIX) :]
+    machine = (
+        view.machine(target[len(MACHINE_PREFIX) :]) if target.startswith(MACHINE_PREFIX) else None
+    )
+    return machine.node_name if machine is not None else target

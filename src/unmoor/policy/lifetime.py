@@ -1,7 +1,4 @@
-"""Since when is a machine there? From the older of the two, Machine and Node (spec 7.1).
-
-Must not: decide what follows.
-"""
+"""Machine lifetime."""
 
 from __future__ import annotations
 
@@ -13,20 +10,20 @@ from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 
 
-def ttl_s(machine: Machine, provisioner: Provisioner) -> int | None:
+def get_ttl_s(machine: Machine, provisioner: Provisioner) -> int | None:
     """Return the machine's lifetime in seconds, None when it never expires."""
-    own = machine.metadata.annotations.get(names.EXPIRE_AFTER)
-    if own is None:
+    override = machine.metadata.annotations.get(names.EXPIRE_AFTER)
+    if override is None:
         return provisioner.spec.ttl_seconds_until_expired
     try:
-        return round(duration.parse(own))
+        return round(duration.parse(override))
     except duration.DurationError:
         return None
 
 
-def born_at(view: View, machine: Machine) -> datetime | None:
-    """Return the earlier of both creations; several nodes, or none, say nothing."""
-    nodes = view.nodes_of(machine.provider_id)
-    both = (machine, *nodes) if len(nodes) == 1 else (machine,)
-    times = [one.metadata.creation_timestamp for one in both]
-    return min((one for one in times if one is not None), default=None)
+def get_creation_time(view: View, machine: Machine) -> datetime | None:
+    """Return the earlier creation time of the Machine and its Node, if it has exactly one."""
+    nodes = view.nodes_by_provider_id(machine.provider_id)
+    objects = (machine, *nodes) if len(nodes) == 1 else (machine,)
+    times = [obj.metadata.creation_timestamp for obj in objects]
+    return min((time for time in times if time is not None), default=None)

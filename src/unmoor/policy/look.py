@@ -1,9 +1,6 @@
-"""What a method looks with: a frozen view, a moment, and a simulation of what would be.
+"""The context of one disruption pass: a frozen view, a moment and a scheduling simulation.
 
-The simulation is made when the first method asks for it. Until the cloud has said what it sells
-there is none, and a method that needs one says so.
-
-Must not: decide anything.
+The simulation is built on first use. It is None until the instance types are known.
 """
 
 from __future__ import annotations
@@ -12,96 +9,107 @@ from collections.abc import Collection, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from unmoor.engine.scene import Doubts
-from unmoor.engine.scheduler.floor import Usage
+from unmoor.engine.scene import Exclusions
+from unmoor.engine.scheduler.floor import SchedulerPodCache
 from unmoor.model.kinds import NODES
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 from unmoor.policy import provisionable, search_rest, stock
-from unmoor.policy.roster import Roster
-from unmoor.policy.simulation import Outcome, Simulation, Simulator
+from unmoor.policy.roster import CandidateCache
+from unmoor.policy.simulation import SchedulingOutcome, SchedulingSimulation, SimulationCache
 
 if TYPE_CHECKING:
-    from unmoor.policy.worth import Moved
+    from unmoor.policy.worth import WorkloadCooldown
 
-EXPLAINED_PLACES_MAX = 2_000
-"""So many nodes are gone through in one look to say why pods have no place, each time all of them:
-about half a millisecond for each."""
-SCORES_PER_LOOK_MAX = 100_000
-"""Once a look has scored so many pairs of a pod and a node, it begins no further rehearsal."""
+MAX_DIAGNOSED_NODES_PER_PASS = 2_000
+"""Caps the work spent on explaining unschedulable pods. One diagnosis filters every node, at about
+0.5 ms per node.
+"""
+MAX_SCORES_PER_PASS = 100_000
+"""After scoring this many (pod, node) pairs, a pass starts no further drain simulation."""
 
 
-class Look:
-    """One look of the methods at the cluster."""
+class DisruptionContext:
+    """The state that all disruption methods share during one pass."""
 
     def __init__(
         self,
         view: View,
         moment: Moment,
-        simulator: Simulator | None = None,
-        doubts: Doubts = Doubts(),
+        simulator: SimulationCache | None = None,
+        exclusions: Exclusions = Exclusions(),
         *,
         is_observing: bool = False,
-        gone: Collection[str] = (),
+        assumed_removed: Collection[str] = (),
     ) -> None:
-        """``simulator``: what the last look has found out. ``doubts``: what is not counted on.
+        """``simulator`` holds caches from earlier passes. ``exclusions`` are not scheduled to.
 
-        ``is_observing``: it is about what is only observed; ``gone``: nodes that would be gone.
+        With ``is_observing``, the pass covers only observed nodes, and ``assumed_removed`` are the
+        nodes that observed commands would have removed.
         """
         self.view = view
         self.moment = moment
-        self._simulator = simulator or Simulator()
-        self._doubts = doubts
+        self._simulator = simulator or SimulationCache()
+        self._exclusions = exclusions
         self.is_observing = is_observing
-        self.gone = frozenset(gone)
+        self.assumed_removed = frozenset(assumed_removed)
         self.is_simulated = False
-        """True once a method has asked for the simulation."""
-        self._explained = 0
-        self.scores_left = SCORES_PER_LOOK_MAX
-        """What rehearsals may still spend; then commands go by the packing alone."""
-        self.totals: Mapping[str, tuple[float, float]] | None = None
-        """Price and disruption of all nodes by provisioner, once they were added up (3.11)."""
-        self.moved: tuple[Moved, ...] | None = None
-        """Who was moved lately, once that was found out (``worth``)."""
+        """Whether a method has used the simulation."""
+        self._diagnosed_nodes = 0
+        self.scores_left = MAX_SCORES_PER_PASS
+        """The remaining budget for drain simulations. After that, only bin packing is used."""
+        self.balance_totals: Mapping[str, tuple[float, float]] | None = None
+        """Cached total price and eviction cost per provisioner, for balanced consolidation."""
+        self.cooldowns: tuple[WorkloadCooldown, ...] | None = None
+        """Cached workload cooldowns."""
 
-    def why_not(self, outcome: Outcome) -> str:
-        """Say why not all pods have a place; in large clusters of the first few that are asked
-        about in a look, of the others who they are: a reason takes far longer than the answer.
+    def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
+        """Explain why pods are unschedulable.
+
+        A diagnosis is much slower than the simulation, so in a large cluster only the first few
+        calls per pass get one. Later calls only name the pods.
         """
-        places = len(self.view.all(NODES))
-        if self._explained and self._explained + places > EXPLAINED_PLACES_MAX:
-            return outcome.who_not
-        self._explained += places
-        return outcome.why_not
+        node_count = len(self.view.all(NODES))
+        if (
+            self._diagnosed_nodes
+            and self._diagnosed_nodes + node_count > MAX_DIAGNOSED_NODES_PER_PASS
+        ):
+            return outcome.unschedulable_summary
+        self._diagnosed_nodes += node_count
+        return outcome.diagnosis
 
     @property
-    def is_search_resting(self) -> bool:
-        """True while a search for several nodes that found nothing need not be repeated."""
-        rest = self._simulator.rests.get(self.is_observing)
-        return rest is not None and rest.holds(self.view, self.moment)
+    def is_search_throttled(self) -> bool:
+        """Whether a multi-node search that found nothing need not be repeated yet."""
+        throttle = self._simulator.throttles.get(self.is_observing)
+        return throttle is not None and throttle.is_active(self.view, self.moment)
 
-    def rest_search(self, placed: int) -> None:
-        """Note that a search has placed so many pods in vain; 0: it has found something."""
-        self._simulator.rests[self.is_observing] = search_rest.after(placed, self.view, self.moment)
-
-    @cached_property
-    def usage(self) -> Usage:
-        """What the rehearsals of this look know of pods."""
-        return Usage()
+    def throttle_search(self, placements: int) -> None:
+        """Record the pod placements of an unsuccessful search, or 0 after a successful one."""
+        self._simulator.throttles[self.is_observing] = search_rest.compute_throttle(
+            placements, self.view, self.moment
+        )
 
     @cached_property
-    def roster(self) -> Roster:
-        """What is to be known of each node, whatever the method."""
-        return self._simulator.roster(self.view, self.moment)
+    def usage(self) -> SchedulerPodCache:
+        """The pod cache shared by this pass's drain simulations."""
+        return SchedulerPodCache()
 
     @cached_property
-    def simulation(self) -> Simulation | None:
-        """What answers "would it fit elsewhere"; None while nobody knows what the cloud sells."""
+    def candidate_cache(self) -> CandidateCache:
+        """Per-node data shared by all methods."""
+        return self._simulator.get_candidate_cache(self.view, self.moment)
+
+    @cached_property
+    def simulation(self) -> SchedulingSimulation | None:
+        """The scheduling simulation, or None until the instance types are known."""
         self.is_simulated = True
-        sold = stock.types_of(self.view)
-        if sold is None or sold.result is None:
+        observed_types = stock.get_observed_types(self.view)
+        if observed_types is None or observed_types.result is None:
             return None
-        types = stock.in_stock(sold.result, stock.sold_out(self.view, self.moment))
-        wanting = provisionable.find(self.view, self.moment)
-        found = self._simulator.simulation(self.view, types, wanting, self._doubts)
-        return found.beside(self.gone) if self.gone else found
+        types = stock.mark_unavailable(
+            observed_types.result, stock.get_unavailable_offerings(self.view, self.moment)
+        )
+        pending = provisionable.get_pending_pods(self.view, self.moment)
+        simulation = self._simulator.get_simulation(self.view, types, pending, self._exclusions)
+        return simulation.with_removed(self.assumed_removed) if self.assumed_removed else simulation

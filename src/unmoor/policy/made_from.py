@@ -1,11 +1,8 @@
-"""What was a machine made from, and is that still what would be asked for? (002, static; spec 7.3)
+"""Static drift: compares a machine's recorded hashes with its provisioner and template.
 
-A machine bears the hashes of the static parts of its provisioner and its node template, and a
-record of their fields, so that it can be said which field has changed and how. They are written
-when it is created, and once more where there is none that we can compare (R15): such a machine has
-not drifted by that. Nothing that anybody does to nodes or instances matters here.
-
-Must not: write anything, or ask a cloud.
+A machine is annotated with the hashes of the static fields of both, and with the field values so
+that changes can be named. The annotations are written at creation. Missing or incompatible ones are
+backfilled, which is not drift (R15). Changes to nodes or instances are irrelevant here.
 """
 
 from __future__ import annotations
@@ -13,7 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.drift_fields import Reason
+from unmoor.model.drift_fields import DriftReason
 from unmoor.model.kinds import NODE_TEMPLATES
 from unmoor.model.machine import MACHINE_DRIFTED, Machine
 from unmoor.model.node_template import AWSNodeTemplate
@@ -22,32 +19,32 @@ from unmoor.model.settings import Settings
 from unmoor.model.snapshot import View
 from unmoor.model.static_hash import (
     VERSION,
-    Fields,
-    digest,
+    StaticFields,
+    hash_fields,
     is_current,
     provisioner_fields,
-    record_of,
+    serialize_fields,
     template_fields,
 )
 
-NOTHING = "nothing"
+UNSET_VALUE = "nothing"
 TEMPLATE_KIND = "AWSNodeTemplate"
-DRIFT_BY = {
-    names.PROVISIONER_HASH: Reason.PROVISIONER,
-    names.NODE_TEMPLATE_HASH: Reason.NODE_TEMPLATE,
+REASON_BY_HASH = {
+    names.PROVISIONER_HASH: DriftReason.PROVISIONER,
+    names.NODE_TEMPLATE_HASH: DriftReason.NODE_TEMPLATE,
 }
-"""The hashes, and the reason of a machine that has drifted by one."""
+"""The drift reason for each hash annotation."""
 
 
-class Record(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The static fields, as text: of the provisioner and of the node template; None: unknown."""
+class StaticFieldRecord(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The static fields of the provisioner and the node template as text; None if unknown."""
 
     provisioner: dict[str, str] | None = None
     template: dict[str, str] | None = None
 
 
-def is_on(settings: Settings, machine: Machine) -> bool:
-    """R15: the gate; unset, drift is on for the machines that unmoor itself launched."""
+def is_drift_enabled(settings: Settings, machine: Machine) -> bool:
+    """Apply the feature gate. If it is unset, drift covers machines unmoor launched (R15)."""
     if settings.drift_enabled is not None:
         return settings.drift_enabled
     if machine.converted_from == names.FROM_NODE_POOL:
@@ -55,106 +52,110 @@ def is_on(settings: Settings, machine: Machine) -> bool:
     return names.LAUNCH_ATTEMPT in machine.metadata.annotations and not machine.linked_to
 
 
-def template_name(provisioner: Provisioner) -> str:
-    """Return the name of the node template that a provisioner names, "" when it names none."""
+def get_template_name(provisioner: Provisioner) -> str:
+    """Return the name of the provisioner's node template, or ""."""
     ref = provisioner.spec.provider_ref
     return "" if ref is None or ref.kind not in {"", TEMPLATE_KIND} else ref.name
 
 
-def template_of(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
-    """Return the node template that a provisioner names, None when there is none (to be seen)."""
-    name = template_name(provisioner)
+def get_node_template(view: View, provisioner: Provisioner) -> AWSNodeTemplate | None:
+    """Return the provisioner's node template, or None if it is not in the view."""
+    name = get_template_name(provisioner)
     return view.get(NODE_TEMPLATES, name) if name else None
 
 
-def stamps(view: View, provisioner: Provisioner) -> dict[str, str]:
-    """Return the annotations of a machine that is made now."""
-    own = provisioner_fields(provisioner)
-    template = template_of(view, provisioner)
-    found = {names.PROVISIONER_HASH: digest(own)}
-    record = Record(provisioner=record_of(own))
+def build_hash_annotations(view: View, provisioner: Provisioner) -> dict[str, str]:
+    """Return the drift annotations for a new machine."""
+    pool_fields = provisioner_fields(provisioner)
+    template = get_node_template(view, provisioner)
+    annotations = {names.PROVISIONER_HASH: hash_fields(pool_fields)}
+    record = StaticFieldRecord(provisioner=serialize_fields(pool_fields))
     if template is not None:
         fields = template_fields(template)
-        found[names.NODE_TEMPLATE_HASH] = digest(fields)
-        record = msgspec.structs.replace(record, template=record_of(fields))
-    found[names.MADE_FROM] = msgspec.json.encode(record, order="sorted").decode()
-    return found
+        annotations[names.NODE_TEMPLATE_HASH] = hash_fields(fields)
+        record = msgspec.structs.replace(record, template=serialize_fields(fields))
+    annotations[names.STATIC_FIELDS] = msgspec.json.encode(record, order="sorted").decode()
+    return annotations
 
 
-def missing_stamps(view: View, machine: Machine, provisioner: Provisioner) -> dict[str, str]:
-    """Return the stamps that a machine lacks, {} when it can be compared as it is (R15, R45).
+def get_missing_annotations(
+    view: View, machine: Machine, provisioner: Provisioner
+) -> dict[str, str]:
+    """Return the annotations to backfill, or {} if the machine is comparable (R15, R45).
 
-    One that has drifted by a hash of an older version has drifted still.
+    A machine that drifted by a hash of an older version stays drifted.
     """
-    held = machine.metadata.annotations
-    lacking = [key for key in DRIFT_BY if not is_current(held.get(key, ""))]
-    if not lacking:
-        return {}  # As nearly always: no hash need be made for that.
-    wanted = stamps(view, provisioner)
-    lacking = [key for key in lacking if key in wanted]
+    existing = machine.metadata.annotations
+    missing = [key for key in REASON_BY_HASH if not is_current(existing.get(key, ""))]
+    if not missing:
+        return {}  # The common case, which needs no hashing.
+    desired = build_hash_annotations(view, provisioner)
+    missing = [key for key in missing if key in desired]
     drifted = machine.condition(MACHINE_DRIFTED)
     reason = drifted.reason if drifted is not None and drifted.status == "True" else ""
-    kept = {key: held[key] for key in lacking if held.get(key) and DRIFT_BY[key] == reason}
-    if not lacking:
+    kept = {
+        key: existing[key] for key in missing if existing.get(key) and REASON_BY_HASH[key] == reason
+    }
+    if not missing:
         return {}
-    stamped = {key: wanted[key] for key in lacking if key not in kept}
+    backfilled = {key: desired[key] for key in missing if key not in kept}
     older = {key: f"{VERSION}was-{hash_}" for key, hash_ in kept.items()}
-    record = _record(machine)
-    now = msgspec.json.decode(wanted[names.MADE_FROM], type=Record)
-    if names.PROVISIONER_HASH in stamped:
-        record = msgspec.structs.replace(record, provisioner=now.provisioner)
-    if names.NODE_TEMPLATE_HASH in stamped:
-        record = msgspec.structs.replace(record, template=now.template)
-    written = msgspec.json.encode(record, order="sorted").decode()
-    return {**stamped, **older, names.MADE_FROM: written}
+    record = _read_record(machine)
+    current = msgspec.json.decode(desired[names.STATIC_FIELDS], type=StaticFieldRecord)
+    if names.PROVISIONER_HASH in backfilled:
+        record = msgspec.structs.replace(record, provisioner=current.provisioner)
+    if names.NODE_TEMPLATE_HASH in backfilled:
+        record = msgspec.structs.replace(record, template=current.template)
+    encoded = msgspec.json.encode(record, order="sorted").decode()
+    return {**backfilled, **older, names.STATIC_FIELDS: encoded}
 
 
-def changed_fields(machine: Machine, provisioner: Provisioner) -> tuple[str, ...]:
-    """Say which static fields of its provisioner are not what the machine was made from.
+def diff_provisioner(machine: Machine, provisioner: Provisioner) -> tuple[str, ...]:
+    """Describe the provisioner's static fields that changed since the machine was created.
 
-    () also while nobody can know: either side has no hash of ours (T106, T107).
+    Return () if either side has no hash of the current version (T106, T107).
     """
     if not is_current(provisioner.metadata.annotations.get(names.PROVISIONER_HASH, "")):
         return ()
-    return _changed(
+    return _diff_fields(
         machine,
         names.PROVISIONER_HASH,
-        _record(machine).provisioner,
+        _read_record(machine).provisioner,
         provisioner_fields(provisioner),
     )
 
 
-def changed_template_fields(machine: Machine, template: AWSNodeTemplate) -> tuple[str, ...]:
-    """Say the same of its node template."""
-    return _changed(
-        machine, names.NODE_TEMPLATE_HASH, _record(machine).template, template_fields(template)
+def diff_template(machine: Machine, template: AWSNodeTemplate) -> tuple[str, ...]:
+    """Describe the node template's static fields that changed."""
+    return _diff_fields(
+        machine, names.NODE_TEMPLATE_HASH, _read_record(machine).template, template_fields(template)
     )
 
 
-def _changed(
-    machine: Machine, annotation: str, before: dict[str, str] | None, now: Fields
+def _diff_fields(
+    machine: Machine, annotation: str, before: dict[str, str] | None, current: StaticFields
 ) -> tuple[str, ...]:
-    held = machine.metadata.annotations.get(annotation, "")
-    if not is_current(held) or held == digest(now):
+    recorded = machine.metadata.annotations.get(annotation, "")
+    if not is_current(recorded) or recorded == hash_fields(current):
         return ()
-    bare = (f"{annotation}: {held} -> {digest(now)}",)
+    hash_change = (f"{annotation}: {recorded} -> {hash_fields(current)}",)
     if before is None:
-        return bare
-    after = record_of(now)
+        return hash_change
+    after = serialize_fields(current)
     fields = sorted({*before, *after})
-    said = tuple(
-        f"{name}: {before.get(name, NOTHING)} -> {after.get(name, NOTHING)}"
+    changes = tuple(
+        f"{name}: {before.get(name, UNSET_VALUE)} -> {after.get(name, UNSET_VALUE)}"
         for name in fields
         if before.get(name) != after.get(name)
     )
-    return said or bare
+    return changes or hash_change
 
 
-def _record(machine: Machine) -> Record:
-    """What stands on the machine; somebody may have written anything there."""
+def _read_record(machine: Machine) -> StaticFieldRecord:
+    """Tolerate any annotation value, since users can edit it."""
     try:
         return msgspec.json.decode(
-            machine.metadata.annotations.get(names.MADE_FROM, "{}"), type=Record
+            machine.metadata.annotations.get(names.STATIC_FIELDS, "{}"), type=StaticFieldRecord
         )
     except (msgspec.MsgspecError, RecursionError):
-        return Record()
+        return StaticFieldRecord()

@@ -1,9 +1,7 @@
-"""In which order are the methods tried? One row each (001:15, R8).
+"""The disruption methods in priority order (R8).
 
-Expiration, Drift, Emptiness, Consolidation: the first that has a command wins, and the search
-starts again at the top when that command is done.
-
-Must not: contain a method.
+The order is expiration, drift, emptiness, consolidation. The first method with a command wins, and
+the next pass starts from the top when that command is done.
 """
 
 from __future__ import annotations
@@ -13,9 +11,9 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.disruption import Disruption
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
@@ -31,162 +29,178 @@ from unmoor.policy import (
     ownership,
     saving,
 )
-from unmoor.policy.candidates import Wants
-from unmoor.policy.command import Candidate, Command, Judged, Proposal, refused
-from unmoor.policy.graceful import Way
-from unmoor.policy.look import Look
+from unmoor.policy.candidates import ShouldDisrupt
+from unmoor.policy.command import Candidate, CandidateResult, Command, Proposal, reject_candidate
+from unmoor.policy.graceful import RollingMethod
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-Holds: TypeAlias = Callable[[Look, Disruption, Sequence[Candidate]], Verdict | None]
-"""Why a command that was decided on is not right any more, None while it is."""
+CommandValidator: TypeAlias = Callable[
+    [DisruptionContext, Disruption, Sequence[Candidate]], Verdict | None
+]
+"""Returns why a command is no longer valid, or None if it is."""
 
 
-def _quiet_s(cadence: Cadence) -> float:
-    return cadence.cordon_quiet_s
+def _get_cordon_delay_s(timing: Timing) -> float:
+    return timing.cordon_quiet_s
 
 
-def _validation_s(cadence: Cadence) -> float:
-    """Spec 3.10; the nodes are cordoned meanwhile, so nothing refills them."""
-    return max(cadence.cordon_quiet_s, cadence.consolidation_validation_s)
+def _get_consolidation_delay_s(timing: Timing) -> float:
+    """The nodes are cordoned during this delay, so they cannot fill up again."""
+    return max(timing.cordon_quiet_s, timing.consolidation_validation_s)
 
 
-class Row(msgspec.Struct, frozen=True):
-    """A method.
+class MethodSpec(msgspec.Struct, frozen=True):
+    """A disruption method and its hooks.
 
-    ``budget``: what it makes a node go for, as budgets name it.
+    ``budget_reason`` gives the disruption budget reason for a candidate.
 
-    ``wants`` looks again at each node of a running command, ``holds`` at the command as a whole,
-    both on fresh state; that the pods still fit is looked at anyway. ``pays`` looks once more when
-    replacements are up and some nodes have been left out. ``quiet_s``: from the cordon to the first
-    of these looks, at least. ``is_for_price``: what it replaces does not come back so soon.
-    ``rolls_by``: where nodes go one by one, what gives their order.
+    On fresh state, ``should_disrupt`` rechecks each node of a running command and ``validate`` the
+    whole command; pod fit is always rechecked. ``validate_savings`` runs when the replacements are
+    ready and some nodes were excluded. ``validation_delay_s`` is the minimum time from cordon to
+    validation. ``is_cost_driven`` methods are subject to cooldowns. ``rolling_method`` orders the
+    nodes of a method that replaces them one at a time.
     """
 
     method: Method
-    propose: Callable[[Look], Proposal]
-    wants: Wants
-    budget: Callable[[Candidate], str]
-    holds: Holds | None = None
-    pays: Holds | None = None
-    quiet_s: Callable[[Cadence], float] = _quiet_s
-    is_for_price: bool = False
-    rolls_by: Way | None = None
+    propose: Callable[[DisruptionContext], Proposal]
+    should_disrupt: ShouldDisrupt
+    budget_reason: Callable[[Candidate], str]
+    validate: CommandValidator | None = None
+    validate_savings: CommandValidator | None = None
+    validation_delay_s: Callable[[Timing], float] = _get_cordon_delay_s
+    is_cost_driven: bool = False
+    rolling_method: RollingMethod | None = None
 
     @property
-    def is_roll(self) -> bool:
-        """It renews nodes whatever that costs, which a plan shows as a roll."""
-        return self.rolls_by is not None
+    def is_rolling(self) -> bool:
+        """Whether the method replaces nodes one at a time, regardless of cost."""
+        return self.rolling_method is not None
 
 
-METHODS: tuple[Row, ...] = (
-    Row(
+METHODS: tuple[MethodSpec, ...] = (
+    MethodSpec(
         Method.EXPIRATION,
         expiration.propose,
-        expiration.wants,
+        expiration.should_disrupt,
         lambda _: budgets.EXPIRED,
-        rolls_by=expiration.WAY,
+        rolling_method=expiration.ROLLING_METHOD,
     ),
-    Row(
+    MethodSpec(
         Method.DRIFT,
         drift.propose,
-        drift.wants,
+        drift.should_disrupt,
         lambda _: budgets.DRIFTED,
-        rolls_by=drift.WAY,
+        rolling_method=drift.ROLLING_METHOD,
     ),
-    Row(Method.EMPTINESS, emptiness.propose, emptiness.wants, lambda _: budgets.EMPTY),
-    Row(
+    MethodSpec(
+        Method.EMPTINESS, emptiness.propose, emptiness.should_disrupt, lambda _: budgets.EMPTY
+    ),
+    MethodSpec(
         Method.CONSOLIDATION,
         consolidation.propose,
-        consolidation.wants,
-        consolidation.reason_of,
-        consolidation.holds,
-        consolidation.pays,
-        _validation_s,
-        is_for_price=True,
+        consolidation.should_disrupt,
+        consolidation.get_budget_reason,
+        consolidation.validate,
+        consolidation.validate_savings,
+        _get_consolidation_delay_s,
+        is_cost_driven=True,
     ),
 )
-"""In the brief's order. A new method is a module and a row here."""
+"""In priority order. To add a method, write a module and list it here."""
 
 
-def rows(only: Collection[str] = ()) -> list[Row]:
-    """Return the methods of these names, in their order; all of them for no name."""
-    return [row for row in METHODS if not only or row.method in only]
+def select_methods(only: Collection[str] = ()) -> list[MethodSpec]:
+    """Return the named methods in priority order, or all if ``only`` is empty."""
+    return [spec for spec in METHODS if not only or spec.method in only]
 
 
-def propose(look: Look, only: Collection[str] = ()) -> Proposal:
-    """Return the first command that a method has, with the verdicts of all that were asked."""
+def propose(ctx: DisruptionContext, only: Collection[str] = ()) -> Proposal:
+    """Return the first command that a method proposes, with the verdicts of all that ran."""
     verdicts: list[Verdict] = []
     eligible: dict[Method, int] = {}
-    for row in rows(only):
-        proposal = row.propose(look)
+    for spec in select_methods(only):
+        proposal = spec.propose(ctx)
         verdicts += proposal.verdicts
         eligible |= proposal.eligible
         if proposal.command is not None:
-            return Proposal(_priced(look.view, proposal.command), tuple(verdicts), eligible)
+            return Proposal(_with_saving(ctx.view, proposal.command), tuple(verdicts), eligible)
     return Proposal(verdicts=tuple(verdicts), eligible=eligible)
 
 
-def _priced(view: View, command: Command) -> Command:
+def _with_saving(view: View, command: Command) -> Command:
     if command.saving_usd_per_h is not None:
         return command
-    return msgspec.structs.replace(command, saving_usd_per_h=saving.saving_usd_per_h(view, command))
+    return msgspec.structs.replace(
+        command, saving_usd_per_h=saving.compute_saving_usd_per_h(view, command)
+    )
 
 
-def row_of(disruption: Disruption) -> Row | None:
-    """Return the method of a command; a hand-made object may name one that does not exist."""
-    return next((row for row in METHODS if row.method == disruption.spec.method), None)
+def get_method_spec(disruption: Disruption) -> MethodSpec | None:
+    """Return a command's method spec, or None if a hand-written object names an unknown one."""
+    return next((spec for spec in METHODS if spec.method == disruption.spec.method), None)
 
 
-def judged_again(view: View, disruption: Disruption, node: Node, moment: Moment) -> Judged:
-    """Look at a node of a running command once more: should it still go?"""
-    row = row_of(disruption)
-    if row is None:
+def revalidate_node(
+    view: View, disruption: Disruption, node: Node, moment: Moment
+) -> CandidateResult:
+    """Re-evaluate a node of a running command."""
+    spec = get_method_spec(disruption)
+    if spec is None:
         unknown = Verdict(
-            subject=ref_of(node),
+            subject=object_ref(node),
             method=Method.LIFECYCLE,
             reason=Reason.NOT_CONFIGURED,
             message=f'nobody knows the method "{disruption.spec.method}"',
         )
-        return Judged(unknown)
-    judged = candidates.judge(view, node, row.method, row.wants, moment, running=disruption.name)
-    if judged.candidate is None or disruption.is_observed:
-        return judged
-    if words := observing.why(view, row.method, judged.candidate.provisioner):
-        message = f"it is only observed from now on: {words}"
-        return Judged(refused(judged.candidate, row.method, Reason.OBSERVED, message))
-    return judged
+        return CandidateResult(unknown)
+    result = candidates.evaluate_node(
+        view, node, spec.method, spec.should_disrupt, moment, running=disruption.name
+    )
+    if result.candidate is None or disruption.is_observed:
+        return result
+    if observe_reason := observing.get_observe_reason(
+        view, spec.method, result.candidate.provisioner
+    ):
+        message = f"it is only observed from now on: {observe_reason}"
+        return CandidateResult(
+            reject_candidate(result.candidate, spec.method, Reason.OBSERVED, message)
+        )
+    return result
 
 
-def spent(
+def revalidate_budgets(
     view: View, disruption: Disruption, nodes: Sequence[Candidate], moment: Moment
 ) -> tuple[Verdict, ...]:
-    """Return which nodes of a running command may not go, as fewer may by now."""
-    row = row_of(disruption)
-    if row is None:
+    """Return a verdict for each node of a running command that budgets no longer allow."""
+    spec = get_method_spec(disruption)
+    if spec is None:
         return ()
-    return allowance.spent(Look(view, moment), disruption, nodes, row.method, row.budget)
+    return allowance.find_over_budget(
+        DisruptionContext(view, moment), disruption, nodes, spec.method, spec.budget_reason
+    )
 
 
-def quiet_s(view: View, disruption: Disruption) -> float:
-    """Return how long the nodes of a command are cordoned before the last look at them."""
-    row, cadence = row_of(disruption), view.settings.cadence
-    return cadence.cordon_quiet_s if row is None else row.quiet_s(cadence)
+def get_validation_delay_s(view: View, disruption: Disruption) -> float:
+    """Return how long a command's nodes stay cordoned before validation."""
+    spec, timing = get_method_spec(disruption), view.settings.cadence
+    return timing.cordon_quiet_s if spec is None else spec.validation_delay_s(timing)
 
 
-def still_ours(view: View, disruption: Disruption, node: Node) -> Verdict | None:
-    """Return why a node is none of our business any more, None while it is."""
-    if ownership.is_ours(view, node):
+def check_still_managed(view: View, disruption: Disruption, node: Node) -> Verdict | None:
+    """Return a verdict if the node is no longer managed."""
+    if ownership.is_managed_node(view, node):
         return None
     return Verdict(
-        subject=ref_of(node),
-        method=method_of(disruption),
-        reason=Reason.NOT_OURS,
-        message=ownership.why_not_ours(view, node),
+        subject=object_ref(node),
+        method=get_method(disruption),
+        reason=Reason.NOT_MANAGED,
+        message=ownership.explain_unmanaged_node(view, node),
         evidence={"disruption": disruption.name},
     )
 
 
-def method_of(disruption: Disruption) -> Method:
-    """Return its method; a hand-made object may name one that does not exist."""
-    known = {str(method): method for method in Method}
-    return known.get(disruption.spec.method, Method.LIFECYCLE)
+def get_method(disruption: Disruption) -> Method:
+    """Return a command's method, or ``LIFECYCLE`` if it names an unknown one."""
+    by_name = {str(method): method for method in Method}
+    return by_name.get(disruption.spec.method, Method.LIFECYCLE)

@@ -1,11 +1,13 @@
-"""Whose place is being made before they have to go? (spec 4.1)
+"""Adjusts provisioning's cluster state for running disruption commands.
 
-A command that replaces nodes makes machines for the pods on them, and deletes the nodes when those
-are ready. Until then these pods run where they are, wait for nothing, and yet the room on the new
-machines is theirs: whoever else needs a place gets another one. No machine is bought for them,
-their command sees to that.
+Capacity on a command's replacements is reserved for the pods that will move there. Provisioning
+launches nothing for those pods and places other pods elsewhere.
 
-Must not: place pods.
+Replacements count against limits from the moment their command is recorded, because provisioning
+and commands create machines concurrently from separate views (R41).
+
+Nodes that are cordoned but not yet validated are treated as schedulable. A pod that fits there is
+nominated to the node, and the command continues without it (R30).
 """
 
 from __future__ import annotations
@@ -14,88 +16,101 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from unmoor.engine.scene import Scene, machine_of_site
-from unmoor.model.base import Key, key_of
+from unmoor.engine.scene import ClusterState, to_machine_name
+from unmoor.model.base import Key, parse_key
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS, MACHINES, NODES, PODS
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
-PLACE = f"{MACHINES.kind.lower()}/"
-UNDER_WAY = frozenset((DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING))
+MACHINE_PREFIX = f"{MACHINES.kind.lower()}/"
+ACTIVE_PHASES = frozenset((DisruptionPhase.LAUNCHING, DisruptionPhase.DELETING))
 
 
-class Moving(msgspec.Struct, frozen=True):
-    """A pod that a command will move, and the name of the machine that is made for it."""
+class ReservedPod(msgspec.Struct, frozen=True):
+    """A pod that a command will move, and the name of its replacement machine."""
 
     pod: Pod
     machine: str
 
 
-def find(view: View) -> tuple[Moving, ...]:
-    """Return the pods for which machines of a running command are made, by (namespace, name)."""
-    found: dict[Key, Moving] = {}
+def find_reserved_pods(view: View) -> tuple[ReservedPod, ...]:
+    """Return the pods that running commands launch replacements for, sorted by key."""
+    by_key: dict[Key, ReservedPod] = {}
     for command in view.sorted(DISRUPTIONS):
-        if command.is_running and command.phase in UNDER_WAY:
-            found |= {one.pod.key: one for one in _of(view, command)}
-    return tuple(found[key] for key in sorted(found))
+        if command.is_running and command.phase in ACTIVE_PHASES:
+            by_key |= {
+                reserved_pod.pod.key: reserved_pod
+                for reserved_pod in _list_reserved_pods(view, command)
+            }
+    return tuple(by_key[key] for key in sorted(by_key))
 
 
-def _of(view: View, command: Disruption) -> Iterable[Moving]:
-    nodes = {one.name: one.uid for one in command.nodes}
-    for one in command.spec.replacements:
-        for written in command.spec.moves.get(f"{PLACE}{one.name}", ()):
-            pod = view.all(PODS).get(key_of(written))
-            # Of a node that goes already, it is one of those that need a place anyway.
-            if pod is not None and _is_on(view, pod, nodes):
-                yield Moving(pod, one.name)
+def _list_reserved_pods(view: View, command: Disruption) -> Iterable[ReservedPod]:
+    nodes = {ref.name: ref.uid for ref in command.nodes}
+    for replacement in command.spec.replacements:
+        for pod_name in command.spec.moves.get(f"{MACHINE_PREFIX}{replacement.name}", ()):
+            pod = view.all(PODS).get(parse_key(pod_name))
+            # Pods on a node that is already deleted count as displaced instead.
+            if pod is not None and _is_on_command_node(view, pod, nodes):
+                yield ReservedPod(pod, replacement.name)
 
 
-def _is_on(view: View, pod: Pod, nodes: dict[str, str]) -> bool:
+def _is_on_command_node(view: View, pod: Pod, nodes: dict[str, str]) -> bool:
     node = view.node(pod.node_name) if pod.node_name in nodes else None
-    is_its_node = node is not None and node.uid == nodes[node.name] and not node.is_deleting
-    return is_its_node and not (pod.is_deleting or pod.is_terminal)
+    is_same_node = node is not None and node.uid == nodes[node.name] and not node.is_deleting
+    return is_same_node and not (pod.is_deleting or pod.is_terminal)
 
 
-def closed(scene: Scene, moving: Iterable[Moving]) -> Scene:
-    """Return the scene with no room for anybody on the nodes that these pods are to leave.
+def close_source_nodes(state: ClusterState, reserved_pods: Iterable[ReservedPod]) -> ClusterState:
+    """Return the state with no allocatable capacity on the nodes that these pods will leave.
 
-    They are there until their machines are up, whatever a simulation makes of it. A cordon does not
-    keep everybody out, and who is planned onto such a node would keep it from going.
+    The pods stay there until their replacements are ready. A cordon does not keep out tolerating
+    pods, and a nomination would block the node's removal.
     """
-    left = {one.pod.node_name for one in moving}
-    places = tuple(
-        msgspec.structs.replace(one, allocatable={}) if one.is_node and one.name in left else one
-        for one in scene.places
+    sources = {reserved_pod.pod.node_name for reserved_pod in reserved_pods}
+    state_nodes = tuple(
+        msgspec.structs.replace(state_node, allocatable={})
+        if state_node.is_node and state_node.name in sources
+        else state_node
+        for state_node in state.nodes
     )
-    return msgspec.structs.replace(scene, places=places) if left else scene
+    return msgspec.structs.replace(state, nodes=state_nodes) if sources else state
 
 
-def promised(view: View, scene: Scene, moving: Iterable[Moving]) -> dict[Key, str]:
-    """Return under which name of the scene each has its place; a machine may not be there yet."""
-    sites = {machine_of_site(one.name): one.name for one in scene.started}
-    sites |= {machine_of_site(one.name): one.name for one in scene.places if not one.is_node}
-    nodes = {one.name for one in scene.places if one.is_node}
-    found = {}
-    for one in moving:
-        site = _node_of(view, one.machine, nodes) or sites.get(one.machine)
-        if site is not None:
-            found[one.pod.key] = site
-    return found
+def get_reserved_nominations(
+    view: View, state: ClusterState, reserved_pods: Iterable[ReservedPod]
+) -> dict[Key, str]:
+    """Map each pod to its replacement's name in the state, if the machine exists yet."""
+    targets = {to_machine_name(machine.name): machine.name for machine in state.in_flight}
+    targets |= {
+        to_machine_name(state_node.name): state_node.name
+        for state_node in state.nodes
+        if not state_node.is_node
+    }
+    nodes = {state_node.name for state_node in state.nodes if state_node.is_node}
+    nominations = {}
+    for reserved_pod in reserved_pods:
+        target = _get_node_name(view, reserved_pod.machine, nodes) or targets.get(
+            reserved_pod.machine
+        )
+        if target is not None:
+            nominations[reserved_pod.pod.key] = target
+    return nominations
 
 
-def recorded(view: View, command: Disruption) -> dict[Key, str]:
-    """Return the node that a command has written down for each pod, where there is one by now."""
-    nodes, found = {name for _, name in view.all(NODES)}, dict[Key, str]()
-    for place, pods in command.spec.moves.items():
-        name = place.partition("/")[2]
-        node = _node_of(view, name, nodes) if place.startswith(PLACE) else name
+def get_recorded_placements(view: View, command: Disruption) -> dict[Key, str]:
+    """Return each pod's planned node from a command, where that node exists."""
+    nodes, placements = {name for _, name in view.all(NODES)}, dict[Key, str]()
+    for target, pods in command.spec.moves.items():
+        name = target.partition("/")[2]
+        node = _get_node_name(view, name, nodes) if target.startswith(MACHINE_PREFIX) else name
         if node in nodes:
-            found |= dict.fromkeys(map(key_of, pods), node)
-    return found
+            placements |= dict.fromkeys(map(parse_key, pods), node)
+    return placements
 
 
-def _node_of(view: View, machine: str, nodes: Collection[str]) -> str:
-    held = view.machine(machine)
-    there = view.nodes_of(held.provider_id) if held is not None else ()
-    return next((node.name for node in there if node.name in nodes), "")
+def _get_node_name(view: View, machine: str, nodes: Collection[str]) -> str:
+    existing = view.machine(machine)
+    machine_nodes = view.nodes_by_provider_id(existing.provider_id) if existing is not None else ()
+    return next((node.name for node in machine_nodes if node.name in nodes), "")

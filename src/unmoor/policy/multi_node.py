@@ -1,98 +1,102 @@
-"""Which two or more nodes can go together? (001:85, spec 3.8)
+"""Multi-node consolidation: finds two or more nodes to remove together.
 
-The one that saves most of what three searches find. The first bisects the candidates in the order
-of the page, as Karpenter does: it finds a long beginning of that order that can go, or be replaced
-by one cheaper machine. The others look for a set, with one machine in its stead or none
-(``set_search``). So the first never wins by much, and what it cannot see, the others do.
+The result with the highest saving wins. As in Karpenter, a binary search finds a long prefix of the
+ordered candidates that can be deleted or replaced by one cheaper machine. The subset searches, with
+and without a replacement, find sets that are not prefixes.
 
-All stop after so many pods placed, not after a time: the same view gets the same answer.
-
-Must not: look at single nodes.
+Each search is limited by the number of pod placements, not by time, so results are deterministic.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from unmoor.policy.command import NODES_MAX, Candidate
-from unmoor.policy.look import Look
-from unmoor.policy.removal import Removal, possible, price_of
-from unmoor.policy.room import Room
-from unmoor.policy.set_search import Purse, best_sets, comes_about
-from unmoor.policy.simulation import Simulation
+from unmoor.policy.command import MAX_COMMAND_NODES, Candidate
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.removal import Removal, get_total_price, try_removal
+from unmoor.policy.room import CapacityPrecheck
+from unmoor.policy.set_search import WorkBudget, find_best_subsets, fits_with_default_scoring
+from unmoor.policy.simulation import SchedulingSimulation
 from unmoor.policy.worth import is_spot
 
-NODES_LEAST = 2
+MIN_NODES = 2
 PRICE_DIGITS = 6
-"""Less of a USD than these say is a matter of rounding."""
-PLACED_MAX = 60_000
-"""So many pods are placed in one look by the searches for sets, and as many by the bisection."""
+"""Smaller differences in USD are rounding errors."""
+MAX_PLACEMENTS = 60_000
+"""Pod placements per pass for the subset searches, and again for the binary search."""
 
 
-def _always(_: Removal) -> bool:
+def _allow_all(_: Removal) -> bool:
     return True
 
 
-def find(
-    look: Look, candidates: Sequence[Candidate], may_go: Callable[[Removal], bool] = _always
+def find_best_removal(
+    ctx: DisruptionContext,
+    candidates: Sequence[Candidate],
+    is_allowed: Callable[[Removal], bool] = _allow_all,
 ) -> Removal | None:
-    """Return the best removal of several nodes that was found. ``candidates`` in their order.
+    """Return the best multi-node removal among the ordered ``candidates``.
 
-    ``may_go``: whether what was found may be done now.
+    ``is_allowed`` filters out removals that are blocked at the moment.
     """
-    if len(candidates) < NODES_LEAST:
+    if len(candidates) < MIN_NODES:
         return None
-    simulation = look.simulation
+    simulation = ctx.simulation
     if simulation is None:
         return None
-    room = Room(simulation, candidates)
-    purse, second = Purse(PLACED_MAX), Purse(PLACED_MAX)
-    found = [one for one in best_sets(look, room, candidates, purse) if may_go(one)]
-    known = max((one.saving_usd_per_h or 0.0 for one in found), default=0.0)
-    bisection = bisected(look, candidates, room, second, known)
-    if bisection is not None and may_go(bisection) and comes_about(simulation, bisection):
-        found.append(bisection)
-    best = max(found, key=_worth, default=None)
-    # What one node alone saves as well, several need not be moved for.
-    if best is not None and len(best.nodes) < NODES_LEAST:
+    precheck = CapacityPrecheck(simulation, candidates)
+    subset_budget, prefix_budget = WorkBudget(MAX_PLACEMENTS), WorkBudget(MAX_PLACEMENTS)
+    removals = [
+        removal
+        for removal in find_best_subsets(ctx, precheck, candidates, subset_budget)
+        if is_allowed(removal)
+    ]
+    best_saving = max((removal.saving_usd_per_h or 0.0 for removal in removals), default=0.0)
+    prefix = binary_search(ctx, candidates, precheck, prefix_budget, best_saving)
+    if prefix is not None and is_allowed(prefix) and fits_with_default_scoring(simulation, prefix):
+        removals.append(prefix)
+    best = max(removals, key=_rank, default=None)
+    # If one node saves as much, leave it to single-node consolidation.
+    if best is not None and len(best.nodes) < MIN_NODES:
         best = None
-    look.rest_search(0 if best else 2 * PLACED_MAX - purse.left - second.left)
+    ctx.throttle_search(
+        0 if best else 2 * MAX_PLACEMENTS - subset_budget.remaining - prefix_budget.remaining
+    )
     return best
 
 
-def _worth(removal: Removal) -> tuple[float, int, int]:
-    """What it saves, without a price the nodes; then the fewer pods moved the better."""
+def _rank(removal: Removal) -> tuple[float, int, int]:
+    """Rank by saving (by nodes removed if it is unknown), then by fewest pods moved."""
     saving = removal.saving_usd_per_h
-    fewer = len(removal.nodes) - len(removal.plan.machines) if saving is None else 0
-    return (round(saving or 0.0, PRICE_DIGITS), fewer, -len(removal.plan.placements))
+    nodes_removed = len(removal.nodes) - len(removal.plan.machines) if saving is None else 0
+    return (round(saving or 0.0, PRICE_DIGITS), nodes_removed, -len(removal.plan.placements))
 
 
-def bisected(
-    look: Look,
+def binary_search(
+    ctx: DisruptionContext,
     candidates: Sequence[Candidate],
-    room: Room,
-    purse: Purse,
-    known_usd_per_h: float = 0.0,
+    precheck: CapacityPrecheck,
+    work_budget: WorkBudget,
+    best_saving_usd_per_h: float = 0.0,
 ) -> Removal | None:
-    """Return the longest beginning of the order that is found by bisection (spec 3.8).
+    """Return the longest removable prefix of the candidates that binary search finds.
 
-    What adding up rules out is not simulated: the answer would be no. Nor is a beginning that costs
-    no more than what is saved otherwise (``known_usd_per_h``): whether it can go or not, only a
-    longer one could save more.
+    Prefixes that fail the capacity precheck are not simulated. Neither are those that cost no more
+    than ``best_saving_usd_per_h``, since only a longer prefix could save more.
     """
-    simulation = look.simulation
+    simulation = ctx.simulation
     assert simulation is not None
     best = None
-    low, high = 1, min(len(candidates), NODES_MAX) - 1
+    low, high = 1, min(len(candidates), MAX_COMMAND_NODES) - 1
     while low <= high:
         middle = (low + high) // 2
-        tried = candidates[: middle + 1]
-        price = price_of(tried, simulation)
-        if price is not None and price <= known_usd_per_h:
+        prefix = candidates[: middle + 1]
+        price = get_total_price(prefix, simulation)
+        if price is not None and price <= best_saving_usd_per_h:
             low = middle + 1
             continue
-        may_go = room.may_go(tried, _most_usd_per_h(look, simulation, tried))
-        removal = possible(look, tried) if may_go and purse.spend(tried) else None
+        may_fit = precheck.may_fit(prefix, _get_max_replacement_price(ctx, simulation, prefix))
+        removal = try_removal(ctx, prefix) if may_fit and work_budget.spend(prefix) else None
         if removal is not None:
             best, low = removal, middle + 1
         else:
@@ -100,8 +104,10 @@ def bisected(
     return best
 
 
-def _most_usd_per_h(look: Look, simulation: Simulation, tried: Sequence[Candidate]) -> float | None:
-    """Less than this a machine must cost that replaces them; None where none may."""
-    if not look.view.settings.spot_to_spot and any(map(is_spot, tried)):
+def _get_max_replacement_price(
+    ctx: DisruptionContext, simulation: SchedulingSimulation, nodes: Sequence[Candidate]
+) -> float | None:
+    """Return the price that a replacement must beat, or None if none is allowed."""
+    if not ctx.view.settings.spot_to_spot and any(map(is_spot, nodes)):
         return None
-    return price_of(tried, simulation)
+    return get_total_price(nodes, simulation)

@@ -1,14 +1,11 @@
-"""Is room being made on a node for a pod that is not there yet?
+"""Nominations: pending pods that are expected on a node or an in-flight machine.
 
-There are two kinds. Kube-scheduler's own: a pending pod whose ``status.nominatedNodeName`` names
-the node; it lasts as long as the pod says so. And ours: where provisioning has planned a pod to go,
-a node or the machine that a node comes from. It is renewed as long as the pod waits, and lasts
-until the pod is bound, or some time after it was last renewed (:func:`window_s`).
+kube-scheduler nominates a pod through ``status.nominatedNodeName``, which lasts while the field is
+set. Provisioning nominates the node or machine that it planned for a pod. That nomination is
+renewed while the pod is pending, and ends when the pod is bound or :func:`get_window_s` after the
+last renewal.
 
-A machine that comes up is kept for whom it was planned for as long as they wait, whoever comes
-later (:func:`promised`).
-
-Must not: place pods.
+An in-flight machine stays reserved for its nominated pods, even if other pods arrive later.
 """
 
 from __future__ import annotations
@@ -16,108 +13,109 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from math import inf
 
-from unmoor.engine.scene import Scene, machine_of_site
+from unmoor.engine.scene import ClusterState, to_machine_name
 from unmoor.model import names
 from unmoor.model.base import Key, Ref
 from unmoor.model.kinds import MACHINES, NODES, PODS
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
 
-def nominated_for(view: View, node: Node, moment: Moment) -> Pod | None:
-    """Return a pod that is on its way to the node, None when there is none (T114)."""
+def find_nominated_pod(view: View, node: Node, moment: Moment) -> Pod | None:
+    """Return a pod that is nominated to the node, if any (T114)."""
     for pod in view.pods_nominated_to(node.name):
-        if not _is_over(pod):
+        if not _is_finished(pod):
             return pod
-    machines = view.machines_of(node.provider_id)
-    # T174: what was planned onto a machine holds for the node that has come of it.
-    places = [NODES.ref(node.name), *(MACHINES.ref(machine.name) for machine in machines)]
-    for place in places:
-        for pod in _planned_for(view, place, moment):
+    machines = view.machines_by_provider_id(node.provider_id)
+    # A nomination for a machine carries over to its node (T174).
+    targets = [NODES.ref(node.name), *(MACHINES.ref(machine.name) for machine in machines)]
+    for target in targets:
+        for pod in _list_nominated_pods(view, target, moment):
             if pod.node_name != node.name:
                 return pod
     return None
 
 
-def expected_on(view: View, machine: Machine, moment: Moment) -> Pod | None:
-    """Return a pod that is planned onto a machine that has no node yet, None for none."""
-    return next(iter(_planned_for(view, MACHINES.ref(machine.name), moment)), None)
+def find_machine_nominee(view: View, machine: Machine, moment: Moment) -> Pod | None:
+    """Return a pod that is nominated to a machine without a node, if any."""
+    return next(iter(_list_nominated_pods(view, MACHINES.ref(machine.name), moment)), None)
 
 
-def window_s(view: View) -> float:
-    """Return how long a plan of ours protects a node without being renewed (spec 10.4)."""
+def get_window_s(view: View) -> float:
+    """Return how long a nomination protects a node without being renewed."""
     settings = view.settings
     return max(settings.cadence.nomination_least_s, 2 * settings.batch_max_duration_s)
 
 
-def promised(view: View, scene: Scene, pods: Iterable[Pod]) -> dict[Key, str]:
-    """Return which of these pods have a place that is coming up: pod key to its name in the scene.
+def get_nominations(view: View, state: ClusterState, pods: Iterable[Pod]) -> dict[Key, str]:
+    """Map each of these pods that is nominated to upcoming capacity to its scheduling node.
 
-    The latest plan counts; those of one place are in the order in which it has put them there.
-    Where no plan is known, as after a restart, it is what is written on the machine: whom it was
-    made for.
+    The latest plan wins, and each node's pods keep their planned order. Without a plan, as after a
+    restart, the Machine's annotation is used.
     """
-    found: dict[Key, str] = {}
+    nominations: dict[Key, str] = {}
     planned_at: dict[Key, float] = {}
     waiting = {pod.key for pod in pods}
-    for name, ref, machine in _coming_up(view, scene):
-        answer = view.answer(Asked.NOMINATION, str(ref))
-        at = -inf if answer is None else answer.at.mono
-        keys = written(machine) if answer is None else answer.result or ()
+    for name, ref, machine in _list_upcoming_targets(view, state):
+        observation = view.observation(QueryKind.NOMINATION, str(ref))
+        at = -inf if observation is None else observation.at.mono
+        keys = read_planned_pods(machine) if observation is None else observation.result or ()
         for key in keys:
-            if key in waiting and (key not in found or at > planned_at[key]):
-                found.pop(key, None)
-                found[key], planned_at[key] = name, at
-    return found
+            if key in waiting and (key not in nominations or at > planned_at[key]):
+                nominations.pop(key, None)
+                nominations[key], planned_at[key] = name, at
+    return nominations
 
 
-def written(machine: Machine | None) -> tuple[Key, ...]:
-    """Return whom a machine was made for, as it says itself; what means nothing is nobody."""
-    text = "" if machine is None else machine.metadata.annotations.get(names.MADE_FOR, "")
-    parts = (one.strip().partition("/") for one in text.split(","))
+def read_planned_pods(machine: Machine | None) -> tuple[Key, ...]:
+    """Return the pods that a machine was launched for, according to its annotation."""
+    text = "" if machine is None else machine.metadata.annotations.get(names.CREATED_FOR, "")
+    parts = (entry.strip().partition("/") for entry in text.split(","))
     return tuple((namespace, name) for namespace, _, name in parts)
 
 
-def _coming_up(view: View, scene: Scene) -> Iterator[tuple[str, Ref, Machine | None]]:
-    """Yield the places and started machines of a scene that take pods later, as they were called.
+def _list_upcoming_targets(
+    view: View, state: ClusterState
+) -> Iterator[tuple[str, Ref, Machine | None]]:
+    """Yield the uninitialized nodes and in-flight machines, with their nomination keys.
 
-    What was planned onto a machine holds for the node that has come of it (T174).
+    A nomination for a machine carries over to its node (T174).
     """
-    for place in scene.places:
-        if place.is_initialized:
+    for state_node in state.nodes:
+        if state_node.is_initialized:
             continue
-        node = view.node(place.name) if place.is_node else None
+        node = view.node(state_node.name) if state_node.is_node else None
         if node is None:
-            called = machine_of_site(place.name)
-            yield place.name, MACHINES.ref(called), view.machine(called)
+            machine_name = to_machine_name(state_node.name)
+            yield state_node.name, MACHINES.ref(machine_name), view.machine(machine_name)
             continue
-        yield place.name, NODES.ref(place.name), None
-        for machine in view.machines_of(node.provider_id):
-            yield place.name, MACHINES.ref(machine.name), machine
-    for started in scene.started:
-        called = machine_of_site(started.name)
-        yield started.name, MACHINES.ref(called), view.machine(called)
+        yield state_node.name, NODES.ref(state_node.name), None
+        for machine in view.machines_by_provider_id(node.provider_id):
+            yield state_node.name, MACHINES.ref(machine.name), machine
+    for in_flight in state.in_flight:
+        machine_name = to_machine_name(in_flight.name)
+        yield in_flight.name, MACHINES.ref(machine_name), view.machine(machine_name)
 
 
-def _planned_for(view: View, place: Ref, moment: Moment) -> list[Pod]:
-    answer = view.answer(Asked.NOMINATION, str(place))
-    if answer is None or moment.mono >= answer.at.after(window_s(view)):  # T188
+def _list_nominated_pods(view: View, target: Ref, moment: Moment) -> list[Pod]:
+    observation = view.observation(QueryKind.NOMINATION, str(target))
+    if observation is None or moment.mono >= observation.at.after(get_window_s(view)):  # T188
         return []
-    found = (view.get(PODS, name, namespace) for namespace, name in answer.result or ())
-    return [pod for pod in found if pod is not None and _still_comes(view, pod)]
+    nominees = (view.get(PODS, name, namespace) for namespace, name in observation.result or ())
+    return [pod for pod in nominees if pod is not None and _needs_node(view, pod)]
 
 
-def _still_comes(view: View, pod: Pod) -> bool:
-    """It waits for a node, or is to leave one that goes, and another takes its place."""
+def _needs_node(view: View, pod: Pod) -> bool:
+    """Return whether the pod is pending, or will be recreated because its node is deleted."""
     if not pod.node_name:
-        return not _is_over(pod)
+        return not _is_finished(pod)
     node = view.node(pod.node_name)
     return not pod.is_terminal and (node is None or node.is_deleting)
 
 
-def _is_over(pod: Pod) -> bool:
+def _is_finished(pod: Pod) -> bool:
     return pod.is_deleting or pod.is_terminal

@@ -1,19 +1,17 @@
-"""What is only observed: decided on and recorded, with no node, pod or machine touched?
+"""Observe mode: commands are decided and recorded, but nothing is modified.
 
-| what a person writes | what is observed |
+| configuration | scope |
 |---|---|
-| ``unmoor run --observe`` | everything that this process decides |
-| the setting ``unmoor.observe`` | the methods that it names |
-| the annotation ``unmoor.dev/observe: "true"`` on a Provisioner | what concerns its nodes |
+| ``unmoor run --observe`` | every decision of this process |
+| the setting ``unmoor.observe`` | the listed methods |
+| the annotation ``unmoor.dev/observe: "true"`` on a Provisioner | its nodes |
 
-Whatever else than ``false`` the annotation says is taken for ``true``: who writes it does not want
-nodes to go. That it means nothing is said (``written``).
+Any annotation value other than ``false`` counts as ``true``, which is the safe reading; an invalid
+value is reported.
 
-What is observed is looked at by itself, after what is carried out, so that neither stands in the
-other's way. An observed command stands as long as the same would be decided: meanwhile its nodes
-count as gone for what is observed besides, and use up the budgets of that.
-
-Must not: decide what is worth doing.
+Observed nodes get a separate pass after the real one, so neither blocks the other. An observed
+command stays active while the same decision would be made. Meanwhile its nodes count as removed,
+and consume budgets, in the observing pass.
 """
 
 from __future__ import annotations
@@ -25,67 +23,78 @@ from unmoor.model.base import Condition
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
 from unmoor.model.machine import MACHINE_DRIFTED, MACHINE_EMPTY, MACHINE_EXPIRED, Machine
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 from unmoor.policy.verdict import Method
 
-STANDING_MAX = 200
-"""So many observed commands stand at the same time. Each look counts on all of them, so that more
-would make it longer than anybody waits."""
-OF_METHODS = frozenset({MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY})
-"""The conditions of a machine that methods go by."""
+MAX_ACTIVE_OBSERVED = 200
+"""Caps the active observed commands, since every pass simulates all of them."""
+METHOD_CONDITIONS = frozenset({MACHINE_EXPIRED, MACHINE_DRIFTED, MACHINE_EMPTY})
+"""The Machine conditions that trigger disruption methods."""
 
 
-def why(view: View, method: Method, provisioner: Provisioner) -> str:
-    """Say by whose word a method only observes the nodes of a provisioner, "" when it acts."""
+def get_observe_reason(view: View, method: Method, provisioner: Provisioner) -> str:
+    """Return why a method only observes a provisioner's nodes, or "" if it acts."""
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if method in view.settings.observe:
         return f"the setting unmoor.observe names {method}"
-    if is_marked(provisioner):
+    if has_observe_annotation(provisioner):
         return f'provisioner {provisioner.name} carries the annotation "{names.OBSERVE}"'
     return ""
 
 
-def is_any(view: View) -> bool:
-    """True when something is observed."""
+def is_any_observed(view: View) -> bool:
+    """Return whether observe mode applies to anything."""
     return (
         view.identity.is_observing
         or bool(view.settings.observe)
-        or any(is_marked(one) for one in view.all(PROVISIONERS).values())
+        or any(
+            has_observe_annotation(provisioner) for provisioner in view.all(PROVISIONERS).values()
+        )
     )
 
 
-def is_marked(provisioner: Provisioner) -> bool:
-    """True when a person wants its nodes only observed."""
-    said = provisioner.metadata.annotations.get(names.OBSERVE, "")
-    return said.strip().lower() not in {"", names.FALSE}
+def has_observe_annotation(provisioner: Provisioner) -> bool:
+    """Return whether the provisioner is annotated for observe mode."""
+    value = provisioner.metadata.annotations.get(names.OBSERVE, "")
+    return value.strip().lower() not in {"", names.FALSE}
 
 
-def as_supposed(view: View, machine: Machine) -> Machine:
-    """Return a machine with the conditions that it would have, had we written them."""
+def with_observed_conditions(view: View, machine: Machine) -> Machine:
+    """Return the machine with the conditions that would be written outside observe mode."""
     if not view.identity.is_observing:
         return machine
-    supposed: Answer[tuple[Condition, ...]] | None = view.answer(Asked.SUPPOSED, machine.uid)
-    if supposed is None or supposed.result is None:
+    observed: Observation[tuple[Condition, ...]] | None = view.observation(
+        QueryKind.ASSUMED_CONDITIONS, machine.uid
+    )
+    if observed is None or observed.result is None:
         return machine
-    ours = {one.type: one for one in supposed.result if one.type in OF_METHODS}
-    kept = tuple(one for one in machine.status.conditions if one.type not in OF_METHODS)
-    status = msgspec.structs.replace(machine.status, conditions=(*kept, *ours.values()))
+    computed = {
+        condition.type: condition
+        for condition in observed.result
+        if condition.type in METHOD_CONDITIONS
+    }
+    kept = tuple(
+        condition
+        for condition in machine.status.conditions
+        if condition.type not in METHOD_CONDITIONS
+    )
+    status = msgspec.structs.replace(machine.status, conditions=(*kept, *computed.values()))
     return msgspec.structs.replace(machine, status=status)
 
 
-def is_full(view: View) -> bool:
-    """True while so many commands stand that no more are looked for."""
-    return len(standing(view)) >= STANDING_MAX
+def is_at_observed_limit(view: View) -> bool:
+    """Return whether the limit on active observed commands is reached."""
+    return len(list_active_observed(view)) >= MAX_ACTIVE_OBSERVED
 
 
-def standing(view: View) -> tuple[Disruption, ...]:
-    """Return the observed commands that stand, by name."""
-    return tuple(one for one in view.sorted(DISRUPTIONS) if one.is_standing)
+def list_active_observed(view: View) -> tuple[Disruption, ...]:
+    """Return the active observed commands, sorted by name."""
+    return tuple(command for command in view.sorted(DISRUPTIONS) if command.is_active_observation)
 
 
-def gone(view: View) -> frozenset[str]:
-    """Return the names of the nodes that would be gone by now."""
-    return frozenset(node.name for one in standing(view) for node in one.nodes)
+def get_assumed_removed(view: View) -> frozenset[str]:
+    """Return the names of the nodes that observed commands would have removed."""
+    return frozenset(node.name for command in list_active_observed(view) for node in command.nodes)

@@ -1,10 +1,4 @@
-"""What do limits leave, with the replacements that are decided on and not created yet? (R41)
-
-Provisioning and a running command create machines side by side, each from its own frozen view. A
-command is written down seconds before its replacements are created, so both count them from then.
-
-Must not: create anything.
-"""
+"""Limit accounting for replacements that are not created yet."""
 
 from __future__ import annotations
 
@@ -12,57 +6,79 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.limits import Left
+from unmoor.engine.limits import RemainingLimits
 from unmoor.engine.plan import NewMachine
-from unmoor.engine.scene import Scene, Template
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.scene import ClusterState, MachineTemplate
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import resources
-from unmoor.model.disruption import Replacement
+from unmoor.model.disruption import ReplacementSpec
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
 from unmoor.policy import stock
 
 
-def reserved(view: View, scene: Scene) -> Scene:
-    """Return the scene with these replacements counted against the limits."""
-    coming = [
-        one
+def reserve_limits(view: View, state: ClusterState) -> ClusterState:
+    """Return the state with not yet created replacements counted against the limits."""
+    replacements = [
+        replacement
         for command in view.sorted(DISRUPTIONS)
         if command.is_running
-        for one in command.spec.replacements
-        if one.name not in command.status.launched and view.machine(one.name) is None
+        for replacement in command.spec.replacements
+        if replacement.name not in command.status.launched
+        and view.machine(replacement.name) is None
     ]
-    if not coming:
-        return scene
+    if not replacements:
+        return state
     templates = tuple(
-        replace(one, remaining=resources.subtract(one.remaining, _capacity(view, one, coming)))
-        for one in scene.templates
+        replace(
+            template,
+            remaining=resources.subtract(
+                template.remaining, _get_max_capacity(view, template, replacements)
+            ),
+        )
+        for template in state.templates
     )
-    return replace(scene, templates=templates)
+    return replace(state, templates=templates)
 
 
-def over_limits(
-    view: View, going: Sequence[str], new: Sequence[Replacement | NewMachine]
+def find_over_limits(
+    view: View, node_names: Sequence[str], replacements: Sequence[ReplacementSpec | NewMachine]
 ) -> dict[str, str]:
-    """Say, by name, which new replacements of these nodes would exceed a limit by now."""
-    makers = (view.provisioner(one.provisioner) for one in new)
-    if not any(one is not None and one.limits for one in makers):
+    """Return a message, by name, for each replacement that would now exceed a limit."""
+    provisioners = (view.provisioner(replacement.provisioner) for replacement in replacements)
+    if not any(provisioner is not None and provisioner.limits for provisioner in provisioners):
         return {}
-    found: dict[str, str] = {}
-    for maker in scene_of(view, tuple(stock.by_name(view).values()), without=going).templates:
-        left = Left(provisioner=maker.provisioner, amounts=maker.remaining, limits=maker.limits)
-        if over := left.refusals(_capacity(view, maker, new)):
-            found |= {one.name: str(over[0]) for one in new if one.provisioner == maker.provisioner}
-    return found
+    messages: dict[str, str] = {}
+    for template in build_cluster_state(
+        view, tuple(stock.get_types_by_name(view).values()), without=node_names
+    ).templates:
+        remaining = RemainingLimits(
+            provisioner=template.provisioner, amounts=template.remaining, limits=template.limits
+        )
+        if failures := remaining.check(_get_max_capacity(view, template, replacements)):
+            messages |= {
+                replacement.name: str(failures[0])
+                for replacement in replacements
+                if replacement.provisioner == template.provisioner
+            }
+    return messages
 
 
-def _capacity(view: View, maker: Template, coming: Iterable[Replacement | NewMachine]) -> Resources:
-    """The most that those of one provisioner may have of its limited resources."""
-    sold = maker.resolved or stock.by_name(view)
-    most = resources.total(
-        resources.largest(*(sold[name].capacity for name in one.instance_types if name in sold))
-        for one in coming
-        if one.provisioner == maker.provisioner
+def _get_max_capacity(
+    view: View, template: MachineTemplate, replacements: Iterable[ReplacementSpec | NewMachine]
+) -> Resources:
+    """Return the most that one provisioner's replacements can use of its limited resources."""
+    instance_types = template.resolved or stock.get_types_by_name(view)
+    total = resources.total(
+        resources.max_resources(
+            *(
+                instance_types[name].capacity
+                for name in replacement.instance_types
+                if name in instance_types
+            )
+        )
+        for replacement in replacements
+        if replacement.provisioner == template.provisioner
     )
-    return {name: most.get(name, 0) for name in maker.remaining}
+    return {name: total.get(name, 0) for name in template.remaining}

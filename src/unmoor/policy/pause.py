@@ -1,11 +1,9 @@
-"""Has a person paused the cluster, a provisioner or a node? Then no method makes a node of it go.
+"""Pauses voluntary disruption for the cluster, a provisioner or a node.
 
-The annotation ``unmoor.dev/paused`` on a Provisioner or a Node, and the setting ``unmoor.paused``
-for the whole cluster: who, why and until when, as in ``by=anna, until=2026-12-01T18:00:00Z,
-reason=the database moves``. Each part may be left out; ``true`` says none of them. A time that
-cannot be read is no end: it is said, and the pause goes on.
-
-Must not: hold back what a person deletes, or what the cloud takes.
+The annotation ``unmoor.dev/paused`` and the setting ``unmoor.paused`` take a value such as
+``by=anna, until=2026-12-01T18:00:00Z, reason=database migration``. Every part is optional, and
+``true`` sets none. An invalid time is reported and the pause does not expire. Manual deletions and
+cloud interruptions are never paused.
 """
 
 from __future__ import annotations
@@ -19,86 +17,88 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 
-_PARTS = ("by", "until", "reason")
+_KEYS = ("by", "until", "reason")
 
 
 class Pause(msgspec.Struct, frozen=True):
-    """Who has paused it, why, until when (None: no end). ``doubt``: what means nothing."""
+    """A parsed pause. ``until`` is None if it does not expire."""
 
     by: str = ""
     reason: str = ""
     until: datetime | None = None
-    doubt: str = ""
+    parse_error: str = ""
 
-    def is_over(self, moment: Moment) -> bool:
-        """It has ended."""
+    def is_expired(self, moment: Moment) -> bool:
+        """Return whether the pause has ended."""
         return self.until is not None and moment.wall >= self.until
 
     def __str__(self) -> str:
         """``paused by anna until 2026-12-01T18:00:00Z: the database moves``."""
-        said = "paused"
-        said += f" by {self.by}" if self.by else ""
-        said += f" until {rfc3339(self.until)}" if self.until is not None else ""
-        said += f": {self.reason}" if self.reason else ""
-        return said + (f" ({self.doubt})" if self.doubt else "")
+        message = "paused"
+        message += f" by {self.by}" if self.by else ""
+        message += f" until {rfc3339(self.until)}" if self.until is not None else ""
+        message += f": {self.reason}" if self.reason else ""
+        return message + (f" ({self.parse_error})" if self.parse_error else "")
 
 
-def read(text: str) -> Pause | None:
-    """Return what is written, None for no pause at all."""
+def parse_pause(text: str) -> Pause | None:
+    """Parse an annotation or setting value. Return None if it sets no pause."""
     if text.strip().lower() in {"", names.FALSE}:
         return None
-    said: dict[str, str] = {}
-    rest = text
-    while rest:
-        part, _, after = rest.partition(",")
-        key, is_given, value = part.strip().partition("=")
-        if not is_given or key not in _PARTS:
+    fields: dict[str, str] = {}
+    remainder = text
+    while remainder:
+        part, _, after = remainder.partition(",")
+        key, separator, value = part.strip().partition("=")
+        if not separator or key not in _KEYS:
             break
-        if key == "reason":  # to the end, commas and all
-            value, after = rest.strip().partition("=")[2], ""
-        said[key], rest = cut(value.strip()), after
-    reason = said.get("reason", "" if rest.strip() in {"", names.TRUE} else cut(rest.strip()))
-    until, doubt = _time(said.get("until", ""))
-    return Pause(said.get("by", ""), reason, until, doubt)
+        if key == "reason":  # takes the rest of the text, including commas
+            value, after = remainder.strip().partition("=")[2], ""
+        fields[key], remainder = truncate_text(value.strip()), after
+    reason = fields.get(
+        "reason", "" if remainder.strip() in {"", names.TRUE} else truncate_text(remainder.strip())
+    )
+    until, parse_error = _parse_time(fields.get("until", ""))
+    return Pause(fields.get("by", ""), reason, until, parse_error)
 
 
-def of_cluster(view: View, moment: Moment) -> Pause | None:
-    """Return the pause of the whole cluster, None when there is none now."""
-    return _now(view.settings.paused, moment)
+def get_cluster_pause(view: View, moment: Moment) -> Pause | None:
+    """Return the active cluster-wide pause, if any."""
+    return _get_active(view.settings.paused, moment)
 
 
-def of_provisioner(provisioner: Provisioner, moment: Moment) -> Pause | None:
-    """Return the pause of a provisioner."""
-    return _now(provisioner.metadata.annotations.get(names.PAUSED, ""), moment)
+def get_provisioner_pause(provisioner: Provisioner, moment: Moment) -> Pause | None:
+    """Return the provisioner's active pause, if any."""
+    return _get_active(provisioner.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
-def of_node(node: Node, moment: Moment) -> Pause | None:
-    """Return the pause of a node."""
-    return _now(node.metadata.annotations.get(names.PAUSED, ""), moment)
+def get_node_pause(node: Node, moment: Moment) -> Pause | None:
+    """Return the node's active pause, if any."""
+    return _get_active(node.metadata.annotations.get(names.PAUSED, ""), moment)
 
 
-def why(view: View, node: Node, provisioner: Provisioner | None, moment: Moment) -> str:
-    """Say who holds this node back, and how to lift it, "" for nobody."""
-    if found := of_node(node, moment):
-        return f'node {node.name} is {found}; remove its annotation "{names.PAUSED}" to go on'
-    if provisioner is not None and (found := of_provisioner(provisioner, moment)):
+def explain_pause(view: View, node: Node, provisioner: Provisioner | None, moment: Moment) -> str:
+    """Describe the pause that applies to this node and how to end it, or return ""."""
+    if pause := get_node_pause(node, moment):
+        return f'node {node.name} is {pause}; remove its annotation "{names.PAUSED}" to go on'
+    if provisioner is not None and (pause := get_provisioner_pause(provisioner, moment)):
         return (
-            f"provisioner {provisioner.name} is {found}; "
+            f"provisioner {provisioner.name} is {pause}; "
             f'remove its annotation "{names.PAUSED}" to go on'
         )
-    if found := of_cluster(view, moment):
-        return f"the cluster is {found}; remove the setting unmoor.paused to go on"
+    if pause := get_cluster_pause(view, moment):
+        return f"the cluster is {pause}; remove the setting unmoor.paused to go on"
     return ""
 
 
-def _now(text: str, moment: Moment) -> Pause | None:
-    found = read(text)
-    return None if found is None or found.is_over(moment) else found
+def _get_active(text: str, moment: Moment) -> Pause | None:
+    pause = parse_pause(text)
+    return None if pause is None or pause.is_expired(moment) else pause
 
 
-def _time(text: str) -> tuple[datetime | None, str]:
+def _parse_time(text: str) -> tuple[datetime | None, str]:
     if not text:
         return None, ""
     try:

@@ -1,21 +1,18 @@
-"""Which pods count, may block, are evicted, are waited for? One table (spec 2.4, as ruled).
+"""Classifies pods for emptiness checks and drains.
 
 | pod | counts | may block | evicted | waited for | ruling |
 |---|---|---|---|---|---|
-| static (mirror), DaemonSet-owned | no | no | no | no | 001:28 as R1 |
-| Succeeded or Failed | no | no | no | no | 001:28, 001:205 |
+| static (mirror), DaemonSet-owned | no | no | no | no | R1 |
+| Succeeded or Failed | no | no | no | no | |
 | terminating | yes | no | no | yes | R5 |
-| terminating, stuck | no | no | no | no | R5, spec 5.2 |
-| any other, naked and do-not-evict ones too | yes | yes | yes | yes | R1, R7, R17 |
+| stuck terminating | no | no | no | no | R5 |
+| any other, including bare and do-not-evict | yes | yes | yes | yes | R1, R7, R17 |
 
-A pod that tolerates the unschedulable taint is an ordinary one (R1).
+A pod that tolerates the unschedulable taint is an ordinary pod (R1).
 
-Stuck is a matter of two clocks. The server's stamp says when a pod should be gone, and a wall clock
-that is wrong reads it wrongly. So whoever ends something by it remembers since when each pod has
-been seen terminating, and its whole grace must have gone by on the monotonic clock as well.
-
-Must not: look at budgets or annotations; whether a pod that may block does block is ``drain``'s and
-``candidates``' question.
+A skewed wall clock misreads the server's deletion timestamp. Callers that act on a stuck pod
+therefore also record when they first saw it terminating, and its full grace period must have passed
+on the monotonic clock too.
 """
 
 from __future__ import annotations
@@ -32,109 +29,124 @@ from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 
 
-class Standing(msgspec.Struct, frozen=True):
-    """What a pod means for its node. ``why`` is the row of the table."""
+class PodDrainClass(msgspec.Struct, frozen=True):
+    """How a pod affects the disruption of its node: one row of the table above."""
 
     counts: bool
-    """It makes the node not empty, and a command must find it a place."""
+    """The pod makes its node non-empty, and a command must reschedule it."""
     may_block: bool
-    """Its budget or its annotation may hold back a voluntary method."""
+    """Its PDB or annotation may block voluntary disruption."""
     is_evicted: bool
-    """A drain asks for its eviction."""
+    """A drain evicts it."""
     is_waited_for: bool
-    """A drain is not over while it is there."""
-    why: str
+    """A drain does not finish while it exists."""
+    description: str
 
 
-STATIC = Standing(False, False, False, False, "static")
-DAEMON = Standing(False, False, False, False, "owned by a DaemonSet")
-TERMINAL = Standing(False, False, False, False, "finished")
-STUCK = Standing(False, False, False, False, "terminating and stuck")
-TERMINATING = Standing(True, False, False, True, "terminating")
-ORDINARY = Standing(True, True, True, True, "an ordinary pod")
+STATIC = PodDrainClass(False, False, False, False, "static")
+DAEMON = PodDrainClass(False, False, False, False, "owned by a DaemonSet")
+TERMINAL = PodDrainClass(False, False, False, False, "finished")
+STUCK = PodDrainClass(False, False, False, False, "terminating and stuck")
+TERMINATING = PodDrainClass(True, False, False, True, "terminating")
+ORDINARY = PodDrainClass(True, True, True, True, "an ordinary pod")
 
 
-def about_unreadable(key: Key, problem: str) -> str:
-    """Say for a person which pod is taken to be there, why, and what to do about it."""
+def describe_unreadable(key: Key, problem: str) -> str:
+    """Explain that a pod cannot be decoded, why, and how to fix it."""
     return (
         f"pod {'/'.join(key)} cannot be read: {problem}; it is taken for one that must stay: write "
         'the field as "kubectl explain pod --recursive" has it, or delete the pod'
     )
 
 
-class Patience(msgspec.Struct, frozen=True):
-    """When a terminating pod is stuck: ``after_s`` seconds past its grace, on both clocks.
+class StuckPodTimeouts(msgspec.Struct, frozen=True):
+    """A terminating pod is stuck ``after_s`` past its grace period, on both clocks.
 
-    ``seen``: since when, on the monotonic clock, pods (by uid) have been seen terminating; who is
-    not in it begins now. None: the wall clock alone is asked, enough where nothing ends by it.
+    ``first_seen`` maps pod UIDs to the monotonic time at which they were first seen terminating; a
+    missing pod starts now. If it is None, only the wall clock is used, which suffices for callers
+    that delete nothing.
     """
 
     after_s: float
-    seen: Mapping[str, float] | None = None
+    first_seen: Mapping[str, float] | None = None
 
-    def is_over(self, pod: Pod, moment: Moment) -> bool:
-        """True when the pod should have been gone for so long."""
+    def is_stuck(self, pod: Pod, moment: Moment) -> bool:
+        """Return whether the pod has been terminating for too long."""
         if not pod.is_stuck(moment.wall, self.after_s):
             return False
-        if self.seen is None:
+        if self.first_seen is None:
             return True
-        seen_at = self.seen.get(pod.uid, moment.mono)
+        seen_at = self.first_seen.get(pod.uid, moment.mono)
         return moment.mono > seen_at + pod.longest_grace_s + self.after_s
 
 
-def patience_of(view: View, seen: Mapping[str, float] | None = None) -> Patience:
-    """Return the patience that the view's settings ask for."""
-    return Patience(view.settings.cadence.stuck_terminating_s, seen)
+def get_stuck_timeouts(
+    view: View, first_seen: Mapping[str, float] | None = None
+) -> StuckPodTimeouts:
+    """Return the timeouts from the view's settings."""
+    return StuckPodTimeouts(view.settings.cadence.stuck_terminating_s, first_seen)
 
 
-def workload_of(view: View, pod: Pod) -> tuple[str, str]:
-    """Return kind and ``namespace/name`` of what a person would edit, such as the Deployment."""
+def get_workload(view: View, pod: Pod) -> tuple[str, str]:
+    """Return the kind and ``namespace/name`` of the pod's top-level workload."""
     owner = pod.metadata.controller
     if owner is None:
         return PODS.kind, "/".join(pod.key)
-    if owner.kind in KINDS and (between := view.get(KINDS[owner.kind], owner.name, pod.namespace)):
-        owner = between.metadata.controller or owner
+    if owner.kind in KINDS and (
+        controller := view.get(KINDS[owner.kind], owner.name, pod.namespace)
+    ):
+        owner = controller.metadata.controller or owner
     return owner.kind, f"{pod.namespace}/{owner.name}"
 
 
-def standing_of(pod: Pod, moment: Moment, patience: Patience) -> Standing:
-    """Return the row of the table for one pod."""
+def classify_pod(pod: Pod, moment: Moment, timeouts: StuckPodTimeouts) -> PodDrainClass:
+    """Return the pod's drain class."""
     if pod.is_static:
-        return STATIC  # 001: static pods are ignored
+        return STATIC
     if pod.is_daemon:
-        return DAEMON  # R1, against the letter of 001:28
+        return DAEMON  # R1
     if pod.is_terminal:
         return TERMINAL
     if not pod.is_deleting:
         return ORDINARY
-    return STUCK if patience.is_over(pod, moment) else TERMINATING  # T078
+    return STUCK if timeouts.is_stuck(pod, moment) else TERMINATING  # T078
 
 
-def counted(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
-    """Return the pods that make a node not empty (001:53 as R5)."""
-    return tuple(pod for pod in pods if standing_of(pod, moment, patience).counts)
+def filter_counted(
+    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
+) -> tuple[Pod, ...]:
+    """Return the pods that make a node non-empty (R5)."""
+    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).counts)
 
 
-def blocking(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
-    """Return the pods whose budget or annotation may hold back a voluntary method (spec 2.3)."""
-    return tuple(pod for pod in pods if standing_of(pod, moment, patience).may_block)
+def filter_blocking(
+    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
+) -> tuple[Pod, ...]:
+    """Return the pods whose PDB or annotation may block voluntary disruption."""
+    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).may_block)
 
 
-def evicted(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
-    """Return the pods that a drain will ask to go (001:28)."""
-    return tuple(pod for pod in pods if standing_of(pod, moment, patience).is_evicted)
+def filter_evictable(
+    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
+) -> tuple[Pod, ...]:
+    """Return the pods that a drain evicts."""
+    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).is_evicted)
 
 
-def waited_for(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
-    """Return the pods that must be gone before a node is drained (001:28)."""
-    return tuple(pod for pod in pods if standing_of(pod, moment, patience).is_waited_for)
+def filter_awaited(
+    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
+) -> tuple[Pod, ...]:
+    """Return the pods that must be gone before a drain finishes."""
+    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts).is_waited_for)
 
 
-def stuck(pods: Iterable[Pod], moment: Moment, patience: Patience) -> tuple[Pod, ...]:
-    """Return the pods that should be gone and are not: no longer waited for, but reported."""
-    return tuple(pod for pod in pods if standing_of(pod, moment, patience) is STUCK)
+def filter_stuck(
+    pods: Iterable[Pod], moment: Moment, timeouts: StuckPodTimeouts
+) -> tuple[Pod, ...]:
+    """Return the stuck terminating pods, which are reported but not waited for."""
+    return tuple(pod for pod in pods if classify_pod(pod, moment, timeouts) is STUCK)
 
 
-def may_return(pod: Pod) -> bool:
-    """R1: the scheduler may put its successor on a cordoned node."""
-    return not pod.is_naked and taint.tolerates_all(pod.spec.tolerations, (taint.CORDON,))
+def tolerates_cordon(pod: Pod) -> bool:
+    """Return whether the pod's replacement may be scheduled onto a cordoned node (R1)."""
+    return not pod.is_unmanaged and taint.tolerates_all(pod.spec.tolerations, (taint.CORDON,))

@@ -1,9 +1,7 @@
-"""Does a command respect ``minValues``, ``limits.nodes`` and a node group's minimum size?
+"""Checks commands against ``minValues``, ``limits.nodes`` and a node group's minimum size.
 
-Only Provisioners that were converted for a plan have these (docs/input.md). Nodes are counted as
-they are after the command, as for any other limit.
-
-Must not: look for another placement.
+Only Provisioners converted for a plan have these (docs/input.md). As for other limits, nodes are
+counted after the command.
 """
 
 from __future__ import annotations
@@ -17,84 +15,103 @@ from unmoor.engine.plan import NewMachine
 from unmoor.engine.sites import OFFERING_KEYS, label_values
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
-from unmoor.model.requirement import integer
-from unmoor.model.wording import counted
+from unmoor.model.requirement import parse_int
+from unmoor.model.wording import pluralize
 from unmoor.policy.command import Candidate
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 
 
-class Breach(NamedTuple):
-    """A bound that would be broken: its pool, the annotation that holds it, and how."""
+class PoolLimitViolation(NamedTuple):
+    """A violated limit: its pool, the annotation that defines it, and a message."""
 
     pool: str
-    bound: str
+    annotation: str
     message: str
 
     @property
     def evidence(self) -> dict[str, str]:
-        """Pool and bound, for a verdict."""
-        return {"pool": self.pool, "bound": self.bound}
+        """The pool and the limit, as verdict evidence."""
+        return {"pool": self.pool, "bound": self.annotation}
 
 
-def values_of(types: Iterable[InstanceType], key: str) -> set[str]:
+def get_label_values(types: Iterable[InstanceType], key: str) -> set[str]:
     """Return the values that a label has among the available offerings of these types."""
     if key == names.INSTANCE_TYPE:
-        return {one.name for one in types}
+        return {instance_type.name for instance_type in types}
     if key not in OFFERING_KEYS:
-        return {one.labels[key] for one in types if key in one.labels}
-    offered = (each for one in types for each in one.offerings if each.is_available)
-    return set(label_values(key, offered))
+        return {instance_type.labels[key] for instance_type in types if key in instance_type.labels}
+    offerings = (
+        offering
+        for instance_type in types
+        for offering in instance_type.offerings
+        if offering.is_available
+    )
+    return set(label_values(key, offerings))
 
 
-def why_not_launched(
-    look: Look, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
-) -> Breach | None:
-    """Say why these machines may not replace these nodes, None when they may."""
+def check_launch_limits(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> PoolLimitViolation | None:
+    """Return the limit that replacing these nodes with these machines violates, if any."""
     for machine in machines:
         pool = machine.provisioner
-        most = integer(_annotation(look, pool, names.MAX_NODES))
-        if most is not None and (size := _size_after(look, pool, nodes, machines)) > most:
-            message = f"NodePool {pool} would have {counted(size, 'node')}; limits.nodes is {most}"
-            return Breach(pool, names.MAX_NODES, message)
-        for pair in _annotation(look, pool, names.MIN_VALUES).split(","):
+        max_nodes = parse_int(_get_annotation(ctx, pool, names.MAX_NODES))
+        if (
+            max_nodes is not None
+            and (size := _get_size_after(ctx, pool, nodes, machines)) > max_nodes
+        ):
+            message = (
+                f"NodePool {pool} would have {pluralize(size, 'node')}; limits.nodes is {max_nodes}"
+            )
+            return PoolLimitViolation(pool, names.MAX_NODES, message)
+        for pair in _get_annotation(ctx, pool, names.MIN_VALUES).split(","):
             key, _, text = pair.partition("=")
-            if least := integer(text):
-                known = node_classes.resolve_for_pool(look.view, pool)
-                types = [known[name] for name in machine.instance_types]
-                if (number := len(values_of(types, key))) < least:
+            if min_values := parse_int(text):
+                resolved = node_classes.resolve_for_pool(ctx.view, pool)
+                types = [resolved[name] for name in machine.instance_types]
+                if (count := len(get_label_values(types, key))) < min_values:
                     message = (
-                        f"a replacement would have {counted(number, 'value')} of {key} to choose "
-                        f"from; minValues of NodePool {pool} is {least}"
+                        f"a replacement would have {pluralize(count, 'value')} of {key} to choose "
+                        f"from; minValues of NodePool {pool} is {min_values}"
                     )
-                    return Breach(pool, names.MIN_VALUES, message)
+                    return PoolLimitViolation(pool, names.MIN_VALUES, message)
     return None
 
 
-def why_not_shrunk(
-    look: Look, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
-) -> Breach | None:
-    """Say which node group would shrink below its minimum size, None for none."""
-    going = Counter(one.provisioner.name for one in nodes)
-    for pool in going - Counter(one.provisioner for one in machines):
-        least = integer(_annotation(look, pool, names.MIN_NODES))
-        if least and (size := _size_after(look, pool, nodes, machines)) < least:
-            said = f"node group {pool} would have {counted(size, 'node')}; its minimum is {least}"
-            return Breach(pool, names.MIN_NODES, said)
+def check_min_size(
+    ctx: DisruptionContext, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+) -> PoolLimitViolation | None:
+    """Return a violation if a node group would shrink below its minimum size."""
+    removed = Counter(candidate.provisioner.name for candidate in nodes)
+    for pool in removed - Counter(machine.provisioner for machine in machines):
+        min_nodes = parse_int(_get_annotation(ctx, pool, names.MIN_NODES))
+        if min_nodes and (size := _get_size_after(ctx, pool, nodes, machines)) < min_nodes:
+            message = (
+                f"node group {pool} would have {pluralize(size, 'node')}; its minimum is "
+                f"{min_nodes}"
+            )
+            return PoolLimitViolation(pool, names.MIN_NODES, message)
     return None
 
 
-def _annotation(look: Look, pool: str, key: str) -> str:
-    owner = look.view.provisioner(pool)
-    return owner.metadata.annotations.get(key, "") if owner and owner.converted_from else ""
+def _get_annotation(ctx: DisruptionContext, pool: str, key: str) -> str:
+    provisioner = ctx.view.provisioner(pool)
+    return (
+        provisioner.metadata.annotations.get(key, "")
+        if provisioner and provisioner.converted_from
+        else ""
+    )
 
 
-def _size_after(
-    look: Look, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
+def _get_size_after(
+    ctx: DisruptionContext, pool: str, nodes: Sequence[Candidate], machines: Sequence[NewMachine]
 ) -> int:
-    gone = {*look.gone, *(one.node.name for one in nodes)}
-    size = sum(one.provisioner == pool for one in machines)
-    for machine in look.view.machines_launched_by(pool):
-        its = look.view.nodes_of(machine.provider_id)
-        is_going = any(one.is_deleting or one.disruption or one.name in gone for one in its)
-        size += not (machine.is_deleting or is_going)
+    removed = {*ctx.assumed_removed, *(candidate.node.name for candidate in nodes)}
+    size = sum(replacement.provisioner == pool for replacement in machines)
+    for machine in ctx.view.machines_launched_by(pool):
+        machine_nodes = ctx.view.nodes_by_provider_id(machine.provider_id)
+        is_disrupting = any(
+            node.is_deleting or node.disruption or node.name in removed for node in machine_nodes
+        )
+        size += not (machine.is_deleting or is_disrupting)
     return size

@@ -1,10 +1,8 @@
-"""Whose pods must have a node before the others of a command are evicted? (ADR 0026)
+"""Searches for an eviction order that leaves no pod Pending.
 
-kube-scheduler binds one pod at a time and does not know who comes next, so a pod that could run
-anywhere may take the only place of another. The drain is rehearsed by the scheduler's default
-scores; the owners of the pods that stay Pending get precedence, and it is rehearsed again.
-
-Must not: know any method, or decide whether a command runs (``stranding``).
+kube-scheduler binds one pod at a time, so a pod that could run anywhere may take the only node that
+fits another. The drain is simulated with default scoring. Owners of pods that stay Pending get
+eviction priority, and the drain is simulated again.
 """
 
 from __future__ import annotations
@@ -16,133 +14,152 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.model import kinds
 from unmoor.model.base import Key
-from unmoor.model.disruption import Precedence
+from unmoor.model.disruption import EvictionPriority
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import binding, drain
-from unmoor.policy.binding import waves_of
-from unmoor.policy.look import Look
-from unmoor.policy.pods import may_return
-from unmoor.policy.rehearsal import Played, Rehearsal, replacements
-from unmoor.policy.simulation import is_moved
+from unmoor.policy.binding import build_eviction_waves
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.rehearsal import DrainSimulation, SimulationResult, build_planned_nodes
+from unmoor.policy.simulation import is_reschedulable
 
-NODES_MAX = 500
-"""Scoring each pod on more nodes would take longer than the rest of a look."""
-SCORES_MAX = 300_000
-"""Orders times pods times nodes, a few seconds; up to 100 nodes each order is played twice."""
-SETUP_PODS = 10
-"""To set a rehearsal up takes as long as to bind so many pods."""
-ATTEMPTS = 4
-"""So many orders are rehearsed at most, the usual one included."""
+MAX_ORDER_SEARCH_NODES = 500
+"""Scoring each pod on more nodes would take longer than the rest of the pass."""
+MAX_SCORES = 300_000
+"""Orders times pods times nodes: a few seconds. Up to 100 nodes, each order runs twice."""
+SETUP_COST_PODS = 10
+"""Setting up a simulation costs as much as binding this many pods."""
+MAX_ATTEMPTS = 4
+"""Number of orders simulated, including the default one."""
 
 
-class Search(Enum):
-    """When other orders than the usual one are tried."""
+class OrderSearchMode(Enum):
+    """When to try eviction orders other than the default."""
 
     NEVER = auto()
     """The drain belongs to no command, as after ``kubectl delete node``."""
-    IF_STRANDED = auto()
+    IF_UNSCHEDULABLE = auto()
     IF_AT_RISK = auto()
-    """Also when a pod is stranded only by bad luck."""
+    """Also when a pod stays Pending only after an unlucky tie-break."""
 
 
-class Order(NamedTuple):
-    """Who goes ``first``, how that plays out, and who may stay Pending all the same."""
+class EvictionOrder(NamedTuple):
+    """The owners to evict first, the simulated result, and the pods that may stay Pending."""
 
-    first: tuple[Precedence, ...]
-    played: Played
-    stranded: tuple[Pod, ...]
+    evict_first: tuple[EvictionPriority, ...]
+    result: SimulationResult
+    unschedulable: tuple[Pod, ...]
 
 
-def of_command(look: Look, going: Sequence[str], *, is_by_size: bool) -> tuple[Precedence, ...]:
-    """Return who goes first when these nodes are drained now, with all replacements up."""
-    view = look.view
-    moved = [pod.key for name in going for pod in view.pods_on(name) if is_moved(pod)]
-    if attempts_for(view, len(moved)) == 1 or look.simulation is None:
+def find_eviction_priorities(
+    ctx: DisruptionContext, node_names: Sequence[str], *, largest_first: bool
+) -> tuple[EvictionPriority, ...]:
+    """Return the owners to evict first if these nodes are drained now, replacements ready."""
+    view = ctx.view
+    moved = [pod.key for name in node_names for pod in view.pods_on(name) if is_reschedulable(pod)]
+    if get_max_attempts(view, len(moved)) == 1 or ctx.simulation is None:
         return ()
-    tainted = {node.name for node in view.sorted(kinds.NODES) if node.is_going_soon}
-    rehearsal = Rehearsal(look, going, tainted, look.usage, is_by_size=is_by_size)
-    return best_order(rehearsal, moved).first
+    tainted = {node.name for node in view.sorted(kinds.NODES) if node.has_soft_taint}
+    drain_sim = DrainSimulation(ctx, node_names, tainted, ctx.usage, largest_first=largest_first)
+    return find_best_order(drain_sim, moved).evict_first
 
 
-def of_plan(
-    look: Look,
-    going: Sequence[str],
-    plan: Plan,
+def simulate_best_order(
+    ctx: DisruptionContext,
+    node_names: Sequence[str],
+    plan: SchedulingResult,
     tainted: Container[str] = (),
     *,
-    is_by_size: bool = False,
-    is_of_each_type: bool = False,
-) -> Played | None:
-    """Play a command's drain in the best order that is found.
+    largest_first: bool = False,
+    check_all_types: bool = False,
+) -> SimulationResult | None:
+    """Simulate a command's drain in the best order found.
 
-    None when it is off, above ``binding.NODES_MAX`` nodes, when the look has rehearsed enough or
-    takes nodes for gone. ``is_of_each_type``: a replacement takes only what all its types take.
+    Return None if simulation is disabled, the cluster exceeds ``MAX_FULLY_SCORED_NODES``, the pass
+    has spent its budget, or nodes are assumed removed. With ``check_all_types``, a pod must fit on
+    every instance type of its replacement.
     """
-    nodes = len(look.view.all(kinds.NODES))
-    cost = nodes * (len(plan.placements) + SETUP_PODS)
-    is_wanted = look.view.settings.rehearsal and plan.placements and not look.gone
-    if not is_wanted or nodes > binding.NODES_MAX or cost > look.scores_left or not look.simulation:
+    nodes = len(ctx.view.all(kinds.NODES))
+    cost = nodes * (len(plan.placements) + SETUP_COST_PODS)
+    is_enabled = ctx.view.settings.rehearsal and plan.placements and not ctx.assumed_removed
+    if (
+        not is_enabled
+        or nodes > binding.MAX_FULLY_SCORED_NODES
+        or cost > ctx.scores_left
+        or not ctx.simulation
+    ):
         return None
-    coming = replacements(look.simulation, plan, is_of_each_type=is_of_each_type)
-    rehearsal = Rehearsal(look, going, tainted, look.usage, coming, is_by_size=is_by_size)
-    played = best_order(rehearsal, plan.placements, Search.IF_STRANDED).played
-    look.scores_left -= cost * rehearsal.plays
-    return played
+    additions = build_planned_nodes(ctx.simulation, plan, check_all_types=check_all_types)
+    drain_sim = DrainSimulation(
+        ctx, node_names, tainted, ctx.usage, additions, largest_first=largest_first
+    )
+    result = find_best_order(drain_sim, plan.placements, OrderSearchMode.IF_UNSCHEDULABLE).result
+    ctx.scores_left -= cost * drain_sim.run_count
+    return result
 
 
-def best_order(
-    rehearsal: Rehearsal,
+def find_best_order(
+    drain_sim: DrainSimulation,
     moved: Collection[Key],
-    search: Search = Search.IF_AT_RISK,
-) -> Order:
-    """Return the order that strands the fewest pods; of equals, the one that was tried first."""
-    view, is_by_size = rehearsal.view, rehearsal.is_by_size
-    is_fixed = search is Search.NEVER or rehearsal.is_hurried
-    attempts = 1 if is_fixed else attempts_for(view, len(moved))
-    # Chance decides between equal nodes, and between pods that are evicted together.
-    is_small = attempts > 1 and len(view.all(kinds.NODES)) <= binding.NODES_MAX
-    first: tuple[Precedence, ...] = ()
-    tried: list[Order] = []
+    search: OrderSearchMode = OrderSearchMode.IF_AT_RISK,
+) -> EvictionOrder:
+    """Return the order that leaves the fewest pods Pending. The earliest wins a tie."""
+    view, largest_first = drain_sim.view, drain_sim.largest_first
+    is_fixed = search is OrderSearchMode.NEVER or drain_sim.is_deadline_near
+    attempts = 1 if is_fixed else get_max_attempts(view, len(moved))
+    # Ties between nodes, and between pods evicted together, are broken at random.
+    is_small = attempts > 1 and len(view.all(kinds.NODES)) <= binding.MAX_FULLY_SCORED_NODES
+    priorities: tuple[EvictionPriority, ...] = ()
+    tried: list[EvictionOrder] = []
     while len(tried) < attempts:
-        waves = partial(waves_of, view, rehearsal.going, moved, is_by_size=is_by_size, first=first)
-        played = rehearsal.play(waves())
-        if search is Search.IF_STRANDED and not played.left:
-            return Order(first, played, ())
-        left = {pod.key: pod for pod in played.left}
+        waves = partial(
+            build_eviction_waves,
+            view,
+            drain_sim.node_names,
+            moved,
+            largest_first=largest_first,
+            priorities=priorities,
+        )
+        result = drain_sim.run(waves())
+        if search is OrderSearchMode.IF_UNSCHEDULABLE and not result.unschedulable:
+            return EvictionOrder(priorities, result, ())
+        unschedulable = {pod.key: pod for pod in result.unschedulable}
         if is_small:
-            other = rehearsal.play(waves(is_reversed=True), is_reversed=True)
-            left |= {pod.key: pod for pod in other.left}
-        tried.append(Order(first, played, tuple(left.values())))
-        first = _promoted(first, tried[-1].stranded)
-        if any(first == one.first for one in tried):
+            reversed_result = drain_sim.run(waves(is_reversed=True), is_reversed=True)
+            unschedulable |= {pod.key: pod for pod in reversed_result.unschedulable}
+        tried.append(EvictionOrder(priorities, result, tuple(unschedulable.values())))
+        priorities = _promote_owners(priorities, tried[-1].unschedulable)
+        if any(priorities == order.evict_first for order in tried):
             break
-    return min(tried, key=lambda one: (len(one.played.left), len(one.stranded)))
+    return min(tried, key=lambda order: (len(order.result.unschedulable), len(order.unschedulable)))
 
 
-def attempts_for(view: View, pods: int) -> int:
-    """Return how many orders may be rehearsed for so many moved pods; at least the usual one."""
+def get_max_attempts(view: View, pods: int) -> int:
+    """Return how many orders may be simulated for this many pods, at least 1."""
     nodes = len(view.all(kinds.NODES))
-    if pods <= 1 or nodes > NODES_MAX or not view.settings.rehearsal:
+    if pods <= 1 or nodes > MAX_ORDER_SEARCH_NODES or not view.settings.rehearsal:
         return 1
-    return min(max(SCORES_MAX // (nodes * pods), 1), ATTEMPTS)
+    return min(max(MAX_SCORES // (nodes * pods), 1), MAX_ATTEMPTS)
 
 
-def _promoted(first: tuple[Precedence, ...], stranded: Sequence[Pod]) -> tuple[Precedence, ...]:
-    """Critical pods go last whatever happens (R19), and one that returns would never be done."""
-    ahead = {
-        owner.uid: Precedence(
+def _promote_owners(
+    priorities: tuple[EvictionPriority, ...], unschedulable: Sequence[Pod]
+) -> tuple[EvictionPriority, ...]:
+    """Skip critical pods, which always go last (R19), and pods that may keep returning."""
+    promoted = {
+        owner.uid: EvictionPriority(
             kind=owner.kind, namespace=pod.namespace, name=owner.name, uid=owner.uid
         )
-        for pod in stranded
-        if (owner := pod.metadata.controller) and not (drain.tier_of(pod) or may_return(pod))
+        for pod in unschedulable
+        if (owner := pod.metadata.controller) and not (drain.get_tier(pod) or tolerates_cordon(pod))
     }
-    others = [one for one in first if one.uid not in ahead]
-    if not ahead:
-        return first
-    turns = sorted({one.turn for one in others})
-    later = (replace(one, turn=turns.index(one.turn) + 1) for one in others)
-    return (*(ahead[uid] for uid in sorted(ahead)), *later)
+    others = [priority for priority in priorities if priority.uid not in promoted]
+    if not promoted:
+        return priorities
+    groups = sorted({priority.batch for priority in others})
+    demoted = (replace(priority, batch=groups.index(priority.batch) + 1) for priority in others)
+    return (*(promoted[uid] for uid in sorted(promoted)), *demoted)

@@ -1,18 +1,16 @@
-"""Which pods need a place that is not there, or will not be there much longer? (spec 9.1, 9.2)
+"""Finds the pods that need new capacity.
 
-| pod | counts | why |
+| pod | counts | reason |
 |---|---|---|
-| the scheduler has found no place for it, and says so | yes | nobody else will make one |
-| the same, of a scheduler that is not Kubernetes' | yes | the same (R40) |
-| the scheduler has not looked at it yet, or not in vain | no | there may be a place |
-| the scheduler makes room for it on a node that stays | no | there is a place |
-| gated, deleted, finished | no | it is not to run now |
-| of a DaemonSet, or static | no | it belongs to the node that it is on, or to none |
-| asks for a node of no provisioner | no | its owner does not want one of ours |
-| on a node of ours that goes, owned by who makes another | yes | that needs a place (T216) |
-| the same, without an owner | no | nobody makes another (R38) |
-
-Must not: ask whether a place can be made; that is the engine's question.
+| marked Unschedulable | yes | nothing else adds capacity |
+| the same, by another scheduler | yes | the same (R40) |
+| not marked Unschedulable | no | it may still fit |
+| nominated to a node that is not deleted | no | preemption is freeing capacity |
+| gated, deleted, finished | no | it should not run now |
+| DaemonSet or static | no | it is tied to one node |
+| requires a node without a provisioner | no | it opts out |
+| on a deleted managed node, with a controller | yes | its replacement needs a node (T216) |
+| the same, without a controller | no | it is not recreated (R38) |
 """
 
 from __future__ import annotations
@@ -20,56 +18,56 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.kinds import MACHINES, NODES, ref_of
+from unmoor.model.kinds import MACHINES, NODES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.requirement import DOES_NOT_EXIST
 from unmoor.model.scheduling import SCHEDULE_ANYWAY
 from unmoor.model.snapshot import View
-from unmoor.model.wording import joined
+from unmoor.model.wording import join_limited
 from unmoor.policy import ownership, pods
 from unmoor.policy.verdict import Method, Reason, Verdict
 
 
-class Wanting(msgspec.Struct, frozen=True):
-    """The pods that need a place, both by (namespace, name), and why others do not count.
+class PendingPods(msgspec.Struct, frozen=True):
+    """The pods that need capacity, sorted by key, and verdicts for those that are skipped.
 
-    ``pending`` wait for a node; ``leaving`` are on a node that goes.
+    ``unschedulable`` pods have no node. ``displaced`` pods are on a node that is being deleted.
     """
 
-    pending: tuple[Pod, ...] = ()
-    leaving: tuple[Pod, ...] = ()
+    unschedulable: tuple[Pod, ...] = ()
+    displaced: tuple[Pod, ...] = ()
     verdicts: tuple[Verdict, ...] = ()
 
     @property
     def pods(self) -> tuple[Pod, ...]:
-        """All of them."""
-        return (*self.pending, *self.leaving)
+        """All pods that need capacity."""
+        return (*self.unschedulable, *self.displaced)
 
 
-def find(view: View, moment: Moment) -> Wanting:
-    """Look at every pod that could need a place."""
+def get_pending_pods(view: View, moment: Moment) -> PendingPods:
+    """Return the pods that need capacity."""
     pending, verdicts = [], []
     for pod in view.pods_without_node():
-        why = why_not(view, pod)
-        if not why:
+        reason = check_provisionable(view, pod)
+        if not reason:
             pending.append(pod)
         elif pod.is_unschedulable:
-            verdicts.append(left_out(pod, why))
-    return Wanting(tuple(pending), leaving(view, moment), tuple(verdicts))
+            verdicts.append(build_skipped_verdict(pod, reason))
+    return PendingPods(tuple(pending), list_displaced_pods(view, moment), tuple(verdicts))
 
 
-def why_not(view: View, pod: Pod) -> str:
-    """Say why no place is made for a pod without a node, "" when it counts."""
+def check_provisionable(view: View, pod: Pod) -> str:
+    """Return why no capacity is provisioned for an unbound pod, or "" if it is."""
     if pod.is_gated:
-        gates = joined(gate.name for gate in pod.spec.scheduling_gates)
+        gates = join_limited(gate.name for gate in pod.spec.scheduling_gates)
         return f"it is not to be scheduled yet: somebody has to lift its gate {gates}"
     if pod.is_deleting or pod.is_terminal:
         return "it is not to run any more"
     if pod.is_of_its_node:
         return "it belongs to a node of its own"
-    if _has_room_made(view, pod):
+    if _is_nominated(view, pod):
         return f"the scheduler makes room for it on node {pod.nominated_to}"
     if not pod.is_unschedulable:
         return "the scheduler has not said that there is no place for it"
@@ -78,39 +76,41 @@ def why_not(view: View, pod: Pod) -> str:
     return ""
 
 
-def _has_room_made(view: View, pod: Pod) -> bool:
-    """The scheduler does not take back its word when the node goes."""
+def _is_nominated(view: View, pod: Pod) -> bool:
+    """The scheduler does not clear a nomination when the node is deleted."""
     node = view.node(pod.nominated_to) if pod.nominated_to else None
     return node is not None and not node.is_deleting
 
 
-def leaving(view: View, moment: Moment) -> tuple[Pod, ...]:
-    """Return the pods of nodes of ours that are being deleted, for which there will be others.
+def list_displaced_pods(view: View, moment: Moment) -> tuple[Pod, ...]:
+    """Return the pods on deleted managed nodes that will be recreated elsewhere.
 
-    One that terminates has its successor already, or gets it when it is gone: that one waits for a
-    node itself.
+    Terminating pods are excluded, since their replacements are or will be pending themselves.
     """
-    patience = pods.patience_of(view)
-    going = sorted(node.name for node in _deleted_nodes(view) if ownership.is_ours(view, node))
-    found = [
+    timeouts = pods.get_stuck_timeouts(view)
+    node_names = sorted(
+        node.name for node in _list_deleted_nodes(view) if ownership.is_managed_node(view, node)
+    )
+    displaced = [
         pod
-        for name in going
+        for name in node_names
         for pod in view.pods_on(name)
-        if pods.standing_of(pod, moment, patience) is pods.ORDINARY and not pod.is_naked
+        if pods.classify_pod(pod, moment, timeouts) is pods.ORDINARY and not pod.is_unmanaged
     ]
-    return tuple(sorted(found, key=lambda pod: pod.key))
+    return tuple(sorted(displaced, key=lambda pod: pod.key))
 
 
-def lingering(view: View) -> frozenset[str]:
-    """Return the names of nodes that are being deleted and are not ours: whoever owns them drains
-    them, or nobody does, and for the scheduler their pods are there all the while.
+def get_unmanaged_deleted_nodes(view: View) -> frozenset[str]:
+    """Return the names of deleted unmanaged nodes.
+
+    They may never be drained, and their pods count for the scheduler until then.
     """
     return frozenset(
-        node.name for node in _deleted_nodes(view) if not ownership.is_ours(view, node)
+        node.name for node in _list_deleted_nodes(view) if not ownership.is_managed_node(view, node)
     )
 
 
-def _deleted_nodes(view: View) -> list[Node]:
+def _list_deleted_nodes(view: View) -> list[Node]:
     """Return the nodes that are being deleted, or whose Machine is."""
     deleted = {
         machine.provider_id for machine in view.all(MACHINES).values() if machine.is_deleting
@@ -122,27 +122,28 @@ def _deleted_nodes(view: View) -> list[Node]:
 
 
 def _opts_out(pod: Pod) -> bool:
-    """Each alternative of what it requires says so (spec 9.2)."""
+    """Return whether every required node affinity term excludes provisioned nodes."""
     affinity = pod.spec.affinity
     required = affinity.node_affinity.required if affinity and affinity.node_affinity else None
     terms = required.node_selector_terms if required is not None else ()
     return bool(terms) and all(
         any(
-            names.normalised(one.key) == names.PROVISIONER_NAME and one.operator == DOES_NOT_EXIST
-            for one in term.match_expressions
+            names.normalize_label(expression.key) == names.PROVISIONER_NAME
+            and expression.operator == DOES_NOT_EXIST
+            for expression in term.match_expressions
         )
         for term in terms
     )
 
 
-# 001:68: people are made aware of what hinders consolidation.
+# Warnings about preferences that hinder consolidation.
 
 
-def hindrance(pod: Pod) -> str:
-    """Say which preference of a pod may keep its node from being consolidated, "" for none."""
+def describe_consolidation_hindrance(pod: Pod) -> str:
+    """Describe a preference of the pod that may hinder consolidation, or return ""."""
     affinity = pod.spec.affinity
-    apart = affinity.pod_anti_affinity if affinity is not None else None
-    if apart is not None and apart.preferred:
+    anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
+    if anti_affinity is not None and anti_affinity.preferred:
         return "prefers to be apart from other pods (preferred anti-affinity)"
     for constraint in pod.spec.topology_spread_constraints:
         if constraint.when_unsatisfiable == SCHEDULE_ANYWAY:
@@ -153,11 +154,11 @@ def hindrance(pod: Pod) -> str:
     return ""
 
 
-def left_out(pod: Pod, why: str) -> Verdict:
-    """Say that no node is made for a pod."""
+def build_skipped_verdict(pod: Pod, reason: str) -> Verdict:
+    """Return the verdict that no node is launched for a pod."""
     return Verdict(
-        subject=ref_of(pod),
+        subject=object_ref(pod),
         method=Method.PROVISIONING,
         reason=Reason.NOT_PROVISIONABLE,
-        message=f"no node is made for pod {pod.namespace}/{pod.name}: {why}",
+        message=f"no node is made for pod {pod.namespace}/{pod.name}: {reason}",
     )

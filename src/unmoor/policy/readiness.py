@@ -1,12 +1,9 @@
-"""Which nodes are not waited for any longer? Those that should be ready and have not been for long.
+"""Finds nodes that have been NotReady for too long to count as capacity.
 
-A node on its way up, or one that has fallen silent a moment ago, is a place for pods all the same:
-the taints that say so go by themselves (T313). kube-scheduler, though, puts nobody there while they
-last. So their time is limited; afterwards pods that wait get another place.
+A starting or briefly unreachable node still counts, since its taints are temporary (T313). But
+kube-scheduler binds nothing there meanwhile, so after a timeout pending pods get other capacity.
 
-Nodes of ours that never were up hint at what makes them: their provisioner makes fewer.
-
-Must not: conclude that a machine is gone.
+A provisioner whose nodes repeatedly never become ready backs off. No machine is assumed to be gone.
 """
 
 from __future__ import annotations
@@ -16,91 +13,106 @@ from datetime import datetime
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.base import condition_of
+from unmoor.model.base import find_condition
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import Moment, doubled_s
+from unmoor.model.moment import Moment, exponential_delay_s
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.policy.ownership import is_ours
+from unmoor.policy.ownership import is_managed_node
 
-SHOWN_MAX = 3
-"""So many nodes are named."""
+MAX_LISTED_NODES = 3
+"""Number of nodes named in a message."""
 
 
-def late_nodes(view: View, moment: Moment) -> frozenset[str]:
-    """Return the names of nodes whose taints of this kind have had their time.
+def find_overdue_nodes(view: View, moment: Moment) -> frozenset[str]:
+    """Return the names of nodes that have had ephemeral taints for too long.
 
-    It counts from when the node was made, or last became ready, unready or unknown. A node that was
-    up has as long as Kubernetes leaves pods on it, by default (``cadence.unreadyNodeLimit``); one
-    of ours that never was, as long as a machine may take to get a node at all.
+    Time counts from the node's creation or its last Ready transition. A node that was ready gets
+    ``cadence.unreadyNodeLimit``, by default Kubernetes' eviction timeout. A provisioned node that
+    was never ready gets the registration timeout.
     """
     return frozenset(
         node.name
         for node in view.all(NODES).values()
-        if any(one.identity in names.EPHEMERAL_TAINTS for one in node.spec.taints)
-        and _unsettled_s(node, moment) >= _limit_s(view, node)
+        if any(taint.identity in names.EPHEMERAL_TAINTS for taint in node.spec.taints)
+        and _get_unready_duration_s(node, moment) >= _get_timeout_s(view, node)
     )
 
 
-class Pause(msgspec.Struct, frozen=True):
-    """A provisioner makes no machine for another ``for_s``: these nodes of it were never ready."""
+class ProvisionerBackoff(msgspec.Struct, frozen=True):
+    """A provisioner launches nothing for ``remaining_s``, since ``nodes`` were never ready."""
 
     nodes: tuple[str, ...]
-    for_s: float
+    remaining_s: float
 
     def __str__(self) -> str:
-        """As people are told."""
-        shown = ", ".join(self.nodes[:SHOWN_MAX])
-        more = len(self.nodes) - SHOWN_MAX
+        """Return the message for users."""
+        shown = ", ".join(self.nodes[:MAX_LISTED_NODES])
+        more = len(self.nodes) - MAX_LISTED_NODES
         return (
             f"its last {len(self.nodes)} nodes have not become ready ({shown}"
             f"{f' and {more} more' if more > 0 else ''}): look at their kubelets, or delete them"
         )
 
 
-def pauses(view: View, late: frozenset[str], moment: Moment) -> dict[str, Pause]:
-    """Return by provisioner why it makes no machine for now. ``late``: of :func:`late_nodes`.
+def get_provisioner_backoffs(
+    view: View, overdue: frozenset[str], moment: Moment
+) -> dict[str, ProvisionerBackoff]:
+    """Return the active backoff per provisioner, given the ``overdue`` nodes.
 
-    Nodes of ours that never became ready stay, and cost (spec 6.1 knows no limit). One may be bad
-    luck. After two the next is waited for as long as a machine may take to get a node, twice as
-    long after each further one; until a younger one is ready, or they are gone.
+    Nodes that never become ready are not deleted and keep costing money. After two in a row, the
+    provisioner waits for the registration timeout, doubling with each further node. The backoff
+    ends when a newer node is ready or the failed nodes are gone.
     """
-    if not late:
-        return {}  # As nearly always: nobody has to be looked at.
+    if not overdue:
+        return {}  # The common case, which needs no scan.
     failed: dict[str, list[tuple[datetime, str]]] = {}
-    newest_up: dict[str, datetime] = {}
+    newest_ready: dict[str, datetime] = {}
     for node in view.all(NODES).values():
-        owner, made_at = node.provisioner_name, node.metadata.creation_timestamp
-        if not owner or node.is_deleting or made_at is None or not is_ours(view, node):
+        provisioner, created_at = node.provisioner_name, node.metadata.creation_timestamp
+        if (
+            not provisioner
+            or node.is_deleting
+            or created_at is None
+            or not is_managed_node(view, node)
+        ):
             continue
         if node.is_initialized:
-            newest_up[owner] = max(newest_up.get(owner, made_at), made_at)
-        elif node.name in late:
-            failed.setdefault(owner, []).append((made_at, node.name))
-    found = {}
-    for owner, nodes in sorted(failed.items()):
-        up_at = newest_up.get(owner)
-        row = sorted(one for one in nodes if up_at is None or one[0] > up_at)
-        left_s = _pause_s(view, len(row)) - moment.since_s(row[-1][0]) if len(row) > 1 else 0.0
+            newest_ready[provisioner] = max(newest_ready.get(provisioner, created_at), created_at)
+        elif node.name in overdue:
+            failed.setdefault(provisioner, []).append((created_at, node.name))
+    backoffs = {}
+    for provisioner, nodes in sorted(failed.items()):
+        ready_created_at = newest_ready.get(provisioner)
+        streak = sorted(
+            failure
+            for failure in nodes
+            if ready_created_at is None or failure[0] > ready_created_at
+        )
+        left_s = (
+            _get_backoff_s(view, len(streak)) - moment.since_s(streak[-1][0])
+            if len(streak) > 1
+            else 0.0
+        )
         if left_s > 0:
-            found[owner] = Pause(tuple(name for _, name in row), left_s)
-    return found
+            backoffs[provisioner] = ProvisionerBackoff(tuple(name for _, name in streak), left_s)
+    return backoffs
 
 
-def _pause_s(view: View, count: int) -> float:
-    """From when the last one was made: 30 min after two by default, doubling to four hours."""
-    cadence = view.settings.cadence
-    return doubled_s(cadence.registration_limit_s, count - 1, cadence.no_show_memory_most_s)
+def _get_backoff_s(view: View, count: int) -> float:
+    """Counted from the last node's creation: 30 minutes after two, doubling to four hours."""
+    timing = view.settings.cadence
+    return exponential_delay_s(timing.registration_limit_s, count - 1, timing.no_show_memory_most_s)
 
 
-def _unsettled_s(node: Node, moment: Moment) -> float:
-    ready = condition_of(node.status.conditions, "Ready")
+def _get_unready_duration_s(node: Node, moment: Moment) -> float:
+    ready = find_condition(node.status.conditions, "Ready")
     changed_at = ready.last_transition_time if ready is not None else None
-    known = [at for at in (node.metadata.creation_timestamp, changed_at) if at is not None]
-    return moment.since_s(max(known, default=None))
+    times = [at for at in (node.metadata.creation_timestamp, changed_at) if at is not None]
+    return moment.since_s(max(times, default=None))
 
 
-def _limit_s(view: View, node: Node) -> float:
-    cadence = view.settings.cadence
-    was_up = node.is_initialized or not node.provisioner_name
-    return cadence.unready_node_limit_s if was_up else cadence.registration_limit_s
+def _get_timeout_s(view: View, node: Node) -> float:
+    timing = view.settings.cadence
+    was_ready = node.is_initialized or not node.provisioner_name
+    return timing.unready_node_limit_s if was_ready else timing.registration_limit_s

@@ -17,26 +17,26 @@ from unmoor.model.kinds import MACHINES
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy.drain import Plan
+from unmoor.policy.drain import DrainPlan
 
 MARGIN_S = 10.0
 """A pod is evicted early enough to end this long before the instance does."""
 PLANNING_S = 10.0
-"""How long provisioning gets to plan a destination for a pod. Without one, the pod goes."""
+"""How long provisioning may take to plan a destination before the pod is evicted anyway."""
 
 
-def reclaim_at(view: View, node: Node) -> datetime | None:
+def get_reclaim_time(view: View, node: Node) -> datetime | None:
     """Return when the cloud reclaims the node's instance, None if it has not warned."""
-    times = (machine.reclaim_at for machine in view.machines_of(node.provider_id))
+    times = (machine.reclaim_at for machine in view.machines_by_provider_id(node.provider_id))
     return min(filter(None, times), default=None)
 
 
-def seconds_left(view: View, node: Node, moment: Moment) -> float | None:
+def get_remaining_s(view: View, node: Node, moment: Moment) -> float | None:
     """Return the time in which the node's pods must end, None without a warning."""
-    deadline = reclaim_at(view, node)
+    deadline = get_reclaim_time(view, node)
     return None if deadline is None else (deadline - moment.wall).total_seconds() - MARGIN_S
 
 
@@ -46,7 +46,7 @@ def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
         owner.uid
         for machine in view.all(MACHINES).values()
         if machine.is_deleting and machine.reclaim_at is not None
-        for node in view.nodes_of(machine.provider_id)
+        for node in view.nodes_by_provider_id(machine.provider_id)
         for pod in view.pods_on(node.name)
         for owner in pod.metadata.owner_references
     }
@@ -60,35 +60,35 @@ def find_displaced(view: View, pods: Sequence[Pod]) -> dict[str, Key]:
 
 
 def select_evictions(
-    view: View, plan: Plan, moment: Moment, *, left_s: float, draining_s: float
-) -> Plan:
+    view: View, plan: DrainPlan, moment: Moment, *, left_s: float, draining_s: float
+) -> DrainPlan:
     """Return the plan with the pods to evict now. Those out of time go first, in any tier."""
-    if plan.forced:
+    if plan.to_force_delete:
         return plan
     urgent = [pod for pod in plan.waiting if not pod.is_deleting and pod.grace_s >= left_s]
     movable = [
         pod
-        for pod in plan.turn
+        for pod in plan.to_evict
         if pod.grace_s < left_s and not _awaits_replacement(view, pod, moment, draining_s)
     ]
     urgent.sort(key=lambda pod: (-pod.grace_s, pod.key))
-    return msgspec.structs.replace(plan, turn=(*urgent, *movable))
+    return msgspec.structs.replace(plan, to_evict=(*urgent, *movable))
 
 
-def _takes_pods(view: View, destination: Machine | Node | None) -> bool:
+def _is_ready_for_pods(view: View, destination: Machine | Node | None) -> bool:
     if destination is None or destination.is_deleting:
         return False
     if isinstance(destination, Machine):
         return destination.is_initialized
-    is_unmanaged = not view.machines_of(destination.provider_id)
+    is_unmanaged = not view.machines_by_provider_id(destination.provider_id)
     return destination.is_ready and (destination.is_initialized or is_unmanaged)
 
 
 def _awaits_replacement(view: View, pod: Pod, moment: Moment, draining_s: float) -> bool:
-    """Provisioning renews a destination for as long as it stands, and replaces one that failed."""
-    planned = view.answer(Asked.DESTINATION, pod.uid)
+    """Provisioning renews a valid destination and replaces one that failed."""
+    planned = view.observation(QueryKind.DESTINATION, pod.uid)
     if planned is None or planned.result is None:
-        return not pod.is_naked and draining_s < PLANNING_S
-    if _takes_pods(view, view.find(planned.result)):
+        return not pod.is_unmanaged and draining_s < PLANNING_S
+    if _is_ready_for_pods(view, view.get_by_ref(planned.result)):
         return False
     return moment.mono < planned.at.after(view.settings.cadence.pending_pod_retry_s + PLANNING_S)

@@ -1,10 +1,4 @@
-"""Where do the pods of a node go when other nodes are due by the same method?
-
-Not onto those, or they would move again with each node of the roll: the plan uses the other nodes
-and new machines. ``unmoor.steering`` switches it off, together with the taint that enforces it.
-
-Must not: know any method.
-"""
+"""Pod placement during a rolling replacement."""
 
 from __future__ import annotations
 
@@ -12,42 +6,58 @@ from collections.abc import Iterator, Sequence
 
 from unmoor.model.node import Node
 from unmoor.policy import candidates, observing, spares
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import SchedulingOutcome
 from unmoor.policy.verdict import Method, Reason
 
-PASSING = frozenset({Reason.BUDGET, Reason.NOMINATED})
-"""What keeps a node from going only for a moment."""
+TRANSIENT_BLOCKERS = frozenset({Reason.PDB_BLOCKED, Reason.NOMINATED})
+"""Reasons that block a node only briefly."""
 
 
-def due(look: Look, method: Method, wants: candidates.Wants) -> list[Node]:
-    """Return the nodes that a method wants and that nothing protects for long, by name."""
-    view, found = look.view, []
-    for one in candidates.find(view, method, wants, look.moment, look.roster).judged:
-        if one.candidate is None and any(each.reason not in PASSING for each in one.verdicts):
+def find_due_nodes(
+    ctx: DisruptionContext, method: Method, should_disrupt: candidates.ShouldDisrupt
+) -> list[Node]:
+    """Return the nodes that a method should disrupt and that are at most briefly blocked."""
+    view, nodes = ctx.view, []
+    for result in candidates.scan_nodes(
+        view, method, should_disrupt, ctx.moment, ctx.candidate_cache
+    ).results:
+        if result.candidate is None and any(
+            verdict.reason not in TRANSIENT_BLOCKERS for verdict in result.verdicts
+        ):
             continue
-        node = view.node(one.verdict.subject.name)
-        owner = None if node is None else view.provisioner(node.provisioner_name)
-        if node and owner and (look.is_observing or not observing.why(view, method, owner)):
-            found.append(node)
-    return found
+        node = view.node(result.verdict.subject.name)
+        provisioner = None if node is None else view.provisioner(node.provisioner_name)
+        if (
+            node
+            and provisioner
+            and (ctx.is_observing or not observing.get_observe_reason(view, method, provisioner))
+        ):
+            nodes.append(node)
+    return nodes
 
 
-def outcomes(
-    look: Look, method: Method, wants: candidates.Wants, nodes: Sequence[str], plain: Outcome
-) -> Iterator[Outcome]:
-    """Yield the ways to do without ``nodes``, the best first; the last is ``plain``.
+def rank_outcomes(
+    ctx: DisruptionContext,
+    method: Method,
+    should_disrupt: candidates.ShouldDisrupt,
+    nodes: Sequence[str],
+    default: SchedulingOutcome,
+) -> Iterator[SchedulingOutcome]:
+    """Yield the feasible outcomes of removing ``nodes``, best first and ``default`` last.
 
-    ``plain``: the outcome with all nodes open. Better is one that moves no pod onto a node that is
-    due, unless the pods have no other place (a limit, a shortage); and better than either is the
-    same with ``spares``.
+    ``default`` is the outcome with all nodes schedulable. An outcome that moves no pod onto a due
+    node is preferred, but limits or capacity errors may rule it out. Each outcome is preceded by
+    its variant with surge machines, if it needs any.
     """
-    is_on = look.view.settings.steering
-    closed = {node.name for node in due(look, method, wants)} if is_on else set()
-    ways = [plain]
-    if look.simulation is not None and not closed.isdisjoint(plain.plan.placements.values()):
-        ways.insert(0, look.simulation.with_cordoned(closed).without(nodes))
-    for one in (one for one in ways if one.is_possible):
-        if (wider := spares.added(look, nodes, one, closed)) is not one:
-            yield wider
-        yield one
+    is_enabled = ctx.view.settings.steering
+    due_nodes = (
+        {node.name for node in find_due_nodes(ctx, method, should_disrupt)} if is_enabled else set()
+    )
+    alternatives = [default]
+    if ctx.simulation is not None and not due_nodes.isdisjoint(default.plan.placements.values()):
+        alternatives.insert(0, ctx.simulation.with_cordoned(due_nodes).simulate_removal(nodes))
+    for outcome in (outcome for outcome in alternatives if outcome.is_feasible):
+        if (with_surge := spares.add_surge_machines(ctx, nodes, outcome, due_nodes)) is not outcome:
+            yield with_surge
+        yield outcome

@@ -1,10 +1,8 @@
-"""What can be said of nodes going together before anything is simulated, by adding up alone.
+"""A cheap capacity check that rules out node sets before they are simulated.
 
-What their pods use must be no more than what the others have free, and one machine besides where
-one may come. That is necessary, never enough: so what it rules out need not be tried, and a search
-can begin near to what is possible.
-
-Must not: choose nodes, or place pods.
+The requests of the moved pods must fit into the total free capacity of the other nodes, plus one
+replacement if allowed. This is necessary but not sufficient, so it prunes the search and gives it a
+starting point.
 """
 
 from __future__ import annotations
@@ -18,144 +16,149 @@ from typing import NamedTuple, TypeAlias
 from unmoor.model import resources
 from unmoor.model.instance import InstanceType
 from unmoor.policy.command import Candidate
-from unmoor.policy.simulation import Simulation
+from unmoor.policy.simulation import SchedulingSimulation
 
-Amounts: TypeAlias = tuple[int, ...]
-"""Of each resource in ``WEIGHED``."""
-WEIGHED = (resources.CPU, resources.MEMORY, resources.PODS)
-NOTHING: Amounts = (0,) * len(WEIGHED)
+ResourceVector: TypeAlias = tuple[int, ...]
+"""One amount per resource in ``TRACKED_RESOURCES``."""
+TRACKED_RESOURCES = (resources.CPU, resources.MEMORY, resources.PODS)
+ZERO: ResourceVector = (0,) * len(TRACKED_RESOURCES)
 
 
-class Share(NamedTuple):
-    """One node: what would move, and what it has free besides."""
+class NodeCapacity(NamedTuple):
+    """The requests of a node's movable pods, and its free capacity."""
 
-    used: Amounts
-    free: Amounts
+    used: ResourceVector
+    free: ResourceVector
 
     @property
-    def given_up(self) -> Amounts:
-        """What the others have less when it goes: its pods come, its free room is gone."""
-        return plus(self.used, self.free)
+    def capacity_lost(self) -> ResourceVector:
+        """Free capacity that the cluster loses with this node: its pods plus its headroom."""
+        return add_vectors(self.used, self.free)
 
 
-class Machine(NamedTuple):
-    """A type that may come: its room, and the least that it may cost."""
+class ReplacementOption(NamedTuple):
+    """An instance type's capacity and lowest price."""
 
-    room: Amounts
+    capacity: ResourceVector
     price: float
 
 
-class Room:
-    """What nodes have and use, added up once for a search."""
+class CapacityPrecheck:
+    """Capacity totals, computed once per search."""
 
-    def __init__(self, simulation: Simulation, candidates: Iterable[Candidate]) -> None:
-        """Of these nodes and of all others together."""
-        free = simulation.free(WEIGHED)
-        self.free: Amounts = tuple(free[name] for name in WEIGHED)
-        self._shares = {one.node.name: _share(simulation, one.node.name) for one in candidates}
+    def __init__(self, simulation: SchedulingSimulation, candidates: Iterable[Candidate]) -> None:
+        """Compute the capacity of each candidate and the free capacity of the cluster."""
+        free = simulation.get_total_free(TRACKED_RESOURCES)
+        self.free: ResourceVector = tuple(free[name] for name in TRACKED_RESOURCES)
+        self._capacities = {
+            candidate.node.name: _get_node_capacity(simulation, candidate.node.name)
+            for candidate in candidates
+        }
         self._types = simulation.types
 
     @cached_property
-    def machines(self) -> tuple[Machine, ...]:
-        """The types that no other beats in both room and price."""
-        return _best(filter(None, map(_machine, self._types.values())))
+    def replacement_options(self) -> tuple[ReplacementOption, ...]:
+        """The instance types that no other type beats in both capacity and price."""
+        return _pareto_optimal(filter(None, map(_to_replacement_option, self._types.values())))
 
     @property
-    def largest(self) -> Amounts:
-        """Return the room of the largest machine: of the most cores, of these the most memory."""
-        return max((one.room for one in self.machines), default=NOTHING)
+    def largest_replacement(self) -> ResourceVector:
+        """The capacity of the largest instance type, by CPU and then memory."""
+        return max((option.capacity for option in self.replacement_options), default=ZERO)
 
-    def share_of(self, candidate: Candidate) -> Share:
-        """Return what a node uses and has free."""
-        return self._shares[candidate.node.name]
+    def get_capacity(self, candidate: Candidate) -> NodeCapacity:
+        """Return a node's used and free capacity."""
+        return self._capacities[candidate.node.name]
 
-    def overflow(self, going: Iterable[Candidate]) -> Amounts:
-        """Return what certainly finds no room on the nodes that stay; nothing where all might."""
-        return tuple(max(-one, 0) for one in self._left(going))
+    def get_overflow(self, removed: Iterable[Candidate]) -> ResourceVector:
+        """Return the requests that certainly do not fit on the remaining nodes."""
+        return tuple(max(-amount, 0) for amount in self._get_remaining(removed))
 
-    def _left(self, going: Iterable[Candidate]) -> Amounts:
-        left = self.free
-        for one in going:
-            left = minus(left, self.share_of(one).given_up)
-        return left
+    def _get_remaining(self, removed: Iterable[Candidate]) -> ResourceVector:
+        remaining = self.free
+        for candidate in removed:
+            remaining = subtract_vectors(remaining, self.get_capacity(candidate).capacity_lost)
+        return remaining
 
-    def may_go(self, going: Sequence[Candidate], price: float | None) -> bool:
-        """False when these certainly cannot go.
+    def may_fit(self, removed: Sequence[Candidate], price: float | None) -> bool:
+        """Return False if these nodes certainly cannot be removed together.
 
-        ``price``: a machine may come that costs less than this, none for None.
+        A replacement must cost less than ``price``; None allows no replacement.
         """
-        over = self.overflow(going)
-        if not any(over):
+        overflow = self.get_overflow(removed)
+        if not any(overflow):
             return True
         return price is not None and any(
-            one.price < price and fits(over, one.room) for one in self.machines
+            option.price < price and vector_fits(overflow, option.capacity)
+            for option in self.replacement_options
         )
 
-    def as_many(
+    def select_greedily(
         self,
         ordered: Iterable[Candidate],
-        more: Amounts = NOTHING,
-        besides: Iterable[Candidate] = (),
-        most: float = inf,
+        extra: ResourceVector = ZERO,
+        already_removed: Iterable[Candidate] = (),
+        max_nodes: float = inf,
     ) -> list[Candidate]:
-        """Return those that may go together, the first ``most``; who is too much is left out.
+        """Select up to ``max_nodes`` nodes in order, skipping those that do not fit.
 
-        ``more``: the room of a machine that comes. ``besides``: who goes already.
+        ``extra`` is a replacement's capacity. ``already_removed`` are nodes selected earlier.
         """
-        left = plus(self._left(besides), more)
-        going: list[Candidate] = []
-        for one in ordered:
-            if len(going) >= most:
+        remaining = add_vectors(self._get_remaining(already_removed), extra)
+        selected: list[Candidate] = []
+        for candidate in ordered:
+            if len(selected) >= max_nodes:
                 break
-            given_up = self.share_of(one).given_up
-            if fits(given_up, left):
-                left = minus(left, given_up)
-                going.append(one)
-        return going
+            lost = self.get_capacity(candidate).capacity_lost
+            if vector_fits(lost, remaining):
+                remaining = subtract_vectors(remaining, lost)
+                selected.append(candidate)
+        return selected
 
 
-def plus(one: Amounts, other: Amounts) -> Amounts:
-    """Both together."""
-    return tuple(map(add, one, other))
+def add_vectors(left: ResourceVector, right: ResourceVector) -> ResourceVector:
+    """Return the element-wise sum."""
+    return tuple(map(add, left, right))
 
 
-def minus(one: Amounts, other: Amounts) -> Amounts:
-    """What is left."""
-    return tuple(map(sub, one, other))
+def subtract_vectors(left: ResourceVector, right: ResourceVector) -> ResourceVector:
+    """Return the element-wise difference."""
+    return tuple(map(sub, left, right))
 
 
-def fits(wanted: Amounts, room: Amounts) -> bool:
-    """True when there is room for it."""
-    return all(map(le, wanted, room))
+def vector_fits(requested: ResourceVector, available: ResourceVector) -> bool:
+    """Return whether every requested amount is available."""
+    return all(map(le, requested, available))
 
 
-def amounts_of(given: resources.Resources) -> Amounts:
-    """Those that are weighed."""
-    return tuple(given.get(name, 0) for name in WEIGHED)
+def to_vector(amounts: resources.Resources) -> ResourceVector:
+    """Return the amounts of the tracked resources."""
+    return tuple(amounts.get(name, 0) for name in TRACKED_RESOURCES)
 
 
-def _share(simulation: Simulation, name: str) -> Share:
-    load = simulation.load_of(name)
-    used = amounts_of(load.used)
-    # Where nobody is taken, no room is given up.
-    free = amounts_of(load.free) if load.is_open else NOTHING
-    return Share(used, tuple(max(one, 0) for one in free))
+def _get_node_capacity(simulation: SchedulingSimulation, name: str) -> NodeCapacity:
+    load = simulation.get_load(name)
+    used = to_vector(load.used)
+    # An unschedulable node has no usable free capacity to lose.
+    free = to_vector(load.free) if load.is_schedulable else ZERO
+    return NodeCapacity(used, tuple(max(amount, 0) for amount in free))
 
 
-def _machine(one: InstanceType) -> Machine | None:
-    prices = [each.price_usd_per_h for each in one.offerings if each.is_available]
-    known = [price for price in prices if price]
-    if not known:
+def _to_replacement_option(instance_type: InstanceType) -> ReplacementOption | None:
+    prices = [
+        offering.price_usd_per_h for offering in instance_type.offerings if offering.is_available
+    ]
+    known_prices = [price for price in prices if price]
+    if not known_prices:
         return None
-    # How many pods it takes, and what it keeps for itself, depends on who launches it.
-    room = {**one.capacity, resources.PODS: resources.AMOUNT_LIMIT}
-    return Machine(amounts_of(room), min(known))
+    # The pod limit and the reserved overhead depend on the provisioner.
+    capacity = {**instance_type.capacity, resources.PODS: resources.MAX_AMOUNT}
+    return ReplacementOption(to_vector(capacity), min(known_prices))
 
 
-def _best(machines: Iterable[Machine]) -> tuple[Machine, ...]:
-    """Those that are the largest at their price, or the cheapest of their size."""
-    kept: list[Machine] = []
-    for one in sorted(machines, key=lambda each: (each.price, each.room)):
-        if not any(fits(one.room, other.room) for other in reversed(kept)):
-            kept.append(one)
+def _pareto_optimal(options: Iterable[ReplacementOption]) -> tuple[ReplacementOption, ...]:
+    kept: list[ReplacementOption] = []
+    for option in sorted(options, key=lambda option: (option.price, option.capacity)):
+        if not any(vector_fits(option.capacity, other.capacity) for other in reversed(kept)):
+            kept.append(option)
     return tuple(kept)

@@ -1,10 +1,7 @@
-"""Whose is each node, who counts on it, and what of them holds it back? Found out once for a look.
+"""Per-node data that all disruption methods share within one pass.
 
-All methods ask the same. And in the next look the same holds of a node with the very same pods,
-unless one of them is on its way out, which is a matter of time, or is of a namespace in which a
-budget has changed.
-
-Must not: judge a node (``candidates``).
+An entry is reused in the next pass if the node has the same pod objects, none of them is
+terminating or has timed protection, and no PDB changed in their namespaces.
 """
 
 from __future__ import annotations
@@ -17,7 +14,7 @@ from typing import TypeAlias
 import msgspec
 
 from unmoor.model.disruption_budget import PodDisruptionBudget
-from unmoor.model.kinds import BUDGETS, NODES
+from unmoor.model.kinds import NODES, PDBS
 from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
@@ -30,113 +27,124 @@ from unmoor.policy.command import Candidate
 from unmoor.policy.verdict import Method, Verdict
 
 _Key: TypeAlias = tuple[Method, str, str, str]
-"""For whom it was found, and what it names: uids of node and machine, and the machine's name."""
+"""The method, node UID, machine UID and machine name."""
 
 
 class _Entry(msgspec.Struct, frozen=True, gc=False):
-    """One node. ``is_timeless``: none of its pods is on its way out."""
+    """Cached data for one node."""
 
     pods: tuple[Pod, ...]
     counted: tuple[Pod, ...]
-    is_timeless: bool
+    is_time_independent: bool
     namespaces: frozenset[str]
     blocking: dict[_Key, tuple[Verdict, ...]]
 
-    def holds_for(self, there: tuple[Pod, ...]) -> bool:
-        """The same would be found of a node with these pods, whenever it is looked at."""
-        is_same = len(self.pods) == len(there) and all(map(is_, self.pods, there))
-        return is_same and self.is_timeless
+    def is_valid_for(self, node_pods: tuple[Pod, ...]) -> bool:
+        """Return whether the entry can be reused for these pods at any later time."""
+        is_same = len(self.pods) == len(node_pods) and all(map(is_, self.pods, node_pods))
+        return is_same and self.is_time_independent
 
 
-class Roster:
-    """What is to be known of each node in one view, at one moment, whatever the method."""
+class CandidateCache:
+    """Method-independent node data for one view and moment."""
 
     def __init__(
-        self, view: View, moment: Moment, before: Roster | None = None, *, is_of_all: bool = False
+        self,
+        view: View,
+        moment: Moment,
+        previous: CandidateCache | None = None,
+        *,
+        index_pods: bool = False,
     ) -> None:
-        """``before``: what the last look has found. ``is_of_all``: most nodes are asked about."""
+        """``previous`` is the last pass's cache. Set ``index_pods`` if most nodes are queried."""
         self.view = view
         self.moment = moment
-        self._patience = pods.patience_of(view)
-        self._pods = view.pods_by_node() if is_of_all else None
+        self._timeouts = pods.get_stuck_timeouts(view)
+        self._pods = view.pods_by_node() if index_pods else None
         self._unreadable = view.nodes_with_unreadable_pods()
         self._machines: dict[str, Machine | None] = {}
         self._errors: dict[int, tuple[FieldError, ...]] = {}
         self.entries: dict[str, _Entry] = {}
-        """What was found so far, by node; never changed by who looks later."""
-        changed = None if before is None else view.changed_since(before.view, BUDGETS)
-        self._stale = frozenset(namespace for namespace, _ in changed or ())
-        self._known = {} if before is None or changed is None else before.entries
-        self._budgets: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
+        """The entries computed so far, by node name. Later passes never modify them."""
+        changed = None if previous is None else view.changed_since(previous.view, PDBS)
+        self._stale_namespaces = frozenset(namespace for namespace, _ in changed or ())
+        self._previous_entries = {} if previous is None or changed is None else previous.entries
+        self._pdbs: dict[tuple[str, int], tuple[PodDisruptionBudget, ...]] = {}
         self.candidates: dict[str, Candidate] = {}
-        """The nodes that a method was asked about, by name: the next one is asked at once."""
+        """Candidates built so far, by node name, reused by later methods."""
 
     @cached_property
     def nodes(self) -> list[Node]:
-        """The nodes that the methods are asked about, by name."""
+        """The nodes that the methods evaluate, sorted by name."""
         return self.view.sorted(NODES)
 
-    def narrow(self, is_meant: Callable[[Node], bool]) -> None:
-        """Ask the methods about some nodes only; the others still take pods."""
-        self.nodes = [*filter(is_meant, self.nodes)]
+    def restrict(self, predicate: Callable[[Node], bool]) -> None:
+        """Evaluate only the matching nodes. The others can still receive pods."""
+        self.nodes = [*filter(predicate, self.nodes)]
 
-    def budgets_over(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
-        """Return the budgets that select a pod of this view; pods of a workload share labels."""
+    def get_pdbs(self, pod: Pod) -> tuple[PodDisruptionBudget, ...]:
+        """Return the PDBs that select a pod, cached by its shared labels object."""
         key = (pod.metadata.namespace, id(pod.metadata.labels))
-        if key not in self._budgets:
-            self._budgets[key] = drain.budgets_over(self.view, pod)
-        return self._budgets[key]
+        if key not in self._pdbs:
+            self._pdbs[key] = drain.get_pdbs(self.view, pod)
+        return self._pdbs[key]
 
-    def machine_of(self, node: Node) -> Machine | None:
-        """Return the machine behind a node of ours, None when it is not ours or has none."""
+    def get_machine(self, node: Node) -> Machine | None:
+        """Return the node's Machine, or None if it has none or is not managed."""
         if node.name not in self._machines:
-            machine = self.view.machine_of(node)
-            is_ours = machine is not None and ownership.is_ours(self.view, node)
-            found = observing.as_supposed(self.view, machine) if machine and is_ours else None
-            self._machines[node.name] = found
+            machine = self.view.machine_for_node(node)
+            is_managed = machine is not None and ownership.is_managed_node(self.view, node)
+            managed = (
+                observing.with_observed_conditions(self.view, machine)
+                if machine and is_managed
+                else None
+            )
+            self._machines[node.name] = managed
         return self._machines[node.name]
 
-    def errors_of(self, provisioner: Provisioner) -> tuple[FieldError, ...]:
-        """Return all that is wrong with a provisioner of this view."""
-        found = self._errors.get(id(provisioner))
-        if found is None:
-            found = self._errors[id(provisioner)] = validate(provisioner)
-        return found
+    def get_errors(self, provisioner: Provisioner) -> tuple[FieldError, ...]:
+        """Return the provisioner's validation errors."""
+        errors = self._errors.get(id(provisioner))
+        if errors is None:
+            errors = self._errors[id(provisioner)] = validate(provisioner)
+        return errors
 
-    def counted(self, node: str) -> tuple[Pod, ...]:
-        """Return the pods that make a node not empty."""
-        return self._entry(node).counted
+    def get_counted_pods(self, node: str) -> tuple[Pod, ...]:
+        """Return the pods that make a node non-empty."""
+        return self._get_entry(node).counted
 
-    def blocking(
-        self, candidate: Candidate, method: Method, find: Callable[[], Iterable[Verdict]]
+    def get_pod_verdicts(
+        self, candidate: Candidate, method: Method, compute: Callable[[], Iterable[Verdict]]
     ) -> tuple[Verdict, ...]:
-        """Return what its pods have against its going; ``find`` finds it out, if need be."""
+        """Return the blocking verdicts from the node's pods, calling ``compute`` on a miss."""
         node, machine = candidate.node, candidate.machine
         if node.name in self._unreadable:
-            return tuple(find())
-        found = self._entry(node.name).blocking
+            return tuple(compute())
+        cached = self._get_entry(node.name).blocking
         key = (method, node.uid, machine.uid, machine.name)
-        if key not in found:
-            found[key] = tuple(find())
-        return found[key]
+        if key not in cached:
+            cached[key] = tuple(compute())
+        return cached[key]
 
-    def _entry(self, node: str) -> _Entry:
-        found = self.entries.get(node)
-        if found is None:
-            found = self.entries[node] = self._made(node)
-        return found
+    def _get_entry(self, node: str) -> _Entry:
+        entry = self.entries.get(node)
+        if entry is None:
+            entry = self.entries[node] = self._build_entry(node)
+        return entry
 
-    def _made(self, node: str) -> _Entry:
-        there = self.view.pods_on(node) if self._pods is None else self._pods.get(node, ())
-        known = self._known.get(node)
-        if known is not None and known.holds_for(there):
-            if known.namespaces.isdisjoint(self._stale):
-                return known
-            return msgspec.structs.replace(known, blocking={})
+    def _build_entry(self, node: str) -> _Entry:
+        node_pods = self.view.pods_on(node) if self._pods is None else self._pods.get(node, ())
+        previous = self._previous_entries.get(node)
+        if previous is not None and previous.is_valid_for(node_pods):
+            if previous.namespaces.isdisjoint(self._stale_namespaces):
+                return previous
+            return msgspec.structs.replace(previous, blocking={})
         return _Entry(
-            pods=there,
-            counted=pods.counted(there, self.moment, self._patience),
-            is_timeless=not any(pod.is_deleting or protection.is_timed(pod) for pod in there),
-            namespaces=frozenset(pod.namespace for pod in there),
+            pods=node_pods,
+            counted=pods.filter_counted(node_pods, self.moment, self._timeouts),
+            is_time_independent=not any(
+                pod.is_deleting or protection.has_timed_protection(pod) for pod in node_pods
+            ),
+            namespaces=frozenset(pod.namespace for pod in node_pods),
             blocking={},
         )

@@ -1,7 +1,4 @@
-"""What does a command change on the bill, where its method did not ask?
-
-Must not: simulate, or influence a decision.
-"""
+"""Command savings."""
 
 from __future__ import annotations
 
@@ -10,27 +7,29 @@ from math import inf, isfinite
 from unmoor.engine import node_classes
 from unmoor.model.snapshot import View
 from unmoor.policy.command import Command
-from unmoor.policy.costs import Costs
-from unmoor.policy.removal import worst_price
+from unmoor.policy.costs import NodePricer
+from unmoor.policy.removal import get_worst_launch_price
 
 
-def saving_usd_per_h(view: View, command: Command) -> float | None:
-    """Return the price of its nodes less that of its replacements; None when one is unknown.
+def compute_saving_usd_per_h(view: View, command: Command) -> float | None:
+    """Return the price of the nodes minus that of the replacements, or None if unknown.
 
-    Negative where the replacements cost more. Each counts as in ``removal``: its cheapest type, at
-    the dearest offering.
+    The result is negative if the replacements cost more. As in consolidation, each replacement is
+    priced as its cheapest type at that type's most expensive offering.
     """
-    pools = {new.provisioner for new in command.replacements}
+    pools = {machine.provisioner for machine in command.replacements}
     types = {pool: node_classes.resolve_for_pool(view, pool) for pool in pools}
-    before = Costs(view).of_nodes(filter(None, (view.node(one.name) for one in command.nodes)))
+    before = NodePricer(view).get_total_price(
+        filter(None, (view.node(ref.name) for ref in command.nodes))
+    )
     after = sum(
         min(
             (
-                worst_price(types[new.provisioner][name], new.requirements)
-                for name in new.instance_types
+                get_worst_launch_price(types[machine.provisioner][name], machine.requirements)
+                for name in machine.instance_types
             ),
             default=inf,
         )
-        for new in command.replacements
+        for machine in command.replacements
     )
     return before - after if before is not None and isfinite(after) else None

@@ -1,10 +1,8 @@
-"""When is a search for several nodes repeated that has found nothing? (ADR 0020)
+"""Scheduling simulations for the disruption methods.
 
-A set of hundreds of nodes rests on the whole cluster, so no witness of it survives a change. The
-search rests instead, for a time in proportion to its work: a small cluster is searched in every
-look. Single nodes are looked at all the same, and when one can go the search comes first.
-
-Must not: hold back anything but the search. Losing this memory only makes it run sooner.
+Pending pods and pods on deleted nodes are placed first, and their capacity is not available to
+others. Pods are never moved to nodes that are uninitialized, NotReady or cordoned, nor to in-flight
+machines.
 """
 
 from __future__ import annotations
@@ -15,33 +13,42 @@ from unmoor.model.kinds import DISRUPTIONS, PROVISIONERS
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 
-PLACED_FREELY = 2_000
-"""A search that places no more pods than this does not rest."""
-PLACED_PER_S = 100
-"""A second of rest for so many pods beyond these."""
-REST_MAX_S = 300.0
+UNTHROTTLED_PLACEMENTS = 2_000
+"""A multi-node search with at most this many pod placements is not throttled."""
+PLACEMENTS_PER_THROTTLE_S = 100
+"""Each further batch of this many placements adds one second of delay."""
+MAX_THROTTLE_S = 300.0
 
 
-class Rest(msgspec.Struct, frozen=True):
-    """Until when, on the monotonic clock, and under which terms the search rests."""
+class SearchThrottle(msgspec.Struct, frozen=True):
+    """Delays a multi-node search that found nothing, until a monotonic time.
+
+    A result for hundreds of nodes depends on the whole cluster and cannot be cached, so the search
+    is delayed in proportion to its work. Small clusters are searched in every pass. Single-node
+    consolidation still runs; if it finds a node, the multi-node search runs first anyway. Losing
+    the throttle only makes the search run sooner.
+    """
 
     until: float
-    terms: tuple[object, ...]
+    fingerprint: tuple[object, ...]
 
-    def holds(self, view: View, moment: Moment) -> bool:
-        """False once the time is up, a command has come or ended, or a person has changed terms."""
-        return moment.mono < self.until and self.terms == _terms(view)
-
-
-def after(placed: int, view: View, moment: Moment) -> Rest:
-    """Return the rest after a search in vain that has placed so many pods."""
-    rest_s = min((placed - PLACED_FREELY) / PLACED_PER_S, REST_MAX_S)
-    return Rest(moment.mono + rest_s, _terms(view))
+    def is_active(self, view: View, moment: Moment) -> bool:
+        """Return False after the delay, or once settings, provisioners or commands change."""
+        return moment.mono < self.until and self.fingerprint == _get_fingerprint(view)
 
 
-def _terms(view: View) -> tuple[object, ...]:
+def compute_throttle(placements: int, view: View, moment: Moment) -> SearchThrottle:
+    """Return the throttle after an unsuccessful search with this many pod placements."""
+    delay_s = min((placements - UNTHROTTLED_PLACEMENTS) / PLACEMENTS_PER_THROTTLE_S, MAX_THROTTLE_S)
+    return SearchThrottle(moment.mono + delay_s, _get_fingerprint(view))
+
+
+def _get_fingerprint(view: View) -> tuple[object, ...]:
     return (
         view.settings,
-        [(one.spec, one.metadata.annotations) for one in view.sorted(PROVISIONERS)],
-        [(one.uid, one.phase) for one in view.sorted(DISRUPTIONS)],
+        [
+            (provisioner.spec, provisioner.metadata.annotations)
+            for provisioner in view.sorted(PROVISIONERS)
+        ],
+        [(command.uid, command.phase) for command in view.sorted(DISRUPTIONS)],
     )

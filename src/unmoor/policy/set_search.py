@@ -1,14 +1,12 @@
-"""Which set of nodes saves most when it goes, with one machine in its stead or none?
+"""Greedy search for the node set that saves the most, with at most one replacement.
 
-Room is what is scarce: a node that goes takes its free room along and asks for more. So those come
-first that cost most for the room that they have, the emptier before the fuller, as many as adding
-up allows. What has no place then says by how much that was too many; those that have such pods and
-are worth least stay, until everybody has a place. Then what was left out is tried once more.
+Free capacity is the scarce resource, so nodes are ranked by price per unit of capacity lost,
+emptier ones first. The search starts with as many as the capacity precheck allows. It then drops
+the lowest-ranked nodes with unschedulable pods until all pods fit, and finally retries the nodes
+that were left out.
 
-A machine lies in one zone, and pods that spread over zones, or have a disk in one, stay in theirs:
-so with a machine it is tried zone by zone.
-
-Must not: go on when the purse is empty.
+A replacement is in one zone, and pods with zonal spread or volumes cannot change zones, so the
+search with a replacement runs per zone. It stops when the work budget is spent.
 """
 
 from __future__ import annotations
@@ -18,184 +16,238 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 
 from unmoor.model import names
-from unmoor.policy.command import NODES_MAX, Candidate
-from unmoor.policy.look import Look
-from unmoor.policy.removal import Removal, possible, price_of
-from unmoor.policy.room import NOTHING, Room, amounts_of, fits, minus, plus
-from unmoor.policy.simulation import Outcome, Simulation
-from unmoor.policy.worth import removable, replaceable
+from unmoor.policy.command import MAX_COMMAND_NODES, Candidate
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.removal import Removal, get_total_price, try_removal
+from unmoor.policy.room import (
+    ZERO,
+    CapacityPrecheck,
+    add_vectors,
+    subtract_vectors,
+    to_vector,
+    vector_fits,
+)
+from unmoor.policy.simulation import SchedulingOutcome, SchedulingSimulation
+from unmoor.policy.worth import filter_deletable, filter_replaceable
 
 FILL_WEIGHT = 0.5
-"""A full node is worth so much less than an empty one: its pods have to move."""
-FIRST_TRIED = 8
-"""So many nodes are tried at first besides a set that may go."""
-GROWING_MAX = 30_000
-"""So many pods are placed for that: where hundreds of nodes go, the next command adds the rest."""
-MOVED_MAX = 3_000
-"""So many pods are moved by one set: what has no room besides is found out the sooner."""
-SPREAD_COSTS = 2
-"""So many times longer it takes to place a pod as a scheduler does that spreads."""
-HASTE = 1.5
-"""Each time that some are still too many, so many times more stay than adding up says."""
+"""A full node ranks this much lower than an empty one, because its pods must move."""
+INITIAL_GROW_BATCH = 8
+"""Number of nodes first tried in addition to a feasible set."""
+MAX_GROW_PLACEMENTS = 30_000
+"""Pod placements for growing a set. With hundreds of nodes, the next command adds the rest."""
+MAX_MOVED_PODS = 3_000
+"""Pods that one set may move. Smaller sets also fail faster in simulation."""
+SCORING_COST_FACTOR = 2
+"""Cost of placing a pod with default scoring, relative to bin packing."""
+SHRINK_GROWTH = 1.5
+"""After each failed attempt, this many times more capacity is dropped from the set."""
 
 
-class Purse:
-    """What a search may still spend: so many pods placed."""
+class WorkBudget:
+    """The number of pod placements that a search may still simulate."""
 
-    def __init__(self, placed: int) -> None:
-        """Begin with this."""
-        self.left = placed
+    def __init__(self, placements: int) -> None:
+        """Start with this many placements."""
+        self.remaining = placements
 
-    def spend(self, nodes: Iterable[Candidate], times: int = 1) -> bool:
-        """Pay for one simulation, or for one of so many times its price; False for not enough."""
-        self.left -= times * sum(len(one.pods) for one in nodes)
-        return self.left >= 0
+    def spend(self, nodes: Iterable[Candidate], factor: int = 1) -> bool:
+        """Charge one simulation, weighted by ``factor``. Return False if the budget is spent."""
+        self.remaining -= factor * sum(len(candidate.pods) for candidate in nodes)
+        return self.remaining >= 0
 
 
-def best_sets(
-    look: Look, room: Room, candidates: Sequence[Candidate], purse: Purse
+def find_best_subsets(
+    ctx: DisruptionContext,
+    precheck: CapacityPrecheck,
+    candidates: Sequence[Candidate],
+    work_budget: WorkBudget,
 ) -> Iterator[Removal]:
-    """Return what it takes to do without the best sets found: without a machine, then with one."""
-    simulation = look.simulation
+    """Yield the best removal without a replacement, then the best per zone with one."""
+    simulation = ctx.simulation
     assert simulation is not None, "without a simulation nothing is searched"
-    hopeless = simulation.hopeless([one.node.name for one in candidates])
-    hopeful = [one for one in candidates if one.node.name not in hopeless]
-    ordered = _ordered(simulation, room, hopeful)
-    groups = [(removable(look, ordered), 0)]
+    unremovable = simulation.find_unremovable([candidate.node.name for candidate in candidates])
+    viable = [candidate for candidate in candidates if candidate.node.name not in unremovable]
+    ordered = _rank_candidates(simulation, precheck, viable)
+    groups = [(filter_deletable(ctx, ordered), 0)]
     zones: dict[str, list[Candidate]] = {}
-    for one in replaceable(look, ordered):
-        zones.setdefault(one.node.metadata.labels.get(names.ZONE, ""), []).append(one)
+    for candidate in filter_replaceable(ctx, ordered):
+        zones.setdefault(candidate.node.metadata.labels.get(names.ZONE, ""), []).append(candidate)
     groups += [(zones[zone], 1) for zone in sorted(zones)]
-    for group, machines in groups:
-        removal = _Search(look, simulation, room, purse, machines).run(group)
+    for group, max_replacements in groups:
+        removal = _SubsetSearch(ctx, simulation, precheck, work_budget, max_replacements).run(group)
         if removal is not None:
             yield removal
 
 
-def _ordered(
-    simulation: Simulation, room: Room, candidates: Iterable[Candidate]
+def _rank_candidates(
+    simulation: SchedulingSimulation, precheck: CapacityPrecheck, candidates: Iterable[Candidate]
 ) -> list[Candidate]:
-    """Those that should go most first: what they cost for their share of all free room."""
+    """Sort by price per fraction of the cluster's free capacity, highest first."""
 
-    def worth(one: Candidate) -> float:
-        given_up = zip(room.share_of(one).given_up, room.free, strict=True)
-        scarce = sum(mine / whole for mine, whole in given_up if whole > 0)
-        price = price_of([one], simulation) or 0.0
-        return price * (1.0 - FILL_WEIGHT * simulation.fill_of(one.node.name)) / max(scarce, 1e-9)
+    def score(candidate: Candidate) -> float:
+        pairs = zip(precheck.get_capacity(candidate).capacity_lost, precheck.free, strict=True)
+        capacity_share = sum(lost / total for lost, total in pairs if total > 0)
+        price = get_total_price([candidate], simulation) or 0.0
+        return (
+            price
+            * (1.0 - FILL_WEIGHT * simulation.get_utilization(candidate.node.name))
+            / max(capacity_share, 1e-9)
+        )
 
     return sorted(
-        candidates, key=lambda one: (-worth(one), one.machine.replacement_since, one.node.name)
+        candidates,
+        key=lambda candidate: (
+            -score(candidate),
+            candidate.machine.replacement_since,
+            candidate.node.name,
+        ),
     )
 
 
-class _Search:
-    """One search. ``machines``: so many may come."""
+class _SubsetSearch:
+    """One search that allows up to ``max_replacements`` new machines."""
 
     def __init__(
-        self, look: Look, simulation: Simulation, room: Room, purse: Purse, machines: int
+        self,
+        ctx: DisruptionContext,
+        simulation: SchedulingSimulation,
+        precheck: CapacityPrecheck,
+        work_budget: WorkBudget,
+        max_replacements: int,
     ) -> None:
-        self._look = look
+        self._ctx = ctx
         self._simulation = simulation
-        self._room = room
-        self._purse = purse
-        self._machines = machines
+        self._precheck = precheck
+        self._work_budget = work_budget
+        self._max_replacements = max_replacements
 
     def run(self, ordered: Sequence[Candidate]) -> Removal | None:
-        """Begin with as many as may go, let some stay until all fit, add what still does."""
-        found = self._shrunk(ordered)
-        return found if self._machines else self._grown(found, ordered)
+        """Start with the largest plausible set, shrink it until it fits, then grow it."""
+        removal = self._shrink(ordered)
+        return removal if self._max_replacements else self._grow(removal, ordered)
 
-    def _shrunk(self, ordered: Sequence[Candidate]) -> Removal | None:
-        more = self._room.largest if self._machines else NOTHING
-        going = _at_once(self._room.as_many(ordered, more)[:NODES_MAX])
-        haste = 1.0
-        while going and self._purse.spend(going):
-            outcome = self._without(going)
-            staying = self._too_many(outcome, going, haste)
-            if not staying:
-                if not self._purse.spend(going, SPREAD_COSTS):
+    def _shrink(self, ordered: Sequence[Candidate]) -> Removal | None:
+        extra = self._precheck.largest_replacement if self._max_replacements else ZERO
+        selected = _limit_moved_pods(
+            self._precheck.select_greedily(ordered, extra)[:MAX_COMMAND_NODES]
+        )
+        shrink_factor = 1.0
+        while selected and self._work_budget.spend(selected):
+            outcome = self._simulate_packed(selected)
+            dropped = self._select_nodes_to_drop(outcome, selected, shrink_factor)
+            if not dropped:
+                if not self._work_budget.spend(selected, SCORING_COST_FACTOR):
                     return None
-                staying = self._too_many(self._spread(going), going, haste)
-            if not staying:
-                found = possible(self._look, going)
-                # A machine more may be needed where none was planned.
-                is_sure = not self._machines or (found and comes_about(self._simulation, found))
-                return found if is_sure else None
-            going = _less(going, staying)
-            haste *= HASTE
+                dropped = self._select_nodes_to_drop(
+                    self._simulate_scored(selected), selected, shrink_factor
+                )
+            if not dropped:
+                removal = try_removal(self._ctx, selected)
+                # The simulation may need a replacement although this search allows none.
+                is_verified = not self._max_replacements or (
+                    removal and fits_with_default_scoring(self._simulation, removal)
+                )
+                return removal if is_verified else None
+            selected = _exclude(selected, dropped)
+            shrink_factor *= SHRINK_GROWTH
         return None
 
-    def _without(self, going: Iterable[Candidate]) -> Outcome:
-        return self._simulation.without([one.node.name for one in going])
+    def _simulate_packed(self, selected: Iterable[Candidate]) -> SchedulingOutcome:
+        return self._simulation.simulate_removal([candidate.node.name for candidate in selected])
 
-    def _spread(self, going: Iterable[Candidate]) -> Outcome:
-        return self._simulation.spread_without([one.node.name for one in going])
+    def _simulate_scored(self, selected: Iterable[Candidate]) -> SchedulingOutcome:
+        return self._simulation.simulate_spread_removal(
+            [candidate.node.name for candidate in selected]
+        )
 
-    def _too_many(
-        self, outcome: Outcome, going: Sequence[Candidate], haste: float
+    def _select_nodes_to_drop(
+        self, outcome: SchedulingOutcome, selected: Sequence[Candidate], shrink_factor: float
     ) -> list[Candidate]:
-        """Those that had better stay, worth least first, so that others' pods have room."""
-        machines = sorted(outcome.machines, key=lambda one: (-len(one.pods), one.name))
-        outside = {pod for machine in machines[self._machines :] for pod in machine.pods}
-        refused = set(outcome.refused)
-        outside |= refused
-        misfits = [
-            (one, [pod for pod in self._simulation.moved_from(one.node.name) if pod.key in outside])
-            for one in going
+        """Return the nodes to drop so that the other pods fit, lowest-ranked first."""
+        machines = sorted(outcome.machines, key=lambda machine: (-len(machine.pods), machine.name))
+        unplaced = {pod for machine in machines[self._max_replacements :] for pod in machine.pods}
+        unschedulable = set(outcome.unschedulable)
+        unplaced |= unschedulable
+        unplaced_by_node = [
+            (
+                candidate,
+                [
+                    pod
+                    for pod in self._simulation.get_displaced_pods(candidate.node.name)
+                    if pod.key in unplaced
+                ],
+            )
+            for candidate in selected
         ]
-        missing = NOTHING
-        for _, pods in misfits:
+        missing = ZERO
+        for _, pods in unplaced_by_node:
             for pod in pods:
-                missing = plus(missing, amounts_of(self._simulation.needs_of(pod)))
-        missing = tuple(int(amount * haste) for amount in missing)
-        # Who has no place even on a new machine lacks more than room: half of their nodes stay.
-        stuck = sum(any(pod.key in refused for pod in pods) for _, pods in misfits)
-        staying: list[Candidate] = []
-        for one, pods in reversed(misfits):
-            is_stuck = any(pod.key in refused for pod in pods)
-            if pods and (not staying or not fits(missing, NOTHING) or (is_stuck and stuck > 1)):
-                staying.append(one)
+                missing = add_vectors(missing, to_vector(self._simulation.get_requests(pod)))
+        missing = tuple(int(amount * shrink_factor) for amount in missing)
+        # Pods that fit not even on a new machine lack more than capacity: drop half their nodes.
+        stuck = sum(any(pod.key in unschedulable for pod in pods) for _, pods in unplaced_by_node)
+        dropped: list[Candidate] = []
+        for candidate, pods in reversed(unplaced_by_node):
+            is_stuck = any(pod.key in unschedulable for pod in pods)
+            if pods and (not dropped or not vector_fits(missing, ZERO) or (is_stuck and stuck > 1)):
+                dropped.append(candidate)
                 stuck -= 2 if is_stuck else 0
-                missing = minus(missing, self._room.share_of(one).given_up)
-        return staying
+                missing = subtract_vectors(
+                    missing, self._precheck.get_capacity(candidate).capacity_lost
+                )
+        return dropped
 
-    def _grown(self, best: Removal | None, ordered: Sequence[Candidate]) -> Removal | None:
-        """Add what still fits: some at a time while that works, else fewer, at last one by one."""
-        going = [] if best is None else list(best.nodes)
-        waiting, many = _less(ordered, going), FIRST_TRIED
-        purse = Purse(min(GROWING_MAX, self._purse.left))
-        while waiting and len(going) < NODES_MAX:
-            room = NODES_MAX - len(going)
-            tried = self._room.as_many(waiting, besides=going, most=min(many, room))
-            if not tried or not purse.spend([*going, *tried]):
+    def _grow(self, best: Removal | None, ordered: Sequence[Candidate]) -> Removal | None:
+        """Add nodes in batches: double the batch on success and halve it on failure."""
+        selected = [] if best is None else list(best.nodes)
+        remaining, batch_size = _exclude(ordered, selected), INITIAL_GROW_BATCH
+        work_budget = WorkBudget(min(MAX_GROW_PLACEMENTS, self._work_budget.remaining))
+        while remaining and len(selected) < MAX_COMMAND_NODES:
+            slots = MAX_COMMAND_NODES - len(selected)
+            batch = self._precheck.select_greedily(
+                remaining, already_removed=selected, max_nodes=min(batch_size, slots)
+            )
+            if not batch or not work_budget.spend([*selected, *batch]):
                 break
-            found = possible(self._look, [*going, *tried])
-            is_paid = found is not None and purse.spend(found.nodes, SPREAD_COSTS)
-            is_deletion = is_paid and found is not None and not found.is_replacement
-            if is_deletion and found is not None and comes_about(self._simulation, found):
-                best, going = found, list(found.nodes)
-                waiting, many = _less(waiting, tried), many * 2
-            elif len(tried) > 1:
-                many = len(tried) // 2
+            removal = try_removal(self._ctx, [*selected, *batch])
+            is_affordable = removal is not None and work_budget.spend(
+                removal.nodes, SCORING_COST_FACTOR
+            )
+            is_deletion = is_affordable and removal is not None and not removal.is_replacement
+            if (
+                is_deletion
+                and removal is not None
+                and fits_with_default_scoring(self._simulation, removal)
+            ):
+                best, selected = removal, list(removal.nodes)
+                remaining, batch_size = _exclude(remaining, batch), batch_size * 2
+            elif len(batch) > 1:
+                batch_size = len(batch) // 2
             else:
-                waiting = _less(waiting, tried)
+                remaining = _exclude(remaining, batch)
         return best
 
 
-def _at_once(going: Sequence[Candidate]) -> list[Candidate]:
-    """As many of the first as have no more pods than one command should move."""
-    many = list(accumulate(len(one.pods) for one in going))
-    return list(going[: max(bisect_right(many, MOVED_MAX), 1)])
+def _limit_moved_pods(selected: Sequence[Candidate]) -> list[Candidate]:
+    """Return the longest prefix within ``MAX_MOVED_PODS``, but at least one node."""
+    pod_counts = list(accumulate(len(candidate.pods) for candidate in selected))
+    return list(selected[: max(bisect_right(pod_counts, MAX_MOVED_PODS), 1)])
 
 
-def comes_about(simulation: Simulation, removal: Removal) -> bool:
-    """False when pods of nodes that are deleted would find no place where a scheduler spreads."""
+def fits_with_default_scoring(simulation: SchedulingSimulation, removal: Removal) -> bool:
+    """Check that a delete-only command leaves no pod Pending under default scoring.
+
+    Bin packing proves that a placement exists; kube-scheduler's LeastAllocated may not find it.
+    """
     if removal.is_replacement:
         return True
-    outcome = simulation.spread_without([one.node.name for one in removal.nodes])
-    return outcome.is_possible and not outcome.machines
+    outcome = simulation.simulate_spread_removal(
+        [candidate.node.name for candidate in removal.nodes]
+    )
+    return outcome.is_feasible and not outcome.machines
 
 
-def _less(ordered: Iterable[Candidate], some: Iterable[Candidate]) -> list[Candidate]:
-    gone = set(map(id, some))  # each is the same object in both
-    return [one for one in ordered if id(one) not in gone]
+def _exclude(ordered: Iterable[Candidate], excluded: Iterable[Candidate]) -> list[Candidate]:
+    excluded_ids = set(map(id, excluded))  # both hold the same objects
+    return [candidate for candidate in ordered if id(candidate) not in excluded_ids]

@@ -1,11 +1,8 @@
-"""Are the pods that a command moved ready again? (R3)
+"""Tracks whether the workloads that a command moved have recovered (R3).
 
-Before a command, the owners of the pods that it will evict are noted with their ready pods. After
-it, the next command waits until each owner has as many again. Pods that were not ready before,
-naked pods and finished Jobs do not count; an owner that was scaled down meanwhile needs only what
-it wants.
-
-Must not: wait; how long is ``lifecycle.command``'s question.
+Before a command, the ready pod count of each affected owner is recorded. The next command waits
+until each owner reaches that count again. Pods that were not ready, bare pods and finished Jobs do
+not count. An owner that was scaled down needs only its new replica count.
 """
 
 from __future__ import annotations
@@ -15,7 +12,7 @@ from datetime import datetime
 
 import msgspec
 
-from unmoor.model.base import condition_of
+from unmoor.model.base import find_condition
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, MovedOwner
 from unmoor.model.kinds import KINDS
 from unmoor.model.moment import Moment
@@ -24,27 +21,29 @@ from unmoor.model.workload import Job
 from unmoor.policy import pods
 
 
-class Unsettled(msgspec.Struct, frozen=True):
-    """An owner that has fewer ready pods than before. ``unplaceable``: a pod of it fits nowhere."""
+class UnrecoveredWorkload(msgspec.Struct, frozen=True):
+    """An owner with fewer ready pods than before, and an unschedulable pod of it, if any."""
 
     owner: MovedOwner
     ready: int
-    wanted: int
-    unplaceable: str = ""
+    desired: int
+    unschedulable_pod: str = ""
 
     def __str__(self) -> str:
         """``ReplicaSet shop/web has 1 of 2 pods ready``."""
         name = f"{self.owner.kind} {self.owner.namespace}/{self.owner.name}"
-        why = f"; pod {self.unplaceable} fits nowhere" if self.unplaceable else ""
-        return f"{name} has {self.ready} of {self.wanted} pods ready{why}"
+        detail = f"; pod {self.unschedulable_pod} fits nowhere" if self.unschedulable_pod else ""
+        return f"{name} has {self.ready} of {self.desired} pods ready{detail}"
 
 
-def baseline(view: View, nodes: Iterable[DisruptedNode], moment: Moment) -> tuple[MovedOwner, ...]:
-    """Note the owners of the pods that will be evicted with these nodes, and their ready pods."""
-    patience = pods.patience_of(view)
-    on_them = [pod for node in nodes for pod in view.pods_on(node.name)]
+def record_baseline(
+    view: View, nodes: Iterable[DisruptedNode], moment: Moment
+) -> tuple[MovedOwner, ...]:
+    """Return the owners of the pods to be evicted from these nodes, with ready counts."""
+    timeouts = pods.get_stuck_timeouts(view)
+    node_pods = [pod for node in nodes for pod in view.pods_on(node.name)]
     owners: dict[str, MovedOwner] = {}
-    for pod in pods.evicted(on_them, moment, patience):
+    for pod in pods.filter_evictable(node_pods, moment, timeouts):
         owner = pod.metadata.controller
         if owner is None or owner.uid in owners:
             continue
@@ -53,56 +52,64 @@ def baseline(view: View, nodes: Iterable[DisruptedNode], moment: Moment) -> tupl
             namespace=pod.namespace,
             name=owner.name,
             uid=owner.uid,
-            ready=_ready(view, owner.uid),
+            ready=_count_ready(view, owner.uid),
         )
-        # Pods on a lost node may only seem unready. They are not waited for, but they are moved.
+        # Pods on a lost node may only appear unready. They are moved but not waited for.
         is_lost = (node := view.node(pod.node_name)) is not None and not node.is_ready
         if (moved.ready or is_lost) and not _is_finished(view, moved):
             owners[owner.uid] = moved
-    return tuple(sorted(owners.values(), key=lambda one: (one.namespace, one.kind, one.name)))
+    return tuple(
+        sorted(owners.values(), key=lambda entry: (entry.namespace, entry.kind, entry.name))
+    )
 
 
-def newcomers(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
-    """Note the owners of pods that have come to its nodes since the command was written down."""
-    known = {one.uid for one in command.moved}
-    return tuple(one for one in baseline(view, command.nodes, moment) if one.uid not in known)
+def find_new_owners(view: View, command: Disruption, moment: Moment) -> tuple[MovedOwner, ...]:
+    """Return the owners of pods that arrived on the command's nodes after its creation."""
+    recorded = {owner.uid for owner in command.moved}
+    return tuple(
+        owner for owner in record_baseline(view, command.nodes, moment) if owner.uid not in recorded
+    )
 
 
-def has_moved(view: View, command: Disruption) -> bool:
-    """True unless it was called off before any of its nodes went: then it has moved nobody."""
+def has_moved_pods(view: View, command: Disruption) -> bool:
+    """Return False only if the command was cancelled before any node was deleted."""
     if command.phase is not DisruptionPhase.CANCELLED:
         return True
-    there = ((view.node(one.name), one.uid) for one in command.nodes)
-    return any(node is None or node.uid != uid or node.is_deleting for node, uid in there)
+    nodes = ((view.node(ref.name), ref.uid) for ref in command.nodes)
+    return any(node is None or node.uid != uid or node.is_deleting for node, uid in nodes)
 
 
-def unsettled(
+def find_unrecovered(
     view: View, moved: Iterable[MovedOwner], since: datetime | None = None
-) -> tuple[Unsettled, ...]:
+) -> tuple[UnrecoveredWorkload, ...]:
     """Return the owners that have fewer ready pods than before the command.
 
-    ``since``: when it began. That an older pod fits nowhere says nothing of those that it moved.
+    Unschedulable pods created before ``since``, the start of the command, are ignored.
     """
-    left = []
+    unrecovered = []
     for owner in moved:
-        ready, wanted = _ready(view, owner.uid), wanted_by(view, owner)
-        if ready < wanted:
-            left.append(Unsettled(owner, ready, wanted, _unplaceable(view, owner, since)))
-    return tuple(left)
+        ready, desired = _count_ready(view, owner.uid), get_desired_ready(view, owner)
+        if ready < desired:
+            unrecovered.append(
+                UnrecoveredWorkload(
+                    owner, ready, desired, _find_unschedulable_pod(view, owner, since)
+                )
+            )
+    return tuple(unrecovered)
 
 
-def _ready(view: View, uid: str) -> int:
-    return sum(pod.is_ready and not pod.is_deleting for pod in view.pods_of(uid))
+def _count_ready(view: View, uid: str) -> int:
+    return sum(pod.is_ready and not pod.is_deleting for pod in view.pods_owned_by(uid))
 
 
-def wanted_by(view: View, owner: MovedOwner) -> int:
-    """Return as many pods as were ready, but not more than the owner wants by now; 0 if gone."""
+def get_desired_ready(view: View, owner: MovedOwner) -> int:
+    """Return the recorded ready count, capped by the owner's replicas; 0 if it is gone."""
     if owner.kind not in KINDS:
-        return min(owner.ready, len(view.pods_of(owner.uid)))
-    found = view.get(KINDS[owner.kind], owner.name, owner.namespace)
-    if found is None or found.uid != owner.uid or _is_finished(view, owner):
+        return min(owner.ready, len(view.pods_owned_by(owner.uid)))
+    controller = view.get(KINDS[owner.kind], owner.name, owner.namespace)
+    if controller is None or controller.uid != owner.uid or _is_finished(view, owner):
         return 0
-    replicas = getattr(found.spec, "replicas", None)
+    replicas = getattr(controller.spec, "replicas", None)
     return owner.ready if replicas is None else min(owner.ready, replicas)
 
 
@@ -113,9 +120,9 @@ def _is_finished(view: View, owner: MovedOwner) -> bool:
     return isinstance(job, Job) and job.is_finished
 
 
-def _unplaceable(view: View, owner: MovedOwner, since: datetime | None) -> str:
-    for pod in view.pods_of(owner.uid):
-        scheduled = condition_of(pod.status.conditions, "PodScheduled")
+def _find_unschedulable_pod(view: View, owner: MovedOwner, since: datetime | None) -> str:
+    for pod in view.pods_owned_by(owner.uid):
+        scheduled = find_condition(pod.status.conditions, "PodScheduled")
         if pod.node_name or scheduled is None or pod.is_deleting:
             continue
         if since and (pod.metadata.creation_timestamp or since) < since:

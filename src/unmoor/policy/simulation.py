@@ -1,11 +1,4 @@
-"""Would their pods fit elsewhere, and what would it cost? What methods ask the engine. (spec 9.1)
-
-Pods that wait for a node, and those of nodes that go already, come first: the room that they find
-is not there for anybody else. Nobody is moved onto a node that is not up, not ready or cordoned,
-nor onto a machine that is still to become one.
-
-Must not: decide who goes.
-"""
+"""Scheduling simulations."""
 
 from __future__ import annotations
 
@@ -16,376 +9,432 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from unmoor.engine.plan import NewMachine, Plan
-from unmoor.engine.refusal import Refusal
-from unmoor.engine.scene import Doubts, Place, Scene, Template, is_same
-from unmoor.engine.scenery import Scenery
-from unmoor.engine.sites import Tenants
+from unmoor.engine.plan import NewMachine, SchedulingResult
+from unmoor.engine.refusal import FilterFailure
+from unmoor.engine.scene import ClusterState, Exclusions, MachineTemplate, StateNode, is_same_state
+from unmoor.engine.scenery import ClusterStateBuilder
+from unmoor.engine.sites import PodUsageCache
 from unmoor.model import resources
 from unmoor.model.base import Key
-from unmoor.model.instance import InstanceType, price_at
+from unmoor.model.instance import InstanceType, price_for_labels
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.resources import Resources
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import nomination
-from unmoor.policy.provisionable import Wanting
-from unmoor.policy.roster import Roster
-from unmoor.policy.search_rest import Rest
+from unmoor.policy.provisionable import PendingPods
+from unmoor.policy.roster import CandidateCache
+from unmoor.policy.search_rest import SearchThrottle
 
 if TYPE_CHECKING:
-    from unmoor.engine.bulk.whatif import WhatIf
+    from unmoor.engine.bulk.whatif import RemovalSimulator
 
-CHANGES_BEHIND_MAX = 200_000
-"""After so many changes, what was found out for a view is not worth the memory that it holds."""
-REFUSALS_SAID_MAX = 5
-"""So many pods that find no place are named (spec 3.4)."""
+MAX_VIEW_LAG = 200_000
+"""Caches for a view this many changes behind are dropped to free memory."""
+MAX_LISTED_FAILURES = 5
+"""Number of unschedulable pods named in a message."""
 
 
-class Outcome(msgspec.Struct, frozen=True):
-    """What would become of the pods of some nodes."""
+class SchedulingOutcome(msgspec.Struct, frozen=True):
+    """The result of rescheduling the pods of some nodes."""
 
-    plan: Plan
-
-    @property
-    def is_possible(self) -> bool:
-        """True when each of them has a place."""
-        return not self.plan.refused
+    plan: SchedulingResult
 
     @property
-    def refused(self) -> tuple[Key, ...]:
-        """The pods that would have none."""
-        return tuple(self.plan.refused)
+    def is_feasible(self) -> bool:
+        """Whether every pod is schedulable."""
+        return not self.plan.unschedulable
 
     @property
-    def why_not(self) -> str:
-        """Say why they cannot all have a place, "" when they can; costly, for people alone."""
-        return _why_not(self.plan)
+    def unschedulable(self) -> tuple[Key, ...]:
+        """The unschedulable pods."""
+        return tuple(self.plan.unschedulable)
 
     @property
-    def who_not(self) -> str:
-        """Name one of them, and say how many there are."""
-        first, *others = self.refused
-        more = f" and {counted(len(others), 'other')}" if others else ""
+    def diagnosis(self) -> str:
+        """Why pods are unschedulable, or "". Expensive; use it only for messages."""
+        return _diagnose(self.plan)
+
+    @property
+    def unschedulable_summary(self) -> str:
+        """The first unschedulable pod and the number of others."""
+        first, *others = self.unschedulable
+        more = f" and {pluralize(len(others), 'other')}" if others else ""
         return f"pod {'/'.join(first)}{more}; why is said on the nodes that are looked at first"
 
     @property
     def machines(self) -> tuple[NewMachine, ...]:
-        """The machines that it takes."""
+        """The new machines that the pods need."""
         return self.plan.machines
 
 
-class Load(NamedTuple):
-    """What would move from a node, and what it has free besides; cpu in milli-cores.
-
-    ``is_open``: pods may be moved to it.
-    """
+class NodeLoad(NamedTuple):
+    """The requests of a node's reschedulable pods, and its free capacity. CPU in millicores."""
 
     used: Resources
     free: Resources
-    is_open: bool = True
+    is_schedulable: bool = True
 
 
-class _Loaded(NamedTuple):
-    """The load of a place as it was: it holds as long as the place is the very same."""
+class _CachedLoad(NamedTuple):
+    """A node's load, valid as long as the StateNode object is the same."""
 
-    place: Place
-    load: Load
+    state_node: StateNode
+    load: NodeLoad
 
 
-class Simulation:
-    """One view, asked again and again. Not to be shared between threads."""
+class SchedulingSimulation:
+    """Answers repeated removal queries for one view. Not thread-safe."""
 
     def __init__(
         self,
-        what_if: WhatIf,
+        what_if: RemovalSimulator,
         types: Mapping[str, InstanceType],
-        gone: Collection[str] = (),
-        known: Mapping[str, _Loaded] = MappingProxyType({}),
+        removed: Collection[str] = (),
+        cached_loads: Mapping[str, _CachedLoad] = MappingProxyType({}),
     ) -> None:
-        """Ask ``what_if``. ``types``: by name, those on sale and those sold out.
+        """Wrap ``what_if``. ``types`` includes unavailable instance types.
 
-        ``gone``: nodes that are gone in every answer. ``known``: loads that were found before.
+        ``removed`` nodes are absent in every query. ``cached_loads`` come from an earlier
+        simulation.
         """
         self.types = types
-        self._gone = frozenset(gone)
+        self._removed = frozenset(removed)
         self._what_if = what_if
-        self._tenants = what_if.tenants
-        self._places = {one.name: one for one in what_if.scene.places}
-        self.loaded = {
-            name: one for name, one in known.items() if one.place is self._places.get(name)
+        self._usage_cache = what_if.usage_cache
+        self._state_nodes = {state_node.name: state_node for state_node in what_if.state.nodes}
+        self.cached_loads = {
+            name: cached
+            for name, cached in cached_loads.items()
+            if cached.state_node is self._state_nodes.get(name)
         }
-        """The loads that were asked for so far, with what each is of."""
+        """The loads computed so far, by node name."""
 
     @property
-    def simulated(self) -> int:
-        """How many answers so far were neither remembered nor vouched for by a witness."""
-        return self._what_if.simulated
+    def simulation_count(self) -> int:
+        """The number of queries so far that missed every cache."""
+        return self._what_if.simulation_count
 
     @property
-    def scene(self) -> Scene:
-        """What is simulated, with the pods that wait already placed."""
-        return self._what_if.scene
+    def state(self) -> ClusterState:
+        """The simulated cluster state, with the pending pods already placed."""
+        return self._what_if.state
 
     @property
-    def guests(self) -> dict[Key, str]:
-        """The node that keeps room for each pod that waits for one."""
-        nodes = (one for one in self._places.values() if one.is_node)
-        return {pod.key: at.name for at in nodes for pod in at.pods if pod.node_name != at.name}
+    def nominated_pods(self) -> dict[Key, str]:
+        """The node on which capacity is reserved for each pending pod."""
+        nodes = (state_node for state_node in self._state_nodes.values() if state_node.is_node)
+        return {
+            pod.key: node.name for node in nodes for pod in node.pods if pod.node_name != node.name
+        }
 
-    def beside(self, gone: Collection[str]) -> Simulation:
-        """Return the same, as if these nodes were gone already, and their pods elsewhere."""
-        return Simulation(self._what_if, self.types, gone, self.loaded)
+    def with_removed(self, removed: Collection[str]) -> SchedulingSimulation:
+        """Return a simulation in which these nodes are removed and their pods rescheduled."""
+        return SchedulingSimulation(self._what_if, self.types, removed, self.cached_loads)
 
-    def with_cordoned(self, nodes: Collection[str]) -> Simulation:
-        """Return the same, as if these nodes were cordoned. It is built anew: ask seldom."""
-        return self.with_places(
-            msgspec.structs.replace(one, is_cordoned=True) if one.name in nodes else one
-            for one in self.scene.places
+    def with_cordoned(self, nodes: Collection[str]) -> SchedulingSimulation:
+        """Return a simulation with these nodes cordoned. Expensive: it is rebuilt."""
+        return self.with_nodes(
+            msgspec.structs.replace(state_node, is_cordoned=True)
+            if state_node.name in nodes
+            else state_node
+            for state_node in self.state.nodes
         )
 
-    def with_places(self, places: Iterable[Place]) -> Simulation:
-        """Return the same with these places instead of its own. It is built anew: ask seldom."""
-        scene = msgspec.structs.replace(self.scene, places=tuple(places))
-        return Simulation(_following(None, scene, self._tenants), self.types, self._gone)
+    def with_nodes(self, state_nodes: Iterable[StateNode]) -> SchedulingSimulation:
+        """Return a simulation with these nodes instead. Expensive: it is rebuilt."""
+        state = msgspec.structs.replace(self.state, nodes=tuple(state_nodes))
+        return SchedulingSimulation(
+            _create_or_update(None, state, self._usage_cache), self.types, self._removed
+        )
 
-    def with_promised(self, places: Mapping[Key, str]) -> Simulation:
-        """Return the same, where these pods try these nodes first. It is built anew: ask seldom."""
-        scene = msgspec.structs.replace(self.scene, promised=places)
-        return Simulation(_following(None, scene, self._tenants), self.types, self._gone)
+    def with_nominations(self, nominations: Mapping[Key, str]) -> SchedulingSimulation:
+        """Return a simulation in which pods try these nodes first. Expensive: it is rebuilt."""
+        state = msgspec.structs.replace(self.state, nominations=nominations)
+        return SchedulingSimulation(
+            _create_or_update(None, state, self._usage_cache), self.types, self._removed
+        )
 
-    def without(self, nodes: Collection[str]) -> Outcome:
-        """Return what would become of the pods of these nodes if they were gone."""
-        if not self._gone:
-            return Outcome(self._what_if.without(nodes))
-        plan = self._what_if.without([*nodes, *sorted(self._gone.difference(nodes))])
-        known = self._places
-        elsewhere = {pod.key for name in self._gone if name in known for pod in known[name].pods}
-        placements = {pod: at for pod, at in plan.placements.items() if pod not in elsewhere}
-        base = self._what_if.without(sorted(self._gone))
-        machines = _besides(plan, base, elsewhere)
-        return Outcome(msgspec.structs.replace(plan, placements=placements, machines=machines))
+    def simulate_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+        """Simulate removing these nodes and rescheduling their pods by bin packing."""
+        if not self._removed:
+            return SchedulingOutcome(self._what_if.simulate_removal(nodes))
+        plan = self._what_if.simulate_removal([*nodes, *sorted(self._removed.difference(nodes))])
+        by_name = self._state_nodes
+        already_moved = {
+            pod.key for name in self._removed if name in by_name for pod in by_name[name].pods
+        }
+        placements = {
+            pod: target for pod, target in plan.placements.items() if pod not in already_moved
+        }
+        base = self._what_if.simulate_removal(sorted(self._removed))
+        machines = _get_extra_machines(plan, base, already_moved)
+        return SchedulingOutcome(
+            msgspec.structs.replace(plan, placements=placements, machines=machines)
+        )
 
-    def spread_without(self, nodes: Collection[str]) -> Outcome:
-        """Return the same where each pod goes to the emptiest node, the largest first."""
-        return Outcome(self._what_if.spread_without([*nodes, *self._gone.difference(nodes)]))
+    def simulate_spread_removal(self, nodes: Collection[str]) -> SchedulingOutcome:
+        """Simulate the removal with each pod, largest first, placed on the emptiest node."""
+        return SchedulingOutcome(
+            self._what_if.simulate_removal_with_scoring([*nodes, *self._removed.difference(nodes)])
+        )
 
-    def template_for(self, provisioner: str) -> Template | None:
+    def get_template(self, provisioner: str) -> MachineTemplate | None:
         """Return the template of a provisioner's next machine."""
         return next(
-            (pool for pool in self.scene.templates if pool.provisioner == provisioner), None
+            (pool for pool in self.state.templates if pool.provisioner == provisioner), None
         )
 
-    def types_for(self, provisioner: str) -> Mapping[str, InstanceType]:
-        """Return the types by name, as the node class of this provisioner makes them."""
-        template = self.template_for(provisioner)
+    def get_instance_types(self, provisioner: str) -> Mapping[str, InstanceType]:
+        """Return the instance types by name, as resolved by this provisioner's node class."""
+        template = self.get_template(provisioner)
         return template.resolved if template is not None and template.resolved else self.types
 
-    def price_at(self, labels: Mapping[str, str]) -> float | None:
-        """Return what the offering costs that these labels name, to be had or not."""
-        return price_at(self.types, labels)
+    def get_price(self, labels: Mapping[str, str]) -> float | None:
+        """Return the price of the offering that these labels name, even if it is unavailable."""
+        return price_for_labels(self.types, labels)
 
-    def moved_from(self, node: str) -> list[Pod]:
-        """Return who looks for another place when a node goes: guests that will come to it, too."""
-        return self._what_if.moved((node,))
+    def get_displaced_pods(self, node: str) -> list[Pod]:
+        """Return the pods that need another node if this one is removed, nominated ones too."""
+        return self._what_if.pods_to_reschedule((node,))
 
-    def load_of(self, node: str) -> Load:
-        """Return what the pods of a node that would move use, and what it has free besides."""
-        if node not in self.loaded:
-            if node not in self._places:
-                return Load({}, {})
-            self.loaded[node] = _Loaded(self._places[node], self._load(self._places[node]))
-        return self.loaded[node].load
+    def get_load(self, node: str) -> NodeLoad:
+        """Return the requests of a node's reschedulable pods, and its free capacity."""
+        if node not in self.cached_loads:
+            if node not in self._state_nodes:
+                return NodeLoad({}, {})
+            self.cached_loads[node] = _CachedLoad(
+                self._state_nodes[node], self._compute_load(self._state_nodes[node])
+            )
+        return self.cached_loads[node].load
 
-    def fill_of(self, node: str) -> float:
-        """Return the share of its cpu or memory, whichever is more, that would move."""
-        load = self.load_of(node)
+    def get_utilization(self, node: str) -> float:
+        """Return the larger of the CPU and memory fractions used by reschedulable pods."""
+        load = self.get_load(node)
         shares = [
-            load.used.get(name, 0) / most
+            load.used.get(name, 0) / capacity
             for name in (resources.CPU, resources.MEMORY)
-            if (most := load.used.get(name, 0) + load.free.get(name, 0)) > 0
+            if (capacity := load.used.get(name, 0) + load.free.get(name, 0)) > 0
         ]
         return max(shares, default=0.0)
 
-    def needs_of(self, pod: Pod) -> Resources:
-        """Return what a pod uses on its node; cpu in milli-cores."""
-        return self._tenants.of(pod).used
+    def get_requests(self, pod: Pod) -> Resources:
+        """Return a pod's effective requests, with CPU in millicores."""
+        return self._usage_cache.for_pod(pod).used
 
-    def free(
+    def get_total_free(
         self, resource_names: Iterable[str] = (resources.CPU, resources.MEMORY)
     ) -> dict[str, int]:
-        """Return what all nodes that take pods have free together of each of these."""
+        """Return the total free amount of each resource on all schedulable nodes."""
         total = dict.fromkeys(resource_names, 0)
-        for place in self._what_if.scene.places:
-            if place.is_open and place.name not in self._gone:
+        for state_node in self._what_if.state.nodes:
+            if state_node.is_schedulable and state_node.name not in self._removed:
                 for name in total:
-                    total[name] += max(self.load_of(place.name).free.get(name, 0), 0)
+                    total[name] += max(self.get_load(state_node.name).free.get(name, 0), 0)
         return total
 
-    def _load(self, place: Place) -> Load:
-        used = resources.total(self._tenants.of(pod).used for pod in place.pods if is_moved(pod))
-        return Load(used, self._tenants.on(place).free, is_open=place.is_open)
+    def _compute_load(self, state_node: StateNode) -> NodeLoad:
+        used = resources.total(
+            self._usage_cache.for_pod(pod).used for pod in state_node.pods if is_reschedulable(pod)
+        )
+        return NodeLoad(
+            used,
+            self._usage_cache.for_node(state_node).free,
+            is_schedulable=state_node.is_schedulable,
+        )
 
-    def hopeless(self, nodes: Iterable[str]) -> dict[str, str]:
-        """Return which of these nodes certainly cannot go by themselves, and why; not all such."""
-        found = self._what_if.hopeless(nodes)
-        return {name: _about(one.pod, one.refusal) for name, one in found.items()}
+    def find_unremovable(self, nodes: Iterable[str]) -> dict[str, str]:
+        """Return nodes that certainly cannot be removed alone, with reasons. Not exhaustive."""
+        proofs = self._what_if.find_unremovable(nodes)
+        return {name: _describe_failure(proof.pod, proof.failure) for name, proof in proofs.items()}
 
 
-class Simulator:
-    """Keeps what was found out for the last view. Dropping it costs time only."""
+class SimulationCache:
+    """Keeps simulation state between passes. Dropping it only costs time."""
 
-    def __init__(self, scenery: Scenery | None = None, tenants: Tenants | None = None) -> None:
-        """``scenery``, ``tenants``: caches to share with others in the same thread."""
-        self._scenery = scenery or Scenery()
-        self._tenants = tenants
-        self._first: WhatIf | None = None
-        self._last: _Last | None = None
-        self._since: float | None = None
-        self._roster: Roster | None = None
-        self.rests: dict[bool, Rest] = {}
-        """Of the search for several nodes: by whether the look only observes."""
+    def __init__(
+        self, builder: ClusterStateBuilder | None = None, usage_cache: PodUsageCache | None = None
+    ) -> None:
+        """``builder`` and ``usage_cache`` may be shared with other users in the same thread."""
+        self._builder = builder or ClusterStateBuilder()
+        self._usage_cache = usage_cache
+        self._pending_what_if: RemovalSimulator | None = None
+        self._last: _CachedSimulation | None = None
+        self._first_pass_at: float | None = None
+        self._candidate_cache: CandidateCache | None = None
+        self.throttles: dict[bool, SearchThrottle] = {}
+        """Multi-node search throttles, keyed by whether the pass is observing."""
 
-    def looking_since(self, moment: Moment) -> float:
-        """Return when it was first asked this, on the monotonic clock."""
-        if self._since is None:
-            self._since = moment.mono
-        return self._since
+    def get_first_pass_time(self, moment: Moment) -> float:
+        """Return the monotonic time of the first call."""
+        if self._first_pass_at is None:
+            self._first_pass_at = moment.mono
+        return self._first_pass_at
 
-    def forget_old_views(self, view: View) -> None:
-        """Let go of views far behind this one: a frozen view keeps all that was replaced since."""
-        oldest = view.version - CHANGES_BEHIND_MAX
-        if self._roster is not None and self._roster.view.version < oldest:
-            self._roster = None
-        if self._last is not None and self._last.what_if.scene.view.version < oldest:
-            self._scenery, self._first, self._last = Scenery(), None, None
+    def drop_stale_views(self, view: View) -> None:
+        """Drop caches of old views, since a frozen view retains every object replaced since."""
+        oldest = view.version - MAX_VIEW_LAG
+        if self._candidate_cache is not None and self._candidate_cache.view.version < oldest:
+            self._candidate_cache = None
+        if self._last is not None and self._last.what_if.state.view.version < oldest:
+            self._builder, self._pending_what_if, self._last = ClusterStateBuilder(), None, None
 
-    def roster(self, view: View, moment: Moment) -> Roster:
-        """Return what is to be known of each node in this view."""
-        self._roster = Roster(view, moment, self._roster, is_of_all=True)
-        return self._roster
+    def get_candidate_cache(self, view: View, moment: Moment) -> CandidateCache:
+        """Return the candidate cache for this view, reusing entries of the previous one."""
+        self._candidate_cache = CandidateCache(view, moment, self._candidate_cache, index_pods=True)
+        return self._candidate_cache
 
-    def simulation(
+    def get_simulation(
         self,
         view: View,
-        sold: tuple[InstanceType, ...],
-        wanting: Wanting = Wanting(),
-        doubts: Doubts = Doubts(),
-    ) -> Simulation:
-        """Return what answers for this view. ``sold``: the types, those sold out marked so.
+        instance_types: tuple[InstanceType, ...],
+        pending: PendingPods = PendingPods(),
+        exclusions: Exclusions = Exclusions(),
+    ) -> SchedulingSimulation:
+        """Return the simulation for this view, with the ``pending`` pods placed first.
 
-        ``wanting``: who needs a place already, and comes first.
+        Unavailable offerings in ``instance_types`` must already be marked.
         """
-        leaving = [pod.key for pod in wanting.leaving]
-        scene = self._scenery.scene_of(view, sold, placing=leaving, doubts=doubts)
-        if wanting.pods:
-            promised = nomination.promised(view, scene, wanting.pods)
-            scene = msgspec.structs.replace(scene, promised=promised)
-        last, self._last = self._last, None  # What is left half done is not used again.
-        if last is None or not last.is_of(scene, wanting.pods):
-            known = {} if last is None else last.answering.loaded
-            what_if = self._followed(scene, wanting, None if last is None else last.what_if)
-            answering = Simulation(what_if, {one.name: one for one in sold}, known=known)
+        displaced = [pod.key for pod in pending.displaced]
+        state = self._builder.build(
+            view, instance_types, rescheduling=displaced, exclusions=exclusions
+        )
+        if pending.pods:
+            nominations = nomination.get_nominations(view, state, pending.pods)
+            state = msgspec.structs.replace(state, nominations=nominations)
+        last, self._last = self._last, None  # If this fails midway, the state is not reused.
+        if last is None or not last.matches(state, pending.pods):
+            cached_loads = {} if last is None else last.simulation.cached_loads
+            what_if = self._update_with_pending(
+                state, pending, None if last is None else last.what_if
+            )
+            simulation = SchedulingSimulation(
+                what_if,
+                {instance_type.name: instance_type for instance_type in instance_types},
+                cached_loads=cached_loads,
+            )
         else:
-            what_if, answering = last.what_if, last.answering
-        self._last = _Last(scene, wanting.pods, what_if, answering)
-        return answering
+            what_if, simulation = last.what_if, last.simulation
+        self._last = _CachedSimulation(state, pending.pods, what_if, simulation)
+        return simulation
 
-    def _followed(self, scene: Scene, wanting: Wanting, before: WhatIf | None) -> WhatIf:
-        """What answers for this scene, when those who wait have a place."""
-        first, self._first = self._first, None
-        if wanting.pods:
-            first = _following(first, scene, before.tenants if before else self._tenants)
-            scene = _with_guests(scene, wanting.pods, first.placed(wanting.pods))
-            self._first = first
-        return _following(
-            before, _only_what_is_up(scene), first.tenants if first else self._tenants
+    def _update_with_pending(
+        self, state: ClusterState, pending: PendingPods, previous: RemovalSimulator | None
+    ) -> RemovalSimulator:
+        """Return the what-if solver for this state, after placing the pending pods."""
+        pending_what_if, self._pending_what_if = self._pending_what_if, None
+        if pending.pods:
+            pending_what_if = _create_or_update(
+                pending_what_if, state, previous.usage_cache if previous else self._usage_cache
+            )
+            state = _with_nominated_pods(
+                state, pending.pods, pending_what_if.place_pending(pending.pods)
+            )
+            self._pending_what_if = pending_what_if
+        return _create_or_update(
+            previous,
+            _exclude_unready(state),
+            pending_what_if.usage_cache if pending_what_if else self._usage_cache,
         )
 
 
-class _Last(NamedTuple):
-    """What was asked last, and what answers it."""
+class _CachedSimulation(NamedTuple):
+    """The inputs and the simulation of the last pass."""
 
-    scene: Scene
+    state: ClusterState
     pods: tuple[Pod, ...]
-    what_if: WhatIf
-    answering: Simulation
+    what_if: RemovalSimulator
+    simulation: SchedulingSimulation
 
-    def is_of(self, scene: Scene, pods: tuple[Pod, ...]) -> bool:
-        """True when the same is asked again."""
-        is_alike = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
-        return is_alike and is_same(scene, self.scene)
-
-
-def _following(before: WhatIf | None, scene: Scene, tenants: Tenants | None) -> WhatIf:
-    """``tenants``: what is known of pods already."""
-    from unmoor.engine.bulk.whatif import WhatIf  # noqa: PLC0415 - numpy takes a tenth of a second
-
-    if before is None:
-        return WhatIf(scene, is_moved, tenants=tenants)
-    before.follow(scene)
-    return before
+    def matches(self, state: ClusterState, pods: tuple[Pod, ...]) -> bool:
+        """Return whether the inputs are unchanged."""
+        has_same_pods = len(self.pods) == len(pods) and all(map(is_, self.pods, pods))
+        return has_same_pods and is_same_state(state, self.state)
 
 
-def is_moved(pod: Pod) -> bool:
-    """Another pod will look for a place in its stead (R7: nobody makes one for a naked pod)."""
-    return not (pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_naked)
+def _create_or_update(
+    previous: RemovalSimulator | None, state: ClusterState, usage_cache: PodUsageCache | None
+) -> RemovalSimulator:
+    from unmoor.engine.bulk.whatif import RemovalSimulator  # noqa: PLC0415 - numpy takes a tenth of a second
+
+    if previous is None:
+        return RemovalSimulator(state, is_reschedulable, usage_cache=usage_cache)
+    previous.update(state)
+    return previous
 
 
-def _with_guests(scene: Scene, pods: Iterable[Pod], where: Mapping[Key, str]) -> Scene:
-    """Return the scene with these pods where they are planned to go; new machines aside."""
-    guests: dict[str, list[Pod]] = {}
+def is_reschedulable(pod: Pod) -> bool:
+    """Return whether eviction creates a replacement pod. Bare pods get none (R7)."""
+    return not (pod.is_of_its_node or pod.is_terminal or pod.is_deleting or pod.is_unmanaged)
+
+
+def _with_nominated_pods(
+    state: ClusterState, pods: Iterable[Pod], placements: Mapping[Key, str]
+) -> ClusterState:
+    """Return the state with these pods on their planned nodes, ignoring new machines."""
+    nominated: dict[str, list[Pod]] = {}
     for pod in pods:
-        if pod.key in where:
-            guests.setdefault(where[pod.key], []).append(pod)
-    places = tuple(
-        msgspec.structs.replace(one, pods=(*one.pods, *guests[one.name]))
-        if one.name in guests
-        else one
-        for one in scene.places
+        if pod.key in placements:
+            nominated.setdefault(placements[pod.key], []).append(pod)
+    state_nodes = tuple(
+        msgspec.structs.replace(state_node, pods=(*state_node.pods, *nominated[state_node.name]))
+        if state_node.name in nominated
+        else state_node
+        for state_node in state.nodes
     )
-    return msgspec.structs.replace(scene, places=places)
+    return msgspec.structs.replace(state, nodes=state_nodes)
 
 
-def _only_what_is_up(scene: Scene) -> Scene:
-    """Spec 9.1: nobody is moved to where it could not run at once, whatever it tolerates."""
-    places = tuple(
-        one if one.is_up else msgspec.structs.replace(one, is_going=True) for one in scene.places
+def _exclude_unready(state: ClusterState) -> ClusterState:
+    """Exclude nodes that cannot run a pod immediately, whatever the pod tolerates."""
+    state_nodes = tuple(
+        state_node
+        if state_node.is_up
+        else msgspec.structs.replace(state_node, is_marked_for_deletion=True)
+        for state_node in state.nodes
     )
-    return msgspec.structs.replace(scene, places=places, started=(), promised={})
+    return msgspec.structs.replace(state, nodes=state_nodes, in_flight=(), nominations={})
 
 
-def _besides(plan: Plan, base: Plan, elsewhere: Collection[Key]) -> tuple[NewMachine, ...]:
-    """Return the machines that a plan has more than another, those with the most of the new pods.
+def _get_extra_machines(
+    plan: SchedulingResult, base: SchedulingResult, already_moved: Collection[Key]
+) -> tuple[NewMachine, ...]:
+    """Return the machines that ``plan`` needs beyond ``base``, those with most new pods.
 
-    What those who are gone would need alone is not bought for these.
+    Capacity needed by nodes that are already assumed removed is not charged to this removal.
     """
-    if _is_no_more(plan, base):
+    if _has_no_extra_cost(plan, base):
         return ()
-    mine = {one.name: sum(pod not in elsewhere for pod in one.pods) for one in plan.machines}
-    most = sorted(mine, key=lambda name: (-mine[name], name))
-    chosen = frozenset(most[: max(len(plan.machines) - len(base.machines), 1)])
-    return tuple(one for one in plan.machines if one.name in chosen)
+    new_pod_counts = {
+        machine.name: sum(pod not in already_moved for pod in machine.pods)
+        for machine in plan.machines
+    }
+    ranked = sorted(new_pod_counts, key=lambda name: (-new_pod_counts[name], name))
+    chosen = frozenset(ranked[: max(len(plan.machines) - len(base.machines), 1)])
+    return tuple(machine for machine in plan.machines if machine.name in chosen)
 
 
-def _is_no_more(plan: Plan, other: Plan) -> bool:
-    """It takes no more machines than the other, and no dearer ones."""
+def _has_no_extra_cost(plan: SchedulingResult, other: SchedulingResult) -> bool:
+    """Return whether ``plan`` needs no more machines than ``other``, at the same price."""
     prices = (plan.price_usd_per_h, other.price_usd_per_h)
     if None in prices or len(plan.machines) > len(other.machines):
         return False
     return prices[0] == prices[1]
 
 
-def _why_not(plan: Plan) -> str:
-    refused = list(plan.refused)
-    if not refused:
+def _diagnose(plan: SchedulingResult) -> str:
+    unschedulable = list(plan.unschedulable)
+    if not unschedulable:
         return ""
-    said = [_about(pod, *plan.refused[pod][:1]) for pod in refused[:REFUSALS_SAID_MAX]]
-    more = len(refused) - len(said)
-    rest = f" and {counted(more, 'other')}" if more else ""
-    return f"{'; '.join(said)}{rest}"
+    messages = [
+        _describe_failure(pod, *plan.unschedulable[pod][:1])
+        for pod in unschedulable[:MAX_LISTED_FAILURES]
+    ]
+    more = len(unschedulable) - len(messages)
+    suffix = f" and {pluralize(more, 'other')}" if more else ""
+    return f"{'; '.join(messages)}{suffix}"
 
 
-def _about(pod: Key, *refusals: Refusal) -> str:
-    return ": ".join([f"pod {'/'.join(pod)}", *map(str, refusals)])
+def _describe_failure(pod: Key, *failures: FilterFailure) -> str:
+    return ": ".join([f"pod {'/'.join(pod)}", *map(str, failures)])

@@ -1,9 +1,7 @@
-"""Does a roll need more machines than a packing of its pods says? (001:20, ADR 0026)
+"""Adds surge machines to a rolling replacement.
 
-Where kube-scheduler is expected to leave a pod Pending in every order of eviction, provisioning
-would order a machine for it after the eviction. That machine is launched beforehand instead.
-
-Must not: know any method, or hold a command back (``stranding``).
+If kube-scheduler is expected to leave a pod Pending in every eviction order, provisioning would
+launch a machine for it after the eviction. That machine is launched beforehand instead.
 """
 
 from __future__ import annotations
@@ -12,85 +10,113 @@ from collections.abc import Container, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import NewMachine, Plan, name_of
-from unmoor.engine.sites import OF_OFFERINGS, offerings_of
+from unmoor.engine.plan import NewMachine, SchedulingResult, placeholder_name
+from unmoor.engine.sites import ZONE_AND_CAPACITY_TYPE, available_offerings
 from unmoor.model import resources
 from unmoor.model.base import Key
 from unmoor.model.kinds import PODS
 from unmoor.model.requirement import Requirements
 from unmoor.policy import on_order, precedence, rehearsal
-from unmoor.policy.look import Look
-from unmoor.policy.rehearsal import Played
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.rehearsal import SimulationResult
+from unmoor.policy.simulation import SchedulingOutcome
 
-ROUNDS = 2
-"""So often machines are added: an empty one attracts pods, which may strand others."""
+MAX_ROUNDS = 2
+"""Machines are added in rounds, since an empty one attracts pods and may displace others."""
 
 
-def added(look: Look, going: Sequence[str], outcome: Outcome, tainted: Container[str]) -> Outcome:
-    """Return the outcome with a machine for each pod that would otherwise wait for one.
+def add_surge_machines(
+    ctx: DisruptionContext,
+    node_names: Sequence[str],
+    outcome: SchedulingOutcome,
+    tainted: Container[str],
+) -> SchedulingOutcome:
+    """Return the outcome with a machine for each pod that would otherwise stay Pending.
 
-    It is returned as it is where no machine helps, or a limit allows none. ``tainted``: the nodes
-    that will bear the steering taint.
+    The outcome is unchanged if no machine helps or limits allow none. ``tainted`` are the nodes
+    that will have the soft taint.
     """
     plan = outcome.plan
-    played = precedence.of_plan(look, going, plan, tainted, is_of_each_type=True)
-    for _ in range(ROUNDS):
+    result = precedence.simulate_best_order(ctx, node_names, plan, tainted, check_all_types=True)
+    for _ in range(MAX_ROUNDS):
         if (
-            played is None
-            or not played.left
-            or (more := _widened(look, going, plan, played)) is None
+            result is None
+            or not result.unschedulable
+            or (extended := _add_machines(ctx, node_names, plan, result)) is None
         ):
             break
-        plan, played = more, precedence.of_plan(look, going, more, tainted, is_of_each_type=True)
-        if played is not None and not played.left:
-            return Outcome(_placed(look, plan, played))
+        plan, result = (
+            extended,
+            precedence.simulate_best_order(
+                ctx, node_names, extended, tainted, check_all_types=True
+            ),
+        )
+        if result is not None and not result.unschedulable:
+            return SchedulingOutcome(_apply_placements(ctx, plan, result))
     return outcome
 
 
-def _widened(look: Look, going: Sequence[str], plan: Plan, played: Played) -> Plan | None:
-    """With what provisioning would order once the other pods are bound."""
-    simulation = look.simulation
+def _add_machines(
+    ctx: DisruptionContext,
+    node_names: Sequence[str],
+    plan: SchedulingResult,
+    result: SimulationResult,
+) -> SchedulingResult | None:
+    """Add the machines that provisioning would launch once the other pods are bound."""
+    simulation = ctx.simulation
     assert simulation is not None, "it was rehearsed"
-    rest = rehearsal.once_bound(simulation, plan, played.binding).without(going)
-    more = (replace(m, name=name_of(at)) for at, m in enumerate(rest.machines, len(plan.machines)))
-    machines = (*plan.machines, *more)
-    if not (rest.is_possible and rest.machines) or on_order.over_limits(look.view, going, machines):
+    remainder = rehearsal.apply_bindings(simulation, plan, result.binder).simulate_removal(
+        node_names
+    )
+    extra = (
+        replace(machine, name=placeholder_name(index))
+        for index, machine in enumerate(remainder.machines, len(plan.machines))
+    )
+    machines = (*plan.machines, *extra)
+    if not (remainder.is_feasible and remainder.machines) or on_order.find_over_limits(
+        ctx.view, node_names, machines
+    ):
         return None
     return replace(plan, machines=machines)
 
 
-def _placed(look: Look, plan: Plan, played: Played) -> Plan:
-    """With the pods where they were bound, and without a machine that got none."""
-    planned = {rehearsal.expected_name(one): one.name for one in plan.machines}
-    placements = {pod: planned.get(to, to) for pod, to in played.binding.placements.items()}
+def _apply_placements(
+    ctx: DisruptionContext, plan: SchedulingResult, result: SimulationResult
+) -> SchedulingResult:
+    """Use the simulated placements, and drop machines that received no pod."""
+    planned = {rehearsal.get_expected_name(machine): machine.name for machine in plan.machines}
+    placements = {pod: planned.get(to, to) for pod, to in result.binder.placements.items()}
     machines = (
-        _for_pods(look, one, pods)
-        for one in plan.machines
-        if (pods := tuple(pod for pod, to in placements.items() if to == one.name))
+        _pin_machine(ctx, machine, pods)
+        for machine in plan.machines
+        if (pods := tuple(pod for pod, to in placements.items() if to == machine.name))
     )
-    return Plan(placements=placements, machines=tuple(machines), given_up=played.binding.given_up)
+    return SchedulingResult(
+        placements=placements, machines=tuple(machines), relaxed=result.binder.relaxed
+    )
 
 
-def _for_pods(look: Look, machine: NewMachine, pods: tuple[Key, ...]) -> NewMachine:
-    """The rehearsal holds only for the zone and the capacity type that it assumed."""
-    simulation = look.simulation
+def _pin_machine(ctx: DisruptionContext, machine: NewMachine, pods: tuple[Key, ...]) -> NewMachine:
+    """Pin the zone and capacity type, since the drain simulation assumed them."""
+    simulation = ctx.simulation
     assert simulation is not None, "it was rehearsed"
-    labels = rehearsal.expected(simulation, machine).labels
-    pinned = Requirements.from_labels({key: labels[key] for key in OF_OFFERINGS})
-    wanted = machine.requirements.intersection(pinned)
+    labels = rehearsal.build_expected_node(simulation, machine).labels
+    pinned = Requirements.from_labels({key: labels[key] for key in ZONE_AND_CAPACITY_TYPE})
+    requirements = machine.requirements.intersection(pinned)
     old, new = (
-        resources.total(simulation.needs_of(look.view.all(PODS)[key]) for key in keys)
+        resources.total(simulation.get_requests(ctx.view.all(PODS)[key]) for key in keys)
         for keys in (machine.pods, pods)
     )
-    types = simulation.types_for(machine.provisioner)
-    sold = {one: offerings_of(types[one], wanted) for one in machine.instance_types}
-    prices = [each.price_usd_per_h for some in sold.values() for each in some]
+    types = simulation.get_instance_types(machine.provisioner)
+    by_type = {
+        name: available_offerings(types[name], requirements) for name in machine.instance_types
+    }
+    prices = [offering.price_usd_per_h for group in by_type.values() for offering in group]
     return replace(
         machine,
         pods=pods,
-        requirements=wanted,
-        instance_types=tuple(one for one in sold if sold[one]),
+        requirements=requirements,
+        instance_types=tuple(name for name in by_type if by_type[name]),
         price_usd_per_h=min(filter(None, prices), default=None),
         requests=resources.add(resources.subtract(machine.requests, old), new),
     )

@@ -1,9 +1,8 @@
-"""Would a drain stall on a disruption budget that allows evictions now?
+"""Detects drains that would deadlock on a PDB which currently allows evictions.
 
-A budget recovers from an eviction when the pod's successor is ready. A naked pod has none (R69).
-Pods that tolerate the cordon may keep coming back, and then can only leave all at once (R1).
-
-Must not: say whether a budget refuses one pod now (``drain.is_held``).
+A PDB recovers from an eviction when the replacement pod is ready, and a bare pod has no replacement
+(R69). Pods that tolerate the cordon may keep returning to the node, and can then only leave all at
+once (R1).
 """
 
 from __future__ import annotations
@@ -15,79 +14,86 @@ from typing import TypeAlias
 from unmoor.model.base import Key
 from unmoor.model.disruption_budget import PodDisruptionBudget
 from unmoor.model.pod import Pod
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy.command import Candidate
-from unmoor.policy.pods import may_return
+from unmoor.policy.pods import tolerates_cordon
 
-BudgetsOver: TypeAlias = Callable[[Pod], Sequence[PodDisruptionBudget]]
+PdbLookup: TypeAlias = Callable[[Pod], Sequence[PodDisruptionBudget]]
 
 
-def stalling(evicted: Sequence[Pod], over: BudgetsOver) -> list[PodDisruptionBudget]:
-    """Return the budgets that, in some order of eviction, would hold one of these pods for ever."""
-    lost = [one for pod in evicted if _is_lost(pod) for one in over(pod)]
-    if not lost:
+def find_deadlocked_pdbs(evicted: Sequence[Pod], get_pdbs: PdbLookup) -> list[PodDisruptionBudget]:
+    """Return the PDBs that would block one of these pods forever in some eviction order."""
+    consumed = [pdb for pod in evicted if _is_ready_bare_pod(pod) for pdb in get_pdbs(pod)]
+    if not consumed:
         return []
-    needed = Counter(one.key for one in lost)
-    needed.update({one.key for pod in evicted if not _is_lost(pod) for one in over(pod)})
-    budgets = {one.key: one for one in lost}.values()
-    return [one for one in budgets if 0 < one.status.disruptions_allowed < needed[one.key]]
+    needed = Counter(pdb.key for pdb in consumed)
+    needed.update(
+        {pdb.key for pod in evicted if not _is_ready_bare_pod(pod) for pdb in get_pdbs(pod)}
+    )
+    pdbs = {pdb.key: pdb for pdb in consumed}.values()
+    return [pdb for pdb in pdbs if 0 < pdb.status.disruptions_allowed < needed[pdb.key]]
 
 
-def together(ordered: Sequence[Candidate], over: BudgetsOver) -> list[Candidate]:
-    """Return those that can be drained in one command, the first first."""
-    at_risk = _keys((pod for one in ordered for pod in one.pods if _is_lost(pod)), over)
-    kept, evicted = [], list[Pod]()
-    for one in ordered:
-        more = [pod for pod in one.pods if at_risk and at_risk & _keys([pod], over)]
-        if not (more and stalling([*evicted, *more], over)):
-            kept.append(one)
-            evicted += more
-    return kept
+def filter_deadlock_free(ordered: Sequence[Candidate], get_pdbs: PdbLookup) -> list[Candidate]:
+    """Select, in order, the nodes that can be drained in one command."""
+    at_risk = _get_pdb_keys(
+        (pod for candidate in ordered for pod in candidate.pods if _is_ready_bare_pod(pod)),
+        get_pdbs,
+    )
+    selected, evicted = [], list[Pod]()
+    for candidate in ordered:
+        added = [
+            pod for pod in candidate.pods if at_risk and at_risk & _get_pdb_keys([pod], get_pdbs)
+        ]
+        if not (added and find_deadlocked_pdbs([*evicted, *added], get_pdbs)):
+            selected.append(candidate)
+            evicted += added
+    return selected
 
 
-def too_narrow(pods: Iterable[Pod], over: BudgetsOver) -> dict[Key, int]:
-    """Return the budgets that do not let these pods go at once, and what each must allow."""
-    budgets = [one for pod in pods if pod.is_ready and not pod.is_deleting for one in over(pod)]
-    needed = Counter(one.key for one in budgets)
+def find_too_strict_pdbs(pods: Iterable[Pod], get_pdbs: PdbLookup) -> dict[Key, int]:
+    """Return the PDBs that block evicting these pods at once, and what each must allow."""
+    pdbs = [pdb for pod in pods if pod.is_ready and not pod.is_deleting for pdb in get_pdbs(pod)]
+    needed = Counter(pdb.key for pdb in pdbs)
     return {
-        one.key: needed[one.key]
-        for one in budgets
-        if one.status.disruptions_allowed < needed[one.key]
+        pdb.key: needed[pdb.key] for pdb in pdbs if pdb.status.disruptions_allowed < needed[pdb.key]
     }
 
 
-def safe_from_returns(ordered: Sequence[Candidate], over: BudgetsOver) -> list[Candidate]:
-    """Return those whose drain ends even if all tolerating pods gather on one of them."""
-    kept, tolerating = [], list[Pod]()
-    for one in ordered:
-        more = [pod for pod in one.pods if over(pod) and may_return(pod)]
-        if not (more and too_narrow([*tolerating, *more], over)):
-            kept.append(one)
-            tolerating += more
-    return kept
+def filter_safe_from_returning_pods(
+    ordered: Sequence[Candidate], get_pdbs: PdbLookup
+) -> list[Candidate]:
+    """Select the nodes whose drain ends even if all tolerating pods gather on one of them."""
+    selected, tolerating = [], list[Pod]()
+    for candidate in ordered:
+        added = [pod for pod in candidate.pods if get_pdbs(pod) and tolerates_cordon(pod)]
+        if not (added and find_too_strict_pdbs([*tolerating, *added], get_pdbs)):
+            selected.append(candidate)
+            tolerating += added
+    return selected
 
 
-def about_returns(budget: Key, needed: int) -> str:
-    """Say why a budget is :func:`too_narrow`, and what helps."""
+def describe_returning_pods(pdb_key: Key, needed: int) -> str:
+    """Describe a result of :func:`find_too_strict_pdbs`, with the remedy."""
     return (
         "pods that return to a cordoned node can only leave it together, and disruption budget "
-        f"{'/'.join(budget)} does not allow {counted(needed, 'disruption')}; widen it, or remove "
-        "their toleration of node.kubernetes.io/unschedulable"
+        f"{'/'.join(pdb_key)} does not allow {pluralize(needed, 'disruption')}; widen it, or "
+        "remove their toleration of node.kubernetes.io/unschedulable"
     )
 
 
-def about(budget: PodDisruptionBudget) -> str:
-    """Say why, and what helps."""
+def describe_deadlock(pdb: PodDisruptionBudget) -> str:
+    """Describe a deadlocked PDB, with the remedy."""
     return (
-        f"the drain would stall: disruption budget {'/'.join(budget.key)} allows "
-        f"{budget.status.disruptions_allowed}, and pods without an owner use that up for good; "
+        f"the drain would stall: disruption budget {'/'.join(pdb.key)} allows "
+        f"{pdb.status.disruptions_allowed}, and pods without an owner use that up for good; "
         "widen it, or delete them"
     )
 
 
-def _is_lost(pod: Pod) -> bool:
-    return pod.is_naked and pod.is_ready and not pod.is_deleting
+def _is_ready_bare_pod(pod: Pod) -> bool:
+    return pod.is_unmanaged and pod.is_ready and not pod.is_deleting
 
 
-def _keys(pods: Iterable[Pod], over: BudgetsOver) -> set[Key]:
-    return {one.key for pod in pods for one in over(pod)}
+def _get_pdb_keys(pods: Iterable[Pod], get_pdbs: PdbLookup) -> set[Key]:
+    return {pdb.key for pod in pods for pdb in get_pdbs(pod)}

@@ -1,20 +1,15 @@
-"""Which nodes are to go soon, so that pods that move now had better not land on them?
+"""Selects the likely next candidates for a PreferNoSchedule taint while a command runs.
 
-While a command runs, that is: those that a method certainly wants, and of those that consolidation
-may take the emptiest, as it takes these first. A node on which the command has planned somebody is
-none of them, nor is one that anything protects, or that is only observed.
-
-What bears the mark already keeps it a little longer than another would get it, so that marks do not
-come and go with every pod.
-
-Must not: write anything (``lifecycle.steering``).
+These are the nodes that a method will certainly disrupt, and the emptiest consolidation candidates.
+The command's own destinations, protected nodes and observed nodes are excluded. Nodes that are
+already tainted are favored, so that taints do not flap.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from unmoor.engine.sites import Tenants
+from unmoor.engine.sites import PodUsageCache
 from unmoor.model import resources
 from unmoor.model.disruption import Disruption
 from unmoor.model.kinds import NODES
@@ -24,99 +19,133 @@ from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 from unmoor.policy import candidates, graceful, methods, observing, rolling
 from unmoor.policy.command import Candidate
-from unmoor.policy.look import Look
-from unmoor.policy.methods import Row
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.methods import MethodSpec
 
-FILL_MOST = 0.5
-"""A fuller node is not likely to be taken next."""
-KEPT_FOR = 0.1
-"""One that bears the mark counts as so much emptier."""
-NODES_MOST = 50
-"""So many nodes bear the mark at the same time; each is written to twice."""
-SHARE_MOST = 0.25
-"""A larger share of the candidates does not: where all are marked, none is."""
-NODE = f"{NODES.kind.lower()}/"
-
-
-def soon(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
-    """Return the nodes that are to go soon after this command, those that are surest first."""
-    going = {one.name for one in command.nodes}
-    kept_out = going | _destinations(command)
-    found: dict[str, Node] = {}
-    look = Look(view, moment)
-    for row in methods.METHODS:
-        way = row.rolls_by
-        for node in _in_roll(look, row, way) if way else _likely(look, row, going, kept_out):
-            if not node.is_cordoned and node.name not in going:
-                found.setdefault(node.name, node)
-    return tuple(found.values())[:NODES_MOST]
+MAX_UTILIZATION = 0.5
+"""A fuller node is unlikely to be consolidated next."""
+HYSTERESIS = 0.1
+"""Subtracted from the utilization of a node that is already tainted."""
+MAX_TAINTED_NODES = 50
+"""Caps the tainted nodes, since each one costs two API writes."""
+MAX_TAINTED_RATIO = 0.25
+"""Caps the tainted fraction of candidates. Tainting all of them would have no effect."""
+NODE_PREFIX = f"{NODES.kind.lower()}/"
 
 
-def _in_roll(look: Look, row: Row, way: graceful.Way) -> list[Node]:
-    """In the order in which they will go."""
-    due = rolling.due(look, row.method, row.wants)
-    return sorted(due, key=lambda one: graceful.order(one, look.view.machine_of(one), way))
+def select_nodes_to_taint(view: View, command: Disruption, moment: Moment) -> tuple[Node, ...]:
+    """Return the nodes likely to be disrupted after this command, most certain first."""
+    disrupting = {ref.name for ref in command.nodes}
+    excluded = disrupting | _get_destinations(command)
+    selected: dict[str, Node] = {}
+    ctx = DisruptionContext(view, moment)
+    for method_spec in methods.METHODS:
+        rolling_method = method_spec.rolling_method
+        for node in (
+            _list_rolling_nodes(ctx, method_spec, rolling_method)
+            if rolling_method
+            else _list_likely_nodes(ctx, method_spec, disrupting, excluded)
+        ):
+            if not node.is_cordoned and node.name not in disrupting:
+                selected.setdefault(node.name, node)
+    return tuple(selected.values())[:MAX_TAINTED_NODES]
 
 
-def _likely(look: Look, row: Row, going: set[str], kept_out: set[str]) -> list[Node]:
-    found = candidates.find(look.view, row.method, row.wants, look.moment, look.roster)
-    wanted = [
-        one
-        for one in found.candidates
-        if one.node.name not in going and _is_acted_on(look.view, row, one)
+def _list_rolling_nodes(
+    ctx: DisruptionContext, method_spec: MethodSpec, rolling_method: graceful.RollingMethod
+) -> list[Node]:
+    """Return the due nodes in replacement order."""
+    due = rolling.find_due_nodes(ctx, method_spec.method, method_spec.should_disrupt)
+    return sorted(
+        due,
+        key=lambda node: graceful.get_sort_key(
+            node, ctx.view.machine_for_node(node), rolling_method
+        ),
+    )
+
+
+def _list_likely_nodes(
+    ctx: DisruptionContext, method_spec: MethodSpec, disrupting: set[str], excluded: set[str]
+) -> list[Node]:
+    scan = candidates.scan_nodes(
+        ctx.view, method_spec.method, method_spec.should_disrupt, ctx.moment, ctx.candidate_cache
+    )
+    eligible = [
+        candidate
+        for candidate in scan.candidates
+        if candidate.node.name not in disrupting and _is_acted_on(ctx.view, method_spec, candidate)
     ]
-    if row.is_for_price:
-        most = int(SHARE_MOST * len(wanted))
-        wanted = _emptiest([one for one in wanted if one.node.name not in kept_out])[:most]
-    return [one.node for one in wanted]
+    if method_spec.is_cost_driven:
+        limit = int(MAX_TAINTED_RATIO * len(eligible))
+        eligible = _select_emptiest(
+            [candidate for candidate in eligible if candidate.node.name not in excluded]
+        )[:limit]
+    return [candidate.node for candidate in eligible]
 
 
-def is_still(view: View, node: Node, moment: Moment) -> bool:
-    """True while a method that acts wants the node, and nothing protects it for long."""
+def should_keep_taint(view: View, node: Node, moment: Moment) -> bool:
+    """Return whether an active method should disrupt the node and no lasting blocker applies."""
     if node.is_deleting or node.is_cordoned or node.disruption:
         return False
-    for row in methods.METHODS:
-        judged = candidates.judge(view, node, row.method, row.wants, moment)
-        if all(one.reason in rolling.PASSING for one in judged.verdicts):
+    for method_spec in methods.METHODS:
+        result = candidates.evaluate_node(
+            view, node, method_spec.method, method_spec.should_disrupt, moment
+        )
+        if all(verdict.reason in rolling.TRANSIENT_BLOCKERS for verdict in result.verdicts):
             return True
-        if judged.candidate is not None and _is_acted_on(view, row, judged.candidate):
+        if result.candidate is not None and _is_acted_on(view, method_spec, result.candidate):
             return True
     return False
 
 
-def marked(view: View) -> tuple[Node, ...]:
-    """Return the nodes that bear our mark, by name."""
-    return tuple(node for node in view.sorted(NODES) if node.is_going_soon)
+def list_tainted_nodes(view: View) -> tuple[Node, ...]:
+    """Return the nodes with the soft taint, sorted by name."""
+    return tuple(node for node in view.sorted(NODES) if node.has_soft_taint)
 
 
-def _is_acted_on(view: View, row: Row, candidate: Candidate) -> bool:
-    return not observing.why(view, row.method, candidate.provisioner)
+def _is_acted_on(view: View, method_spec: MethodSpec, candidate: Candidate) -> bool:
+    return not observing.get_observe_reason(view, method_spec.method, candidate.provisioner)
 
 
-def _destinations(command: Disruption) -> set[str]:
-    return {place[len(NODE) :] for place in command.spec.moves if place.startswith(NODE)}
+def _get_destinations(command: Disruption) -> set[str]:
+    return {
+        target[len(NODE_PREFIX) :]
+        for target in command.spec.moves
+        if target.startswith(NODE_PREFIX)
+    }
 
 
-def _emptiest(found: Iterable[Candidate]) -> list[Candidate]:
-    tenants = Tenants()
-    filled = [(_fill(one, tenants) - _kept_for(one), one.node.name, one) for one in found]
-    return [one for fill, _, one in sorted(filled, key=lambda each: each[:2]) if fill <= FILL_MOST]
+def _select_emptiest(eligible: Iterable[Candidate]) -> list[Candidate]:
+    usage_cache = PodUsageCache()
+    ranked = [
+        (
+            _get_utilization(candidate, usage_cache) - _get_hysteresis(candidate),
+            candidate.node.name,
+            candidate,
+        )
+        for candidate in eligible
+    ]
+    return [
+        candidate
+        for utilization, _, candidate in sorted(ranked, key=lambda entry: entry[:2])
+        if utilization <= MAX_UTILIZATION
+    ]
 
 
-def _kept_for(candidate: Candidate) -> float:
-    return KEPT_FOR if candidate.node.is_going_soon else 0.0
+def _get_hysteresis(candidate: Candidate) -> float:
+    return HYSTERESIS if candidate.node.has_soft_taint else 0.0
 
 
-def _fill(candidate: Candidate, tenants: Tenants) -> float:
-    """The share of its cpu or memory, whichever is more, that its pods ask for."""
+def _get_utilization(candidate: Candidate, usage_cache: PodUsageCache) -> float:
+    """Return the larger of the requested CPU and memory fractions."""
     try:
-        there = resources.parse_resources(candidate.node.status.allocatable)
+        allocatable = resources.parse_resources(candidate.node.status.allocatable)
     except QuantityError:
         return 1.0
-    used = resources.total(tenants.of(pod).used for pod in candidate.pods)
+    used = resources.total(usage_cache.for_pod(pod).used for pod in candidate.pods)
     shares = (
-        used.get(name, 0) / there[name]
+        used.get(name, 0) / allocatable[name]
         for name in (resources.CPU, resources.MEMORY)
-        if there.get(name)
+        if allocatable.get(name)
     )
     return max(shares, default=1.0)

@@ -1,14 +1,12 @@
-"""Would the scheduler leave a moved pod Pending, although the simulation has a place for it?
+"""Rejects removals that pass bin packing but would leave a pod Pending in practice.
 
-The simulation proves that some placement exists. kube-scheduler binds one pod at a time, and may
-put a peer where the pod that needs it by required affinity cannot follow, or fill the room beside
-it. So such a removal is played once more by the default scores, without steering taints, up to
-``NODES_MAX`` nodes. A PodDisruptionBudget may keep the peer on its cordoned node. And a pod that is
-Pending only because of a moved pod may take its place first. One that tolerates every taint may be
-bound to a node that is down. What is only done for the price is rehearsed whatever its pods require
-(``precedence``).
+kube-scheduler binds one pod at a time. It may put a required affinity peer where the dependent pod
+cannot follow, or fill the capacity next to it, so such removals are simulated again with default
+scoring and without soft taints, up to ``MAX_FULLY_SCORED_NODES`` nodes. Also, a PDB may keep the
+peer on its cordoned node, a pending pod that the eviction unblocks may take the capacity first, and
+a pod that tolerates every taint may be bound to a NotReady node.
 
-Must not: know any method.
+Cost-driven removals are simulated whatever their pods require.
 """
 
 from __future__ import annotations
@@ -17,81 +15,116 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.scene import Place
-from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import musts_of
-from unmoor.engine.selection import Selection, term_of
+from unmoor.engine.scene import StateNode
+from unmoor.engine.scheduler.floor import Cache
+from unmoor.engine.scheduler.placing import build_required_pod_info
+from unmoor.engine.selection import PodSelector, build_term
 from unmoor.model import kinds
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import PodAffinityTerm
 from unmoor.model.snapshot import View
 from unmoor.policy import drain, precedence, provisionable
-from unmoor.policy.binding import NODES_MAX, Binding, has_new_claim, waves_of
-from unmoor.policy.look import Look
-from unmoor.policy.pods import may_return
-from unmoor.policy.precedence import Search
-from unmoor.policy.rehearsal import (
-    Played,
-    Rehearsal,
-    cordoned,
-    expected,
-    is_down,
-    once_bound,
-    replacements,
+from unmoor.policy.binding import (
+    MAX_FULLY_SCORED_NODES,
+    PodBinder,
+    build_eviction_waves,
+    has_ephemeral_volume,
 )
-from unmoor.policy.removal import Refused, Removal
-from unmoor.policy.simulation import Simulation
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.pods import tolerates_cordon
+from unmoor.policy.precedence import OrderSearchMode
+from unmoor.policy.rehearsal import (
+    DrainSimulation,
+    SimulationResult,
+    apply_bindings,
+    build_expected_node,
+    build_planned_nodes,
+    is_down,
+    with_cordon,
+)
+from unmoor.policy.removal import Removal, RemovalRejection
+from unmoor.policy.simulation import SchedulingSimulation
 from unmoor.policy.verdict import Reason
 
-_EVICTED = "evicted pods"
-"""The name of a place that no node can have."""
+_EVICTED_NODE = "evicted pods"
+"""A name that no real node can have."""
 
 
-def about(look: Look, removal: Removal, *, is_for_price: bool) -> Refused | None:
-    """Say which pod would stay Pending, and why; None when none would.
+def check_reschedulable(
+    ctx: DisruptionContext, removal: Removal, *, is_cost_driven: bool
+) -> RemovalRejection | None:
+    """Return a rejection if a moved pod would stay Pending.
 
-    Unless the removal ``is_for_price``, a pod counts only if no new machine would take it either.
+    Unless the removal ``is_cost_driven``, a pod counts only if it also fits on no new machine.
     """
-    view, simulation = look.view, look.simulation
+    view, simulation = ctx.view, ctx.simulation
     if simulation is None:
         return None
     moved = [view.all(kinds.PODS)[key] for key in removal.plan.placements]
-    is_small = len(view.all(kinds.NODES)) <= NODES_MAX
-    if is_small and (why := _displaced(look, simulation, removal, moved)):
-        return Refused(Reason.NO_PLACE, why)
-    going, plan = [one.node.name for one in removal.nodes], removal.plan
-    has_peers = any(map(_required, moved))
+    is_small = len(view.all(kinds.NODES)) <= MAX_FULLY_SCORED_NODES
+    if is_small and (message := _check_pending_competitors(ctx, simulation, removal, moved)):
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+    node_names, plan = [candidate.node.name for candidate in removal.nodes], removal.plan
+    has_peers = any(map(_get_required_affinity, moved))
     if has_peers:
-        waves = waves_of(view, going, plan.placements, is_by_size=is_for_price)
-        if why := _deadlocked(view, simulation, removal, [pod for wave in waves for pod in wave]):
-            return Refused(Reason.NO_PLACE, why)
-    played = precedence.of_plan(look, going, plan, is_by_size=True) if is_for_price else None
-    if is_small and (has_peers or _may_be_lost(view, moved)):
-        anyway = played or _played(look, simulation, removal, is_by_size=is_for_price)
-        if why := _separated(simulation, removal, anyway, is_for_price=is_for_price):
-            return Refused(Reason.NO_PLACE, why)
-        if anyway.binding.lost and view.settings.rehearsal:
-            return Refused(Reason.NO_PLACE, _lost(*min(anyway.binding.lost.items())))
-    if played is not None and played.left:
-        return Refused(Reason.NO_PLACE, _crowded_out(played.left[0]))
-    if tied := next(filter(has_new_claim, played.binding.returned if played else ()), None):
-        return Refused(Reason.NO_PLACE, _tied_down(tied))
+        waves = build_eviction_waves(
+            view, node_names, plan.placements, largest_first=is_cost_driven
+        )
+        if message := _check_affinity_deadlock(
+            view, simulation, removal, [pod for wave in waves for pod in wave]
+        ):
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+    result = (
+        precedence.simulate_best_order(ctx, node_names, plan, largest_first=True)
+        if is_cost_driven
+        else None
+    )
+    if is_small and (has_peers or _may_bind_to_down_node(view, moved)):
+        forced = result or _simulate_drain(ctx, simulation, removal, largest_first=is_cost_driven)
+        if message := _check_separated_peers(
+            simulation, removal, forced, is_cost_driven=is_cost_driven
+        ):
+            return RemovalRejection(Reason.PODS_UNSCHEDULABLE, message)
+        if forced.binder.on_down_node and view.settings.rehearsal:
+            return RemovalRejection(
+                Reason.PODS_UNSCHEDULABLE,
+                _describe_down_node(*min(forced.binder.on_down_node.items())),
+            )
+    if result is not None and result.unschedulable:
+        return RemovalRejection(
+            Reason.PODS_UNSCHEDULABLE, _describe_fragmentation(result.unschedulable[0])
+        )
+    if pinned := next(filter(has_ephemeral_volume, result.binder.returned if result else ()), None):
+        return RemovalRejection(Reason.PODS_UNSCHEDULABLE, _describe_pinned_volume(pinned))
     return None
 
 
-def _played(look: Look, simulation: Simulation, removal: Removal, *, is_by_size: bool) -> Played:
-    """Whatever the look has spent; with ``unmoor.rehearsal`` off, in the usual order."""
-    going, coming = [one.node.name for one in removal.nodes], replacements(simulation, removal.plan)
-    rehearsal = Rehearsal(look, going, (), look.usage, coming, is_by_size=is_by_size)
-    return precedence.best_order(rehearsal, removal.plan.placements, Search.IF_STRANDED).played
+def _simulate_drain(
+    ctx: DisruptionContext,
+    simulation: SchedulingSimulation,
+    removal: Removal,
+    *,
+    largest_first: bool,
+) -> SimulationResult:
+    """Simulate regardless of the pass's budget; in default order if the order search is off."""
+    node_names, additions = (
+        [candidate.node.name for candidate in removal.nodes],
+        build_planned_nodes(simulation, removal.plan),
+    )
+    drain_sim = DrainSimulation(
+        ctx, node_names, (), ctx.usage, additions, largest_first=largest_first
+    )
+    return precedence.find_best_order(
+        drain_sim, removal.plan.placements, OrderSearchMode.IF_UNSCHEDULABLE
+    ).result
 
 
-def _may_be_lost(view: View, moved: Sequence[Pod]) -> bool:
-    return any(map(may_return, moved)) and any(map(is_down, view.all(kinds.NODES).values()))
+def _may_bind_to_down_node(view: View, moved: Sequence[Pod]) -> bool:
+    return any(map(tolerates_cordon, moved)) and any(map(is_down, view.all(kinds.NODES).values()))
 
 
-def _lost(pod: Key, node: str) -> str:
+def _describe_down_node(pod: Key, node: str) -> str:
     return (
         f"pod {'/'.join(pod)} would not start again: it tolerates the taints of node {node}, which "
         "is not Ready, and kube-scheduler is expected to bind it there; repair or delete that "
@@ -99,7 +132,7 @@ def _lost(pod: Key, node: str) -> str:
     )
 
 
-def _crowded_out(pod: Pod) -> str:
+def _describe_fragmentation(pod: Pod) -> str:
     return (
         f"pod {'/'.join(pod.key)} would stay Pending: all pods fit if they are packed, "
         "but kube-scheduler, which binds one at a time, is expected to leave it no place in any "
@@ -108,8 +141,8 @@ def _crowded_out(pod: Pod) -> str:
     )
 
 
-def _tied_down(pod: Pod) -> str:
-    """A volume is made where the scheduler means to bind its pod, also on a node that goes."""
+def _describe_pinned_volume(pod: Pod) -> str:
+    """The volume is provisioned for the selected node, even if that node is being drained."""
     return (
         f"pod {'/'.join(pod.key)} might stay Pending: it tolerates the cordon, so "
         "kube-scheduler is expected to have its new ephemeral volume made for a node that "
@@ -117,89 +150,113 @@ def _tied_down(pod: Pod) -> str:
     )
 
 
-def _displaced(look: Look, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
-    """Pending pods that the cordon or the eviction lets in are ahead in the scheduler's queue."""
-    view = look.view
-    rivals = _rivals(look, simulation, moved)
-    if not rivals:
+def _check_pending_competitors(
+    ctx: DisruptionContext, simulation: SchedulingSimulation, removal: Removal, moved: Sequence[Pod]
+) -> str:
+    """Pending pods that the cordon or eviction unblocks are ahead in the scheduling queue."""
+    view = ctx.view
+    competitors = _find_competitors(ctx, simulation, moved)
+    if not competitors:
         return ""
-    going, usage = [one.node.name for one in removal.nodes], look.usage
-    places = [
-        *simulation.scene.places,
-        *(expected(simulation, one) for one in removal.plan.machines),
+    node_names, usage = [candidate.node.name for candidate in removal.nodes], ctx.usage
+    state_nodes = [
+        *simulation.state.nodes,
+        *(build_expected_node(simulation, machine) for machine in removal.plan.machines),
     ]
-    staying = [one for one in places if one.name not in going]
-    closed = [cordoned(one) for one in places if one.name in going]
-    # A sibling that takes the place after the eviction leaves its workload as it was.
-    owners = [pod.metadata.controller for pod in moved if not pod.is_naked]
-    strangers = [pod for pod in rivals if pod.metadata.controller not in owners]
-    for nodes, pods in (([*staying, *closed], rivals), (staying, strangers)):
-        binding = Binding(Floor.of(view, nodes, usage), Floor.of(view, nodes, usage), {})
-        binding.bind_all([pods])
-        if not (bound := [pod for pod in pods if pod.key in binding.placements]):
+    remaining = [state_node for state_node in state_nodes if state_node.name not in node_names]
+    drained = [
+        with_cordon(state_node) for state_node in state_nodes if state_node.name in node_names
+    ]
+    # If a sibling takes the capacity after the eviction, the workload is no worse off.
+    owners = [pod.metadata.controller for pod in moved if not pod.is_unmanaged]
+    other_workloads = [pod for pod in competitors if pod.metadata.controller not in owners]
+    for nodes, pods in (([*remaining, *drained], competitors), (remaining, other_workloads)):
+        binder = PodBinder(
+            Cache.from_nodes(view, nodes, usage), Cache.from_nodes(view, nodes, usage), {}
+        )
+        binder.bind_all([pods])
+        if not (bound := [pod for pod in pods if pod.key in binder.placements]):
             continue
-        if refused := once_bound(simulation, removal.plan, binding).without(going).refused:
+        if (
+            unschedulable := apply_bindings(simulation, removal.plan, binder)
+            .simulate_removal(node_names)
+            .unschedulable
+        ):
             return (
-                f"pod {'/'.join(min(refused))} would stay Pending: pod {'/'.join(bound[0].key)}, "
-                "which podAntiAffinity or topology spread keeps Pending now, would be bound first "
-                "and leave it no place; relax that constraint, or remove the pending pods"
+                f"pod {'/'.join(min(unschedulable))} would stay Pending: pod "
+                f"{'/'.join(bound[0].key)}, which podAntiAffinity or topology spread keeps Pending "
+                "now, would be bound first and leave it no place; relax that constraint, or remove "
+                "the pending pods"
             )
     return ""
 
 
-def _rivals(look: Look, simulation: Simulation, moved: Sequence[Pod]) -> list[Pod]:
-    """The pending pods without a place that exclude a moved pod, or are excluded by one."""
-    view = look.view
-    pending = provisionable.find(view, look.moment).pending if moved else ()
+def _find_competitors(
+    ctx: DisruptionContext, simulation: SchedulingSimulation, moved: Sequence[Pod]
+) -> list[Pod]:
+    """Return the unplaced pending pods that repel a moved pod or are repelled by one."""
+    view = ctx.view
+    pending = provisionable.get_pending_pods(view, ctx.moment).unschedulable if moved else ()
     if not pending:
         return []
-    placed = {pod.key for one in simulation.scene.places for pod in one.pods}
-    avoided = [one for pod in moved for one in _avoided(view, pod)]
+    placed = {pod.key for state_node in simulation.state.nodes for pod in state_node.pods}
+    repelled = [selector for pod in moved for selector in _get_repelled_selectors(view, pod)]
     return [
         pod
         for pod in pending
         if pod.key not in placed
         and (
-            any(one.has(pod) for one in avoided)
-            or any(one.has(other) for one in _avoided(view, pod) for other in moved)
+            any(selector.matches_pod(pod) for selector in repelled)
+            or any(
+                selector.matches_pod(other)
+                for selector in _get_repelled_selectors(view, pod)
+                for other in moved
+            )
         )
     ]
 
 
-def _avoided(view: View, pod: Pod) -> list[Selection]:
-    """Whom its required anti-affinity and its hard topology spread count."""
-    wish = musts_of(pod, view)
-    return [*(one.selection for one in wish.apart), *(one.selection for one in wish.spreads)]
+def _get_repelled_selectors(view: View, pod: Pod) -> list[PodSelector]:
+    """Return the selectors of the pod's required anti-affinity and hard topology spread."""
+    pod_info = build_required_pod_info(pod, view)
+    return [
+        *(term.pod_selector for term in pod_info.pod_anti_affinity),
+        *(term.pod_selector for term in pod_info.spreads),
+    ]
 
 
-def _deadlocked(view: View, simulation: Simulation, removal: Removal, moved: Sequence[Pod]) -> str:
-    """A budget lets no peer go until a successor is ready, and none is bound before its peer."""
-    going = {one.node.name for one in removal.nodes}
-    places = {one.name: one for one in simulation.scene.places}
-    places |= {one.name: expected(simulation, one) for one in removal.plan.machines}
+def _check_affinity_deadlock(
+    view: View, simulation: SchedulingSimulation, removal: Removal, moved: Sequence[Pod]
+) -> str:
+    """Detect a PDB that blocks a peer until a pod is ready which cannot bind before it."""
+    node_names = {candidate.node.name for candidate in removal.nodes}
+    state_nodes = {state_node.name: state_node for state_node in simulation.state.nodes}
+    state_nodes |= {
+        machine.name: build_expected_node(simulation, machine) for machine in removal.plan.machines
+    }
     covered: dict[Key, list[Pod]] = {}
-    for pod in (one for one in moved if one.is_ready and one.node_name in going):
-        for budget in drain.budgets_over(view, pod):
-            covered.setdefault(budget.key, []).append(pod)
+    for pod in (pod for pod in moved if pod.is_ready and pod.node_name in node_names):
+        for pdb in drain.get_pdbs(view, pod):
+            covered.setdefault(pdb.key, []).append(pod)
     for key, pods in covered.items():
-        allowed = max(view.all(kinds.BUDGETS)[key].status.disruptions_allowed, 1)
-        # Those that wait for the last one may have used up the budget before its turn.
+        allowed = max(view.all(kinds.PDBS)[key].status.disruptions_allowed, 1)
+        # Pods that wait for the last one may exhaust the PDB before it is evicted.
         *earlier, last = pods
         waiting = [
             pod.key
             for pod in earlier
-            if _peers(view, pod, [last])
-            and not _has_peers_at(
+            if _find_peers(view, pod, [last])
+            and not _has_peers_in_domain(
                 view,
                 pod,
-                places.get(removal.plan.placements[pod.key]),
-                _meanwhile(places, going, last),
+                state_nodes.get(removal.plan.placements[pod.key]),
+                _get_nodes_while_blocked(state_nodes, node_names, last),
             )
         ]
         if len(waiting) < allowed:
             continue
-        stuck = _refused(
-            simulation, places.values(), going, [pod for pod in moved if pod is not last]
+        stuck = _find_unschedulable(
+            simulation, state_nodes.values(), node_names, [pod for pod in moved if pod is not last]
         )
         if len(waiting := [pod for pod in waiting if pod in stuck]) >= allowed:
             return (
@@ -211,77 +268,107 @@ def _deadlocked(view: View, simulation: Simulation, removal: Removal, moved: Seq
     return ""
 
 
-def _meanwhile(places: Mapping[str, Place], going: Collection[str], last: Pod) -> list[Place]:
-    """Where peers are for certain while ``last`` waits for its turn."""
-    staying = (one for name, one in places.items() if name not in going)
-    return [replace(places[last.node_name], pods=(last,)), *staying]
+def _get_nodes_while_blocked(
+    state_nodes: Mapping[str, StateNode], node_names: Collection[str], last: Pod
+) -> list[StateNode]:
+    """Return the nodes and pods that are certain to exist while ``last`` is blocked."""
+    remaining = (state_node for name, state_node in state_nodes.items() if name not in node_names)
+    return [replace(state_nodes[last.node_name], pods=(last,)), *remaining]
 
 
-def _has_peers_at(view: View, pod: Pod, to: Place | None, places: Sequence[Place]) -> bool:
-    """Each required term selects a pod of these places in the domain of ``to``."""
-    if to is None:
+def _has_peers_in_domain(
+    view: View, pod: Pod, target: StateNode | None, state_nodes: Sequence[StateNode]
+) -> bool:
+    """Return whether each required term matches a pod in the topology domain of ``target``."""
+    if target is None:
         return False
-    for term in _required(pod):
-        key, selection = term.topology_key, term_of(pod, term, view).selection
-        near = (one for one in places if one.labels.get(key) == to.labels.get(key))
-        if not any(selection.has(other) for one in near for other in one.pods):
+    for term in _get_required_affinity(pod):
+        key, selection = term.topology_key, build_term(pod, term, view).pod_selector
+        in_domain = (
+            state_node
+            for state_node in state_nodes
+            if state_node.labels.get(key) == target.labels.get(key)
+        )
+        if not any(
+            selection.matches_pod(other) for state_node in in_domain for other in state_node.pods
+        ):
             return False
     return True
 
 
-def _refused(
-    simulation: Simulation, before: Iterable[Place], going: Collection[str], evicted: Sequence[Pod]
+def _find_unschedulable(
+    simulation: SchedulingSimulation,
+    original: Iterable[StateNode],
+    node_names: Collection[str],
+    evicted: Sequence[Pod],
 ) -> Collection[Key]:
-    """Those that find no place while the other pods are still on the cordoned nodes.
+    """Return the evicted pods that do not fit while the others remain on cordoned nodes.
 
-    A new machine does not count: provisioning plans as if those pods had left, and orders none.
+    New machines do not count: provisioning assumes that those pods have left, and launches none.
     """
     keys = {pod.key for pod in evicted}
-    places = [
-        replace(one, is_cordoned=True, pods=tuple(pod for pod in one.pods if pod.key not in keys))
-        if one.name in going
-        else one
-        for one in before
+    state_nodes = [
+        replace(
+            state_node,
+            is_cordoned=True,
+            pods=tuple(pod for pod in state_node.pods if pod.key not in keys),
+        )
+        if state_node.name in node_names
+        else state_node
+        for state_node in original
     ]
-    places.append(Place(name=_EVICTED, labels={}, allocatable={}, pods=tuple(evicted)))
-    outcome = simulation.with_places(places).without([_EVICTED])
-    return {*outcome.refused, *(pod for one in outcome.machines for pod in one.pods)}
+    state_nodes.append(
+        StateNode(name=_EVICTED_NODE, labels={}, allocatable={}, pods=tuple(evicted))
+    )
+    outcome = simulation.with_nodes(state_nodes).simulate_removal([_EVICTED_NODE])
+    return {*outcome.unschedulable, *(pod for machine in outcome.machines for pod in machine.pods)}
 
 
-def _separated(
-    simulation: Simulation, removal: Removal, played: Played, *, is_for_price: bool
+def _check_separated_peers(
+    simulation: SchedulingSimulation,
+    removal: Removal,
+    result: SimulationResult,
+    *,
+    is_cost_driven: bool,
 ) -> str:
-    view, binding = simulation.scene.view, played.binding
-    left = [pod for pod in played.left if _required(pod)]
-    bound = [pod for wave in played.waves for pod in wave if pod.key in binding.placements]
-    stranded = [pod for pod in left if is_for_price and _peers(view, pod, bound)]
-    if left and not stranded:
-        then = once_bound(simulation, removal.plan, binding)
-        refused = then.without([one.node.name for one in removal.nodes]).refused
-        stranded = [pod for pod in left if pod.key in refused]
-    if not stranded:
+    view, binder = simulation.state.view, result.binder
+    unbound = [pod for pod in result.unschedulable if _get_required_affinity(pod)]
+    bound = [pod for wave in result.waves for pod in wave if pod.key in binder.placements]
+    separated = [pod for pod in unbound if is_cost_driven and _find_peers(view, pod, bound)]
+    if unbound and not separated:
+        after_binding = apply_bindings(simulation, removal.plan, binder)
+        unschedulable = after_binding.simulate_removal(
+            [candidate.node.name for candidate in removal.nodes]
+        ).unschedulable
+        separated = [pod for pod in unbound if pod.key in unschedulable]
+    if not separated:
         return ""
-    pod = min(stranded, key=lambda one: one.key)
-    pending = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
-    if not (peers := _peers(view, pod, bound)):
+    pod = min(separated, key=lambda pod: pod.key)
+    prefix = f"pod {'/'.join(pod.key)} would stay Pending: its required podAffinity selects"
+    if not (peers := _find_peers(view, pod, bound)):
         return (
-            f"{pending} pods on nodes that kube-scheduler is expected to fill with other moved "
+            f"{prefix} pods on nodes that kube-scheduler is expected to fill with other moved "
             "pods first; make room there, or make the affinity preferred"
         )
-    to = binding.placements[peers[0]]
+    to = binder.placements[peers[0]]
     return (
-        f"{pending} pod {'/'.join(peers[0])}, which kube-scheduler is expected to move to "
+        f"{prefix} pod {'/'.join(peers[0])}, which kube-scheduler is expected to move to "
         f"{f'node {to}' if view.node(to) else 'a replacement'}, where it cannot follow; "
         "restrict both to nodes that take them together, or make the affinity preferred"
     )
 
 
-def _required(pod: Pod) -> Sequence[PodAffinityTerm]:
+def _get_required_affinity(pod: Pod) -> Sequence[PodAffinityTerm]:
     affinity = pod.spec.affinity
     return affinity.pod_affinity.required if affinity and affinity.pod_affinity else ()
 
 
-def _peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
-    """Those of the others that a required affinity term of the pod selects."""
-    selections = (term_of(pod, one, view).selection for one in _required(pod))
-    return [one.key for each in selections for one in others if one is not pod and each.has(one)]
+def _find_peers(view: View, pod: Pod, others: Sequence[Pod]) -> list[Key]:
+    """Return the other pods that a required affinity term of the pod selects."""
+    selectors = (build_term(pod, term, view).pod_selector for term in _get_required_affinity(pod))
+    return [
+        other.key
+        for selector in selectors
+        for other in others
+        if other is not pod and selector.matches_pod(other)
+    ]

@@ -1,10 +1,7 @@
-"""Why, and why not: the answer that every decision gives besides what it does.
+"""Verdicts: the reason and evidence that accompany every decision.
 
-A refusal is a value, never an exception. Kubernetes events, metrics, log lines and reports are four
-renderings of the same verdicts, so a ``Verdict`` carries its evidence as data and knows how to say
-itself in one sentence.
-
-Must not: publish anything. Whoever renders decides where and how often.
+A blocked action is a value, never an exception. Events, metrics, logs and reports all render the
+same verdicts, so each has both structured evidence and a one-sentence message.
 """
 
 from __future__ import annotations
@@ -17,35 +14,34 @@ from unmoor.model.base import Ref
 
 
 class Method(StrEnum):
-    """The ways in which a node goes, in the brief's order (001:15), then the ways of a person."""
+    """The disruption methods in priority order, followed by other sources of verdicts."""
 
     EXPIRATION = "expiration"
     DRIFT = "drift"
     EMPTINESS = "emptiness"
     CONSOLIDATION = "consolidation"
     TERMINATION = "termination"
-    """Somebody deleted the node or its machine."""
+    """The Node or its Machine was deleted."""
     INTERRUPTION = "interruption"
     """The cloud reclaims, stops or retires the instance."""
     DRAIN = "drain"
-    """A person named the node: ``unmoor drain``."""
+    """A user ran ``unmoor drain`` on the node."""
     PROVISIONING = "provisioning"
-    """Machines for pods that wait for a node: what makes nodes come, not go."""
+    """Launching machines for pending pods."""
     LIFECYCLE = "lifecycle"
-    """Launch, registration, initialisation, garbage collection."""
+    """Launch, registration, initialization and garbage collection."""
     SHUTDOWN = "shutdown"
     """The node has shut down, or lost power."""
 
 
 class Reason(StrEnum):
-    """Why something is refused, waited for or done. Closed: every value is used and tested.
+    """Why an action is blocked, delayed or taken. Every value is used and tested.
 
-    What is said with a reason stands where a verdict is made; below it only where those words are
-    put together from pieces.
+    A value has a docstring only if its message is assembled from several parts.
     """
 
-    # A node is no candidate (spec 2.2).
-    NOT_OURS = "not-ours"
+    # The node is not a candidate.
+    NOT_MANAGED = "not-ours"
     NOT_INITIALIZED = "not-initialized"
     BEING_DELETED = "being-deleted"
     IN_DISRUPTION = "in-disruption"
@@ -53,28 +49,28 @@ class Reason(StrEnum):
     LABEL_MISSING = "label-missing"
     PROVISIONER_MISSING = "provisioner-missing"
     PROVISIONER_INVALID = "provisioner-invalid"
-    """Field, value and remedy."""
+    """The invalid field, its value and the remedy."""
     SHUTTING_DOWN = "shutting-down"
-    """The node shuts down, or has done so and may be rebooting: until when it is waited for."""
+    """The node is shutting down or may be rebooting, and until when it is skipped."""
     NOMINATED = "nominated"
-    TAKEN_BACK = "taken-back"
+    MANUALLY_UNCORDONED = "taken-back"
     WRITE_REFUSED = "write-refused"
-    """The server refuses to change a node: in its words, and what its command does without it."""
+    """The API server rejected a node update: the error, and how the command continues."""
     DO_NOT_EVICT = "do-not-evict"
     NEXT_COMMAND = "next-command"
-    BRAKED = "braked"
-    """No method acts now: what is wrong with the cluster."""
+    CIRCUIT_BREAKER_OPEN = "braked"
+    """A cluster-wide condition stops all disruption methods."""
     PAUSED = "paused"
-    """A person has paused the cluster, the provisioner or the node: who, why, until when."""
+    """The cluster, provisioner or node is paused: by whom, why and until when."""
     OBSERVED = "observed"
-    """What would be done with it is recorded and not done, or is recorded already."""
-    BUDGET_SPENT = "budget-spent"
-    """As many nodes of its provisioner as its budgets allow are going already."""
+    """The command is only recorded, not executed, or has been recorded already."""
+    BUDGET_EXHAUSTED = "budget-spent"
+    """The provisioner's disruption budget is exhausted."""
     AT_LIMIT = "at-limit"
-    """As many nodes as a setting allows go at once: which, how many, and how many go."""
-    POOL_BOUND = "pool-bound"
-    """It would break a NodePool's minValues or limits.nodes, or a node group's minimum size."""
-    # Emptiness (001:53).
+    """A limit on concurrent disruptions is reached: the setting, its value and the usage."""
+    POOL_LIMIT = "pool-bound"
+    """It would violate a NodePool's minValues or limits.nodes, or a node group's minimum."""
+    # Emptiness.
     NOT_CONFIGURED = "not-configured"
     NOT_EMPTY = "not-empty"
     TTL_RUNNING = "ttl-running"
@@ -85,59 +81,59 @@ class Reason(StrEnum):
     NOT_DRIFTED = "not-drifted"
     DRIFTED = "drifted"
     TOO_MANY_DRIFTED = "too-many-drifted"
-    """A larger share of a provisioner has drifted than is let go at once."""
-    BORN_DRIFTED = "born-drifted"
-    """What was made in place of a drifted node has drifted in the same way (R54)."""
+    """The fraction of drifted machines in a provisioner exceeds the limit."""
+    REPLACEMENT_DRIFTED = "born-drifted"
+    """The replacement of a drifted node has drifted in the same way (R54)."""
     MARKED_BY_OTHERS = "marked-by-others"
-    """Another controller's value is in the annotation that mirrors ours (R14)."""
+    """Another controller has set the voluntary-disruption annotation (R14)."""
     NOTHING_SELECTED = "nothing-selected"
-    """A selector of a node template finds nothing, or the cloud does not answer."""
-    # Consolidation (001:77-107).
+    """A node template selector matches nothing, or the cloud does not respond."""
+    # Consolidation.
     DO_NOT_CONSOLIDATE = "do-not-consolidate"
     UNDERUTILIZED = "underutilized"
-    """A node may go, and what that takes and saves."""
-    NO_PLACE = "no-place"
+    """The node can be consolidated: what that requires and saves."""
+    PODS_UNSCHEDULABLE = "no-place"
     NEEDS_MACHINES = "needs-machines"
     NOT_CHEAPER = "not-cheaper"
     PRICE_UNKNOWN = "price-unknown"
     SPOT_TO_SPOT = "spot-to-spot"
     NOT_WORTH_IT = "not-worth-it"
     """A replacement would save too little, or move a workload again."""
-    WITHDRAWN = "withdrawn"
-    """The same was decided and then not right: how often, why at last, when it is tried again."""
-    # A command that waits or ends (001:18-24).
+    VALIDATION_BACKOFF = "withdrawn"
+    """The same command failed validation: how often, the last reason, and the next retry."""
+    # A command is waiting or has ended.
     COMMAND_RUNNING = "command-running"
-    """A command is under way: its name, and what it waits for."""
-    PODS_SETTLING = "pods-settling"
-    SETTLING_GIVEN_UP = "settling-given-up"
-    """Moved pods that are no longer waited for: which, and why."""
+    """A command is running: its name, and what it is waiting for."""
+    WORKLOADS_RECOVERING = "pods-settling"
+    RECOVERY_ABANDONED = "settling-given-up"
+    """Moved pods that are no longer waited for, and why."""
     CANCELLED_BY_UNCORDON = "cancelled-by-uncordon"
-    """A person uncordoned nodes of a command, which ends it: which command, which nodes."""
-    NO_LONGER_RIGHT = "no-longer-right"
-    """A command that is not carried out: what has changed since it was decided."""
+    """A user cancelled a command by uncordoning its nodes: the command and the nodes."""
+    VALIDATION_FAILED = "no-longer-right"
+    """A command failed validation: what changed since it was created."""
     REPLACEMENT_FAILED = "replacement-failed"
-    """A replacement that did not come up: which, why, and when it is tried again."""
+    """A replacement did not become ready: its name, the reason, and the next retry."""
     ROLLED_BACK = "rolled-back"
-    # A drain waits (001:26-32).
+    # A drain is waiting.
     LOAD_BALANCER = "load-balancer"
     PODS_LEFT = "pods-left"
-    BUDGET = "budget"
-    TWO_BUDGETS = "two-budgets"
+    PDB_BLOCKED = "budget"
+    MULTIPLE_PDBS = "two-budgets"
     EVICTION_REFUSED = "eviction-refused"
     RETURNING_PODS = "returning-pods"
     STUCK_POD = "stuck-pod"
     UNREADABLE_POD = "unreadable-pod"
     NOT_CONFIRMED = "not-confirmed"
-    YOUNG_CORDON = "young-cordon"
+    RECENT_CORDON = "young-cordon"
     CUT_OFF = "cut-off"
     DRAINED = "drained"
     MACHINE_GONE = "machine-gone"
     MACHINE_DISPUTED = "machine-disputed"
-    """The cloud knows no such machine, but its node is alive."""
+    """The cloud does not find the instance, but its node is alive."""
     MACHINE_UNKNOWN = "machine-unknown"
     VOLUMES_ATTACHED = "volumes-attached"
     TERMINATION_REFUSED = "termination-refused"
-    # A node that has shut down without notice (004:196-267).
+    # Non-graceful node shutdown.
     NOT_PROVEN_OFF = "not-proven-off"
     OUT_OF_SERVICE_HELD = "out-of-service-held"
     OUT_OF_SERVICE = "out-of-service"
@@ -147,46 +143,46 @@ class Reason(StrEnum):
     FORCE_DETACHED = "force-detached"
     # Interruptions.
     INTERRUPTED = "interrupted"
-    """What the cloud has announced for an instance."""
+    """The interruption that the cloud announced for an instance."""
     MALFORMED_MESSAGE = "malformed-message"
-    # A machine's life (spec 6).
+    # Machine lifecycle.
     INVALID = "invalid"
     INSUFFICIENT_CAPACITY = "insufficient-capacity"
     LAUNCH_FAILED = "launch-failed"
     NEVER_REGISTERED = "never-registered"
     NODE_LOST = "node-lost"
-    """A machine's node is gone, and nobody let it go."""
+    """A machine's Node disappeared without being drained."""
     INSTANCE_MISSING = "instance-missing"
     NO_MACHINE = "no-machine"
     NODES_LEFT = "nodes-left"
-    NODE_DOUBTFUL = "node-doubtful"
-    """Nobody knows whether a node is the machine's own."""
+    NODE_AMBIGUOUS = "node-doubtful"
+    """It is unclear whether a node belongs to the machine."""
     CLAIMED_TWICE = "claimed-twice"
-    """Two machines stand for one instance."""
+    """Two machines refer to the same instance."""
     INCONSISTENT = "inconsistent"
-    """What the node has, and what its machine promised."""
-    # Machines for pending pods (spec 9).
+    """The node's resources differ from those that its machine expected."""
+    # Provisioning for pending pods.
     NOT_PROVISIONABLE = "not-provisionable"
-    """Why no node is made for a pod that the scheduler has found no place for."""
+    """Why no node is launched for an unschedulable pod."""
     TYPES_UNKNOWN = "types-unknown"
     PROVISIONER_SKIPPED = "provisioner-skipped"
     PLANNED = "planned"
     UNPLACEABLE = "unplaceable"
-    """What refuses the pod where it comes closest, and by how much."""
+    """The constraint that fails on the closest destination, and by how much."""
     CREATION_REFUSED = "creation-refused"
-    """The server refuses to make machines: in its words, and when it is asked again."""
-    PREFERENCE_GIVEN_UP = "preference-given-up"
-    MAY_HINDER = "may-hinder-consolidation"
+    """The API server rejected the creation of a machine: the error and the next retry."""
+    PREFERENCE_RELAXED = "preference-given-up"
+    MAY_HINDER_CONSOLIDATION = "may-hinder-consolidation"
     SETTINGS_INVALID = "settings-invalid"
-    """Key, value and remedy."""
+    """The invalid key, its value and the remedy."""
 
 
 class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """One gate's answer about one subject.
+    """The result of one check for one object.
 
-    ``message`` is a sentence for a person that names object, field, value and, for a refusal, what
-    would lift it. ``evidence`` is the same as data, for ``explain`` and JSON. ``event`` is the
-    Kubernetes event reason to publish it under, "" for none.
+    ``message`` names the object, field and value and, if the action is blocked, the remedy.
+    ``evidence`` holds the same as data, for ``explain`` and JSON. ``event`` is the Kubernetes event
+    reason to publish it under, or "".
     """
 
     subject: Ref
@@ -198,4 +194,4 @@ class Verdict(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     is_warning: bool = False
     is_refusal: bool = True
     also_on: tuple[Ref, ...] = ()
-    """Further objects whose events should show it (a machine besides its node)."""
+    """Other objects on which the event is published, such as the node's Machine."""

@@ -1,12 +1,9 @@
-"""What is not done again so soon, though it would save something? ("Ours, on top")
+"""Cooldowns that keep consolidation from moving a workload twice or undoing a replacement.
 
-A workload is not moved again by a replacement so soon after a command moved it, or, if a person
-wants that, by a deletion. By a deletion neither where a pod of it found no place then: what was
-planned did not come about, a machine was bought, and all would begin anew. And a node that has
-replaced others does not give way to a node of a type that it replaced: from A to B and back is two
-moves for nothing.
-
-Must not: weigh prices (``removal``).
+A recently moved workload is not moved again by a replacement or, if configured, by a deletion.
+Deletions are also blocked if one of its pods was unschedulable after the move, since a machine was
+launched for it and the cycle would repeat. A replacement node is not replaced by an instance type
+that it replaced.
 """
 
 from __future__ import annotations
@@ -19,101 +16,121 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.disruption import MovedOwner
 from unmoor.model.kinds import DISRUPTIONS
-from unmoor.model.moment import later, rfc3339
+from unmoor.model.moment import add_seconds, rfc3339
 from unmoor.policy import settling
 from unmoor.policy.command import Candidate
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 
 
-def replaceable(look: Look, nodes: Iterable[Candidate]) -> list[Candidate]:
-    """Return those that a replacement may be part of for what they are and have on them."""
-    lately = {one.owner.uid for one in moved(look)}
+def filter_replaceable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
+    """Return the candidates that a replacement command may include."""
+    cooling_down = {cooldown.owner.uid for cooldown in get_workload_cooldowns(ctx)}
     return [
-        one
-        for one in nodes
-        if (look.view.settings.spot_to_spot or not is_spot(one)) and lately.isdisjoint(_owners(one))
+        candidate
+        for candidate in nodes
+        if (ctx.view.settings.spot_to_spot or not is_spot(candidate))
+        and cooling_down.isdisjoint(_get_owner_uids(candidate))
     ]
 
 
-def removable(look: Look, nodes: Iterable[Candidate]) -> list[Candidate]:
-    """Return those that may be deleted for what was on the move lately."""
-    lately = {one.owner.uid for one in moved(look) if one.binds_deletions}
-    return [one for one in nodes if lately.isdisjoint(_owners(one))]
+def filter_deletable(ctx: DisruptionContext, nodes: Iterable[Candidate]) -> list[Candidate]:
+    """Return the candidates that a delete-only command may include."""
+    cooling_down = {
+        cooldown.owner.uid for cooldown in get_workload_cooldowns(ctx) if cooldown.blocks_deletions
+    }
+    return [candidate for candidate in nodes if cooling_down.isdisjoint(_get_owner_uids(candidate))]
 
 
 def is_spot(candidate: Candidate) -> bool:
-    """It may be interrupted."""
+    """Return whether the node is a spot instance."""
     return candidate.node.metadata.labels.get(names.CAPACITY_TYPE) == names.SPOT
 
 
-def moved_lately(look: Look, nodes: Iterable[Candidate], *, is_deletion: bool) -> str:
-    """Say which workload would be moved again so soon, "" for none."""
-    if not moved(look):
+def check_workload_cooldown(
+    ctx: DisruptionContext, nodes: Iterable[Candidate], *, is_deletion: bool
+) -> str:
+    """Return a message if one of the nodes' workloads is in cooldown, else ""."""
+    if not get_workload_cooldowns(ctx):
         return ""
-    owners = {uid for one in nodes for uid in _owners(one)}
-    for one in moved(look):
-        if one.owner.uid in owners and (one.binds_deletions or not is_deletion):
-            found = f", and pod {one.homeless} of it found no place" if one.homeless else ""
+    owners = {uid for candidate in nodes for uid in _get_owner_uids(candidate)}
+    for cooldown in get_workload_cooldowns(ctx):
+        if cooldown.owner.uid in owners and (cooldown.blocks_deletions or not is_deletion):
+            detail = (
+                f", and pod {cooldown.unschedulable_pod} of it found no place"
+                if cooldown.unschedulable_pod
+                else ""
+            )
             return (
-                f"{one.owner.kind} {one.owner.namespace}/{one.owner.name} was moved by {one.by}"
-                f"{found}: {'nothing' if one.binds_deletions else 'no replacement'} moves it again "
-                f"until {rfc3339(one.until)} (unmoor.movedWorkloadRespect)"
+                f"{cooldown.owner.kind} {cooldown.owner.namespace}/{cooldown.owner.name} was moved "
+                f"by {cooldown.command_name}{detail}: "
+                f"{'nothing' if cooldown.blocks_deletions else 'no replacement'} moves it again "
+                f"until {rfc3339(cooldown.until)} (unmoor.movedWorkloadRespect)"
             )
     return ""
 
 
-def replaced_lately(look: Look, nodes: Iterable[Candidate]) -> Mapping[str, str]:
-    """Return the types that these nodes came in place of, and why they do not come again."""
-    respect_s = look.view.settings.replaced_type_respect_s
-    found: dict[str, str] = {}
-    for one in nodes:
-        made = one.machine.metadata.creation_timestamp
-        if made is None or not look.moment.is_recent(made, respect_s):
+def get_instance_type_cooldowns(
+    ctx: DisruptionContext, nodes: Iterable[Candidate]
+) -> Mapping[str, str]:
+    """Return the instance types that these nodes recently replaced, each with a message."""
+    cooldown_s = ctx.view.settings.replaced_type_respect_s
+    messages: dict[str, str] = {}
+    for candidate in nodes:
+        created_at = candidate.machine.metadata.creation_timestamp
+        if created_at is None or not ctx.moment.is_recent(created_at, cooldown_s):
             continue
-        until = rfc3339(later(made, respect_s))
-        for name in one.machine.replaced_types:
-            found.setdefault(
+        until = rfc3339(add_seconds(created_at, cooldown_s))
+        for name in candidate.machine.replaced_types:
+            messages.setdefault(
                 name,
-                f"node {one.node.name} came in place of one of type {name}, and that does not come "
-                f"again in its place until {until} (unmoor.replacedTypeRespect)",
+                f"node {candidate.node.name} came in place of one of type {name}, and that does "
+                f"not come again in its place until {until} (unmoor.replacedTypeRespect)",
             )
-    return found
+    return messages
 
 
-def _owners(candidate: Candidate) -> Iterator[str]:
+def _get_owner_uids(candidate: Candidate) -> Iterator[str]:
     controllers = (pod.metadata.controller for pod in candidate.pods)
-    return (one.uid for one in controllers if one is not None)
+    return (owner.uid for owner in controllers if owner is not None)
 
 
-class Moved(msgspec.Struct, frozen=True):
-    """Who was moved, by which command, until when that is respected, and by deletions, too?
+class WorkloadCooldown(msgspec.Struct, frozen=True):
+    """A recently moved workload, the command that moved it, and when the cooldown ends.
 
-    ``homeless``: a pod of it that found no place, "" when all did.
+    ``unschedulable_pod`` names a pod that was unschedulable after the move, if any.
     """
 
     owner: MovedOwner
-    by: str
+    command_name: str
     until: datetime
-    binds_deletions: bool
-    homeless: str
+    blocks_deletions: bool
+    unschedulable_pod: str
 
 
-def moved(look: Look) -> tuple[Moved, ...]:
-    """Found out once in a look: each set of nodes that is judged asks for it."""
-    if look.moved is None:
-        look.moved = tuple(_find(look))
-    return look.moved
+def get_workload_cooldowns(ctx: DisruptionContext) -> tuple[WorkloadCooldown, ...]:
+    """Return the active cooldowns, cached per pass since every node set needs them."""
+    if ctx.cooldowns is None:
+        ctx.cooldowns = tuple(_find_cooldowns(ctx))
+    return ctx.cooldowns
 
 
-def _find(look: Look) -> Iterator[Moved]:
-    settings = look.view.settings
-    respect_s, binds = settings.moved_workload_respect_s, settings.moved_workload_respect_deletions
-    for command in look.view.sorted(DISRUPTIONS):
-        ended = command.status.finished_at
-        if ended is None or not look.moment.is_recent(ended, respect_s):
+def _find_cooldowns(ctx: DisruptionContext) -> Iterator[WorkloadCooldown]:
+    settings = ctx.view.settings
+    cooldown_s, blocks_deletions = (
+        settings.moved_workload_respect_s,
+        settings.moved_workload_respect_deletions,
+    )
+    for command in ctx.view.sorted(DISRUPTIONS):
+        finished_at = command.status.finished_at
+        if finished_at is None or not ctx.moment.is_recent(finished_at, cooldown_s):
             continue
-        if settling.has_moved(look.view, command):
-            until, homeless = later(ended, respect_s), command.status.homeless
+        if settling.has_moved_pods(ctx.view, command):
+            until, unschedulable = (
+                add_seconds(finished_at, cooldown_s),
+                command.status.unschedulable,
+            )
             for owner in command.moved:
-                pod = homeless.get(owner.uid, "")
-                yield Moved(owner, command.name, until, binds or bool(pod), pod)
+                pod = unschedulable.get(owner.uid, "")
+                yield WorkloadCooldown(
+                    owner, command.name, until, blocks_deletions or bool(pod), pod
+                )

@@ -1,8 +1,4 @@
-"""When, and through whom?
+"""The asyncio runtime: ports, informers, work queue, reconcile loop and leader election.
 
-Everything that waits or happens: the ports to the outside, clock, informer, queue, interpreter,
-loop, story, leader election. asyncio starts here.
-
-May import: lifecycle and below.
-Must not: hold policy; what to do is decided below, here it is only done.
+It executes the decisions of the pure packages and holds no policy.
 """

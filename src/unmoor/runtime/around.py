@@ -1,7 +1,7 @@
-"""An API port around another: every request goes through one method, so that what stands in front
-of a server for one question (does it answer? who writes what? what breaks?) is said in one place.
+"""A base class for wrappers of the ``Api`` port.
 
-Must not: change a request, an answer or an error by itself.
+Every request except watches passes through one method, which subclasses override to observe or fail
+requests. The base class changes nothing.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from unmoor.runtime.ports import (
     ALL,
     Api,
     DeleteOptions,
-    Page,
+    ListPage,
     PatchType,
     Query,
     WatchEvent,
 )
 
 T = TypeVar("T")
-READS = frozenset({"list", "watch", "get"})
+READ_VERBS = frozenset({"list", "watch", "get"})
 
 
-class Call(msgspec.Struct, frozen=True):
-    """One call: the verb, its object ("" names a collection), and what was sent."""
+class ApiCall(msgspec.Struct, frozen=True):
+    """One API request: verb, object (an empty name means the collection) and body."""
 
     verb: str
     ref: Ref
@@ -37,24 +37,24 @@ class Call(msgspec.Struct, frozen=True):
 
     @property
     def is_write(self) -> bool:
-        """It may change something."""
-        return self.verb not in READS
+        """True unless the verb is list, watch or get."""
+        return self.verb not in READ_VERBS
 
 
-class ApiAround:
-    """Passes every call on; a subclass has ``_through`` of its own, and ``watch`` if it need be."""
+class ApiMiddleware:
+    """Forwards every call. Subclasses override ``_intercept``, and ``watch`` if needed."""
 
     def __init__(self, api: Api) -> None:
-        """Stand in front of ``api``."""
+        """Wrap ``api``."""
         self._api = api
 
     async def list(
-        self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, after: str = ""
-    ) -> Page[T]:
+        self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
+    ) -> ListPage[T]:
         """One page."""
-        return await self._through(
-            call_of_many("list", resource, query),
-            lambda: self._api.list(resource, query, limit=limit, after=after),
+        return await self._intercept(
+            collection_call("list", resource, query),
+            lambda: self._api.list(resource, query, limit=limit, continue_token=continue_token),
         )
 
     async def watch(
@@ -66,21 +66,21 @@ class ApiAround:
 
     async def get(self, ref: Ref) -> JSON:
         """One object."""
-        return await self._through(Call("get", ref), lambda: self._api.get(ref))
+        return await self._intercept(ApiCall("get", ref), lambda: self._api.get(ref))
 
     async def create(
         self, ref: Ref, body: JSON, *, subresource: str = "", dry_run: bool = False
     ) -> JSON:
         """POST."""
-        return await self._through(
-            Call("create", ref, subresource, body),
+        return await self._intercept(
+            ApiCall("create", ref, subresource, body),
             lambda: self._api.create(ref, body, subresource=subresource, dry_run=dry_run),
         )
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = "") -> JSON:
         """PUT."""
-        return await self._through(
-            Call("replace", ref, subresource, body),
+        return await self._intercept(
+            ApiCall("replace", ref, subresource, body),
             lambda: self._api.replace(ref, body, subresource=subresource),
         )
 
@@ -89,26 +89,28 @@ class ApiAround:
         ref: Ref,
         body: Any,
         *,
-        how: PatchType = "merge",
+        patch_type: PatchType = "merge",
         subresource: str = "",
         dry_run: bool = False,
     ) -> JSON:
         """PATCH."""
-        return await self._through(
-            Call("patch", ref, subresource, body),
-            lambda: self._api.patch(ref, body, how=how, subresource=subresource, dry_run=dry_run),
+        return await self._intercept(
+            ApiCall("patch", ref, subresource, body),
+            lambda: self._api.patch(
+                ref, body, patch_type=patch_type, subresource=subresource, dry_run=dry_run
+            ),
         )
 
     async def delete(self, ref: Ref, options: DeleteOptions = DeleteOptions()) -> JSON:
         """DELETE."""
-        return await self._through(
-            Call("delete", ref, "", options), lambda: self._api.delete(ref, options)
+        return await self._intercept(
+            ApiCall("delete", ref, "", options), lambda: self._api.delete(ref, options)
         )
 
-    async def _through(self, _call: Call, ask: Callable[[], Awaitable[T]]) -> T:
-        return await ask()
+    async def _intercept(self, _call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+        return await send()
 
 
-def call_of_many(verb: str, resource: Resource[Any], query: Query) -> Call:
-    """A call that is about a collection."""
-    return Call(verb, Ref(resource.kind, "", namespace=query.namespace))
+def collection_call(verb: str, resource: Resource[Any], query: Query) -> ApiCall:
+    """Describe a request for a collection."""
+    return ApiCall(verb, Ref(resource.kind, "", namespace=query.namespace))

@@ -1,7 +1,4 @@
-"""What can be said of an object that does not decode: whose it is, where it is, and what is wrong.
-
-Must not: raise, whatever the object is.
-"""
+"""Extracts identity, node and error details from an object that fails to decode. Never raises."""
 
 from __future__ import annotations
 
@@ -10,12 +7,12 @@ import re
 from typing import Any
 
 from unmoor.model.base import JSON, Ref
-from unmoor.model.validation import cut
-from unmoor.runtime.ports import Broken
+from unmoor.model.validation import truncate_text
+from unmoor.runtime.ports import Undecodable
 
 _PATH = re.compile(r"(?:got `(?P<type>\w+)`)? - at `\$(?P<path>[^`]+)`$")
 _PART = re.compile(r"\.(?P<field>[^.\[]+)|\[(?P<index>\d+)\]|\[(?P<any>\.\.\.)\]")
-"""How the decoder names a place: ``$.spec.containers[0].name``; any key of a map is ``[...]``."""
+"""A segment of msgspec's error path ``$.spec.containers[0].name``; map keys are ``[...]``."""
 _TYPES = {
     dict: "object",
     list: "array",
@@ -25,44 +22,51 @@ _TYPES = {
     float: "float",
     type(None): "null",
 }
-"""What the decoder calls the types of values."""
+"""msgspec's names for the JSON types."""
 
 
-def broken_of(kind: str, raw: JSON, error: object) -> Broken:
-    """Return as much as can be read of ``raw``. ``error``: what the decoder said."""
-    meta, spec = _part(raw, "metadata"), _part(raw, "spec")
-    ref = Ref(kind, _text(meta, "name"), namespace=_text(meta, "namespace"), uid=_text(meta, "uid"))
-    return Broken(
+def to_undecodable(kind: str, raw: JSON, error: object) -> Undecodable:
+    """Describe ``raw`` as far as it is readable. ``error`` is the decoder's error."""
+    meta, spec = _get_object(raw, "metadata"), _get_object(raw, "spec")
+    ref = Ref(
+        kind,
+        _get_string(meta, "name"),
+        namespace=_get_string(meta, "namespace"),
+        uid=_get_string(meta, "uid"),
+    )
+    return Undecodable(
         ref,
-        _text(meta, "resourceVersion"),
-        _with_value(str(error), raw),
-        node=_text(spec, "nodeName"),
+        _get_string(meta, "resourceVersion"),
+        _append_value(str(error), raw),
+        node=_get_string(spec, "nodeName"),
     )
 
 
-def _part(raw: JSON, field: str) -> JSON:
-    found = raw.get(field)
-    return found if isinstance(found, dict) else {}
+def _get_object(raw: JSON, field: str) -> JSON:
+    value = raw.get(field)
+    return value if isinstance(value, dict) else {}
 
 
-def _text(part: JSON, field: str) -> str:
+def _get_string(part: JSON, field: str) -> str:
     value = part.get(field)
     return value if isinstance(value, str) else ""
 
 
-def _with_value(problem: str, raw: JSON) -> str:
-    """The decoder names the field; whoever is to mend it also wants to see what stands there."""
-    place = _PATH.search(problem)
-    if place is None:
+def _append_value(problem: str, raw: JSON) -> str:
+    """Append the offending value to the decoder's message, which names only the field."""
+    match = _PATH.search(problem)
+    if match is None:
         return problem
-    found: Any = raw
-    for part in _PART.finditer(place["path"]):
+    value: Any = raw
+    for part in _PART.finditer(match["path"]):
         try:
             if part["any"]:
-                odd = [key for key, one in found.items() if _TYPES[type(one)] == place["type"]]
-                found = {odd[0]: found[odd[0]]}
+                bad_keys = [
+                    key for key, item in value.items() if _TYPES[type(item)] == match["type"]
+                ]
+                value = {bad_keys[0]: value[bad_keys[0]]}
                 break
-            found = found[part["field"] or int(part["index"])]
+            value = value[part["field"] or int(part["index"])]
         except (LookupError, TypeError, AttributeError):
             return problem
-    return f"{problem}, where {cut(json.dumps(found))} stands"
+    return f"{problem}, where {truncate_text(json.dumps(value))} stands"

@@ -1,9 +1,7 @@
-"""The two clocks of a running process, both read from the event loop's side.
+"""The system's wall and monotonic clocks.
 
-``mono`` is the event loop's own time, so that a wake-up on it and a reading of it always agree; the
-simulator's loop jumps it. ``wall`` is UTC for API time stamps.
-
-Must not: be imported by anything pure. Decisions receive a Moment.
+``mono`` is the event loop's time, so timers and readings always agree, also on the simulator's
+virtual loop. ``wall`` is UTC, for API timestamps.
 """
 
 from __future__ import annotations
@@ -16,10 +14,10 @@ from unmoor.model.moment import Moment
 
 
 class SystemClock:
-    """The machine's clocks."""
+    """The ``Clock`` port on real time."""
 
     def now(self) -> Moment:
-        """One reading of both."""
+        """Read both clocks."""
         return Moment(wall=datetime.now(UTC), mono=asyncio.get_running_loop().time())
 
     async def sleep(self, delay_s: float) -> None:

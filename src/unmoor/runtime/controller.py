@@ -1,8 +1,6 @@
-"""One unmoor process, assembled: informers, leader, loop, recorder around one store.
+"""Assembles one unmoor process: store, informers, leader election, loop and recorder.
 
-``app`` runs it against a real cluster and ``sim`` in virtual time, with the same rows.
-
-Must not: choose adapters. Whoever assembles a process hands the ports in.
+The same reconcilers run against a real cluster and in the simulator. The caller supplies the ports.
 """
 
 from __future__ import annotations
@@ -16,11 +14,11 @@ import msgspec
 from unmoor.model import kinds, names, settings
 from unmoor.model.kinds import Resource
 from unmoor.model.settings import Settings
-from unmoor.model.snapshot import Identity
-from unmoor.runtime.informer import Informer, Report, ignore
+from unmoor.model.snapshot import OperatorIdentity
+from unmoor.runtime.informer import ErrorHandler, Informer, ignore_error
 from unmoor.runtime.interpreter import Interpreter
-from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, Leader, LeaseTimes
-from unmoor.runtime.loop import Loop
+from unmoor.runtime.leader import LEASE_NAME, OBSERVER_LEASE_NAME, LeaderElector, LeaseTimes
+from unmoor.runtime.loop import ReconcileLoop
 from unmoor.runtime.ports import (
     Api,
     Clock,
@@ -31,23 +29,23 @@ from unmoor.runtime.ports import (
     Query,
     Recorder,
 )
-from unmoor.runtime.reconciler import Reconciler, Where
+from unmoor.runtime.reconciler import ExecutionMode, Reconciler
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Observer, Story
+from unmoor.runtime.story import Observer, Trace
 
-GONE = (
+SETTINGS_DELETED_MESSAGE = (
     "it is gone, and what it said stays in force; make it again without the keys that are to "
     "return to their defaults"
 )
-"""Of the settings: who deletes them may mean to lift a pause."""
+"""Logged because a user may delete the ConfigMap expecting to lift a pause."""
 
-WATCHED: tuple[Resource[Any], ...] = (
+WATCHED_KINDS: tuple[Resource[Any], ...] = (
     kinds.NODES,
     kinds.PODS,
     kinds.MACHINES,
     kinds.PROVISIONERS,
     kinds.NODE_TEMPLATES,
-    kinds.BUDGETS,
+    kinds.PDBS,
     kinds.DISRUPTIONS,
     kinds.CONFIG_MAPS,
     kinds.REPLICA_SETS,
@@ -62,15 +60,15 @@ WATCHED: tuple[Resource[Any], ...] = (
     kinds.NAMESPACES,
     kinds.LEASES,
 )
-"""What the controller follows. Everything else it needs, it asks for."""
+"""The kinds that the operator watches. Anything else is read on demand."""
 
 
 OnLeadership = Callable[[bool], None]
-"""Called with whether we act: once every kind has been listed, and whenever that changes."""
+"""Called with the leadership state after the initial sync, and on every change."""
 
 
-class Ports(msgspec.Struct, frozen=True, kw_only=True):
-    """The outside of one process. ``jitter`` gives numbers from 0 to 1, seeded in simulations."""
+class OperatorPorts(msgspec.Struct, frozen=True, kw_only=True):
+    """The ports of one process. ``jitter`` returns numbers from 0 to 1, seeded in simulations."""
 
     api: Api
     clock: Clock
@@ -84,10 +82,10 @@ class Ports(msgspec.Struct, frozen=True, kw_only=True):
     jitter: Callable[[], float]
 
 
-class Options(msgspec.Struct, frozen=True, kw_only=True):
-    """How one process differs from another. ``cluster`` overrides the settings' name.
+class OperatorOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Per-process options. ``cluster`` overrides the cluster name in the settings.
 
-    ``is_observing``: it touches nothing, and holds a lease of its own beside one that acts.
+    ``is_observing``: observe mode, which changes no nodes and uses its own Lease.
     """
 
     identity: str = "unmoor"
@@ -95,88 +93,91 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     settings_name: str = settings.CONFIG_MAP_NAME
     cluster: str = ""
     lease: LeaseTimes | None = LeaseTimes()
-    """None: act without a lease, for one-shot commands and single-process rehearsals."""
-    watched: tuple[Resource[Any], ...] = WATCHED
+    """None disables leader election, for one-shot commands and single-process simulations."""
+    watched: tuple[Resource[Any], ...] = WATCHED_KINDS
     settings: Settings = Settings()
     is_observing: bool = False
 
 
-class Controller:
-    """A process that can be run once. ``is_ready``: synced, whether leading or not."""
+class Operator:
+    """One controller process, which can be run once."""
 
     def __init__(
         self,
-        ports: Ports,
-        options: Options,
+        ports: OperatorPorts,
+        options: OperatorOptions,
         *,
         observers: Sequence[Observer] = (),
-        report: Report | None = None,
+        report: ErrorHandler | None = None,
         on_leadership: OnLeadership | None = None,
         on_lease_problem: Callable[[str], None] | None = None,
     ) -> None:
-        """Assemble; nothing is asked of the ports yet.
+        """Assemble the components without calling any port.
 
-        ``report`` hears what informers meet and which settings are refused, ``on_lease_problem``
-        what keeps us from the lease.
+        ``report`` receives informer errors and rejected settings; ``on_lease_problem`` receives
+        leader election errors.
         """
         self.ports = ports
         self.options = options
-        self.store = Store(options.settings, _identity(ports, options))
-        self.story = Story()
-        self.leader: Leader | None = None
+        self.store = Store(options.settings, _build_identity(ports, options))
+        self.trace = Trace()
+        self.leader: LeaderElector | None = None
         if options.lease is not None:
-            self.leader = Leader(
+            self.leader = LeaderElector(
                 ports.api,
                 ports.clock,
                 identity=options.identity,
                 namespace=options.namespace,
-                name=LEASE_OF_OBSERVERS if options.is_observing else LEASE,
+                name=OBSERVER_LEASE_NAME if options.is_observing else LEASE_NAME,
                 times=options.lease,
             )
-        self._report = report or ignore
-        self._on_leadership = on_leadership or _say_nothing
-        self._on_lease_problem = on_lease_problem or _say_nothing
+        self._report = report or ignore_error
+        self._on_leadership = on_leadership or _noop
+        self._on_lease_problem = on_lease_problem or _noop
         self.informer = Informer(
             ports.api,
             self.store,
             ports.clock,
             jitter=ports.jitter,
             report=self._report,
-            cadence=lambda: self.store.settings.cadence,
+            timing=lambda: self.store.settings.cadence,
         )
-        self.loop = Loop(
+        self.loop = ReconcileLoop(
             self.store,
-            _interpreter(ports, self.store),
+            _build_interpreter(ports, self.store),
             ports.clock,
             executor=ports.executor,
-            observers=(self.story, *observers),
+            observers=(self.trace, *observers),
             may_act=self.leader.may_act if self.leader is not None else lambda: True,
         )
-        self.loop.executors[Where.URGENT_WORKER] = ports.urgent_executor or ports.executor
+        self.loop.executors[ExecutionMode.URGENT_WORKER] = ports.urgent_executor or ports.executor
 
     @property
     def is_ready(self) -> bool:
-        """Every kind has been listed."""
+        """True once every kind has been listed, whether or not this process leads."""
         return self.informer.is_synced
 
     async def run(self, reconcilers: Sequence[Reconciler]) -> None:
-        """Run until cancelled; a clean stop gives the lease up."""
-        self.store.subscribe(self._configure)
+        """Run until cancelled; a clean stop releases the Lease."""
+        self.store.subscribe(self._reload_settings)
         try:
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(self.informer.run(self.options.watched, self._queries()))
+                tasks.create_task(self.informer.run(self.options.watched, self._watch_queries()))
                 await self.informer.wait_synced()
-                # Whoever cannot see the cluster must not keep the lease from those who can.
+                # Campaign only after the sync, so that a replica that cannot list never holds the
+                # Lease.
                 self._on_leadership(self.leader is None)
                 if self.leader is not None:
-                    tasks.create_task(self.leader.run(self._lead, self._on_lease_problem))
+                    tasks.create_task(
+                        self.leader.run(self._on_leader_change, self._on_lease_problem)
+                    )
                 await self.loop.run(reconcilers)
         finally:
             if self.leader is not None:
                 await self.leader.release()
 
-    def _queries(self) -> Mapping[str, Query]:
-        """Config maps and leases only where ours are: the rest is none of our business."""
+    def _watch_queries(self) -> Mapping[str, Query]:
+        """Watch only the settings ConfigMap and the node Leases."""
         return {
             "ConfigMap": Query(
                 namespace=self.options.namespace,
@@ -185,37 +186,37 @@ class Controller:
             "Lease": Query(namespace=names.NODE_LEASES),
         }
 
-    def _lead(self, is_leading: bool) -> None:  # noqa: FBT001 - a state, not an option
+    def _on_leader_change(self, is_leading: bool) -> None:  # noqa: FBT001 - a state, not an option
         self._on_leadership(is_leading)
         if is_leading:
-            self.loop.lead()
+            self.loop.start_leading()
 
-    def _configure(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Settings are live (spec 1.5); a bad value keeps the last good one.
+    def _reload_settings(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Apply changed settings; an invalid value keeps the last valid one.
 
-        So does a map that is gone: whoever re-creates it should not get other settings meanwhile.
+        Deleting the ConfigMap changes nothing, so that it can be re-created without a gap.
         """
-        ours = (self.options.namespace, self.options.settings_name)
-        about = new if new is not None else old
-        if kind != "ConfigMap" or about is None or about.key != ours:
+        key = (self.options.namespace, self.options.settings_name)
+        config_map = new if new is not None else old
+        if kind != "ConfigMap" or config_map is None or config_map.key != key:
             return
         if new is None:
-            self._report(kinds.CONFIG_MAPS, f"configmap/{ours[1]}: {GONE}")
+            self._report(kinds.CONFIG_MAPS, f"configmap/{key[1]}: {SETTINGS_DELETED_MESSAGE}")
             return
-        read, errors = settings.read(new.data, self.store.settings, name=new.name)
+        parsed, errors = settings.read(new.data, self.store.settings, name=new.name)
         for error in errors:
             self._report(kinds.CONFIG_MAPS, str(error))
-        if read == self.store.settings:
+        if parsed == self.store.settings:
             return
-        if not self.options.cluster and read.aws.cluster_name:
-            known = self.store.identity
-            self.store.identity = msgspec.structs.replace(known, cluster=read.aws.cluster_name)
-        self.store.configure(read)
-        self.loop.wake_all()
+        if not self.options.cluster and parsed.aws.cluster_name:
+            identity = self.store.identity
+            self.store.identity = msgspec.structs.replace(identity, cluster=parsed.aws.cluster_name)
+        self.store.configure(parsed)
+        self.loop.enqueue_all()
 
 
-def _identity(ports: Ports, options: Options) -> Identity:
-    return Identity(
+def _build_identity(ports: OperatorPorts, options: OperatorOptions) -> OperatorIdentity:
+    return OperatorIdentity(
         cluster=options.cluster or options.settings.aws.cluster_name,
         scheme=ports.cloud.scheme if ports.cloud is not None else "",
         is_observing=options.is_observing,
@@ -226,7 +227,7 @@ def _identity(ports: Ports, options: Options) -> Identity:
     )
 
 
-def _interpreter(ports: Ports, store: Store) -> Interpreter:
+def _build_interpreter(ports: OperatorPorts, store: Store) -> Interpreter:
     interpreter = Interpreter(
         ports.api,
         store,
@@ -239,5 +240,5 @@ def _interpreter(ports: Ports, store: Store) -> Interpreter:
     return interpreter
 
 
-def _say_nothing(_what: bool | str) -> None:  # noqa: FBT001 - as above
-    """Tell nobody."""
+def _noop(_value: bool | str) -> None:  # noqa: FBT001 - as above
+    ...

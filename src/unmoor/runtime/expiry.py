@@ -1,6 +1,10 @@
-"""How is a request kept from going out after the evidence for it has expired?
+"""Executes effects through the ports and stores the responses.
 
-Must not: claim that a cancelled request was not carried out.
+Each effect becomes one port call, and each port error one ``Problem``. Responses reach the Store
+before the key is reconciled again. A write with an unknown outcome (timeout, broken connection) is
+followed by a live read, unless the server sent Retry-After, so no step acts on an assumed result.
+
+The interpreter never retries. A cancelled request may still have been executed.
 """
 
 from __future__ import annotations
@@ -14,18 +18,21 @@ from unmoor.runtime.ports import Clock, Unreachable
 T = TypeVar("T")
 
 
-async def before(expires_at: float | None, clock: Clock, call: Callable[[], Awaitable[T]]) -> T:
-    """Make the call, but give up at ``expires_at`` (monotonic; None: never) with Unreachable.
+async def call_with_deadline(
+    expires_at: float | None, clock: Clock, call: Callable[[], Awaitable[T]]
+) -> T:
+    """Make the call, raising Unreachable at ``expires_at`` (monotonic; None: no deadline).
 
-    Cancelling also ends the client's waits for its rate limit, credentials and a connection.
+    This keeps a request from being sent after its evidence has expired. The deadline also covers
+    the client's waits for its rate limiter, credentials and a connection.
     """
     if expires_at is None:
         return await call()
-    left_s = expires_at - clock.now().mono
-    if left_s <= 0:
+    remaining_s = expires_at - clock.now().mono
+    if remaining_s <= 0:
         raise Unreachable("the request expired before it was sent")
     try:
-        async with asyncio.timeout(left_s):
+        async with asyncio.timeout(remaining_s):
             return await call()
     except TimeoutError:
         raise Unreachable("the request expired before it was answered") from None

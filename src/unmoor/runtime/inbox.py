@@ -1,19 +1,19 @@
-"""Moves interruption notices from the port into the store, and out of both again."""
+"""Receives interruption notices into the Store, and acknowledges them."""
 
 from __future__ import annotations
 
 import asyncio
 
 from unmoor.model.interruption import Interruption
-from unmoor.model.observation import Answer, Asked, Problem
+from unmoor.model.observation import Observation, Problem, QueryKind
 from unmoor.runtime.ports import Clock, Interruptions, PortError, Unreachable
-from unmoor.runtime.problems import problem_of
+from unmoor.runtime.problems import to_problem
 from unmoor.runtime.store import Store
 
 MAX_CONCURRENT_ACKNOWLEDGEMENTS = 20
 
 
-class Inbox:
+class InterruptionInbox:
     """The part of the interpreter that uses the interruptions port."""
 
     def __init__(self, port: Interruptions | None, store: Store, clock: Clock) -> None:
@@ -23,29 +23,31 @@ class Inbox:
         self._clock = clock
         self.acknowledgements = asyncio.Semaphore(MAX_CONCURRENT_ACKNOWLEDGEMENTS)
 
-    async def fetch(self, asked: Asked, subject: str) -> int:
-        """Record queue messages or scheduled events as answers, and return how many there were."""
-        cadence = self._store.settings.cadence
-        if asked is Asked.SCHEDULED_EVENTS:
+    async def fetch(self, kind: QueryKind, subject: str) -> int:
+        """Store queue messages or scheduled events as observations, and return their number."""
+        timing = self._store.settings.cadence
+        if kind is QueryKind.SCHEDULED_EVENTS:
             notices = await self._require_port().scheduled()
         else:
             notices = await self._require_port().receive(
                 subject,
-                wait_s=cadence.interruption_wait_s,
-                visibility_s=cadence.interruption_visibility_s,
+                wait_s=timing.interruption_wait_s,
+                visibility_s=timing.interruption_visibility_s,
             )
         for notice in notices:
-            self._store.record(Asked.INTERRUPTION, notice.id, Answer(self._clock.now(), notice))
+            self._store.record(
+                QueryKind.INTERRUPTION, notice.id, Observation(self._clock.now(), notice)
+            )
         return len(notices)
 
     async def acknowledge(self, notice: Interruption) -> Problem | None:
         """Try once. After a failure the queue delivers the message again, which is the retry."""
-        self._store.forget_answer(Asked.INTERRUPTION, notice.id)
+        self._store.forget_observation(QueryKind.INTERRUPTION, notice.id)
         try:
             if notice.receipt:
                 await self._require_port().acknowledge(notice)
         except PortError as error:
-            return problem_of(error)
+            return to_problem(error)
         return None
 
     def _require_port(self) -> Interruptions:

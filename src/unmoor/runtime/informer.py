@@ -1,18 +1,14 @@
-"""List, then watch, for ever: how a sink is kept equal to the server.
+"""List and watch: keeps a sink in sync with the API server, like client-go's reflector.
 
-One task for each kind. A list gives everything as of a version; the watch continues from it; a
-bookmark moves the version on; 410 ("too old") lists again; anything else that fails is tried again
-from the last version, after a growing, jittered pause, and after a few times by a list. So there is
-never a gap: what a cut watch did not bring, the next one replays or the next list shows.
+Each kind has one task. It lists, watches from the list's version, and relists on 410 Gone. Other
+failures are retried from the last version with jittered exponential backoff, and cause a relist
+after a few attempts, so no change is missed.
 
-A connection can die without a word to either end. A server tells even a quiet watch how far it is,
-about once a minute; so one that says nothing at all for ``watch_silence_s`` is opened again, and
-when that one says nothing either, a list is made.
+A connection can die silently. The server sends a bookmark about once a minute, so a watch that is
+silent for ``watch_silence_s`` is reopened, and a second silent one causes a relist.
 
-A change that cannot be read, not even whom it is about, may have been a deletion. Only a list can
-tell, so one follows soon.
-
-Must not: know what the objects mean. An object that cannot be read is handed on as such.
+Undecodable objects are passed on as such. An event without a readable UID may have been a deletion,
+so it schedules a relist.
 """
 
 from __future__ import annotations
@@ -21,101 +17,102 @@ import asyncio
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import Resource
-from unmoor.model.observation import ASKED_PAUSE_MAX_S
+from unmoor.model.observation import MAX_RETRY_AFTER_S
 from unmoor.runtime.ports import (
     ALL,
     Api,
     ApiError,
     Bookmark,
-    Broken,
-    Change,
     Clock,
-    Page,
+    ListPage,
+    ObjectChange,
     PortError,
     Query,
+    Undecodable,
     Unreachable,
 )
 
 PAGE_SIZE = 500
-"""Objects in one page of a list: what client-go asks for."""
-GOOD_WATCH_S = 5.0
-"""A watch that lasted this long was a good one, even if nothing happened in it."""
-WATCH_FAILURES_MAX = 5
-"""After so many failures in a row to go on from a version, it is given up and a list made: the
-server may have been restored from a backup in which that version has not come yet."""
-PAGE_FAILURES_MAX = 5
-"""After so many failures in a row to get the next page of a list, it is begun again."""
-SILENCES_MAX = 2
-"""After so many watches in a row that said nothing, a list is made."""
-LIST_AFTER_BROKEN_S = 60.0
-"""From a change of nobody knows whom until the kind is listed again."""
+"""The page size of client-go's pager."""
+HEALTHY_WATCH_S = 5.0
+"""A watch that lasted this long counts as a success, even without events."""
+MAX_WATCH_FAILURES = 5
+"""Consecutive watch failures before a relist. The server may have been restored from a backup that
+has not reached this version yet.
+"""
+MAX_PAGE_FAILURES = 5
+"""Consecutive failures to fetch a page before the list is restarted."""
+MAX_IDLE_WATCHES = 2
+"""Consecutive silent watches before a relist."""
+RELIST_DELAY_S = 60.0
+"""The delay from an event without a readable UID until the relist."""
 _GONE = 410
 
 
 class Sink(Protocol):
-    """What an informer keeps current. ``runtime.store.Store`` is one."""
+    """The cache that an informer keeps in sync, such as the Store."""
 
-    def begin(self, resource: Resource[Any]) -> None:
-        """Know that a list is asked for now."""
+    def begin_list(self, resource: Resource[Any]) -> None:
+        """Note that a list request is about to be sent."""
         ...
 
-    def replacing(
+    def replace_steps(
         self,
         resource: Resource[Any],
         objects: Sequence[Any],
         version: str,
-        broken: Sequence[Broken] = (),
+        undecodable: Sequence[Undecodable] = (),
     ) -> Iterator[None]:
-        """Take a complete list as of a version, a little at each step of the iterator.
+        """Replace the contents with a complete list, one batch per iteration.
 
-        ``broken`` are in the list but cannot be read.
+        ``undecodable`` are the listed objects that failed to decode.
         """
         ...
 
     def put(self, resource: Resource[Any], obj: Any) -> None:
-        """Take an object's new state."""
+        """Add or update an object."""
         ...
 
     def drop(self, resource: Resource[Any], obj: Any) -> None:
-        """Take an object's deletion, with its last state."""
+        """Remove a deleted object, given its last state."""
         ...
 
-    def mark_broken(self, resource: Resource[Any], broken: Broken) -> None:
-        """Take note of an object that cannot be read."""
+    def mark_undecodable(self, resource: Resource[Any], undecodable: Undecodable) -> None:
+        """Record an object that failed to decode."""
         ...
 
 
 Jitter = Callable[[], float]
 """A number from 0 to 1; seeded in the simulator."""
-Report = Callable[[Resource[Any], str], None]
-"""Called with a kind and what went wrong, for logs and metrics."""
+ErrorHandler = Callable[[Resource[Any], str], None]
+"""Called with a kind and an error message, for logs and metrics."""
 
 
-def ignore(_resource: Resource[Any], _problem: str) -> None:
-    """Report to nobody."""
+def ignore_error(_resource: Resource[Any], _problem: str) -> None:
+    """Discard the error."""
 
 
 class _PagesExpired(ApiError):
-    """The server does not know any more what the next page of a list was to be (410)."""
+    """The continue token of a list has expired (410)."""
 
 
-class _Place:
-    """How far the sink has followed one kind. ``version`` "": a list is needed."""
+class _Cursor:
+    """The sync progress of one kind. An empty ``version`` means that a list is needed."""
 
-    __slots__ = ("asked_s", "failures", "list_at", "silences", "version")
+    __slots__ = ("failures", "idle_watches", "relist_at", "retry_after_s", "version")
 
     def __init__(self) -> None:
         self.version = ""
         self.failures = 0
-        self.silences = 0
-        self.list_at: float | None = None
-        self.asked_s = 0.0
+        self.idle_watches = 0
+        self.relist_at: float | None = None
+        self.retry_after_s = 0.0
 
 
 class Informer:
-    """Keeps a sink equal to the server for some kinds, until cancelled."""
+    """Keeps a sink in sync with the API server for some kinds."""
 
     def __init__(
         self,
@@ -124,20 +121,17 @@ class Informer:
         clock: Clock,
         *,
         jitter: Jitter,
-        report: Report = ignore,
-        cadence: Callable[[], Cadence] = Cadence,
+        report: ErrorHandler = ignore_error,
+        timing: Callable[[], Timing] = Timing,
     ) -> None:
-        """Use ``run`` for each set of kinds; ``is_synced`` tells when all have been listed.
-
-        ``cadence``: the intervals as they are set now.
-        """
+        """``timing`` returns the current intervals, so that changed settings apply at once."""
         self._api = api
         self._sink = sink
         self._clock = clock
         self._jitter = jitter
         self._report = report
-        self._cadence = cadence
-        self._waiting: set[str] = set()
+        self._timing = timing
+        self._unsynced: set[str] = set()
         self._synced = asyncio.Event()
 
     @property
@@ -152,9 +146,9 @@ class Informer:
     async def run(
         self, resources: Sequence[Resource[Any]], queries: Mapping[str, Query] | None = None
     ) -> None:
-        """Follow these kinds until cancelled; ``queries`` narrows a kind by name."""
-        self._waiting |= {resource.kind for resource in resources}
-        if self._waiting:
+        """Sync these kinds until cancelled; ``queries`` holds optional filters by kind name."""
+        self._unsynced |= {resource.kind for resource in resources}
+        if self._unsynced:
             self._synced.clear()
         else:
             self._synced.set()
@@ -162,84 +156,84 @@ class Informer:
             for resource in resources:
                 query = (queries or {}).get(resource.kind, ALL)
                 tasks.create_task(
-                    self._follow(resource, query), name=f"informer of {resource.plural}"
+                    self._run_kind(resource, query), name=f"informer of {resource.plural}"
                 )
 
-    async def _follow(self, resource: Resource[Any], query: Query) -> None:
-        place = _Place()
+    async def _run_kind(self, resource: Resource[Any], query: Query) -> None:
+        cursor = _Cursor()
         while True:
             try:
-                await self._go_on(resource, query, place)
+                await self._list_and_watch(resource, query, cursor)
             except PortError as error:
-                place.failures += 1
+                cursor.failures += 1
                 if isinstance(error, ApiError):
-                    place.asked_s = error.retry_after_s or 0.0
+                    cursor.retry_after_s = error.retry_after_s or 0.0
                     if error.code == _GONE:
-                        place.version = ""
+                        cursor.version = ""
                 self._report(resource, str(error))
-            if place.failures and place.failures % WATCH_FAILURES_MAX == 0:
-                place.version = ""
-            await self._pause(place)
+            if cursor.failures and cursor.failures % MAX_WATCH_FAILURES == 0:
+                cursor.version = ""
+            await self._back_off(cursor)
 
-    async def _go_on(self, resource: Resource[Any], query: Query, place: _Place) -> None:
-        """List if need be, then watch until the server closes it or a list is due."""
-        if not place.version:
-            place.list_at = None
-            place.version = await self._list(resource, query)
-            self._has_listed(resource)
-        opened_at, before = self._clock.now().mono, place.version
-        is_good = False
+    async def _list_and_watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
+        """List if needed, then watch until the server closes the watch or a relist is due."""
+        if not cursor.version:
+            cursor.relist_at = None
+            cursor.version = await self._list(resource, query)
+            self._mark_synced(resource)
+        opened_at, before = self._clock.now().mono, cursor.version
+        is_healthy = False
         try:
-            await self._watch(resource, query, place)
+            await self._watch(resource, query, cursor)
         finally:
-            is_good = self._clock.now().mono >= opened_at + GOOD_WATCH_S
-            # A list alone is no success: where each watch is refused, the pause must grow.
-            if is_good or place.version != before:
-                place.failures = 0
-        if not is_good:
-            # The server closes a watch now and then, but not so soon.
-            place.failures += 1
+            is_healthy = self._clock.now().mono >= opened_at + HEALTHY_WATCH_S
+            # A list alone does not reset the backoff, which must grow if every watch is rejected.
+            if is_healthy or cursor.version != before:
+                cursor.failures = 0
+        if not is_healthy:
+            # The server closes watches periodically, but not this quickly.
+            cursor.failures += 1
 
-    async def _watch(self, resource: Resource[Any], query: Query, place: _Place) -> None:
-        limit = asyncio.timeout_at(place.list_at)
-        silence = _Silence(self._cadence().watch_silence_s, limit)
+    async def _watch(self, resource: Resource[Any], query: Query, cursor: _Cursor) -> None:
+        timeout = asyncio.timeout_at(cursor.relist_at)
+        idle_timer = _IdleTimer(self._timing().watch_silence_s, timeout)
         try:
-            async with limit:
-                async for event in self._api.watch(resource, query, since=place.version):
-                    silence.begin_anew()
-                    place.silences = 0
-                    place.version = self._take(resource, event, place.version)
-                    if _leaves_doubt(event) and place.list_at is None:
-                        place.list_at = self._clock.now().mono + LIST_AFTER_BROKEN_S
-                        limit.reschedule(place.list_at)
+            async with timeout:
+                async for event in self._api.watch(resource, query, since=cursor.version):
+                    idle_timer.reset()
+                    cursor.idle_watches = 0
+                    cursor.version = self._handle_event(resource, event, cursor.version)
+                    if _needs_relist(event) and cursor.relist_at is None:
+                        cursor.relist_at = self._clock.now().mono + RELIST_DELAY_S
+                        timeout.reschedule(cursor.relist_at)
         except TimeoutError:
-            if not silence.has_lasted:
-                place.version = ""
+            if not idle_timer.has_fired:
+                cursor.version = ""
                 return
-            place.silences += 1
-            if place.silences >= SILENCES_MAX:
-                place.silences = 0
-                place.version = ""
+            cursor.idle_watches += 1
+            if cursor.idle_watches >= MAX_IDLE_WATCHES:
+                cursor.idle_watches = 0
+                cursor.version = ""
         finally:
-            silence.end()
+            idle_timer.cancel()
 
-    def _has_listed(self, resource: Resource[Any]) -> None:
-        self._waiting.discard(resource.kind)
-        if not self._waiting:
+    def _mark_synced(self, resource: Resource[Any]) -> None:
+        self._unsynced.discard(resource.kind)
+        if not self._unsynced:
             self._synced.set()
 
     async def _list(self, resource: Resource[Any], query: Query) -> str:
         try:
             return await self._list_pages(resource, query, PAGE_SIZE)
         except _PagesExpired as error:
-            # The rest of the pages is no longer to be had: take everything in one answer.
+            # The continue token expired, so fall back to an unpaginated list.
             self._report(resource, str(error))
             return await self._list_pages(resource, query, 0)
 
     async def _list_pages(self, resource: Resource[Any], query: Query, limit: int) -> str:
-        self._sink.begin(resource)
+        self._sink.begin_list(resource)
         page = await self._api.list(resource, query, limit=limit)
-        objects, broken = list(page.items), list(page.broken)
+        objects, undecodable = list(page.items), list(page.undecodable)
         while page.next:
             before, page = page, await self._next_page(resource, query, limit, page.next)
             if page.next == before.next:
@@ -247,97 +241,97 @@ class Informer:
                     f"the list of {resource.plural} has the same page again and again"
                 )
             if page.resource_version != before.resource_version:
-                # Whoever went on from the later one would miss what changed between them.
+                # Watching from the later version would miss the changes in between.
                 raise Unreachable(
                     f"the list of {resource.plural} has pages of version "
                     f"{before.resource_version} and of {page.resource_version}"
                 )
             objects += page.items
-            broken += page.broken
-        for _ in self._sink.replacing(resource, objects, page.resource_version, broken):
-            await asyncio.sleep(0)  # A long list must not keep leases and probes waiting.
-        for one in broken:
-            self._report(resource, f"{one.ref} cannot be read: {one.problem}")
+            undecodable += page.undecodable
+        for _ in self._sink.replace_steps(resource, objects, page.resource_version, undecodable):
+            await asyncio.sleep(0)  # A long list must not delay lease renewal and probes.
+        for item in undecodable:
+            self._report(resource, f"{item.ref} cannot be read: {item.problem}")
         return page.resource_version
 
     async def _next_page(
         self, resource: Resource[Any], query: Query, limit: int, after: str
-    ) -> Page[Any]:
-        """Ask a few times, or a list of hundreds of pages would hardly ever come to its end."""
+    ) -> ListPage[Any]:
+        """Retry each page a few times, or a list of hundreds of pages would rarely finish."""
         failures = 0
         while True:
             try:
-                return await self._api.list(resource, query, limit=limit, after=after)
+                return await self._api.list(resource, query, limit=limit, continue_token=after)
             except PortError as error:
                 failures += 1
-                asked_s = 0.0
+                retry_after_s = 0.0
                 if isinstance(error, ApiError):
                     if error.code == _GONE:
                         raise _PagesExpired(error.code, error.reason, error.message) from error
-                    asked_s = error.retry_after_s or 0.0
-                if failures == PAGE_FAILURES_MAX:
+                    retry_after_s = error.retry_after_s or 0.0
+                if failures == MAX_PAGE_FAILURES:
                     raise
                 self._report(resource, str(error))
-            await self._clock.sleep(self._pause_s(failures, asked_s))
+            await self._clock.sleep(self._backoff_s(failures, retry_after_s))
 
-    def _take(self, resource: Resource[Any], event: Any, version: str) -> str:
+    def _handle_event(self, resource: Resource[Any], event: Any, version: str) -> str:
         match event:
-            case Change():  # First, as nearly all are.
-                take = self._sink.drop if event.type == "DELETED" else self._sink.put
-                take(resource, event.object)
-                return _version_of(event.object) or version
-            case Broken():
-                self._sink.mark_broken(resource, event)
+            case ObjectChange():  # The most frequent case comes first.
+                apply = self._sink.drop if event.type == "DELETED" else self._sink.put
+                apply(resource, event.object)
+                return _resource_version(event.object) or version
+            case Undecodable():
+                self._sink.mark_undecodable(resource, event)
                 self._report(resource, f"{event.ref} cannot be read: {event.problem}")
                 return event.resource_version or version
             case _:
-                told: Bookmark = event
-                return told.resource_version
+                bookmark: Bookmark = event
+                return bookmark.resource_version
 
-    async def _pause(self, place: _Place) -> None:
-        asked_s, place.asked_s = place.asked_s, 0.0
-        if place.failures:
-            await self._clock.sleep(self._pause_s(place.failures, asked_s))
+    async def _back_off(self, cursor: _Cursor) -> None:
+        retry_after_s, cursor.retry_after_s = cursor.retry_after_s, 0.0
+        if cursor.failures:
+            await self._clock.sleep(self._backoff_s(cursor.failures, retry_after_s))
 
-    def _pause_s(self, failures: int, asked_s: float) -> float:
-        """How long to wait after so many failures in a row, when the server asked for that much."""
-        cadence = self._cadence()
-        grown_s: float = cadence.watch_retry_s * 2 ** min(failures - 1, 10)
-        longest_s = min(grown_s, cadence.watch_retry_most_s)
-        return max(longest_s * (0.5 + 0.5 * self._jitter()), min(asked_s, ASKED_PAUSE_MAX_S))
+    def _backoff_s(self, failures: int, retry_after_s: float) -> float:
+        """Return the jittered backoff, or the server's capped Retry-After if that is longer."""
+        timing = self._timing()
+        backoff_s: float = timing.watch_retry_s * 2 ** min(failures - 1, 10)
+        capped_s = min(backoff_s, timing.watch_retry_most_s)
+        return max(capped_s * (0.5 + 0.5 * self._jitter()), min(retry_after_s, MAX_RETRY_AFTER_S))
 
 
-class _Silence:
-    """Ends ``limit`` when nothing is heard for a while. To hear something costs next to nothing."""
+class _IdleTimer:
+    """Expires ``timeout`` after ``idle_s`` without an event. A reset does not touch the timer."""
 
-    def __init__(self, limit_s: float, limit: asyncio.Timeout) -> None:
+    def __init__(self, idle_s: float, timeout: asyncio.Timeout) -> None:
         self._loop = asyncio.get_running_loop()
-        self._limit_s = limit_s
-        self._limit = limit
-        self._heard_at = self._loop.time()
-        self._timer = self._loop.call_later(limit_s, self._look)
-        self.has_lasted = False
+        self._idle_s = idle_s
+        self._timeout = timeout
+        self._last_event_at = self._loop.time()
+        self._timer = self._loop.call_later(idle_s, self._check)
+        self.has_fired = False
 
-    def begin_anew(self) -> None:
-        self._heard_at = self._loop.time()
+    def reset(self) -> None:
+        self._last_event_at = self._loop.time()
 
-    def end(self) -> None:
+    def cancel(self) -> None:
         self._timer.cancel()
 
-    def _look(self) -> None:
-        due = self._heard_at + self._limit_s
+    def _check(self) -> None:
+        due = self._last_event_at + self._idle_s
         if self._loop.time() < due:
-            self._timer = self._loop.call_at(due, self._look)
-        elif not self._limit.expired():
-            self.has_lasted = True
-            self._limit.reschedule(self._loop.time())
+            self._timer = self._loop.call_at(due, self._check)
+        elif not self._timeout.expired():
+            self.has_fired = True
+            self._timeout.reschedule(self._loop.time())
 
 
-def _leaves_doubt(event: Any) -> bool:
-    return isinstance(event, Broken) and not event.ref.uid
+def _needs_relist(event: Any) -> bool:
+    return isinstance(event, Undecodable) and not event.ref.uid
 
 
-def _version_of(obj: Any) -> str:
+def _resource_version(obj: Any) -> str:
     """The resourceVersion of a struct or of plain JSON."""
     if isinstance(obj, dict):
         return str(obj.get("metadata", {}).get("resourceVersion", ""))

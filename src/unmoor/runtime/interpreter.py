@@ -1,12 +1,4 @@
-"""The only code that executes effects: through the ports, folding the answers back.
-
-Each effect becomes one port call and each port error one ``Problem``. Whatever the server answers
-goes into the store before the key is stepped again, and an unknown outcome (timeout, broken
-connection) of a write is followed by a live read, so that a step never decides on what we only
-hoped had happened. A server that names a time is left alone until then.
-
-Must not: decide, retry, or wait for anything but the answer.
-"""
+"""Executes effects through the ports and stores the responses."""
 
 from __future__ import annotations
 
@@ -36,11 +28,17 @@ from unmoor.lifecycle.effects import (
 from unmoor.model.base import JSON, Ref
 from unmoor.model.fencing import FencingTarget
 from unmoor.model.kinds import NODES, PODS
-from unmoor.model.observation import OF_THE_API_SERVER, Answer, Asked, Problem, ProblemKind
-from unmoor.model.selection import wish_in
+from unmoor.model.observation import (
+    API_SERVER_QUERIES,
+    Observation,
+    Problem,
+    ProblemKind,
+    QueryKind,
+)
+from unmoor.model.selection import decode_selectors
 from unmoor.policy import stock
 from unmoor.runtime import expiry
-from unmoor.runtime.inbox import Inbox
+from unmoor.runtime.inbox import InterruptionInbox
 from unmoor.runtime.ports import (
     Api,
     ApiError,
@@ -54,33 +52,33 @@ from unmoor.runtime.ports import (
     Recorder,
     Unreachable,
 )
-from unmoor.runtime.problems import may_be_looked_up, problem_of, with_pause_of
+from unmoor.runtime.problems import should_read_back, to_problem, with_retry_after
 from unmoor.runtime.store import Store
-from unmoor.runtime.story import Outcome
+from unmoor.runtime.story import EffectOutcome
 
 MayAct: TypeAlias = Callable[[], bool]
-"""False when another instance may be acting: nothing is begun then."""
+"""Returns False when another instance may be leading; no effect is started then."""
 
-CONCURRENT_REQUESTS_MAX = 100
-"""In flight at once for all steps together: to the API server, and likewise to fencing."""
-CONCURRENT_CLOUD_MAX = 200
+MAX_CONCURRENT_REQUESTS = 100
+"""Across all steps: the limit for API requests, and separately for fencing calls."""
+MAX_CONCURRENT_CLOUD_CALLS = 200
 """The same for cloud reads and terminations, which a provider can merge into batches."""
 MAX_CONCURRENT_LAUNCHES = 50
 """Launches have their own limit, so that they never queue behind reads."""
-NODES_IN_A_PAGE = 500
+NODE_PAGE_SIZE = 500
 
-_REFUSALS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID, ProblemKind.FAILED})
-"""What a server says that will not write, an admission webhook that fails among it."""
+_REJECTIONS = frozenset({ProblemKind.FORBIDDEN, ProblemKind.INVALID, ProblemKind.FAILED})
+"""Errors that mean a rejected write, including a failing admission webhook."""
 _NO_CAPACITY = frozenset({ProblemKind.INSUFFICIENT_CAPACITY})
-_QUESTIONS: dict[Asked, Callable[[Cloud, str], Awaitable[Any]]] = {
-    Asked.INSTANCE: lambda cloud, provider_id: cloud.get(provider_id),
-    Asked.INSTANCES: lambda cloud, cluster: cloud.list(cluster),
-    Asked.INSTANCE_TYPES: lambda cloud, _: cloud.instance_types(),
-    Asked.SELECTION: lambda cloud, wish: cloud.discover(wish_in(wish)),
+_CLOUD_QUERIES: dict[QueryKind, Callable[[Cloud, str], Awaitable[Any]]] = {
+    QueryKind.INSTANCE: lambda cloud, provider_id: cloud.get(provider_id),
+    QueryKind.INSTANCES: lambda cloud, cluster: cloud.list(cluster),
+    QueryKind.INSTANCE_TYPES: lambda cloud, _: cloud.instance_types(),
+    QueryKind.SELECTION: lambda cloud, subject: cloud.discover(decode_selectors(subject)),
 }
-_BUG = Problem(ProblemKind.UNKNOWN, "a bug of ours")
+_INTERNAL_ERROR = Problem(ProblemKind.UNKNOWN, "a bug of ours")
 _Call: TypeAlias = Callable[[], Awaitable[Any]]
-_Asking: TypeAlias = (
+_AsyncEffect: TypeAlias = (
     Patch
     | Create
     | Delete
@@ -93,11 +91,11 @@ _Asking: TypeAlias = (
     | Suppose
     | Acknowledge
 )
-"""What has an answer that must be waited for: everything but Publish."""
+"""The effects that are awaited: all but Publish."""
 
 
 class Interpreter:
-    """Executes effects. ``cloud`` None: no provider is configured, every cloud effect fails."""
+    """Executes effects. Without a ``cloud``, every cloud effect fails."""
 
     def __init__(
         self,
@@ -109,24 +107,24 @@ class Interpreter:
         recorder: Recorder,
         fencing: Fencing | None = None,
     ) -> None:
-        """Hold the ports."""
+        """Store the ports."""
         self._api = api
         self._store = store
         self._clock = clock
         self._cloud = cloud
         self._fencing = fencing
         self._recorder = recorder
-        self._requests = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
-        self._ordinary_turn = asyncio.Lock()
-        self._calls = asyncio.Semaphore(CONCURRENT_CLOUD_MAX)
+        self._requests = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        self._low_priority_lock = asyncio.Lock()
+        self._cloud_calls = asyncio.Semaphore(MAX_CONCURRENT_CLOUD_CALLS)
         self._launches = asyncio.Semaphore(MAX_CONCURRENT_LAUNCHES)
-        self._fencing_calls = asyncio.Semaphore(CONCURRENT_REQUESTS_MAX)
-        self._looking_for_nodes = asyncio.Lock()
-        self._inbox = Inbox(None, store, clock)
+        self._fencing_calls = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
+        self._node_list_lock = asyncio.Lock()
+        self._inbox = InterruptionInbox(None, store, clock)
 
     def use_interruptions(self, interruptions: Interruptions | None) -> None:
         """Receive and acknowledge interruption notices through this port."""
-        self._inbox = Inbox(interruptions, self._store, self._clock)
+        self._inbox = InterruptionInbox(interruptions, self._store, self._clock)
 
     async def execute(
         self,
@@ -134,71 +132,74 @@ class Interpreter:
         may_act: MayAct = lambda: True,
         *,
         is_urgent: bool = False,
-    ) -> tuple[Outcome, ...]:
-        """Execute effects of one step at once; the outcomes are in the same order.
+    ) -> tuple[EffectOutcome, ...]:
+        """Execute a step's effects concurrently and return their outcomes in the same order.
 
-        ``may_act`` is asked right before each one. All have ended when this returns.
-        ``is_urgent``: requests to the API server go ahead of those that are waiting.
+        ``may_act`` is checked right before each effect. ``is_urgent``: API requests skip the queue.
         """
-        asked = [effect for effect in effects if not isinstance(effect, Publish)]
-        if len(asked) == 1:
-            answers = [await self._one(asked[0], may_act, is_urgent=is_urgent)]
+        awaited = [effect for effect in effects if not isinstance(effect, Publish)]
+        if len(awaited) == 1:
+            results = [await self._execute_one(awaited[0], may_act, is_urgent=is_urgent)]
         else:
-            answers = await asyncio.gather(
-                *(self._one(effect, may_act, is_urgent=is_urgent) for effect in asked)
+            results = await asyncio.gather(
+                *(self._execute_one(effect, may_act, is_urgent=is_urgent) for effect in awaited)
             )
-        outcomes = iter(answers)
+        outcomes = iter(results)
         return tuple(
-            self._say(effect, may_act) if isinstance(effect, Publish) else next(outcomes)
+            self._publish(effect, may_act) if isinstance(effect, Publish) else next(outcomes)
             for effect in effects
         )
 
-    def _say(self, effect: Publish, may_act: MayAct) -> Outcome:
-        """Publishing waits for nobody, and a drain says much: it needs no task of its own."""
+    def _publish(self, effect: Publish, may_act: MayAct) -> EffectOutcome:
+        """Publish inline: it never blocks, and a drain publishes too often for a task each."""
         if not may_act():
-            return Outcome(effect, Problem(ProblemKind.FAILED, "not leading"))
+            return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
         try:
-            repeat_s = telling.repeat_s(effect, self._store.settings.cadence)
+            repeat_s = telling.dedupe_interval_s(effect, self._store.settings.cadence)
             self._recorder.publish(effect, self._clock.now().wall, repeat_s)
-        except Exception:  # noqa: BLE001 - ours, as below
-            return Outcome(effect, _BUG, traceback.format_exc())
-        return Outcome(effect)
+        except Exception:  # noqa: BLE001  # a bug; reported as a crash
+            return EffectOutcome(effect, _INTERNAL_ERROR, traceback.format_exc())
+        return EffectOutcome(effect)
 
-    async def _one(self, effect: _Asking, may_act: MayAct, *, is_urgent: bool) -> Outcome:
+    async def _execute_one(
+        self, effect: _AsyncEffect, may_act: MayAct, *, is_urgent: bool
+    ) -> EffectOutcome:
         try:
-            async with self._permits(effect, is_urgent=is_urgent):
+            async with self._limiter(effect, is_urgent=is_urgent):
                 if not may_act():
-                    return Outcome(effect, Problem(ProblemKind.FAILED, "not leading"))
-                return Outcome(effect, await self._do(effect))
-        except Exception:  # noqa: BLE001 - ours: this effect crashes, the others are waited for
-            return Outcome(effect, _BUG, traceback.format_exc())
+                    return EffectOutcome(effect, Problem(ProblemKind.FAILED, "not leading"))
+                return EffectOutcome(effect, await self._dispatch(effect))
+        except Exception:  # noqa: BLE001  # a bug; the other effects still finish
+            return EffectOutcome(effect, _INTERNAL_ERROR, traceback.format_exc())
 
-    def _permits(self, effect: _Asking, *, is_urgent: bool) -> AbstractAsyncContextManager[None]:
+    def _limiter(
+        self, effect: _AsyncEffect, *, is_urgent: bool
+    ) -> AbstractAsyncContextManager[None]:
         match effect:
             case Acknowledge():
                 return self._inbox.acknowledgements
-            case Observe(asked=Asked.MESSAGES):
+            case Observe(kind=QueryKind.MESSAGES):
                 return nullcontext()  # A spot warning must not queue behind other calls.
             case Launch():
                 return self._launches
             case Terminate():
-                return self._calls
-            case Observe() if effect.asked not in OF_THE_API_SERVER:
-                return self._fencing_calls if effect.asked is Asked.POWER else self._calls
+                return self._cloud_calls
+            case Observe() if effect.kind not in API_SERVER_QUERIES:
+                return self._fencing_calls if effect.kind is QueryKind.POWER else self._cloud_calls
             case _:
-                return self._requests if is_urgent else self._ordinary_request()
+                return self._requests if is_urgent else self._low_priority_permit()
 
     @asynccontextmanager
-    async def _ordinary_request(self) -> AsyncIterator[None]:
+    async def _low_priority_permit(self) -> AsyncIterator[None]:
         """Only one of these queues for a permit at a time, so urgent requests overtake the rest."""
-        async with self._ordinary_turn:
+        async with self._low_priority_lock:
             await self._requests.acquire()
         try:
             yield
         finally:
             self._requests.release()
 
-    async def _do(self, effect: _Asking) -> Problem | None:
+    async def _dispatch(self, effect: _AsyncEffect) -> Problem | None:
         match effect:
             case Patch():
                 return await self._write(effect.ref, lambda: self._patch(effect))
@@ -217,21 +218,23 @@ class Interpreter:
             case Acknowledge():
                 return await self._inbox.acknowledge(effect.notice)
             case Nominate() | Avoid() | Suppose():
-                self._note(effect)
+                self._record_local(effect)
                 return None
 
-    def _note(self, effect: Nominate | Avoid | Suppose) -> None:
-        """What we know ourselves is kept where answers are."""
+    def _record_local(self, effect: Nominate | Avoid | Suppose) -> None:
+        """Store locally generated state as observations."""
         if isinstance(effect, Suppose):
-            self._answer(Asked.SUPPOSED, effect.machine.uid, effect.conditions, None)
+            self._record_result(
+                QueryKind.ASSUMED_CONDITIONS, effect.machine.uid, effect.conditions, None
+            )
             return
         if isinstance(effect, Avoid):
-            self._answer(effect.asked, effect.subject, effect.times, None)
+            self._record_result(effect.kind, effect.subject, effect.count, None)
             return
-        for place, pods in effect.places.items():
-            self._answer(Asked.NOMINATION, place, pods, None)
+        for target, pods in effect.nominations.items():
+            self._record_result(QueryKind.NOMINATION, target, pods, None)
         for uid, destination in effect.destinations.items():
-            self._answer(Asked.DESTINATION, uid, destination, None)
+            self._record_result(QueryKind.DESTINATION, uid, destination, None)
 
     # The API server.
 
@@ -241,7 +244,9 @@ class Interpreter:
             preconditions["resourceVersion"] = effect.resource_version
         body = {**effect.body, "metadata": {**effect.body.get("metadata", {}), **preconditions}}
         send = partial(self._api.patch, effect.ref, body, subresource=effect.subresource)
-        self._store.fold(effect.ref.kind, await expiry.before(effect.expires_at, self._clock, send))
+        self._store.ingest(
+            effect.ref.kind, await expiry.call_with_deadline(effect.expires_at, self._clock, send)
+        )
 
     async def _delete(self, effect: Delete) -> None:
         options = DeleteOptions(
@@ -250,11 +255,11 @@ class Interpreter:
             grace_s=effect.grace_s,
             propagation="" if effect.ref.kind == "Pod" else "Background",
         )
-        answer = await self._api.delete(effect.ref, options)
-        if _is_gone(answer):
+        response = await self._api.delete(effect.ref, options)
+        if _is_gone(response):
             self._store.forget(effect.ref.kind, effect.ref.key, effect.ref.uid)
         else:
-            self._store.fold(effect.ref.kind, answer)
+            self._store.ingest(effect.ref.kind, response)
 
     async def _evict(self, effect: Evict) -> Problem | None:
         ref = effect.ref
@@ -269,119 +274,121 @@ class Interpreter:
             await self._api.create(ref, body, subresource="eviction")
 
         problem = await self._write(ref, evict)
-        self._answer(Asked.EVICTION, ref.uid, True if problem is None else None, problem)
+        self._record_result(QueryKind.EVICTION, ref.uid, True if problem is None else None, problem)
         return problem
 
     async def _write(self, ref: Ref, write: Callable[[], Awaitable[None]]) -> Problem | None:
-        """Write to one object; whatever is refused or unknown is looked up on the server."""
+        """Write one object, and read it back if the write is rejected or its outcome unknown."""
         if not ref.uid:
             raise ValueError(f"{ref} has no uid: whoever bears the name now may be another")
         try:
             await write()
         except PortError as error:
-            problem = problem_of(error, ref)
+            problem = to_problem(error, ref)
             if problem.kind is ProblemKind.NOT_FOUND:
                 self._store.forget(ref.kind, ref.key, ref.uid)
-            elif may_be_looked_up(problem):
-                problem = with_pause_of(await self._read(ref), problem)
+            elif should_read_back(problem):
+                problem = with_retry_after(await self._read(ref), problem)
             if ref.kind != PODS.kind:
-                self._remember(Asked.WRITE, ref.uid, problem)
+                self._track_rejection(QueryKind.WRITE, ref.uid, problem)
             return problem
-        self._remember(Asked.WRITE, ref.uid, None)
+        self._track_rejection(QueryKind.WRITE, ref.uid, None)
         return None
 
-    def _remember(
+    def _track_rejection(
         self,
-        asked: Asked,
+        kind: QueryKind,
         subject: str,
         problem: Problem | None,
-        refusals: frozenset[ProblemKind] = _REFUSALS,
+        rejections: frozenset[ProblemKind] = _REJECTIONS,
     ) -> None:
-        """Whether they refuse; that they do not is worth saying if they ever did."""
-        if problem is not None and problem.kind in refusals:
-            self._answer(asked, subject, None, problem)
-        elif problem is None and self._store.answer(asked, subject) is not None:
-            self._answer(asked, subject, True, None)
+        """Record a rejection, or a success that follows an earlier rejection."""
+        if problem is not None and problem.kind in rejections:
+            self._record_result(kind, subject, None, problem)
+        elif problem is None and self._store.observation(kind, subject) is not None:
+            self._record_result(kind, subject, True, None)
 
     async def _create(self, effect: Create) -> Problem | None:
-        problem = await self._made(effect)
+        problem = await self._try_create(effect)
         if effect.owner is not None:
-            self._remember(Asked.CREATION, effect.owner.uid, problem)
+            self._track_rejection(QueryKind.CREATION, effect.owner.uid, problem)
         return problem
 
-    async def _made(self, effect: Create) -> Problem | None:
+    async def _try_create(self, effect: Create) -> Problem | None:
         try:
-            self._store.fold(effect.ref.kind, await self._api.create(effect.ref, effect.body))
+            self._store.ingest(effect.ref.kind, await self._api.create(effect.ref, effect.body))
         except PortError as error:
-            problem = problem_of(error, effect.ref)
+            problem = to_problem(error, effect.ref)
             if problem.retry_after_s is not None:
                 return problem
-            unseen = await self._read(effect.ref)
-            # The name is deterministic: whoever made it, it is the one that we meant. But as long
-            # as we have not seen it, we do not know it.
+            read_problem = await self._read(effect.ref)
+            # The name is deterministic, so an existing object is the intended one. The create
+            # counts as done only once that object has been read.
             if isinstance(error, ApiError) and error.reason == "AlreadyExists":
-                return unseen
-            return None if problem.kind is ProblemKind.UNKNOWN and unseen is None else problem
+                return read_problem
+            return None if problem.kind is ProblemKind.UNKNOWN and read_problem is None else problem
         return None
 
     async def _read(self, ref: Ref) -> Problem | None:
-        """Look at the server itself and fold what it says; failing to is left to the next step."""
-        held = self._store.find(ref)
-        uid = ref.uid or (held.uid if held is not None else "")
+        """Read an object live and store it. The next step handles a failure."""
+        cached = self._store.get_by_ref(ref)
+        uid = ref.uid or (cached.uid if cached is not None else "")
         try:
-            self._store.fold(ref.kind, await self._api.get(ref))
+            self._store.ingest(ref.kind, await self._api.get(ref))
         except PortError as error:
-            problem = problem_of(error, ref)
+            problem = to_problem(error, ref)
             if problem.kind is ProblemKind.NOT_FOUND:
                 self._store.forget(ref.kind, ref.key, uid)
             return problem
         return None
 
-    async def _roll_call(self, node: str) -> Problem | None:
-        """Ask who is on a node: without a version, so the server must not answer from the past."""
-        asked_at = self._clock.now().mono
+    async def _list_node_pods(self, node: str) -> Problem | None:
+        """List a node's pods without a resourceVersion, which forces a consistent read."""
+        requested_at = self._clock.now().mono
         try:
             page = await self._api.list(PODS, Query(fields=f"spec.nodeName={node}"))
         except PortError as error:
-            problem = problem_of(error)
-            self._answer(Asked.PODS, node, None, problem)
+            problem = to_problem(error)
+            self._record_result(QueryKind.PODS, node, None, problem)
             return problem
-        self._store.fold_pods(node, page)
-        self._answer(Asked.PODS, node, asked_at, None)
+        self._store.ingest_node_pods(node, page)
+        self._record_result(QueryKind.PODS, node, requested_at, None)
         return None
 
-    async def _look_for_nodes(self, subject: str) -> Problem | None:
-        """Ask which nodes are there, as above; all who ask meanwhile share the next answer."""
-        asked_at = self._clock.now().mono
-        async with self._looking_for_nodes:
-            known = self._store.answer(Asked.NODES, subject)
-            if known is not None and known.result is not None and known.result >= asked_at:
+    async def _list_nodes(self, subject: str) -> Problem | None:
+        """List all nodes with a consistent read; concurrent callers share the next result."""
+        requested_at = self._clock.now().mono
+        async with self._node_list_lock:
+            last = self._store.observation(QueryKind.NODES, subject)
+            if last is not None and last.result is not None and last.result >= requested_at:
                 return None
-            began_at, page = self._clock.now().mono, None
+            started_at, page = self._clock.now().mono, None
             try:
                 while page is None or page.next:
                     after = "" if page is None else page.next
-                    page = await self._api.list(NODES, limit=NODES_IN_A_PAGE, after=after)
-                    self._store.fold_listed(NODES, page)
+                    page = await self._api.list(NODES, limit=NODE_PAGE_SIZE, continue_token=after)
+                    self._store.ingest_page(NODES, page)
             except PortError as error:
-                problem = problem_of(error)
-                self._answer(Asked.NODES, subject, None, problem)
+                problem = to_problem(error)
+                self._record_result(QueryKind.NODES, subject, None, problem)
                 return problem
-            self._answer(Asked.NODES, subject, began_at, None)
+            self._record_result(QueryKind.NODES, subject, started_at, None)
             return None
 
     # The cloud.
 
     async def _launch(self, effect: Launch) -> Problem | None:
         token = effect.request.token
-        problem = await self._ask(Asked.LAUNCH, token, lambda cloud: cloud.create(effect.request))
-        answer = self._store.answer(Asked.LAUNCH, token)
-        outcome = problem or (answer and answer.result)
-        for name in map(str, outcome.sold_out if outcome else ()):
-            times = stock.times_refused(self._store, name, self._clock.now())
-            self._answer(Asked.STOCK_OUT, name, times, None)
+        problem = await self._query_cloud(
+            QueryKind.LAUNCH, token, lambda cloud: cloud.create(effect.request)
+        )
+        launch = self._store.observation(QueryKind.LAUNCH, token)
+        outcome = problem or (launch and launch.result)
+        for name in map(str, outcome.unavailable_offerings if outcome else ()):
+            times = stock.count_capacity_errors(self._store, name, self._clock.now())
+            self._record_result(QueryKind.UNAVAILABLE_OFFERING, name, times, None)
         if effect.owner is not None:
-            self._remember(Asked.CAPACITY, effect.owner.uid, problem, _NO_CAPACITY)
+            self._track_rejection(QueryKind.CAPACITY, effect.owner.uid, problem, _NO_CAPACITY)
         return problem
 
     async def _terminate(self, effect: Terminate) -> Problem | None:
@@ -389,62 +396,68 @@ class Interpreter:
             await cloud.terminate(effect.provider_id)
             return True
 
-        return await self._ask(Asked.TERMINATION, effect.provider_id, terminate)
+        return await self._query_cloud(QueryKind.TERMINATION, effect.provider_id, terminate)
 
     async def _observe(self, effect: Observe) -> Problem | None:
-        asked, subject = effect.asked, effect.subject
-        match asked:
-            case _ if asked in _QUESTIONS:  # of the cloud
-                question = _QUESTIONS[asked]
-                return await self._ask(asked, subject, lambda cloud: question(cloud, subject))
-            case Asked.OBJECT if effect.ref is not None:
+        kind, subject = effect.kind, effect.subject
+        match kind:
+            case _ if kind in _CLOUD_QUERIES:  # of the cloud
+                query = _CLOUD_QUERIES[kind]
+                return await self._query_cloud(kind, subject, lambda cloud: query(cloud, subject))
+            case QueryKind.OBJECT if effect.ref is not None:
                 problem = await self._read(effect.ref)
-                self._answer(asked, subject, True if problem is None else None, problem)
+                self._record_result(kind, subject, True if problem is None else None, problem)
                 return problem
-            case Asked.POWER:
-                return await self._record(asked, subject, lambda: self._power_state(effect.ref))
-            case Asked.MESSAGES | Asked.SCHEDULED_EVENTS:
-                return await self._record(asked, subject, lambda: self._inbox.fetch(asked, subject))
-            case Asked.PODS:
-                return await self._roll_call(effect.subject)
-            case Asked.NODES:
-                return await self._look_for_nodes(effect.subject)
+            case QueryKind.POWER:
+                return await self._run_query(kind, subject, lambda: self._power_state(effect.ref))
+            case QueryKind.MESSAGES | QueryKind.SCHEDULED_EVENTS:
+                return await self._run_query(
+                    kind, subject, lambda: self._inbox.fetch(kind, subject)
+                )
+            case QueryKind.PODS:
+                return await self._list_node_pods(effect.subject)
+            case QueryKind.NODES:
+                return await self._list_nodes(effect.subject)
             case _:
-                raise ValueError(f"{effect.asked} is answered by its own effect, not by Observe")
+                raise ValueError(f"{effect.kind} is answered by its own effect, not by Observe")
 
-    async def _ask(
-        self, asked: Asked, subject: str, question: Callable[[Cloud], Awaitable[Any]]
+    async def _query_cloud(
+        self, kind: QueryKind, subject: str, query: Callable[[Cloud], Awaitable[Any]]
     ) -> Problem | None:
-        return await self._record(asked, subject, lambda: question(self._provider()))
+        return await self._run_query(kind, subject, lambda: query(self._require_cloud()))
 
-    async def _record(self, asked: Asked, subject: str, call: _Call) -> Problem | None:
-        began_at, result, problem = self._clock.now().mono, None, None
+    async def _run_query(self, kind: QueryKind, subject: str, call: _Call) -> Problem | None:
+        started_at, result, problem = self._clock.now().mono, None, None
         try:
             result = await call()
         except PortError as error:
-            problem = problem_of(error)
-        self._store.record(asked, subject, Answer(self._clock.now(), result, problem, began_at))
+            problem = to_problem(error)
+        self._store.record(
+            kind, subject, Observation(self._clock.now(), result, problem, started_at)
+        )
         return problem
 
     async def _power_state(self, ref: Ref | None) -> str:
-        node = None if ref is None else self._store.find(ref)
+        node = None if ref is None else self._store.get_by_ref(ref)
         if node is None or self._fencing is None:
             raise Unreachable(f"{ref} is gone, or no fencing plug-in is configured")
         return await self._fencing.power_state(FencingTarget(node.name, node.uid, node.provider_id))
 
-    def _provider(self) -> Cloud:
+    def _require_cloud(self) -> Cloud:
         if self._cloud is None:
             raise Unreachable("no cloud provider is configured; start with --cloud NAME")
         return self._cloud
 
-    def _answer(self, asked: Asked, subject: str, result: Any, problem: Problem | None) -> None:
-        self._store.record(asked, subject, Answer(self._clock.now(), result, problem))
+    def _record_result(
+        self, kind: QueryKind, subject: str, result: Any, problem: Problem | None
+    ) -> None:
+        self._store.record(kind, subject, Observation(self._clock.now(), result, problem))
 
 
-def _is_gone(answer: JSON) -> bool:
-    """A deletion that took effect at once answers with a Status, or the object's last state."""
-    if answer.get("kind") == "Status" or "metadata" not in answer:
+def _is_gone(response: JSON) -> bool:
+    """An immediate deletion returns a Status or the object's last state."""
+    if response.get("kind") == "Status" or "metadata" not in response:
         return True
-    meta = answer["metadata"]
+    meta = response["metadata"]
     grace = meta.get("deletionGracePeriodSeconds")
     return not meta.get("finalizers") and (not meta.get("deletionTimestamp") or grace == 0)

@@ -1,12 +1,11 @@
-"""So that one instance acts: a plain Lease, as the API's own leader election keeps it.
+"""Leader election on a Lease, compatible with client-go's.
 
-The holder renews; another takes over when the renewals have stopped for the lease's duration,
-measured on its own monotonic clock from when it saw the last change, never by comparing wall clocks
-of two machines. The holder stops beginning anything earlier, at ``renew_deadline_s``. What it has
-begun by then may still arrive until its requests time out; that window is why losing the race costs
-nothing: every effect carries its own preconditions.
+A candidate takes over when the Lease has not changed for its duration, measured on the candidate's
+own monotonic clock; wall clocks are never compared. The holder stops starting work earlier, at
+``renew_deadline_s``. Requests already in flight may still arrive, which is safe because every
+effect carries preconditions.
 
-Must not: stop anything by itself. ``may_act`` is asked before each step and each effect.
+The elector cancels nothing. Callers check ``may_act`` before each step and each effect.
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ from unmoor.model.kinds import LEASES
 from unmoor.model.moment import rfc3339_micro
 from unmoor.runtime.ports import Api, ApiError, Clock, PortError
 
-LEASE = "unmoor"
-LEASE_OF_OBSERVERS = "unmoor-observe"
-"""Who only observes is in nobody's way."""
-COUNT_MOST = 2**31 - 1
-"""The server refuses a lease with a larger count, whoever wrote the one before."""
-RELEASE_LIMIT_S = 1.0
-"""A clean stop tries this long to give the lease up; whoever ends the process waits longer."""
+LEASE_NAME = "unmoor"
+OBSERVER_LEASE_NAME = "unmoor-observe"
+"""Observe mode uses its own Lease, so it can run beside an active controller."""
+MAX_TRANSITIONS = 2**31 - 1
+"""leaseTransitions is an int32; the server rejects larger values."""
+RELEASE_TIMEOUT_S = 1.0
+"""How long a clean stop tries to release the Lease; shorter than the process's grace period."""
 _FORBIDDEN = 403
 _CONFLICT = 409
 
@@ -42,13 +41,13 @@ class LeaseTimes(msgspec.Struct, frozen=True):
     retry_s: float = 2.0
 
     def __post_init__(self) -> None:
-        """Two would lead at once if the others did not wait at least as long as the holder acts."""
+        """Reject times that would allow two leaders at once."""
         if not 0 < self.retry_s <= self.renew_deadline_s <= self.duration_s:
             raise ValueError(f"{self}: keep 0 < retry_s <= renew_deadline_s <= duration_s")
 
 
-class Leader:
-    """Holds or waits for one Lease."""
+class LeaderElector:
+    """Acquires and renews one Lease."""
 
     def __init__(
         self,
@@ -57,7 +56,7 @@ class Leader:
         *,
         identity: str,
         namespace: str,
-        name: str = LEASE,
+        name: str = LEASE_NAME,
         times: LeaseTimes = LeaseTimes(),
     ) -> None:
         """``identity`` must differ between instances."""
@@ -69,11 +68,11 @@ class Leader:
         self._times = times
         self._renewed_at: float | None = None
         self._has_written = False
-        self._has_rival = False
-        self._seen: tuple[str, float] = ("", 0.0)
+        self._has_other_holder = False
+        self._observed: tuple[str, float] = ("", 0.0)
 
     def may_act(self) -> bool:
-        """True while we hold the lease and have renewed it recently enough."""
+        """True while this process holds the Lease and is within its renew deadline."""
         if self._renewed_at is None:
             return False
         return self._clock.now().mono < self._renewed_at + self._times.renew_deadline_s
@@ -85,87 +84,88 @@ class Leader:
     ) -> None:
         """Acquire and renew until cancelled.
 
-        ``on_change`` hears when we begin or stop to lead, ``on_problem`` what the server refuses.
+        ``on_change`` is called when leadership changes, ``on_problem`` when a request fails.
         """
         was_leading = False
         while True:
-            asked_at = self._clock.now().mono
+            started_at = self._clock.now().mono
             try:
-                # An answer that comes later than this would be of no use any more.
+                # A later response would be useless.
                 async with asyncio.timeout(self._times.renew_deadline_s / 2):
-                    self._renewed_at = asked_at if await self._try() else None
+                    self._renewed_at = started_at if await self._try_acquire_or_renew() else None
             except (PortError, TimeoutError) as error:
-                # Unknown or refused: what we hold stays good until its deadline.
-                on_problem(self._about(error))
+                # A held Lease stays valid until its renew deadline.
+                on_problem(self._describe_error(error))
             is_leading = self.may_act()
             if is_leading != was_leading:
                 was_leading = is_leading
                 on_change(is_leading)
             await self._clock.sleep(self._times.retry_s)
 
-    def _about(self, error: PortError | TimeoutError) -> str:
-        said = f"{self._ref} is not held: {str(error) or 'no answer in time'}"
+    def _describe_error(self, error: PortError | TimeoutError) -> str:
+        message = f"{self._ref} is not held: {str(error) or 'no answer in time'}"
         if isinstance(error, ApiError) and error.code == _FORBIDDEN:
-            said += (
+            message += (
                 '; without it nothing is done. Let this service account "get", "create" and '
                 f'"patch" leases of coordination.k8s.io in namespace {self._ref.namespace}, as '
                 "deploy/rbac.yaml has it"
             )
-        return said
+        return message
 
     async def release(self) -> None:
-        """Give the lease up at a clean stop, so that the next instance need not wait."""
+        """Release the Lease on a clean stop, so that the next instance need not wait."""
         self._renewed_at = None
         if not self._has_written:
             return
         try:
-            async with asyncio.timeout(RELEASE_LIMIT_S):
+            async with asyncio.timeout(RELEASE_TIMEOUT_S):
                 lease = await self._api.get(self._ref)
-                if _spec_of(lease).get("holderIdentity") == self._identity:
+                if _lease_spec(lease).get("holderIdentity") == self._identity:
                     await self._write(lease, {"holderIdentity": "", "leaseDurationSeconds": 1})
         except (PortError, TimeoutError):
             return
 
-    async def _try(self) -> bool:
-        """Whether we hold the lease now; an error leaves that open."""
+    async def _try_acquire_or_renew(self) -> bool:
+        """Return whether the Lease is held now. After an error that is unknown."""
         try:
             lease = await self._api.get(self._ref)
         except ApiError as error:
-            if not error.is_absence_of(self._ref):
+            if not error.is_not_found(self._ref):
                 raise
-            # Somebody has removed it, and its holder may not have noticed yet.
-            if self._has_rival and not self._is_quiet("", self._times.duration_s):
+            # The Lease was deleted, and its holder may not have noticed yet.
+            if self._has_other_holder and not self._is_expired("", self._times.duration_s):
                 return False
-            return await self._won(self._create)
-        spec = _spec_of(lease)
+            return await self._try_write(self._create)
+        spec = _lease_spec(lease)
         holder = spec.get("holderIdentity") or ""
         if holder == self._identity:
-            # A conflict is no loss: others may label the lease, but only its holder field counts.
+            # A conflict does not mean lost leadership: others may edit labels, and only the holder
+            # counts.
             await self._write(lease, {})
             return True
         version = str(lease["metadata"]["resourceVersion"])
-        self._has_rival = bool(holder)
+        self._has_other_holder = bool(holder)
         duration_s = float(spec.get("leaseDurationSeconds") or self._times.duration_s)
-        if holder and not self._is_quiet(version, duration_s):
+        if holder and not self._is_expired(version, duration_s):
             return False
-        taken = {
+        acquisition = {
             "acquireTime": rfc3339_micro(self._clock.now().wall),
-            "leaseTransitions": min(int(spec.get("leaseTransitions") or 0) + 1, COUNT_MOST),
+            "leaseTransitions": min(int(spec.get("leaseTransitions") or 0) + 1, MAX_TRANSITIONS),
         }
-        return await self._won(lambda: self._write(lease, taken))
+        return await self._try_write(lambda: self._write(lease, acquisition))
 
-    def _is_quiet(self, version: str, duration_s: float) -> bool:
-        """Nobody has touched it for so long, by our own clock, since we first saw it so."""
+    def _is_expired(self, version: str, duration_s: float) -> bool:
+        """True if this version has been unchanged for ``duration_s`` on the local clock."""
         now = self._clock.now().mono
-        if self._seen[0] != version:
-            self._seen = (version, now)
-        return now >= self._seen[1] + duration_s
+        if self._observed[0] != version:
+            self._observed = (version, now)
+        return now >= self._observed[1] + duration_s
 
-    async def _won(self, write: Callable[[], Awaitable[None]]) -> bool:
+    async def _try_write(self, write: Callable[[], Awaitable[None]]) -> bool:
         try:
             await write()
         except ApiError as error:
-            if error.code == _CONFLICT:  # somebody else was first
+            if error.code == _CONFLICT:  # another candidate won
                 return False
             raise
         return True
@@ -177,7 +177,11 @@ class Leader:
             "apiVersion": LEASES.api_version,
             "kind": LEASES.kind,
             "metadata": {"name": self._ref.name, "namespace": self._ref.namespace},
-            "spec": {"acquireTime": rfc3339_micro(now), "leaseTransitions": 0, **self._held(now)},
+            "spec": {
+                "acquireTime": rfc3339_micro(now),
+                "leaseTransitions": 0,
+                **self._holder_fields(now),
+            },
         }
         await self._api.create(self._ref, body)
 
@@ -185,19 +189,19 @@ class Leader:
         self._has_written = True
         body = {
             "metadata": {"resourceVersion": lease["metadata"]["resourceVersion"]},
-            "spec": {**self._held(self._clock.now().wall), **spec},
+            "spec": {**self._holder_fields(self._clock.now().wall), **spec},
         }
         await self._api.patch(self._ref, body)
 
-    def _held(self, now: datetime) -> JSON:
+    def _holder_fields(self, now: datetime) -> JSON:
         return {
             "holderIdentity": self._identity,
-            # Whole seconds, and never less than we may act.
+            # Round up, so that the Lease outlasts the renew deadline.
             "leaseDurationSeconds": math.ceil(self._times.duration_s),
             "renewTime": rfc3339_micro(now),
         }
 
 
-def _spec_of(lease: JSON) -> JSON:
+def _lease_spec(lease: JSON) -> JSON:
     spec: JSON = lease.get("spec") or {}
     return spec

@@ -1,10 +1,8 @@
-"""The whole outside on one page: what an adapter must offer, and how it must fail.
+"""The ports that adapters implement, and the errors that they may raise.
 
-The API and the cloud have one contract suite each (``tests/contract``), which runs on every
-implementation. Ports raise only the errors below. Of what steps ask for, the interpreter catches
-them; the informer, the leader and the recorder answer for their own requests.
-
-Must not: hold policy, or know any adapter.
+The API and cloud ports each have a contract suite that runs against every implementation. Ports
+raise only the errors defined here. The interpreter handles those of effects; the informer, leader
+elector and recorder handle their own.
 """
 
 from __future__ import annotations
@@ -23,22 +21,22 @@ from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest, Of
 from unmoor.model.interruption import Interruption
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.model.moment import Moment
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 
 T = TypeVar("T")
 R = TypeVar("R")
 
 
 class PortError(Exception):
-    """The other side failed: theirs, not ours. Never raised as such."""
+    """Base class for failures of an external system. Never raised directly."""
 
 
 class ApiError(PortError):
-    """The API server answered with a Status that is not Success.
+    """The API server returned a failure Status.
 
     ``code``: HTTP code. ``reason``: the Status reason ("Conflict", "NotFound", "AlreadyExists",
-    "Invalid", "TooManyRequests", "Expired", ...). ``status``: the Status object, whole.
-    ``retry_after_s``: what the server asked us to wait, None when it did not say.
+    "Invalid", "TooManyRequests", "Expired", ...). ``status``: the whole Status object.
+    ``retry_after_s``: the Retry-After, None if absent.
     """
 
     def __init__(
@@ -50,7 +48,7 @@ class ApiError(PortError):
         retry_after_s: float | None = None,
         status: JSON | None = None,
     ) -> None:
-        """Keep what the server said."""
+        """Store the server's response."""
         super().__init__(f"{code} {reason}: {message}")
         self.code = code
         self.reason = reason
@@ -58,11 +56,11 @@ class ApiError(PortError):
         self.retry_after_s = retry_after_s
         self.status = status or {}
 
-    def is_absence_of(self, ref: Ref) -> bool:
-        """True when the server says that there is no such object.
+    def is_not_found(self, ref: Ref) -> bool:
+        """True when the Status reports that this very object does not exist.
 
-        A 404 alone does not: a path or a kind that is not served has one too, as words or as a
-        Status that names nothing, or something else (a namespace, a budget).
+        A 404 alone is not enough: it may also refer to an unserved path or kind, or to another
+        object such as a namespace or PDB.
         """
         details = self.status.get("details")
         if self.code != HTTPStatus.NOT_FOUND or not isinstance(details, dict):
@@ -71,7 +69,7 @@ class ApiError(PortError):
 
 
 class Unreachable(PortError):
-    """Timeout or broken connection: nobody knows whether the request was carried out."""
+    """Timeout or broken connection: the request may or may not have been executed."""
 
 
 CloudErrorKind: TypeAlias = Literal[
@@ -80,9 +78,9 @@ CloudErrorKind: TypeAlias = Literal[
 
 
 class CloudError(PortError):
-    """The cloud refused; nothing was done. ``kind`` says how, ``message`` in its own words.
+    """The cloud rejected a request and changed nothing. ``message`` is the cloud's own.
 
-    ``sold_out``: with "insufficient-capacity", of which offerings there is none, as far as known.
+    ``sold_out``: with "insufficient-capacity", the offerings known to be unavailable.
     ``keeps_token``: a launch failed before the cloud checked its token, so an earlier call with
     that token may have succeeded. The launch is retried with the same token.
     """
@@ -96,7 +94,7 @@ class CloudError(PortError):
         sold_out: tuple[OfferingName, ...] = (),
         keeps_token: bool = False,
     ) -> None:
-        """Keep what the cloud said."""
+        """Store the cloud's response."""
         super().__init__(f"{kind}: {message}")
         self.kind = kind
         self.message = message
@@ -106,18 +104,18 @@ class CloudError(PortError):
 
 
 class Query(msgspec.Struct, frozen=True):
-    """Which objects of a kind: everything by default. Selectors are in the API's text form."""
+    """Filters a list or watch; the default selects everything. Selectors are in text form."""
 
     namespace: str = ""
     labels: str = ""
     fields: str = ""
 
 
-class Broken(msgspec.Struct, frozen=True, gc=False):
-    """An object that does not decode: skipped and reported, never a reason to stop.
+class Undecodable(msgspec.Struct, frozen=True, gc=False):
+    """An object that fails to decode. It is skipped and reported, and never stops an informer.
 
-    ``is_deleted``: a watch told of its deletion, which is true whatever its last state says.
-    ``node``: what its ``spec.nodeName`` says, "" when that is not there or cannot be read either.
+    ``is_deleted``: it came in a DELETED event. ``node``: its ``spec.nodeName``, "" if that is
+    absent or unreadable too.
     """
 
     ref: Ref
@@ -127,16 +125,16 @@ class Broken(msgspec.Struct, frozen=True, gc=False):
     node: str = ""
 
 
-class Page(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class ListPage(msgspec.Struct, Generic[T], frozen=True, gc=False):
     """One page of a list. ``next``: token of the next page, "" on the last."""
 
     items: tuple[T, ...]
-    broken: tuple[Broken, ...] = ()
+    undecodable: tuple[Undecodable, ...] = ()
     resource_version: str = ""
     next: str = ""
 
 
-class Change(msgspec.Struct, Generic[T], frozen=True, gc=False):
+class ObjectChange(msgspec.Struct, Generic[T], frozen=True, gc=False):
     """One watch event about an object."""
 
     type: Literal["ADDED", "MODIFIED", "DELETED"]
@@ -144,12 +142,12 @@ class Change(msgspec.Struct, Generic[T], frozen=True, gc=False):
 
 
 class Bookmark(msgspec.Struct, frozen=True, gc=False):
-    """The server's word that everything up to this version has been sent."""
+    """A watch bookmark: all events up to this version have been sent."""
 
     resource_version: str
 
 
-WatchEvent: TypeAlias = Change[T] | Broken | Bookmark
+WatchEvent: TypeAlias = ObjectChange[T] | Undecodable | Bookmark
 PatchType: TypeAlias = Literal["merge", "strategic", "json", "apply"]
 
 
@@ -172,8 +170,13 @@ class Api(Protocol):
     """
 
     async def list(
-        self, resource: Resource[T], query: Query = ..., *, limit: int = ..., after: str = ...
-    ) -> Page[T]:
+        self,
+        resource: Resource[T],
+        query: Query = ...,
+        *,
+        limit: int = ...,
+        continue_token: str = ...,
+    ) -> ListPage[T]:
         """One page; ``limit`` 0 means all at once, ``after`` is the previous page's ``next``."""
         ...
 
@@ -194,7 +197,7 @@ class Api(Protocol):
         ...
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = ...) -> JSON:
-        """PUT the whole object. For actors and tests: unmoor itself only patches."""
+        """PUT the whole object. For simulated controllers and tests; unmoor itself only patches."""
         ...
 
     async def patch(
@@ -202,7 +205,7 @@ class Api(Protocol):
         ref: Ref,
         body: Any,
         *,
-        how: PatchType = ...,
+        patch_type: PatchType = ...,
         subresource: str = ...,
         dry_run: bool = ...,
     ) -> JSON:
@@ -223,7 +226,7 @@ class Cloud(Protocol):
     scheme: str
 
     async def create(self, request: LaunchRequest) -> CloudInstance:
-        """Launch. Asking again with the same token returns the same instance."""
+        """Launch an instance. Repeating a request with the same token returns the same one."""
         ...
 
     async def get(self, provider_id: str) -> CloudInstance:
@@ -240,15 +243,15 @@ class Cloud(Protocol):
         ...
 
     async def terminate(self, provider_id: str) -> None:
-        """Tell it to go. Returns when the cloud has accepted; "not-found" when it is gone."""
+        """Request termination and return once it is accepted; "not-found" if it is gone."""
         ...
 
     async def instance_types(self) -> tuple[InstanceType, ...]:
         """The instance types on offer, with zones, capacity types and prices."""
         ...
 
-    async def discover(self, wish: Wish) -> Selection:
-        """What the selectors of a node template find now; "invalid" when one means nothing."""
+    async def discover(self, terms: SelectorTerms) -> Selection:
+        """Resolve a node template's selectors; "invalid" if one is malformed."""
         ...
 
 
@@ -282,27 +285,27 @@ class SendsInterruptions(Protocol):
         ...
 
 
-def interruptions_of(cloud: object, clock: Clock) -> Interruptions | None:
+def get_interruptions(cloud: object, clock: Clock) -> Interruptions | None:
     """Return a provider's interruptions port, None if it has none."""
     return cloud.interruptions(clock) if isinstance(cloud, SendsInterruptions) else None
 
 
 class Fencing(Protocol):
-    """A fencing plug-in: it knows the power state of machines, as a BMC or a hypervisor does."""
+    """A fencing plug-in, which reports the power state of hosts, e.g. from a BMC or hypervisor."""
 
     async def power_state(self, target: FencingTarget) -> PowerState:
-        """The state now, never from a cache; UNKNOWN for a machine that it does not know.
+        """Return the current, uncached state; UNKNOWN for an unknown host.
 
-        Raises CloudError or Unreachable. ``cloud.fencing`` says how a plug-in is run.
+        Raises CloudError or Unreachable.
         """
         ...
 
 
 class Clock(Protocol):
-    """The two clocks, and waiting."""
+    """The wall and monotonic clocks."""
 
     def now(self) -> Moment:
-        """One reading of both."""
+        """Read both clocks."""
         ...
 
     async def sleep(self, delay_s: float) -> None:
@@ -311,7 +314,7 @@ class Clock(Protocol):
 
 
 class Executor(Protocol):
-    """Where a pass over the whole cluster runs: off the loop, or inline in virtual time."""
+    """Runs a pass over the whole cluster: off the event loop, or inline in virtual time."""
 
     async def run(self, work: Callable[[], R]) -> R:
         """Run ``work`` and return its result; whatever it raises is raised here."""
@@ -322,9 +325,9 @@ class Recorder(Protocol):
     """Publishes Kubernetes events: aggregated, rate limited, never blocking, never raising."""
 
     def publish(self, event: Publish, now: datetime, repeat_after_s: float) -> None:
-        """Take an event; it is sent some time later or dropped and counted.
+        """Queue an event, which is later sent, or dropped and counted.
 
-        The same event is dropped when it was taken less than ``repeat_after_s`` ago.
+        A repeat of the same event within ``repeat_after_s`` is suppressed.
         """
         ...
 

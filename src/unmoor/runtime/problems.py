@@ -1,7 +1,4 @@
-"""What a port raised, as a ``Problem``: the one place where theirs becomes ours.
-
-Must not: know effects, or what is done about a problem.
-"""
+"""Translates port errors into ``Problem`` values."""
 
 from __future__ import annotations
 
@@ -11,7 +8,7 @@ from unmoor.model.base import Ref
 from unmoor.model.observation import Problem, ProblemKind
 from unmoor.runtime.ports import ApiError, CloudError, PortError
 
-_KIND_OF_CODE = {
+_KIND_BY_CODE = {
     400: ProblemKind.INVALID,
     401: ProblemKind.FORBIDDEN,
     403: ProblemKind.FORBIDDEN,
@@ -24,8 +21,8 @@ _KIND_OF_CODE = {
     504: ProblemKind.UNKNOWN,
 }
 _UNKNOWN_REASONS = frozenset({"Timeout", "ServerTimeout"})
-"""API reference: StatusReason; the server itself cannot say what came of it (code 500 or 504)."""
-_KIND_OF_CLOUD = {
+"""StatusReasons for which the server itself does not know the outcome (500 or 504)."""
+_KIND_BY_CLOUD_ERROR = {
     "not-found": ProblemKind.NOT_FOUND,
     "insufficient-capacity": ProblemKind.INSUFFICIENT_CAPACITY,
     "rate-limited": ProblemKind.TOO_MANY_REQUESTS,
@@ -34,21 +31,21 @@ _KIND_OF_CLOUD = {
 }
 
 
-def problem_of(error: PortError, ref: Ref | None = None) -> Problem:
-    """Translate what a port raised.
+def to_problem(error: PortError, ref: Ref | None = None) -> Problem:
+    """Translate a port error.
 
-    Only where the API server says that ``ref`` itself is not there, its 404 is NOT_FOUND.
+    A 404 becomes NOT_FOUND only if its Status names ``ref`` itself.
     """
     match error:
-        case ApiError() if ref is not None and error.is_absence_of(ref):
+        case ApiError() if ref is not None and error.is_not_found(ref):
             return Problem(ProblemKind.NOT_FOUND, error.message, error.code)
         case ApiError():
-            kind = _KIND_OF_CODE.get(error.code, ProblemKind.FAILED)
+            kind = _KIND_BY_CODE.get(error.code, ProblemKind.FAILED)
             if error.reason in _UNKNOWN_REASONS:
                 kind = ProblemKind.UNKNOWN
             return Problem(kind, error.message, error.code, error.retry_after_s)
         case CloudError():
-            kind = _KIND_OF_CLOUD.get(error.kind, ProblemKind.FAILED)
+            kind = _KIND_BY_CLOUD_ERROR.get(error.kind, ProblemKind.FAILED)
             return Problem(
                 kind, error.message, 0, error.retry_after_s, error.sold_out, error.keeps_token
             )
@@ -56,14 +53,14 @@ def problem_of(error: PortError, ref: Ref | None = None) -> Problem:
             return Problem(ProblemKind.UNKNOWN, str(error) or type(error).__name__)
 
 
-def may_be_looked_up(problem: Problem) -> bool:
-    """A server that names a time is left alone until then; what it turned away it has not done."""
+def should_read_back(problem: Problem) -> bool:
+    """False after throttling or Retry-After: the server needs a rest and has changed nothing."""
     is_busy = problem.kind is ProblemKind.TOO_MANY_REQUESTS
     return not is_busy and problem.retry_after_s is None
 
 
-def with_pause_of(look: Problem | None, problem: Problem) -> Problem:
-    """The look after a failure failed as well: the pause that it was told is kept."""
-    if look is None or look.retry_after_s is None:
+def with_retry_after(read_problem: Problem | None, problem: Problem) -> Problem:
+    """Copy the Retry-After of a failed read-back into the original problem."""
+    if read_problem is None or read_problem.retry_after_s is None:
         return problem
-    return msgspec.structs.replace(problem, retry_after_s=look.retry_after_s)
+    return msgspec.structs.replace(problem, retry_after_s=read_problem.retry_after_s)

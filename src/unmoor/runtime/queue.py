@@ -1,11 +1,10 @@
-"""Which key is stepped next: one at a time for each key, as often as something changed.
+"""A deduplicating, delaying, rate-limited work queue, like client-go's.
 
-A value that takes the time instead of reading it. A key that is added while it is being stepped is
-stepped once more afterwards, however often it was added; a later wake never displaces an earlier.
-A key that is stepped too often waits for the next second, whatever wakes it: a bug of ours, or two
-controllers that undo each other's work, must not become a storm.
+A key that is added while it is processed is processed once more afterwards. A later wake-up never
+replaces an earlier one. A key that is processed too often waits for the next window, so that a bug
+or two competing controllers cannot cause a hot loop.
 
-Must not: wait. Whoever owns the queue asks ``next_at`` and waits itself.
+The queue reads no clock and never waits: the caller passes the time and sleeps until ``next_at``.
 """
 
 from __future__ import annotations
@@ -15,35 +14,35 @@ import math
 from collections import OrderedDict
 from itertools import count
 
-from unmoor.model.observation import ASKED_PAUSE_MAX_S
+from unmoor.model.observation import MAX_RETRY_AFTER_S
 from unmoor.runtime.reconciler import Key
 
-BACK_OFF_MIN_S = 0.1
-BACK_OFF_MAX_S = 10.0
-"""A failing key is tried again after the first, then twice as long each time, up to the second."""
-SPINS_MAX = 20
-SPIN_WINDOW_S = 1.0
-"""No key is stepped more often than this in one window."""
-RESUMES_MAX = 2
-"""So many times in a row a key may go before the others."""
-STALE_MAX = 64
-"""So many more entries in the heap than there are waiting keys, beyond their number, are swept."""
+MIN_BACKOFF_S = 0.1
+MAX_BACKOFF_S = 10.0
+"""The backoff of a failing key doubles from the minimum up to this."""
+MAX_RUNS_PER_WINDOW = 20
+RATE_WINDOW_S = 1.0
+"""The window of the per-key rate limit."""
+MAX_RESUMES = 2
+"""How often in a row a key may jump the queue."""
+MAX_STALE_ENTRIES = 64
+"""The heap is compacted when it exceeds twice the waiting keys by this many entries."""
 
 
 class WorkQueue:
-    """Keys that are ready, being stepped, or waiting for a time."""
+    """Keys that are ready, being processed, or delayed."""
 
     def __init__(self) -> None:
         """Start empty."""
         self._ready: OrderedDict[Key, None] = OrderedDict()
-        self._stepping: set[Key] = set()
-        self._again: set[Key] = set()
+        self._processing: set[Key] = set()
+        self._dirty: set[Key] = set()
         self._waiting: dict[Key, tuple[float, int, Key]] = {}
         self._heap: list[tuple[float, int, Key]] = []
         self._order = count()
         self._failures: dict[Key, int] = {}
         self._resumes: dict[Key, int] = {}
-        self._spins: dict[Key, int] = {}
+        self._runs: dict[Key, int] = {}
         self._window_ends = -math.inf
 
     def __len__(self) -> int:
@@ -52,72 +51,72 @@ class WorkQueue:
 
     @property
     def is_idle(self) -> bool:
-        """Nothing is ready and nothing is being stepped."""
-        return not self._ready and not self._stepping
+        """True when no key is ready or being processed."""
+        return not self._ready and not self._processing
 
     def add(self, key: Key) -> None:
-        """Something changed for this key."""
-        if key in self._stepping:
-            self._again.add(key)
+        """Enqueue a key, or mark it dirty if it is being processed."""
+        if key in self._processing:
+            self._dirty.add(key)
         else:
             self._ready[key] = None
 
-    def wake(self, key: Key, at: float) -> None:
-        """Step this key at ``at`` (monotonic seconds) unless it is stepped earlier anyway."""
+    def add_at(self, key: Key, at: float) -> None:
+        """Enqueue a key at ``at`` (monotonic seconds), unless it is due earlier."""
         assert not math.isnan(at), key
-        known = self._waiting.get(key)
-        if at < (math.inf if known is None else known[0]):
+        existing = self._waiting.get(key)
+        if at < (math.inf if existing is None else existing[0]):
             entry = self._waiting[key] = (at, next(self._order), key)
             heapq.heappush(self._heap, entry)
-            self._sweep()
+            self._compact()
 
     def take(self, now: float) -> Key | None:
-        """The next key to step, None when none is ready. Follow with ``done`` or ``failed``."""
+        """Return the next ready key, or None. Follow with ``done`` or ``failed``."""
         if now >= self._window_ends:
-            self._spins.clear()
-            self._window_ends = now + SPIN_WINDOW_S
+            self._runs.clear()
+            self._window_ends = now + RATE_WINDOW_S
         self._add_due(now)
         while self._ready:
             key, _ = self._ready.popitem(last=False)
-            spins = self._spins.get(key, 0)
-            if spins >= SPINS_MAX:
-                self.wake(key, self._window_ends)
+            runs = self._runs.get(key, 0)
+            if runs >= MAX_RUNS_PER_WINDOW:
+                self.add_at(key, self._window_ends)
                 continue
-            self._spins[key] = spins + 1
-            self._stepping.add(key)
-            # What it was to be woken for, it now looks at; its step says when to look again.
+            self._runs[key] = runs + 1
+            self._processing.add(key)
+            # This run covers the pending wake-up; the step returns a new one.
             self._waiting.pop(key, None)
             return key
         return None
 
     def done(self, key: Key, wake_at: float | None) -> None:
-        """The key was stepped; look again at ``wake_at``, or when something changes."""
+        """Finish a key, reset its backoff, and requeue it at ``wake_at`` if that is set."""
         self._failures.pop(key, None)
         self._finish(key)
         if wake_at is not None:
-            self.wake(key, wake_at)
+            self.add_at(key, wake_at)
 
     def resume(self, key: Key) -> None:
-        """Like ``done``, but the key is the next to be stepped, unless that starves the others."""
+        """Like ``done``, but requeue the key at the front, unless that would starve others."""
         resumes = self._resumes.get(key, 0)
         self.done(key, None)
         self.add(key)
-        if resumes < RESUMES_MAX:
+        if resumes < MAX_RESUMES:
             self._resumes[key] = resumes + 1
             self._ready.move_to_end(key, last=False)
 
-    def failed(self, key: Key, now: float, asked_s: float = 0.0) -> float:
-        """The key's step or effects failed: try again after a growing pause, which is returned.
+    def failed(self, key: Key, now: float, retry_after_s: float = 0.0) -> float:
+        """Requeue a failed key with exponential backoff, and return the delay.
 
-        ``asked_s``: the other side asked us to wait this long.
+        ``retry_after_s``: the server's Retry-After.
         """
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
-        pause: float = min(BACK_OFF_MIN_S * 2 ** min(failures, 20), BACK_OFF_MAX_S)
-        pause = max(pause, min(asked_s, ASKED_PAUSE_MAX_S))
+        delay_s: float = min(MIN_BACKOFF_S * 2 ** min(failures, 20), MAX_BACKOFF_S)
+        delay_s = max(delay_s, min(retry_after_s, MAX_RETRY_AFTER_S))
         self._finish(key)
-        self.wake(key, now + pause)
-        return pause
+        self.add_at(key, now + delay_s)
+        return delay_s
 
     def next_at(self) -> float | None:
         """When the next waiting key wakes; None when none waits."""
@@ -134,19 +133,19 @@ class WorkQueue:
                 self.add(key)
 
     def _finish(self, key: Key) -> None:
-        assert key in self._stepping, key
-        self._stepping.discard(key)
+        assert key in self._processing, key
+        self._processing.discard(key)
         self._resumes.pop(key, None)
-        if key in self._again:
-            self._again.discard(key)
+        if key in self._dirty:
+            self._dirty.discard(key)
             self._ready[key] = None
 
     def _is_stale(self, entry: tuple[float, int, Key]) -> bool:
-        """Its key was stepped, or is to be woken earlier, since it was pushed."""
+        """True if the key was processed or rescheduled since this entry was pushed."""
         return self._waiting.get(entry[2]) is not entry
 
-    def _sweep(self) -> None:
-        """Keep the heap as small as what waits: a key that is stepped often leaves many entries."""
-        if len(self._heap) > 2 * len(self._waiting) + STALE_MAX:
+    def _compact(self) -> None:
+        """Drop stale entries, which pile up for a frequently processed key."""
+        if len(self._heap) > 2 * len(self._waiting) + MAX_STALE_ENTRIES:
             self._heap = list(self._waiting.values())
             heapq.heapify(self._heap)

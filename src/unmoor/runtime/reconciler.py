@@ -1,9 +1,4 @@
-"""A controller is a row: a name, what wakes it, the key it steps, and the step.
-
-The rows themselves are in ``reconcilers.py``; one loop (``loop.py``) runs them all.
-
-Must not: know what any step decides.
-"""
+"""The declaration of a reconciler: its name, watches and step function."""
 
 from __future__ import annotations
 
@@ -16,21 +11,21 @@ import msgspec
 from unmoor.lifecycle.step import Step
 from unmoor.model.base import Object
 from unmoor.model.moment import Moment
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.snapshot import View
 
 Key: TypeAlias = Hashable
-"""What is being stepped: a node's name, a machine's name, or :data:`ONE`."""
+"""What is reconciled, such as a node's name, a Machine's name or :data:`SINGLETON_KEY`."""
 
 StepFunction: TypeAlias = Callable[[View, Any, Any, Moment], Step[Any]]
 """``step(view, key, memory, moment) -> Step``; memory is None the first time and whenever lost."""
 
-ONE = "the cluster"
-"""The key of a reconciler that has only one."""
+SINGLETON_KEY = "the cluster"
+"""The only key of a singleton reconciler."""
 
 
-class Where(Enum):
-    """On which side of the executor port a step runs."""
+class ExecutionMode(Enum):
+    """Where a step runs."""
 
     LOOP = "loop"
     """A single key, on the live view, in under 5 ms."""
@@ -40,37 +35,36 @@ class Where(Enum):
     """The same, on a second thread, so that it never waits for a long pass."""
 
 
-class Wake(msgspec.Struct, frozen=True):
-    """Which keys a change to an object of ``kind`` concerns.
+class WatchSpec(msgspec.Struct, frozen=True):
+    """Maps a change of an object of ``kind`` to the keys to enqueue.
 
-    ``keys`` gets the view, the object as it was (None: new) and as it is (None: gone).
+    ``map_fn`` gets the View, the old object (None if created) and the new one (None if deleted).
     """
 
     kind: str
-    keys: Callable[[View, Any | None, Any | None], Iterable[Key]]
+    map_fn: Callable[[View, Any | None, Any | None], Iterable[Key]]
     at_start: bool = True
-    """False: all that the objects concern is named by those of another kind, so they need not be
-    gone through when everything is looked at."""
+    """False if another watch already yields all these keys, so full scans can skip this kind."""
 
 
 class Reconciler(msgspec.Struct, frozen=True, kw_only=True):
-    """One row. ``every_s`` steps all known keys (or ONE) that often besides, None never."""
+    """One controller. ``resync_s`` is the period at which all keys are requeued; None: never."""
 
     name: str
     step: StepFunction
-    wakes: tuple[Wake, ...] = ()
-    woken_by: Asked | None = None
-    """Each answer to this question wakes the key that is its subject."""
-    every_s: Callable[[View], float] | None = None
-    is_single: bool = False
-    """It has the one key ONE and starts with it."""
-    where: Where = Where.LOOP
+    watches: tuple[WatchSpec, ...] = ()
+    triggered_by: QueryKind | None = None
+    """Each observation of this kind enqueues its subject as a key."""
+    resync_s: Callable[[View], float] | None = None
+    is_singleton: bool = False
+    """Its only key is SINGLETON_KEY, which is enqueued at start."""
+    mode: ExecutionMode = ExecutionMode.LOOP
     is_urgent: bool = False
-    """Its requests to the API server go first, and other rows wait while it has a backlog."""
-    answers_expire: bool = False
-    """A key that has asked is stepped again first and without back-off: the step paces itself."""
+    """Its API requests go first, and other reconcilers wait while it has a backlog."""
+    observations_expire: bool = False
+    """After a query, the key is requeued at the front without backoff; the step paces itself."""
 
 
-def either(old: Object | None, new: Object | None) -> Any:
-    """The object as it is, or as it was when it is gone."""
+def new_or_old(old: Object | None, new: Object | None) -> Any:
+    """Return the new object, or the old one if it was deleted."""
     return new if new is not None else old

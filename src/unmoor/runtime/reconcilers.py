@@ -1,14 +1,10 @@
-"""The table: which controllers there are, what wakes each, and for which keys.
+"""The registry of all reconcilers, and the functions that map object changes to their keys.
 
-``app`` and ``sim`` run these same rows. A row's memory is None or of the step's own ``Memory`` type
-(``eviction.Memory``, ``machine.Memory``, ``command_phases.Memory``, ``garbage.Memory``,
-``consistency.Memory``, ``provisioning.Memory``, ``steering.Memory``); losing it is allowed at any
-moment.
+The operator and the simulator run the same registry. A reconciler's memory is None or its own
+``Memory`` type, and may be lost at any time.
 
-Key functions run for every change in the cluster, so each is a look-up or two, and says nothing for
-the heartbeats of nodes that nobody is working on.
-
-Must not: decide anything.
+Map functions run on every change in the cluster, so each does only a lookup or two and ignores the
+heartbeats of healthy nodes.
 """
 
 from __future__ import annotations
@@ -46,240 +42,263 @@ from unmoor.model.moment import Moment
 from unmoor.model.names import NODE_LEASES, PROVISIONER_HASH
 from unmoor.model.node import Node
 from unmoor.model.node_template import AWSNodeTemplate
-from unmoor.model.observation import Asked
+from unmoor.model.observation import QueryKind
 from unmoor.model.pod import Pod
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.snapshot import View
 from unmoor.model.storage import VolumeAttachment
 from unmoor.policy import eviction_order
-from unmoor.runtime.reconciler import ONE, Reconciler, StepFunction, Wake, Where, either
-from unmoor.runtime.shutdown_rows import SHUTDOWN_ROWS
+from unmoor.runtime.reconciler import (
+    SINGLETON_KEY,
+    ExecutionMode,
+    Reconciler,
+    StepFunction,
+    WatchSpec,
+    new_or_old,
+)
+from unmoor.runtime.shutdown_rows import SHUTDOWN_RECONCILERS
 
-# Nodes that are on their way out.
+# Termination.
 
 
-def deleted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """The node itself, from its deletion on."""
+def map_deleting_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """The node itself, once it is being deleted."""
     del view, old
     return (new.name,) if new is not None and new.is_deleting else ()
 
 
-def deleted_node_of_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+def map_pod_to_deleting_node(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
     """The node that a pod is on, or was on, when that node is being deleted."""
-    return _deleted(view, {pod.spec.node_name for pod in (old, new) if pod is not None})
+    return _filter_deleting(view, {pod.spec.node_name for pod in (old, new) if pod is not None})
 
 
-def later_nodes_of_command(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """When a pod begins to terminate, the nodes whose pods may have waited for that."""
+def map_pod_to_later_nodes(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """When a pod starts terminating, the command's later nodes, whose evictions wait for that."""
     if old is None or new is None or old.is_deleting or not new.is_deleting:
         return ()
-    return eviction_order.neighbours(view, new.node_name)[1]
+    return eviction_order.get_adjacent_nodes(view, new.node_name)[1]
 
 
-def deleted_nodes_of_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """A machine's nodes: whose they are may have changed."""
-    ids = {one.provider_id for one in (old, new) if one is not None}
-    return _deleted(view, {node.name for one in ids for node in view.nodes_of(one)})
+def map_machine_to_deleting_nodes(
+    view: View, old: Machine | None, new: Machine | None
+) -> Iterable[str]:
+    """A Machine's deleting nodes, whose ownership may have changed."""
+    ids = {obj.provider_id for obj in (old, new) if obj is not None}
+    return _filter_deleting(
+        view, {node.name for id_ in ids for node in view.nodes_by_provider_id(id_)}
+    )
 
 
-def deleted_node_of_volume(
+def map_attachment_to_deleting_node(
     view: View, old: VolumeAttachment | None, new: VolumeAttachment | None
 ) -> Iterable[str]:
     """The node that a volume is attached to."""
-    return _deleted(view, {one.spec.node_name for one in (old, new) if one is not None})
+    return _filter_deleting(view, {obj.spec.node_name for obj in (old, new) if obj is not None})
 
 
-def _deleted(view: View, names: set[str]) -> Iterable[str]:
+def _filter_deleting(view: View, names: set[str]) -> Iterable[str]:
     return sorted(name for name in names if (node := view.node(name)) and node.is_deleting)
 
 
 # Machines.
 
 
-def name_of_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """The machine itself, and others that stand for its instance."""
-    given = [one for one in (old, new) if one is not None]
-    claims = {claim for one in given for claim in one.claims}
-    others = {one.name for claim in claims for one in view.machines_claiming(claim)}
-    return sorted(others | {one.name for one in given})
+def map_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """The Machine itself, and other Machines with the same instance."""
+    machines = [obj for obj in (old, new) if obj is not None]
+    ids = {id_ for obj in machines for id_ in obj.provider_ids}
+    others = {obj.name for id_ in ids for obj in view.machines_claiming(id_)}
+    return sorted(others | {obj.name for obj in machines})
 
 
-def machine_of_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+def map_node_to_machine(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     """The machine behind a node."""
-    return _machines(view, {one.provider_id for one in (old, new) if one is not None})
+    return _machine_names(view, {obj.provider_id for obj in (old, new) if obj is not None})
 
 
-def machine_of_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """The machine behind the node that a pod is on, was on, or is on its way to."""
+def map_pod_to_machine(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """The Machine of the node that a pod is or was bound or nominated to."""
     names = {pod.spec.node_name or pod.nominated_to for pod in (old, new) if pod is not None}
     nodes = [node for name in names if (node := view.node(name)) is not None]
-    return _machines(view, {node.spec.provider_id for node in nodes})
+    return _machine_names(view, {node.spec.provider_id for node in nodes})
 
 
-def machines_of_provisioner(
+def map_provisioner_to_machines(
     view: View, old: Provisioner | None, new: Provisioner | None
 ) -> Iterable[str]:
-    """All that a provisioner launched, when what it says has changed: not what is said of it."""
-    if old is not None and new is not None and _said(old) == _said(new):
+    """All Machines of a Provisioner, unless only its status changed."""
+    if old is not None and new is not None and _provisioner_state(old) == _provisioner_state(new):
         return ()
-    names = {one.name for one in (old, new) if one is not None}
-    return [one.name for name in sorted(names) for one in view.machines_launched_by(name)]
+    names = {obj.name for obj in (old, new) if obj is not None}
+    return [obj.name for name in sorted(names) for obj in view.machines_launched_by(name)]
 
 
-def _said(provisioner: Provisioner) -> tuple[object, ...]:
-    """No static drift is found until it has its hash annotation (T106), so that counts too."""
+def _provisioner_state(provisioner: Provisioner) -> tuple[object, ...]:
+    """Includes the hash annotation, without which static drift is not detected (T106)."""
     stamp = provisioner.metadata.annotations.get(PROVISIONER_HASH)
     return (provisioner.uid, provisioner.spec, provisioner.is_deleting, stamp)
 
 
-def _machines(view: View, provider_ids: set[str]) -> Iterable[str]:
-    return [one.name for known in sorted(provider_ids) for one in view.machines_of(known)]
+def _machine_names(view: View, provider_ids: set[str]) -> Iterable[str]:
+    return [obj.name for id_ in sorted(provider_ids) for obj in view.machines_by_provider_id(id_)]
 
 
-# The one loop, and the rest.
+# Singleton reconcilers, and the rest.
 
 
-def waiting_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
-    """A pod of which the scheduler begins to say that it has no place for it, nor makes one."""
+def map_unschedulable_pod(view: View, old: Pod | None, new: Pod | None) -> Iterable[str]:
+    """Trigger provisioning when a pod becomes unschedulable without a nominated node."""
     del view
-    return (ONE,) if _waits(new) and not _waits(old) else ()
+    return (SINGLETON_KEY,) if _needs_capacity(new) and not _needs_capacity(old) else ()
 
 
-def _waits(pod: Pod | None) -> bool:
+def _needs_capacity(pod: Pod | None) -> bool:
     if pod is None or pod.node_name or pod.nominated_to:
         return False
     return pod.is_unschedulable
 
 
-def going_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node that begins to go, or is gone: its pods, or who was to be one, need a place."""
+def map_departing_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Trigger provisioning when a node starts deleting, or disappears with nominated pods."""
     if new is None:
-        return (ONE,) if old is not None and view.pods_nominated_to(old.name) else ()
-    is_going = new.is_deleting
-    return (ONE,) if is_going and (old is None or not old.is_deleting) else ()
+        return (SINGLETON_KEY,) if old is not None and view.pods_nominated_to(old.name) else ()
+    is_deleting = new.is_deleting
+    return (SINGLETON_KEY,) if is_deleting and (old is None or not old.is_deleting) else ()
 
 
-def reclaimed_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """A machine that is deleted after a spot warning: its replacement is planned at once."""
+def map_reclaimed_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """Trigger provisioning at once when a Machine is deleted after a spot warning."""
     del view
-    return (ONE,) if _is_reclaimed(new) and not _is_reclaimed(old) else ()
+    return (SINGLETON_KEY,) if _is_reclaimed(new) and not _is_reclaimed(old) else ()
 
 
 def _is_reclaimed(obj: Machine | None) -> bool:
     return obj is not None and obj.is_deleting and obj.reclaim_at is not None
 
 
-def running_command(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
-    """A command that was written, moved on, or taken away."""
+def map_disruption(view: View, old: Disruption | None, new: Disruption | None) -> Iterable[str]:
+    """Trigger on any change of a Disruption."""
     del view, old, new
-    return (ONE,)
+    return (SINGLETON_KEY,)
 
 
-def marked_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node that a command acts on."""
+def map_disrupted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Trigger on a node that has or had the disruption annotation."""
     del view
-    return (ONE,) if any(one is not None and one.disruption for one in (old, new)) else ()
+    return (SINGLETON_KEY,) if any(obj is not None and obj.disruption for obj in (old, new)) else ()
 
 
-def steered_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """A node that bears the taint of those that are to go soon, or did."""
+def map_soft_tainted_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """Trigger on a node that has or had the soft taint."""
     del view
-    return (ONE,) if any(one is not None and one.is_going_soon for one in (old, new)) else ()
+    return (
+        (SINGLETON_KEY,)
+        if any(obj is not None and obj.has_soft_taint for obj in (old, new))
+        else ()
+    )
 
 
-def awaited_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """A machine that a command waits for, or that came for one."""
+def map_replacement_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
+    """Trigger on a Machine that is or was a command's replacement."""
     del view
-    return (ONE,) if any(one is not None and one.replacement_for for one in (old, new)) else ()
+    return (
+        (SINGLETON_KEY,)
+        if any(obj is not None and obj.replacement_for for obj in (old, new))
+        else ()
+    )
 
 
-def name_of_provisioner(
-    view: View, old: Provisioner | None, new: Provisioner | None
-) -> Iterable[str]:
+def map_provisioner(view: View, old: Provisioner | None, new: Provisioner | None) -> Iterable[str]:
     """The provisioner itself."""
     del view
-    return (either(old, new).name,)
+    return (new_or_old(old, new).name,)
 
 
-def name_of_template(
+def map_template(
     view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
 ) -> Iterable[str]:
     """The node template itself."""
     del view
-    return (either(old, new).name,)
+    return (new_or_old(old, new).name,)
 
 
-def template_of_provisioner(
+def map_provisioner_to_template(
     view: View, old: Provisioner | None, new: Provisioner | None
 ) -> Iterable[str]:
     """The node template that a provisioner names, when that has changed."""
     del view
-    before, after = (None if one is None else one.spec.provider_ref for one in (old, new))
+    before, after = (None if obj is None else obj.spec.provider_ref for obj in (old, new))
     return (after.name,) if after is not None and after != before else ()
 
 
-def machines_of_template(
+def map_template_to_machines(
     view: View, old: AWSNodeTemplate | None, new: AWSNodeTemplate | None
 ) -> Iterable[str]:
     """All machines of the provisioners that name a template."""
-    name = either(old, new).name
+    name = new_or_old(old, new).name
     users = [
-        one.name
-        for one in view.sorted(PROVISIONERS)
-        if one.spec.provider_ref is not None and one.spec.provider_ref.name == name
+        obj.name
+        for obj in view.sorted(PROVISIONERS)
+        if obj.spec.provider_ref is not None and obj.spec.provider_ref.name == name
     ]
-    return [one.name for user in users for one in view.machines_launched_by(user)]
+    return [obj.name for user in users for obj in view.machines_launched_by(user)]
 
 
-def provisioner_of_machine(view: View, old: Machine | None, new: Machine | None) -> Iterable[str]:
-    """Whose machine it is, when what it counts for has changed."""
-    if old is not None and new is not None and _counted(old) == _counted(new):
+def map_machine_to_provisioner(
+    view: View, old: Machine | None, new: Machine | None
+) -> Iterable[str]:
+    """A Machine's Provisioner, when its contribution to the usage has changed."""
+    if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
-    return _provisioners(view, {one.provisioner_name for one in (old, new) if one is not None})
+    return _existing_provisioners(
+        view, {obj.provisioner_name for obj in (old, new) if obj is not None}
+    )
 
 
-def provisioner_of_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
-    """Whose node it is, when what it counts for has changed."""
-    if old is not None and new is not None and _counted(old) == _counted(new):
+def map_node_to_provisioner(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+    """A node's Provisioner, when its contribution to the usage has changed."""
+    if old is not None and new is not None and _usage_state(old) == _usage_state(new):
         return ()
-    nodes = [one for one in (old, new) if one is not None]
-    machines = [machine for node in nodes for machine in view.machines_of(node.provider_id)]
+    nodes = [obj for obj in (old, new) if obj is not None]
+    machines = [
+        machine for node in nodes for machine in view.machines_by_provider_id(node.provider_id)
+    ]
     names = {node.provisioner_name for node in nodes}
-    return _provisioners(view, names | {machine.provisioner_name for machine in machines})
+    return _existing_provisioners(view, names | {machine.provisioner_name for machine in machines})
 
 
-def _counted(one: Machine | Node) -> tuple[object, ...]:
-    """All that matters to its provisioner."""
-    return (one.uid, one.provisioner_name, one.provider_id, one.status.capacity)
+def _usage_state(obj: Machine | Node) -> tuple[object, ...]:
+    """The fields that affect a Provisioner's resource usage."""
+    return (obj.uid, obj.provisioner_name, obj.provider_id, obj.status.capacity)
 
 
-def _provisioners(view: View, names: set[str]) -> Iterable[str]:
+def _existing_provisioners(view: View, names: set[str]) -> Iterable[str]:
     return sorted(name for name in names if view.provisioner(name) is not None)
 
 
-def unowned_lease(view: View, old: Lease | None, new: Lease | None) -> Iterable[str]:
-    """A node lease that belongs to nobody; heartbeats of the others say nothing."""
+def map_unowned_lease(view: View, old: Lease | None, new: Lease | None) -> Iterable[str]:
+    """A node Lease without owner references; the heartbeats of other Leases are ignored."""
     del view, old
     if new is None or new.namespace != NODE_LEASES or new.metadata.owner_references:
         return ()
     return (new.name,)
 
 
-def lease_of_lost_node(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
+def map_deleted_node_to_lease(view: View, old: Node | None, new: Node | None) -> Iterable[str]:
     """The lease of a node that is gone."""
     del view
     return (old.name,) if old is not None and new is None else ()
 
 
-def our_settings(view: View, old: ConfigMap | None, new: ConfigMap | None) -> Iterable[ObjectKey]:
-    """Our ConfigMap, whatever it is called: no other is followed."""
+def map_settings(view: View, old: ConfigMap | None, new: ConfigMap | None) -> Iterable[ObjectKey]:
+    """The settings ConfigMap, which is the only one that is watched."""
     del view, old
     return (new.key,) if new is not None else ()
 
 
-def _harmless(step: StepFunction) -> StepFunction:
+def _observe_only(step: StepFunction) -> StepFunction:
     def observe(view: View, key: Any, memory: Any, moment: Moment) -> Step[Any]:
-        return observed.harmless(step(view, key, memory, moment))
+        return observed.drop_writes(step(view, key, memory, moment))
 
     return observe
 
@@ -287,133 +306,141 @@ def _harmless(step: StepFunction) -> StepFunction:
 RECONCILERS: tuple[Reconciler, ...] = (
     Reconciler(
         name="termination",
-        step=termination.advance,
-        wakes=(
-            Wake("Node", deleted_node),
-            Wake("Pod", deleted_node_of_pod, at_start=False),
-            Wake("Pod", later_nodes_of_command, at_start=False),
-            Wake("Machine", deleted_nodes_of_machine),
-            Wake("VolumeAttachment", deleted_node_of_volume),
+        step=termination.reconcile,
+        watches=(
+            WatchSpec("Node", map_deleting_node),
+            WatchSpec("Pod", map_pod_to_deleting_node, at_start=False),
+            WatchSpec("Pod", map_pod_to_later_nodes, at_start=False),
+            WatchSpec("Machine", map_machine_to_deleting_nodes),
+            WatchSpec("VolumeAttachment", map_attachment_to_deleting_node),
         ),
     ),
     Reconciler(
         name="machine",
-        step=machine.advance,
-        wakes=(
-            Wake("Machine", name_of_machine),
-            Wake("Node", machine_of_node),
-            Wake("Provisioner", machines_of_provisioner),
+        step=machine.reconcile,
+        watches=(
+            WatchSpec("Machine", map_machine),
+            WatchSpec("Node", map_node_to_machine),
+            WatchSpec("Provisioner", map_provisioner_to_machines),
         ),
     ),
     Reconciler(
         name="disruption-conditions",
-        step=disruption_conditions.advance,
-        wakes=(
-            Wake("Machine", name_of_machine),
-            Wake("Node", machine_of_node),
-            Wake("Pod", machine_of_pod, at_start=False),
-            Wake("Provisioner", machines_of_provisioner),
-            Wake("AWSNodeTemplate", machines_of_template, at_start=False),
+        step=disruption_conditions.reconcile,
+        watches=(
+            WatchSpec("Machine", map_machine),
+            WatchSpec("Node", map_node_to_machine),
+            WatchSpec("Pod", map_pod_to_machine, at_start=False),
+            WatchSpec("Provisioner", map_provisioner_to_machines),
+            WatchSpec("AWSNodeTemplate", map_template_to_machines, at_start=False),
         ),
     ),
     Reconciler(
         name="deprovisioning",
-        step=deprovisioning.advance,
-        wakes=(
-            Wake("Disruption", running_command),
-            Wake("Node", marked_node),
-            Wake("Machine", awaited_machine),
+        step=deprovisioning.reconcile,
+        watches=(
+            WatchSpec("Disruption", map_disruption),
+            WatchSpec("Node", map_disrupted_node),
+            WatchSpec("Machine", map_replacement_machine),
         ),
-        every_s=lambda view: view.settings.cadence.deprovisioning_poll_s,
-        is_single=True,
-        where=Where.WORKER,
+        resync_s=lambda view: view.settings.cadence.deprovisioning_poll_s,
+        is_singleton=True,
+        mode=ExecutionMode.WORKER,
     ),
     Reconciler(
         name="steering",
-        step=steering.advance,
-        wakes=(
-            Wake("Disruption", running_command),
-            Wake("Node", steered_node),
+        step=steering.reconcile,
+        watches=(
+            WatchSpec("Disruption", map_disruption),
+            WatchSpec("Node", map_soft_tainted_node),
         ),
-        is_single=True,
-        where=Where.WORKER,
+        is_singleton=True,
+        mode=ExecutionMode.WORKER,
     ),
     Reconciler(
         name="provisioning",
-        step=provisioning.advance,
-        wakes=(
-            Wake("Pod", waiting_pod),
-            Wake("Node", going_node),
-            Wake("Machine", reclaimed_machine, at_start=False),
+        step=provisioning.reconcile,
+        watches=(
+            WatchSpec("Pod", map_unschedulable_pod),
+            WatchSpec("Node", map_departing_node),
+            WatchSpec("Machine", map_reclaimed_machine, at_start=False),
         ),
-        is_single=True,
-        where=Where.URGENT_WORKER,
+        is_singleton=True,
+        mode=ExecutionMode.URGENT_WORKER,
     ),
     Reconciler(
         name="interruption",
         step=interruption.reconcile,
-        woken_by=Asked.INTERRUPTION,
+        triggered_by=QueryKind.INTERRUPTION,
         is_urgent=True,
     ),
     Reconciler(
-        name="interruption-queue", step=interruption_polling.receive, is_single=True, is_urgent=True
+        name="interruption-queue",
+        step=interruption_polling.receive,
+        is_singleton=True,
+        is_urgent=True,
     ),
-    Reconciler(name="scheduled-events", step=interruption_polling.find_scheduled, is_single=True),
+    Reconciler(
+        name="scheduled-events", step=interruption_polling.find_scheduled, is_singleton=True
+    ),
     Reconciler(
         name="garbage",
-        step=garbage.advance,
-        every_s=lambda view: view.settings.cadence.machine_gc_s,
-        is_single=True,
-        where=Where.WORKER,
+        step=garbage.reconcile,
+        resync_s=lambda view: view.settings.cadence.machine_gc_s,
+        is_singleton=True,
+        mode=ExecutionMode.WORKER,
     ),
     Reconciler(
         name="leases",
-        step=leases.advance,
-        wakes=(Wake("Lease", unowned_lease), Wake("Node", lease_of_lost_node)),
+        step=leases.reconcile,
+        watches=(
+            WatchSpec("Lease", map_unowned_lease),
+            WatchSpec("Node", map_deleted_node_to_lease),
+        ),
     ),
     Reconciler(
         name="consistency",
-        step=consistency.advance,
-        wakes=(Wake("Machine", name_of_machine),),
+        step=consistency.reconcile,
+        watches=(WatchSpec("Machine", map_machine),),
     ),
     Reconciler(
         name="provisioner",
-        step=provisioner.advance,
-        wakes=(
-            Wake("Provisioner", name_of_provisioner),
-            Wake("Machine", provisioner_of_machine, at_start=False),
-            Wake("Node", provisioner_of_node, at_start=False),
+        step=provisioner.reconcile,
+        watches=(
+            WatchSpec("Provisioner", map_provisioner),
+            WatchSpec("Machine", map_machine_to_provisioner, at_start=False),
+            WatchSpec("Node", map_node_to_provisioner, at_start=False),
         ),
-        every_s=lambda view: view.settings.cadence.provisioner_metrics_s,
-        where=Where.WORKER,
+        resync_s=lambda view: view.settings.cadence.provisioner_metrics_s,
+        mode=ExecutionMode.WORKER,
     ),
     Reconciler(
         name="node-template",
-        step=node_template.advance,
-        wakes=(
-            Wake("AWSNodeTemplate", name_of_template),
-            Wake("Provisioner", template_of_provisioner),
+        step=node_template.reconcile,
+        watches=(
+            WatchSpec("AWSNodeTemplate", map_template),
+            WatchSpec("Provisioner", map_provisioner_to_template),
         ),
     ),
     Reconciler(
         name="unreadable",
-        step=unreadable.advance,
-        every_s=lambda view: view.settings.cadence.resync_s,
-        is_single=True,
+        step=unreadable.reconcile,
+        resync_s=lambda view: view.settings.cadence.resync_s,
+        is_singleton=True,
     ),
     Reconciler(
         name="settings",
-        step=settings.advance,
-        wakes=(Wake("ConfigMap", our_settings),),
+        step=settings.reconcile,
+        watches=(WatchSpec("ConfigMap", map_settings),),
     ),
-    *SHUTDOWN_ROWS,
+    *SHUTDOWN_RECONCILERS,
 )
-"""Every controller, in the order in which the page of controllers lists them."""
+"""Every reconciler, in the order of the controllers reference page."""
 
-OBSERVING: tuple[Reconciler, ...] = tuple(
-    msgspec.structs.replace(row, step=_harmless(row.step))
-    for row in RECONCILERS
-    if row.name
+OBSERVE_MODE_RECONCILERS: tuple[Reconciler, ...] = tuple(
+    msgspec.structs.replace(entry, step=_observe_only(entry.step))
+    for entry in RECONCILERS
+    if entry.name
     in {
         "disruption-conditions",
         "deprovisioning",
@@ -424,4 +451,4 @@ OBSERVING: tuple[Reconciler, ...] = tuple(
         "forced-detach",
     }
 )
-"""Those of a process that only observes: they decide, and none touches a node, pod or machine."""
+"""The reconcilers of observe mode, which never change a node, pod or Machine."""

@@ -1,9 +1,7 @@
-"""How is a node shut down beside a kubelet whose own shutdown manager is off? Through the API.
+"""Graceful node shutdown through the API, beside a kubelet whose own manager is disabled.
 
-``ApiNode`` is the ports ``LocalNode`` and ``Killer``. It watches its Node and that node's pods,
-so a shutdown begins without a list.
-
-Must not: decide order or timing (``lifecycle.shutdown``), or force-delete a pod (R73).
+``ApiNode`` implements the ``LocalNode`` and ``Killer`` ports. It watches its Node and that node's
+pods, so a shutdown starts without a list. It never force-deletes a pod (R73).
 """
 
 from __future__ import annotations
@@ -18,7 +16,7 @@ from unmoor.lifecycle.effects import Patch, Publish
 from unmoor.lifecycle.shutdown import deletion, marks
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S, RETRY_S, Log, Mounts, Notice
 from unmoor.model.base import JSON
-from unmoor.model.kinds import NODES, PODS, Resource, ref_of
+from unmoor.model.kinds import NODES, PODS, Resource, object_ref
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown import published, status
@@ -28,11 +26,11 @@ from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.shutdown_driver import ShutdownDriver
 from unmoor.runtime.store import Store
 
-NODE_WRITES_MAX = 6
+MAX_NODE_WRITES = 6
 
 
 class ApiNode:
-    """One node, seen and changed through the API server."""
+    """One node, read and updated through the API server."""
 
     def __init__(
         self,
@@ -43,15 +41,15 @@ class ApiNode:
         log: Callable[[Log], None],
         own_pod: str = "",
     ) -> None:
-        """``own_pod``: ``namespace/name`` of the pod that the agent runs in; it is left alone."""
+        """``own_pod``: ``namespace/name`` of the agent's own pod, which is never terminated."""
         self._api, self._clock, self._log = api, clock, log
         self._name, self._own_pod = name, own_pod
         self._recorder = EventRecorder(api, clock, component="unmoor-agent", instance=name)
         self._store = Store()
-        self._store.subscribe(self._changed)
+        self._store.subscribe(self._on_change)
         self._node_changed, self._any_changed = asyncio.Event(), asyncio.Event()
         self._stopping: dict[str, asyncio.Event] = {}
-        self._permits = asyncio.Semaphore(deletion.PODS_AT_ONCE)
+        self._permits = asyncio.Semaphore(deletion.MAX_CONCURRENT_PODS)
         self._killing: set[str] = set()
         self._volumes_kept = 0
         self.synced = asyncio.Event()
@@ -74,11 +72,11 @@ class ApiNode:
             if not self.is_registered:
                 remedy = "wait for its kubelet, or correct --node-name"
                 self._log(Log("warning", "The node does not exist", f"{self._name}: {remedy}"))
-            await driver.until(lambda state: not state.is_starting or bool(state.link.error))
-            tasks.create_task(self._maintain(driver))
-            tasks.create_task(self._report_marks(driver))
+            await driver.until(lambda state: not state.is_starting or bool(state.logind.error))
+            tasks.create_task(self._maintain_annotation(driver))
+            tasks.create_task(self._report_stale_marks(driver))
             while True:
-                await self._until_settings_change(driver)
+                await self._wait_for_config_change(driver)
                 self._node_changed.set()
 
     @property
@@ -93,15 +91,15 @@ class ApiNode:
         active = [pod for pod in pods if self._is_active(pod)]
         spared = [pod for pod in pods if not (self._is_active(pod) or pod.is_terminal)]
         if (node := self._store.node(self._name)) is not None:
-            self._volumes_kept = deletion.volumes_kept(node, active, spared)
+            self._volumes_kept = deletion.count_remaining_volumes(node, active, spared)
         return active
 
     async def announce(self) -> None:
-        """Cordon and taint the node, and set our condition. Raises PortError."""
+        """Cordon and taint the node, and set the shutdown condition. Raises PortError."""
         await self._converge(lambda node, _: marks.announce(node, self._clock.now().wall))
 
     async def withdraw(self) -> None:
-        """Remove what ``announce`` wrote, and the reason from pods that stay. Raises PortError."""
+        """Undo ``announce``, and clear the shutdown reason on surviving pods. Raises PortError."""
         await self._converge(marks.withdraw)
         for pod in filter(self._has_stale_reason, self._store.pods_on(self._name)):
             await self._clear_reason(pod)
@@ -115,9 +113,9 @@ class ApiNode:
     async def publish(self, notice: Notice) -> None:
         """Queue an event."""
         await self.synced.wait()
-        if (about := notice.pod or self._store.node(self._name)) is not None:
+        if (target := notice.pod or self._store.node(self._name)) is not None:
             event = Publish(
-                regarding=ref_of(about),
+                regarding=object_ref(target),
                 reason=notice.reason,
                 message=notice.message,
                 is_warning=notice.type == "Warning",
@@ -127,9 +125,9 @@ class ApiNode:
     async def mounted(self, pods: Sequence[Pod]) -> Mounts:
         """A pod's volumes count as mounted until its kubelet has confirmed the deletion."""
         return {
-            held.uid: [volume.name for volume in held.spec.volumes]
-            for held in map(self._held, pods)
-            if held is not None and (held.is_deleting or not held.is_terminal)
+            current.uid: [volume.name for volume in current.spec.volumes]
+            for current in map(self._current, pods)
+            if current is not None and (current.is_deleting or not current.is_terminal)
         }
 
     async def flush(self) -> None:
@@ -143,97 +141,107 @@ class ApiNode:
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Record the reason, delete the pod, and wait until it has stopped. Raises ApiError."""
-        if (held := self._held(pod)) is not None and held.is_terminal:
-            return  # it has ended by itself during an earlier phase
+        if (current := self._current(pod)) is not None and current.is_terminal:
+            return  # it terminated during an earlier phase
         timing, request = deletion.begin(pod, grace_s, self._clock.now()), None
         self._killing.add(pod.uid)
         try:
             async with self._permits:
                 request = asyncio.create_task(self._delete(pod, timing))
-                await asyncio.wait([request], timeout=deletion.TURN_S)
+                await asyncio.wait([request], timeout=deletion.SLOT_TIMEOUT_S)
             await request
         finally:
             self._killing.discard(pod.uid)
             self._any_changed.set()
             if request is not None:
                 request.cancel()
-        while (held := self._held(pod)) is not None and not held.is_terminal:
+        while (current := self._current(pod)) is not None and not current.is_terminal:
             await self._stopping.setdefault(pod.uid, asyncio.Event()).wait()
 
-    async def _delete(self, pod: Pod, timing: deletion.Timing) -> None:
-        ref = ref_of(pod)
+    async def _delete(self, pod: Pod, timing: deletion.PodGracePeriod) -> None:
+        ref = object_ref(pod)
 
         def delete() -> Awaitable[JSON]:
-            grace_s = timing.requested_s(self._held(pod) or pod, self._clock.now())
+            grace_s = timing.requested_s(self._current(pod) or pod, self._clock.now())
             return self._api.delete(ref, DeleteOptions(uid=pod.uid, grace_s=grace_s))
 
         await self._record_reason(pod, timing.reason_until)
         try:
-            await self._retried(pod, delete)
+            await self._retry(pod, delete)
         except ApiError as error:
-            if error.is_absence_of(ref):
+            if error.is_not_found(ref):
                 self._store.forget(PODS.kind, pod.key, pod.uid)
-            elif self._held(pod) is not None:  # else its name has a new bearer
+            elif self._current(pod) is not None:  # otherwise the name was reused
                 raise
 
     async def _record_reason(self, pod: Pod, until: float) -> None:
-        ref = ref_of(pod)
+        ref = object_ref(pod)
         body = status.disrupted(pod, self._clock.now().wall) | {"metadata": {"uid": pod.uid}}
         try:
             async with asyncio.timeout_at(until):
-                await self._retried(
-                    pod, lambda: self._api.patch(ref, body, how="strategic", subresource="status")
+                await self._retry(
+                    pod,
+                    lambda: self._api.patch(
+                        ref, body, patch_type="strategic", subresource="status"
+                    ),
                 )
         except (ApiError, TimeoutError) as error:
-            if self._held(pod) is not None:
-                why = str(error) or "no answer in time"
-                self._log(Log("warning", "Failed to record why a pod ends", f"{ref}: {why}"))
+            if self._current(pod) is not None:
+                cause = str(error) or "no answer in time"
+                self._log(Log("warning", "Failed to record why a pod ends", f"{ref}: {cause}"))
 
     def _has_stale_reason(self, pod: Pod) -> bool:
-        is_ending = pod.is_deleting or pod.uid in self._killing
-        return status.is_disrupted(pod) and self._is_active(pod) and not is_ending
+        is_terminating = pod.is_deleting or pod.uid in self._killing
+        return status.is_disrupted(pod) and self._is_active(pod) and not is_terminating
 
     async def _clear_reason(self, pod: Pod) -> None:
-        """Only if the pod is as last seen: its deletion may have arrived since."""
-        ref, seen = ref_of(pod), {"uid": pod.uid, "resourceVersion": pod.metadata.resource_version}
-        body = status.undisrupted() | {"metadata": seen}
+        """Conditional on the resourceVersion, since the pod may have been deleted meanwhile."""
+        ref, version = (
+            object_ref(pod),
+            {"uid": pod.uid, "resourceVersion": pod.metadata.resource_version},
+        )
+        body = status.undisrupted() | {"metadata": version}
         try:
-            await self._api.patch(ref, body, how="strategic", subresource="status")
+            await self._api.patch(ref, body, patch_type="strategic", subresource="status")
         except ApiError as error:
-            if deletion.is_retried(error.code):
+            if deletion.is_retryable(error.code):
                 raise
             self._log(Log("warning", "Failed to restore the status of a pod", f"{ref}: {error}"))
 
-    async def _retried(self, pod: Pod, request: Callable[[], Awaitable[JSON]]) -> JSON:
-        """Repeat a request until it succeeds or is refused; the caller bounds the time."""
-        retries, limit_s = 0, CALL_LIMIT_S
+    async def _retry(self, pod: Pod, request: Callable[[], Awaitable[JSON]]) -> JSON:
+        """Retry a request until it succeeds or fails permanently; the caller sets the timeout."""
+        retries, timeout_s = 0, CALL_LIMIT_S
         while True:
             retry_after_s = None
             try:
-                async with asyncio.timeout(limit_s):
+                async with asyncio.timeout(timeout_s):
                     return await request()
             except Unreachable:
                 pass
             except TimeoutError:
-                limit_s = deletion.SLOW_LIMIT_S
+                timeout_s = deletion.SLOW_REQUEST_TIMEOUT_S
             except ApiError as error:
-                if not deletion.is_retried(error.code) or self._held(pod) is None:
+                if not deletion.is_retryable(error.code) or self._current(pod) is None:
                     raise
                 retry_after_s = error.retry_after_s
-            await self._clock.sleep(deletion.pause_s(retries, retry_after_s))
+            await self._clock.sleep(deletion.backoff_s(retries, retry_after_s))
             retries += 1
 
     def _is_active(self, pod: Pod) -> bool:
         return published.is_terminated_by_agent(pod, self._own_pod)
 
-    def _held(self, pod: Pod) -> Pod | None:
-        """The pod as it is now; None once it is gone or waits only for finalizers."""
-        now = self._store.get(PODS, pod.name, pod.namespace)
-        if now is None or now.uid != pod.uid or now.metadata.deletion_grace_period_seconds == 0:
+    def _current(self, pod: Pod) -> Pod | None:
+        """Return the cached pod; None once it is gone or waits only for finalizers."""
+        cached = self._store.get(PODS, pod.name, pod.namespace)
+        if (
+            cached is None
+            or cached.uid != pod.uid
+            or cached.metadata.deletion_grace_period_seconds == 0
+        ):
             return None
-        return now
+        return cached
 
-    def _changed(self, kind: str, old: Any | None, _new: Any | None) -> None:
+    def _on_change(self, kind: str, old: Any | None, _new: Any | None) -> None:
         self._any_changed.set()
         if kind == NODES.kind:
             self._node_changed.set()
@@ -244,8 +252,8 @@ class ApiNode:
         if isinstance(new, Pod) and (old is None or old.uid != new.uid) and self._is_active(new):
             driver.pod_bound(new)
 
-    async def _report_marks(self, driver: ShutdownDriver) -> None:
-        """An abandoned write may arrive after the withdrawal, and so may the list of pods."""
+    async def _report_stale_marks(self, driver: ShutdownDriver) -> None:
+        """An abandoned write, or the pod list, may arrive after the withdrawal."""
         reports = 0
         while True:
             await driver.until(lambda state: state.marks.written is False)
@@ -253,7 +261,7 @@ class ApiNode:
             node, pods = self._store.node(self._name), self._store.pods_on(self._name)
             if (node and marks.withdraw(node)) or any(map(self._has_stale_reason, pods)):
                 driver.marks_seen()
-                await self._clock.sleep(marks.maintenance_pause_s(reports))
+                await self._clock.sleep(marks.maintenance_backoff_s(reports))
                 reports += 1
             else:
                 reports = 0
@@ -262,56 +270,56 @@ class ApiNode:
     def _report(self, resource: Resource[Any], problem: str) -> None:
         self._log(Log("warning", "A watch failed", f"{resource.plural}: {problem}"))
 
-    async def _read(self) -> JSON:
-        """The Node from the server itself; empty if there is none."""
+    async def _read_node(self) -> JSON:
+        """Read the Node live; {} if it does not exist."""
         ref = NODES.ref(self._name)
         try:
             return await self._api.get(ref)
         except ApiError as error:
-            if not error.is_absence_of(ref):
+            if not error.is_not_found(ref):
                 raise
             return {}
 
     async def _count_volumes_in_use(self) -> int:
-        return len(((await self._read()).get("status") or {}).get("volumesInUse") or ())
+        return len(((await self._read_node()).get("status") or {}).get("volumesInUse") or ())
 
     async def _converge(self, next_patch: Callable[[Node, Sequence[JSON]], Patch | None]) -> None:
         """Patch the Node until nothing is left to do. The watch may lag, so it is read first.
 
         ``next_patch`` gets the Node and its ``managedFields``.
         """
-        answer = await self._read()
-        for _ in range(NODE_WRITES_MAX):
-            if not answer:
+        response = await self._read_node()
+        for _ in range(MAX_NODE_WRITES):
+            if not response:
                 return
-            self._store.fold(NODES.kind, answer)
+            self._store.ingest(NODES.kind, response)
             node = self._store.node(self._name)
-            managers = answer["metadata"].get("managedFields") or ()
+            managers = response["metadata"].get("managedFields") or ()
             if node is None or (patch := next_patch(node, managers)) is None:
                 return
-            seen = {"uid": node.uid, "resourceVersion": answer["metadata"]["resourceVersion"]}
-            body = patch.body | {"metadata": patch.body.get("metadata", {}) | seen}
+            version = {"uid": node.uid, "resourceVersion": response["metadata"]["resourceVersion"]}
+            body = patch.body | {"metadata": patch.body.get("metadata", {}) | version}
             try:
-                answer = await self._api.patch(
-                    patch.ref, body, how="strategic", subresource=patch.subresource
+                response = await self._api.patch(
+                    patch.ref, body, patch_type="strategic", subresource=patch.subresource
                 )
             except ApiError as error:
                 if error.code != HTTPStatus.CONFLICT:
                     raise
-                answer = await self._read()
+                response = await self._read_node()
         raise ApiError(HTTPStatus.CONFLICT, "Conflict", f"node/{self._name} keeps changing")
 
-    def _settings(self, driver: ShutdownDriver) -> published.Published:
-        config, link = driver.state.config, driver.state.link
-        return published.Published(config, link.limit_s or None, link.error, self._own_pod)
+    def _agent_config(self, driver: ShutdownDriver) -> published.AgentAnnotation:
+        config, link = driver.state.config, driver.state.logind
+        return published.AgentAnnotation(config, link.limit_s or None, link.error, self._own_pod)
 
-    async def _until_settings_change(self, driver: ShutdownDriver) -> None:
-        before = self._settings(driver)
-        await driver.until(lambda _: self._settings(driver) != before)
+    async def _wait_for_config_change(self, driver: ShutdownDriver) -> None:
+        before = self._agent_config(driver)
+        await driver.until(lambda _: self._agent_config(driver) != before)
 
-    async def _maintain(self, driver: ShutdownDriver) -> None:
+    async def _maintain_annotation(self, driver: ShutdownDriver) -> None:
         def next_patch(node: Node) -> Patch | None:
-            return marks.maintain(node, published.encode(self._settings(driver)))
+            return marks.maintain(node, published.encode(self._agent_config(driver)))
 
         writes = 0
         while True:
@@ -325,5 +333,5 @@ class ApiNode:
                 await self._converge(lambda node, _: next_patch(node))
             except PortError as error:
                 self._log(Log("warning", "Failed to annotate the node", str(error)))
-            await self._clock.sleep(marks.maintenance_pause_s(writes))
+            await self._clock.sleep(marks.maintenance_backoff_s(writes))
             writes += 1

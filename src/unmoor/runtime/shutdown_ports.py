@@ -1,9 +1,7 @@
-"""What does a shutdown manager need from the outside?
+"""The ports of the shutdown manager.
 
-A method may raise anything, and a coroutine may hang: it is cancelled at its limit
-(``lifecycle.shutdown.graceful.call_limit_s``), and no phase waits for it beyond its own time.
-
-Must not: hold policy, or know any adapter.
+A method may raise anything, and a coroutine may hang: it is cancelled at its timeout, and never
+delays a phase beyond the phase's own period.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from unmoor.runtime.ports import Clock, PortError
 
 
 class LogindError(PortError):
-    """logind or the bus has refused, or is not there."""
+    """logind or the bus rejected a call, or is unavailable."""
 
 
 class Logind(Protocol):
@@ -50,7 +48,7 @@ class Logind(Protocol):
         ...
 
     async def reload(self) -> None:
-        """Ask logind to read its configuration again; it does so some time later."""
+        """Make logind reload its configuration, which happens asynchronously."""
         ...
 
     async def inhibit(self) -> int:
@@ -63,13 +61,13 @@ class Logind(Protocol):
 
 
 class Killer(Protocol):
-    """Ends pods: through the API, a container runtime, or a virtual kubelet."""
+    """Terminates pods: through the API, a container runtime, or a virtual kubelet."""
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Terminate the pod and record why; return when its containers have stopped.
 
-        Called once per pod and shutdown, so it retries by itself. The pod may be stopping already.
-        ``grace_s`` may be 0: apply ``policy.shutdown.schedule.effective_grace_s``.
+        Called once per pod and shutdown, so it must retry by itself. The pod may be stopping
+        already. ``grace_s`` may be 0, so apply ``get_effective_grace_s`` of the shutdown schedule.
         """
         ...
 
@@ -78,11 +76,11 @@ class LocalNode(Protocol):
     """The node that the manager runs on."""
 
     async def active_pods(self) -> Sequence[Pod]:
-        """The pods to terminate. Asked once per shutdown, and again after a failure."""
+        """The pods to terminate. Called once per shutdown, and again after a failure."""
         ...
 
     async def announce(self) -> None:
-        """Say on the Node that it shuts down. Idempotent; retried until it succeeds."""
+        """Mark the Node as shutting down. Idempotent; retried until it succeeds."""
         ...
 
     async def withdraw(self) -> None:
@@ -110,7 +108,7 @@ class StateStore(Protocol):
         ...
 
     async def save(self, record: Record) -> None:
-        """Replace it atomically. Calls come one after the other."""
+        """Replace the record atomically. Calls never overlap."""
         ...
 
 
@@ -118,7 +116,7 @@ class Telemetry(Protocol):
     """Metrics and log. Must not block."""
 
     def set_gauges(self, start_s: int, end_s: int) -> None:
-        """Start and end of the last shutdown in Unix seconds; 0 for "not yet"."""
+        """Set start and end of the last shutdown in Unix seconds; 0 if unset."""
         ...
 
     def log(self, line: Log) -> None:
@@ -127,7 +125,7 @@ class Telemetry(Protocol):
 
 
 class ShutdownPorts(msgspec.Struct, frozen=True, kw_only=True):
-    """All of them. The monotonic time of ``clock`` must be the event loop's."""
+    """All ports. The monotonic time of ``clock`` must be the event loop's."""
 
     logind: Logind
     killer: Killer

@@ -1,14 +1,11 @@
-"""The live view: what the watches have brought and what our own writes have answered.
+"""The live View, fed by informers and by the responses to the controller's own requests.
 
-A store is the informers' sink and the interpreter's notebook. Whatever reaches it twice or late is
-recognised by uid and resourceVersion (whole numbers that grow, as the API has promised since 1.35),
-so that a watch event older than our own write never undoes it ("read your own writes").
+Duplicate and late updates are detected by UID and resourceVersion (an increasing integer,
+guaranteed since Kubernetes 1.35), so a stale watch event never undoes the controller's own write.
 
-A complete list ends all doubt. Whatever was known before it was asked for gives way to it, even
-what has a higher version: a server that was restored from a backup has gone back in time, and what
-somebody on the way made up must not stay. Only our own writes and reads meanwhile may be newer.
-
-Must not: decide, or ask anybody anything.
+A complete list is authoritative over everything cached before it was requested, even higher
+versions: the server may have been restored from a backup, or a proxy may have sent bad data. Only
+the controller's own reads and writes during the list can be newer.
 """
 
 from __future__ import annotations
@@ -22,336 +19,342 @@ import msgspec
 
 from unmoor.model.base import JSON, Key, Object, without_nulls
 from unmoor.model.kinds import KINDS, PODS, Resource
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.settings import Settings
-from unmoor.model.snapshot import Identity, Unreadable, View
-from unmoor.runtime.broken import broken_of
-from unmoor.runtime.ports import Broken, Page
+from unmoor.model.snapshot import DecodeFailure, OperatorIdentity, View
+from unmoor.runtime.broken import to_undecodable
+from unmoor.runtime.ports import ListPage, Undecodable
 
-ANSWERS_KEPT = 20_000
-"""Answers of one sort beyond this are forgotten, oldest first: they are droppable."""
-TOMBSTONES_KEPT = 20_000
-"""How many deleted uids are remembered, so that a late event cannot bring one back."""
-TURN, LOOKS = 250, 10_000
-"""How many objects of a list are taken, or looked for, at a time: a few milliseconds' work."""
+MAX_OBSERVATIONS = 20_000
+"""Per query kind; the oldest are dropped first."""
+MAX_TOMBSTONES = 20_000
+"""Deleted UIDs are remembered, so that a late event cannot resurrect an object."""
+APPLY_BATCH, SCAN_BATCH = 250, 10_000
+"""Objects applied or scanned between two yields: a few milliseconds of work."""
 
 Listener = Callable[[str, Any | None, Any | None], None]
-"""Called with (kind, the object as it was, the object as it is) after every change."""
+"""Called with (kind, old object, new object) after every change."""
 
 
-def version_of(obj: Object) -> int:
-    """The resourceVersion as the number it is; 0 when it is missing or foreign."""
-    return _number(obj.metadata.resource_version)
+def resource_version(obj: Object) -> int:
+    """Return the resourceVersion as an integer; 0 if it is missing or not numeric."""
+    return _parse_version(obj.metadata.resource_version)
 
 
 class Store(View):
-    """A view that changes. Only informers, the interpreter and the loop write to it."""
+    """The mutable View. Only informers, the interpreter and the loop write to it."""
 
-    def __init__(self, settings: Settings = Settings(), identity: Identity = Identity()) -> None:
+    def __init__(
+        self, settings: Settings = Settings(), identity: OperatorIdentity = OperatorIdentity()
+    ) -> None:
         """Start empty."""
         super().__init__(settings, identity)
         self._listeners: list[Listener] = []
-        self._answer_listeners: list[Callable[[Asked, str], None]] = []
-        self._gone: OrderedDict[str, float] = OrderedDict()
-        self._broken_at: dict[str, dict[Key, float]] = {kind: {} for kind in KINDS}
-        self._news: dict[str, set[Key | str]] = {}
-        """What we have learned ourselves while a list of the kind is under way: keys and uids."""
+        self._observation_listeners: list[Callable[[QueryKind, str], None]] = []
+        self._tombstones: OrderedDict[str, float] = OrderedDict()
+        self._undecodable_at: dict[str, dict[Key, float]] = {kind: {} for kind in KINDS}
+        self._touched: dict[str, set[Key | str]] = {}
+        """Per kind being listed: keys and UIDs updated by own requests since the list began."""
         self._listed: dict[str, set[Key]] = {}
-        """Of which objects the list that is being taken has had its say."""
+        """Per kind being replaced: the keys that the list has been applied to so far."""
 
     def subscribe(self, listener: Listener) -> None:
-        """Be told of every change, in the order of subscription."""
+        """Call ``listener`` on every change, in subscription order."""
         self._listeners.append(listener)
 
-    def subscribe_answers(self, listener: Callable[[Asked, str], None]) -> None:
-        """Call ``listener`` with the question and subject of every recorded answer."""
-        self._answer_listeners.append(listener)
+    def subscribe_observations(self, listener: Callable[[QueryKind, str], None]) -> None:
+        """Call ``listener`` with the kind and subject of every recorded observation."""
+        self._observation_listeners.append(listener)
 
-    # The informers' side.
+    # Called by informers.
 
-    def begin(self, resource: Resource[Any]) -> None:
-        """A list is asked for: what it will say is newer than all that is known by now."""
-        self._news[resource.kind] = set()
+    def begin_list(self, resource: Resource[Any]) -> None:
+        """Note the start of a list, which will supersede everything cached so far."""
+        self._touched[resource.kind] = set()
         self._listed.pop(resource.kind, None)
 
-    def replacing(
+    def replace_steps(
         self,
         resource: Resource[Any],
         objects: Sequence[Any],
         version: str,
-        broken: Sequence[Broken] = (),
+        undecodable: Sequence[Undecodable] = (),
     ) -> Iterator[None]:
-        """Take a complete list as of ``version``; what is not in it and not newer is gone.
+        """Apply a complete list as of ``version``, removing unlisted objects that are not newer.
 
-        It is taken little by little, so that whoever drives it can let others have a turn. What
-        they see meanwhile is a mixture, as when watches bring the same changes one by one.
+        Yields after each batch, so that other tasks can run. They see a mix of old and new state,
+        as they would with watch events.
         """
         kind = resource.kind
-        as_of = _number(version) or math.inf
-        self._take_broken(resource, broken, as_of)
-        listed = self._listed[kind] = {one.ref.key for one in broken}
+        as_of = _parse_version(version) or math.inf
+        self._replace_undecodable(resource, undecodable, as_of)
+        listed = self._listed[kind] = {item.ref.key for item in undecodable}
         for count, obj in enumerate(objects, start=1):
             key = obj.key
-            if self._is_settled(kind, key, obj.uid):
-                self._take_settled(kind, key, obj)
+            if self._is_superseded(kind, key, obj.uid):
+                self._force_put(kind, key, obj)
             else:
                 self.put(resource, obj)
             listed.add(key)
-            if count % TURN == 0:
+            if count % APPLY_BATCH == 0:
                 yield
         yield from self._remove_unlisted(kind, listed, as_of)
-        self._news.pop(kind, None)
+        self._touched.pop(kind, None)
         del self._listed[kind]
 
-    def _take_broken(self, resource: Resource[Any], broken: Sequence[Broken], as_of: float) -> None:
+    def _replace_undecodable(
+        self, resource: Resource[Any], undecodable: Sequence[Undecodable], as_of: float
+    ) -> None:
         kind = resource.kind
-        marks = {one.ref.key: one for one in broken}
-        for key in sorted(self._broken[kind].keys() - marks.keys()):
-            if self._broken_at[kind][key] <= as_of or self._is_settled(kind, key):
-                self._unmark(kind, key)
-        for key, one in marks.items():
-            if self._is_settled(kind, key, one.ref.uid):
-                self._mark(kind, one)
+        by_key = {item.ref.key: item for item in undecodable}
+        for key in sorted(self._undecodable[kind].keys() - by_key.keys()):
+            if self._undecodable_at[kind][key] <= as_of or self._is_superseded(kind, key):
+                self._clear_undecodable(kind, key)
+        for key, item in by_key.items():
+            if self._is_superseded(kind, key, item.ref.uid):
+                self._set_undecodable(kind, item)
             else:
-                self.mark_broken(resource, one)
+                self.mark_undecodable(resource, item)
 
     def _remove_unlisted(self, kind: str, listed: set[Key], as_of: float) -> Iterator[None]:
-        held = self._objects[kind]
+        table = self._objects[kind]
         unlisted = []
-        for count, key in enumerate(list(held), start=1):
+        for count, key in enumerate(list(table), start=1):
             if key not in listed:
                 unlisted.append(key)
-            if count % LOOKS == 0:
+            if count % SCAN_BATCH == 0:
                 yield
         for count, key in enumerate(sorted(unlisted), start=1):
-            old = held.get(key)
-            if old is not None and self._is_older(kind, old, as_of):
+            old = table.get(key)
+            if old is not None and self._predates_list(kind, old, as_of):
                 self._remove(kind, old, as_of)
                 listed.add(key)
-            if count % TURN == 0:
+            if count % APPLY_BATCH == 0:
                 yield
 
     def put(self, resource: Resource[Any], obj: Any) -> None:
-        """Take one object, unless we know a newer state of it or that it is gone."""
+        """Add or update an object, unless the update is stale or the object was deleted."""
         kind, key = resource.kind, obj.key
         old = self._objects[kind].get(key)
-        version = version_of(obj) or math.inf
-        if not self._knows_better(obj.metadata.uid, version, old):
-            self._take(kind, key, old, obj, version)
+        version = resource_version(obj) or math.inf
+        if not self._is_stale(obj.metadata.uid, version, old):
+            self._upsert(kind, key, old, obj, version)
 
-    def _take_settled(self, kind: str, key: Key, obj: Any) -> None:
-        """Take one object as it is on the server, whatever we know, unless we know just that.
+    def _force_put(self, kind: str, key: Key, obj: Any) -> None:
+        """Store an object regardless of versions, unless it equals the cached one.
 
-        A restored server counts from where the backup was, so one version may have two contents.
+        A restored server reuses versions, so one version may have two different contents.
         """
         old = self._objects[kind].get(key)
         if old is not None and old == obj:
-            self._gone.pop(obj.uid, None)
+            self._tombstones.pop(obj.uid, None)
         else:
-            self._take(kind, key, old, obj, version_of(obj) or math.inf)
+            self._upsert(kind, key, old, obj, resource_version(obj) or math.inf)
 
-    def _take(self, kind: str, key: Key, old: Any | None, obj: Any, version: float) -> None:
-        """Have one object in place of what was there."""
+    def _upsert(self, kind: str, key: Key, old: Any | None, obj: Any, version: float) -> None:
         uid = obj.metadata.uid
-        self._gone.pop(uid, None)
+        self._tombstones.pop(uid, None)
         if old is not None and old.metadata.uid != uid:
-            # The name has a new bearer, so whoever bore it is gone, even if nobody told us.
+            # The name was reused, so the old object is gone even without a DELETED event.
             self._remove(kind, old, math.inf)
             old = None
-        if self._broken_at[kind].get(key, math.inf) <= version:
-            self._unmark(kind, key)
-        self._hold(kind, key, old, obj)
-        self._tell(kind, old, obj)
+        if self._undecodable_at[kind].get(key, math.inf) <= version:
+            self._clear_undecodable(kind, key)
+        self._set(kind, key, old, obj)
+        self._notify(kind, old, obj)
 
     def drop(self, resource: Resource[Any], obj: Any) -> None:
-        """Take an object's deletion; a successor of the same name stays."""
-        self._drop_known(resource.kind, obj.key, obj.uid, version_of(obj) or math.inf)
+        """Apply a deletion; a newer object of the same name stays."""
+        self._apply_deletion(resource.kind, obj.key, obj.uid, resource_version(obj) or math.inf)
 
-    def mark_broken(self, resource: Resource[Any], broken: Broken) -> None:
-        """Remember that an object cannot be read. What it last said, if anything, stays.
+    def mark_undecodable(self, resource: Resource[Any], undecodable: Undecodable) -> None:
+        """Record a decode failure, keeping the last decodable version of the object.
 
-        To forget it would be worse: an instance whose Machine is unreadable is not an orphan. Only
-        its deletion, told with its uid, ends it.
+        Dropping it would be worse: the instance of an undecodable Machine would look like an
+        orphan. Only a deletion with its UID removes it.
         """
-        kind, ref = resource.kind, broken.ref
-        version = _number(broken.resource_version) or math.inf
-        if broken.is_deleted and ref.uid:
-            self._drop_known(kind, ref.key, ref.uid, version)
+        kind, ref = resource.kind, undecodable.ref
+        version = _parse_version(undecodable.resource_version) or math.inf
+        if undecodable.is_deleted and ref.uid:
+            self._apply_deletion(kind, ref.key, ref.uid, version)
             return
-        if not self._knows_better(ref.uid, version, self._objects[kind].get(ref.key)):
-            self._mark(kind, broken)
+        if not self._is_stale(ref.uid, version, self._objects[kind].get(ref.key)):
+            self._set_undecodable(kind, undecodable)
 
-    def _mark(self, kind: str, broken: Broken) -> None:
-        """Take it for broken as it is on the server."""
-        ref, version = broken.ref, _number(broken.resource_version) or math.inf
-        held = self._objects[kind].get(ref.key)
-        self._gone.pop(ref.uid, None)
-        if held is not None and held.uid == ref.uid and version_of(held) == version:
+    def _set_undecodable(self, kind: str, undecodable: Undecodable) -> None:
+        ref, version = undecodable.ref, _parse_version(undecodable.resource_version) or math.inf
+        cached = self._objects[kind].get(ref.key)
+        self._tombstones.pop(ref.uid, None)
+        if cached is not None and cached.uid == ref.uid and resource_version(cached) == version:
             return
-        if held is not None and ref.uid not in {"", held.uid}:
-            self._remove(kind, held, math.inf)
-            held = None
-        self._broken_at[kind][ref.key] = version
-        unreadable = Unreadable(broken.problem, broken.node)
-        if self._broken[kind].get(ref.key) == unreadable:
+        if cached is not None and ref.uid not in {"", cached.uid}:
+            self._remove(kind, cached, math.inf)
+            cached = None
+        self._undecodable_at[kind][ref.key] = version
+        failure = DecodeFailure(undecodable.problem, undecodable.node)
+        if self._undecodable[kind].get(ref.key) == failure:
             return
-        self._broken[kind][ref.key] = unreadable
+        self._undecodable[kind][ref.key] = failure
         self.version += 1
-        if held is not None:
-            self._tell(kind, held, held)
+        if cached is not None:
+            self._notify(kind, cached, cached)
 
-    # The interpreter's side.
+    # Called by the interpreter.
 
-    def fold(self, kind: str, body: JSON) -> None:
-        """Take what the server answered to a write or a live read."""
+    def ingest(self, kind: str, body: JSON) -> None:
+        """Store the response to a write or a live read."""
         resource = KINDS[kind]
         try:
-            obj = _converted(body, resource.type)
+            obj = _decode(body, resource.type)
         except msgspec.ValidationError as error:
-            broken = broken_of(kind, body, error)
-            self._note_news(kind, broken.ref.key, broken.ref.uid)
-            self.mark_broken(resource, broken)
+            undecodable = to_undecodable(kind, body, error)
+            self._mark_touched(kind, undecodable.ref.key, undecodable.ref.uid)
+            self.mark_undecodable(resource, undecodable)
             return
-        is_first = self._is_settled(kind, obj.key, obj.uid)
-        self._note_news(kind, obj.key, obj.uid)
-        if is_first:
-            # What we held gives way to the list that is under way; so it does to this.
-            self._take_settled(kind, obj.key, obj)
+        is_superseded = self._is_superseded(kind, obj.key, obj.uid)
+        self._mark_touched(kind, obj.key, obj.uid)
+        if is_superseded:
+            # The running list supersedes the cached object, so this response does too.
+            self._force_put(kind, obj.key, obj)
         else:
             self.put(resource, obj)
         meta = obj.metadata
-        # A pod has its grace to live out; anything else without finalizers is gone at once, and
-        # the answer shows its last state.
+        # A pod stays for its grace period. Any other object without finalizers is gone at once, and
+        # the response shows its last state.
         has_grace = kind == "Pod" and meta.deletion_grace_period_seconds != 0
         if meta.is_deleting and not meta.finalizers and not has_grace and kind != "Namespace":
             self.forget(kind, obj.key, obj.uid)
 
-    def fold_pods(self, node: str, page: Page[Any]) -> None:
-        """Take the server's own list of a node's pods: those of us who are not in it are gone.
+    def ingest_node_pods(self, node: str, page: ListPage[Any]) -> None:
+        """Store a live list of a node's pods, and remove cached pods that it lacks.
 
-        The server has looked at ``spec.nodeName``, so whatever is in it is there, readable or not.
+        The server filtered by ``spec.nodeName``, so undecodable items are on the node too.
         """
-        as_of = _number(page.resource_version) or math.inf
-        there = tuple(msgspec.structs.replace(one, node=node) for one in page.broken)
-        self.fold_listed(PODS, msgspec.structs.replace(page, broken=there))
-        listed = {one.ref.key for one in page.broken} | {pod.key for pod in page.items}
+        as_of = _parse_version(page.resource_version) or math.inf
+        on_node = tuple(msgspec.structs.replace(item, node=node) for item in page.undecodable)
+        self.ingest_page(PODS, msgspec.structs.replace(page, undecodable=on_node))
+        listed = {item.ref.key for item in page.undecodable} | {pod.key for pod in page.items}
         for pod in self.pods_on(node):
-            if pod.key not in listed and version_of(pod) <= as_of:
+            if pod.key not in listed and resource_version(pod) <= as_of:
                 self.forget("Pod", pod.key, pod.uid)
         for key, _ in self.unreadable_pods_on(node):
-            if key not in listed and self._broken_at["Pod"][key] <= as_of:
-                self._note_news("Pod", key, "")
-                self._unmark("Pod", key)
+            if key not in listed and self._undecodable_at["Pod"][key] <= as_of:
+                self._mark_touched("Pod", key, "")
+                self._clear_undecodable("Pod", key)
 
-    def fold_listed(self, resource: Resource[Any], page: Page[Any]) -> None:
-        """Take a page of the server's own list. Of what is not in it it says nothing here."""
-        for one in page.broken:
-            self._note_news(resource.kind, one.ref.key, one.ref.uid)
-            self.mark_broken(resource, one)
+    def ingest_page(self, resource: Resource[Any], page: ListPage[Any]) -> None:
+        """Store one page of a live list, without removing anything."""
+        for item in page.undecodable:
+            self._mark_touched(resource.kind, item.ref.key, item.ref.uid)
+            self.mark_undecodable(resource, item)
         for obj in page.items:
-            self._note_news(resource.kind, obj.key, obj.uid)
+            self._mark_touched(resource.kind, obj.key, obj.uid)
             self.put(resource, obj)
 
     def forget(self, kind: str, key: Key, uid: str) -> None:
-        """Take the server's word that the object with this uid is not there any more.
+        """Remove the object with this UID after the server reported it missing.
 
-        Without a uid nothing is forgotten: whoever bears the name may have come since it was asked.
+        Without a UID nothing is removed, since the name may have been reused after the request.
         """
-        held = self._objects[kind].get(key)
-        self._note_news(kind, key, uid)
-        if held is not None and held.uid == uid:
-            self._remove(kind, held, math.inf)
+        cached = self._objects[kind].get(key)
+        self._mark_touched(kind, key, uid)
+        if cached is not None and cached.uid == uid:
+            self._remove(kind, cached, math.inf)
         else:
-            self._bury(uid, math.inf)
+            self._add_tombstone(uid, math.inf)
 
-    def record(self, asked: Asked, subject: str, answer: Answer[Any]) -> None:
-        """Keep the latest answer to a question."""
-        known = self._answers[asked]
-        earlier = known.pop(subject, None)
-        known[subject] = answer.replacing(earlier) if asked is Asked.SELECTION else answer
-        while len(known) > ANSWERS_KEPT:
-            del known[next(iter(known))]
-        for listener in self._answer_listeners:
-            listener(asked, subject)
+    def record(self, query_kind: QueryKind, subject: str, observation: Observation[Any]) -> None:
+        """Store the latest observation for a query."""
+        by_subject = self._observations[query_kind]
+        earlier = by_subject.pop(subject, None)
+        by_subject[subject] = (
+            observation.with_previous(earlier) if query_kind is QueryKind.SELECTION else observation
+        )
+        while len(by_subject) > MAX_OBSERVATIONS:
+            del by_subject[next(iter(by_subject))]
+        for listener in self._observation_listeners:
+            listener(query_kind, subject)
 
-    def forget_answer(self, asked: Asked, subject: str) -> None:
-        """Drop one answer, if it is there."""
-        self._answers[asked].pop(subject, None)
+    def forget_observation(self, query_kind: QueryKind, subject: str) -> None:
+        """Drop one observation, if present."""
+        self._observations[query_kind].pop(subject, None)
 
-    def forget_answers(self) -> None:
-        """Lose all answers: allowed at any moment, they are memory of the droppable kind."""
-        self._answers.clear()
+    def forget_observations(self) -> None:
+        """Drop all observations. Safe at any time, since they are only a cache."""
+        self._observations.clear()
 
     def configure(self, settings: Settings) -> None:
-        """Take new settings; every key may look at them at its next step."""
+        """Replace the settings."""
         self.settings = settings
         self.version += 1
 
-    def _note_news(self, kind: str, key: Key, uid: str) -> None:
-        if (news := self._news.get(kind)) is not None:
-            news.update((key, uid) if uid else (key,))
+    def _mark_touched(self, kind: str, key: Key, uid: str) -> None:
+        if (touched := self._touched.get(kind)) is not None:
+            touched.update((key, uid) if uid else (key,))
 
-    def _is_settled(self, kind: str, key: Key, uid: str = "") -> bool:
-        """A list that is being taken knows more of this object than we do."""
-        news = self._news.get(kind)
-        if news is None or key in news or uid in news:
+    def _is_superseded(self, kind: str, key: Key, uid: str = "") -> bool:
+        """True if a list in progress supersedes the cached state of this object."""
+        touched = self._touched.get(kind)
+        if touched is None or key in touched or uid in touched:
             return False
         return key not in self._listed.get(kind, ())
 
-    def _is_older(self, kind: str, held: Any, as_of: float) -> bool:
-        """A list as of this version would have shown it."""
-        return version_of(held) <= as_of or self._is_settled(kind, held.key, held.uid)
+    def _predates_list(self, kind: str, cached: Any, as_of: float) -> bool:
+        """True if a list as of this version would include the object if it still existed."""
+        return resource_version(cached) <= as_of or self._is_superseded(
+            kind, cached.key, cached.uid
+        )
 
-    def _knows_better(self, uid: str, version: float, held: Any | None) -> bool:
-        """What is told of an object is older than what is known."""
-        if version <= self._gone.get(uid, -1):
+    def _is_stale(self, uid: str, version: float, cached: Any | None) -> bool:
+        """True if an update is no newer than the cached object or its tombstone."""
+        if version <= self._tombstones.get(uid, -1):
             return True
-        return held is not None and version <= version_of(held)
+        return cached is not None and version <= resource_version(cached)
 
-    def _drop_known(self, kind: str, key: Key, uid: str, version: float) -> None:
-        if self._broken_at[kind].get(key, math.inf) <= version:
-            self._unmark(kind, key)
-        held = self._objects[kind].get(key)
-        if held is None or held.uid != uid:
-            self._bury(uid, version)
-        elif version_of(held) <= version:
-            self._remove(kind, held, version)
+    def _apply_deletion(self, kind: str, key: Key, uid: str, version: float) -> None:
+        if self._undecodable_at[kind].get(key, math.inf) <= version:
+            self._clear_undecodable(kind, key)
+        cached = self._objects[kind].get(key)
+        if cached is None or cached.uid != uid:
+            self._add_tombstone(uid, version)
+        elif resource_version(cached) <= version:
+            self._remove(kind, cached, version)
 
-    def _remove(self, kind: str, held: Any, version: float) -> None:
-        self._bury(held.uid, version)
-        self._unmark(kind, held.key)
-        self._drop(kind, held.key)
-        self._tell(kind, held, None)
+    def _remove(self, kind: str, cached: Any, version: float) -> None:
+        self._add_tombstone(cached.uid, version)
+        self._clear_undecodable(kind, cached.key)
+        self._drop(kind, cached.key)
+        self._notify(kind, cached, None)
 
-    def _bury(self, uid: str, version: float) -> None:
-        """Let nothing about this uid up to this version bring it back.
+    def _add_tombstone(self, uid: str, version: float) -> None:
+        """Ignore updates for this UID up to ``version``.
 
-        What is newer may: a watch that is narrowed by a selector tells of an object that leaves the
-        selection as if it were deleted.
+        Newer ones are accepted, since a filtered watch reports an object that leaves the selection
+        as deleted.
         """
         if not uid:
             return
-        self._gone[uid] = max(version, self._gone.pop(uid, version))
-        while len(self._gone) > TOMBSTONES_KEPT:
-            self._gone.popitem(last=False)
+        self._tombstones[uid] = max(version, self._tombstones.pop(uid, version))
+        while len(self._tombstones) > MAX_TOMBSTONES:
+            self._tombstones.popitem(last=False)
 
-    def _unmark(self, kind: str, key: Key) -> None:
-        self._broken_at[kind].pop(key, None)
-        if self._broken[kind].pop(key, None) is not None:
+    def _clear_undecodable(self, kind: str, key: Key) -> None:
+        self._undecodable_at[kind].pop(key, None)
+        if self._undecodable[kind].pop(key, None) is not None:
             self.version += 1
 
-    def _tell(self, kind: str, old: Any | None, new: Any | None) -> None:
+    def _notify(self, kind: str, old: Any | None, new: Any | None) -> None:
         for listener in self._listeners:
             listener(kind, old, new)
 
 
-def _number(text: str) -> int:
+def _parse_version(text: str) -> int:
     return int(text) if text.isascii() and text.isdigit() else 0
 
 
-def _converted(body: JSON, wanted: type[Any]) -> Any:
-    """Nulls are rare, so they are looked for only when something does not fit."""
+def _decode(body: JSON, target_type: type[Any]) -> Any:
+    """Nulls are rare, so they are stripped only after a first attempt fails."""
     try:
-        return msgspec.convert(body, wanted)
+        return msgspec.convert(body, target_type)
     except msgspec.ValidationError:
-        return msgspec.convert(without_nulls(body), wanted)
+        return msgspec.convert(without_nulls(body), target_type)

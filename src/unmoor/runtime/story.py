@@ -1,8 +1,7 @@
-"""The story: what each step saw, decided and did, kept for a while.
+"""A bounded trace of recent steps: their verdicts, effects and outcomes.
 
-Printed when a step crashes or a simulated world breaks a rule, and read by ``explain`` later. It is
-bounded in keys and in records, holds no secrets (effects never carry any), no memory of any step,
-and is never a reason to decide anything.
+It is printed when a step crashes or a simulation violates an invariant, and read by ``explain``. It
+holds no secrets and no step memory, and no decision depends on it.
 """
 
 from __future__ import annotations
@@ -31,20 +30,19 @@ from unmoor.lifecycle.effects import (
 from unmoor.lifecycle.step import Step
 from unmoor.model.moment import Moment
 from unmoor.model.observation import Problem
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.runtime.reconciler import Key
 
-KEYS_KEPT = 5_000
-RECORDS_KEPT = 40
-"""Records for each key."""
-RECORDS_MAX = 50_000
-"""Records of all keys together; those of the key that has been quiet longest go first."""
+MAX_KEYS = 5_000
+MAX_RECORDS_PER_KEY = 40
+MAX_RECORDS = 50_000
+"""Across all keys; the least recently active key is evicted first."""
 
 
-class Outcome(msgspec.Struct, frozen=True):
-    """What came of one effect; ``problem`` None means that it succeeded.
+class EffectOutcome(msgspec.Struct, frozen=True):
+    """The outcome of one effect; ``problem`` is None on success.
 
-    ``crash``: the trace of a bug of ours in executing it; the problem then says that it is unknown.
+    ``crash``: the traceback of an internal error, in which case the problem is UNKNOWN.
     """
 
     effect: AnyEffect
@@ -52,62 +50,62 @@ class Outcome(msgspec.Struct, frozen=True):
     crash: str = ""
 
 
-class Record(msgspec.Struct, frozen=True):
-    """One step: who, when, on which version of the world, and what came of it."""
+class StepRecord(msgspec.Struct, frozen=True):
+    """One step: reconciler, key, time, View version and outcomes."""
 
     reconciler: str
     key: Key
     moment: Moment
     version: int
     step: Step[Any]
-    outcomes: tuple[Outcome, ...] = ()
+    outcomes: tuple[EffectOutcome, ...] = ()
     crash: str = ""
 
 
-Observer = Callable[[Record], None]
-"""Gets every record: the story, the metrics and the log are observers.
+Observer = Callable[[StepRecord], None]
+"""Receives every record; the trace, the metrics and the log are observers.
 
-What one of them raises stops nothing: the others are told of it as a crash of that key.
+An exception in one observer is reported to the others as a crash of that key.
 """
 
 
-class Story:
-    """The latest records of the latest keys."""
+class Trace:
+    """The most recent records of the most recently active keys."""
 
-    def __init__(self, records_max: int = RECORDS_MAX) -> None:
+    def __init__(self, max_records: int = MAX_RECORDS) -> None:
         """Start empty."""
-        self._records_max = records_max
-        self._records: OrderedDict[tuple[str, Key], deque[Record]] = OrderedDict()
+        self._max_records = max_records
+        self._records: OrderedDict[tuple[str, Key], deque[StepRecord]] = OrderedDict()
         self._count = 0
 
-    def __call__(self, record: Record) -> None:
-        """Keep a record, unless it says nothing new."""
-        where = (record.reconciler, record.key)
-        records = self._records.get(where)
-        if not _is_news(record, records[-1] if records else None):
+    def __call__(self, record: StepRecord) -> None:
+        """Store a record, unless it only repeats the previous one."""
+        key = (record.reconciler, record.key)
+        records = self._records.get(key)
+        if not _is_significant(record, records[-1] if records else None):
             return
         if records is None:
-            records = self._records[where] = deque(maxlen=RECORDS_KEPT)
-        self._records.move_to_end(where)
-        self._count += len(records) < RECORDS_KEPT
+            records = self._records[key] = deque(maxlen=MAX_RECORDS_PER_KEY)
+        self._records.move_to_end(key)
+        self._count += len(records) < MAX_RECORDS_PER_KEY
         step = msgspec.structs.replace(record.step, memory=None)
         records.append(msgspec.structs.replace(record, step=step))
-        while len(self._records) > KEYS_KEPT or self._count > self._records_max:
+        while len(self._records) > MAX_KEYS or self._count > self._max_records:
             _, oldest = self._records.popitem(last=False)
             self._count -= len(oldest)
 
-    def of(self, reconciler: str, key: Key) -> tuple[Record, ...]:
+    def for_key(self, reconciler: str, key: Key) -> tuple[StepRecord, ...]:
         """The records of one key, oldest first."""
         return tuple(self._records.get((reconciler, key), ()))
 
-    def all(self) -> list[Record]:
-        """Every record kept, in the order of time."""
-        records = [record for kept in self._records.values() for record in kept]
+    def all(self) -> list[StepRecord]:
+        """Return all records in chronological order."""
+        records = [record for per_key in self._records.values() for record in per_key]
         return sorted(records, key=lambda r: (r.moment.mono, r.version, r.reconciler, str(r.key)))
 
 
-def _is_news(record: Record, last: Record | None) -> bool:
-    """It says something else than the one before, has done something, or fails in other words."""
+def _is_significant(record: StepRecord, last: StepRecord | None) -> bool:
+    """True if the verdicts changed, an effect was applied, or the failure is a new one."""
     if record.crash:
         return last is None or record.crash != last.crash
     verdicts, outcomes = ((), ()) if last is None else (last.step.verdicts, last.outcomes)
@@ -118,42 +116,42 @@ def _is_news(record: Record, last: Record | None) -> bool:
     return True
 
 
-def _has_acted(outcome: Outcome) -> bool:
+def _has_acted(outcome: EffectOutcome) -> bool:
     return outcome.problem is None and not isinstance(outcome.effect, Observe)
 
 
-def tell(records: Iterable[Record]) -> str:
-    """Write records as lines that a person can follow; a crash that repeats is written out once."""
+def format_trace(records: Iterable[StepRecord]) -> str:
+    """Format records as readable lines; a repeated traceback is printed once."""
     lines: list[str] = []
     crashes: set[str] = set()
     for record in records:
         stamp = f"{record.moment.wall:%H:%M:%S.%f}"[:-3]
         lines.append(f"{stamp} {record.reconciler} {record.key}")
         lines += [f"    says  {verdict.message}" for verdict in record.step.verdicts]
-        lines += [f"    does  {_outcome(outcome)}" for outcome in record.outcomes]
+        lines += [f"    does  {_format_outcome(outcome)}" for outcome in record.outcomes]
         if record.crash:
-            known = record.crash in crashes
+            is_repeat = record.crash in crashes
             crashes.add(record.crash)
             last = record.crash.strip().splitlines()[-1]
-            lines.append(f"    CRASH {f'as above: {last}' if known else record.crash}")
+            lines.append(f"    CRASH {f'as above: {last}' if is_repeat else record.crash}")
     return "\n".join(lines)
 
 
-def _outcome(outcome: Outcome) -> str:
-    said = describe(outcome.effect)
-    if outcome.effect.why:
-        said += f" ({outcome.effect.why})"
+def _format_outcome(outcome: EffectOutcome) -> str:
+    text = describe_effect(outcome.effect)
+    if outcome.effect.cause:
+        text += f" ({outcome.effect.cause})"
     if outcome.problem is not None:
-        said += f" -> {outcome.problem.kind}: {outcome.problem.message}"
-    return said
+        text += f" -> {outcome.problem.kind}: {outcome.problem.message}"
+    return text
 
 
-def describe(effect: AnyEffect) -> str:  # noqa: C901 - one case for each effect
-    """Say an effect in a few words."""
+def describe_effect(effect: AnyEffect) -> str:  # noqa: C901 - one case for each effect
+    """Return a short description of an effect."""
     match effect:
         case Patch():
             where = f"{effect.ref} {effect.subresource}".strip()
-            return f"patch {where} {_shortly(effect.body)}"
+            return f"patch {where} {_abbreviate(effect.body)}"
         case Create() | Delete() | Evict():
             return f"{type(effect).__name__.lower()} {effect.ref}"
         case Launch():
@@ -161,12 +159,15 @@ def describe(effect: AnyEffect) -> str:  # noqa: C901 - one case for each effect
         case Terminate():
             return f"terminate {effect.provider_id}"
         case Observe():
-            return f"observe {effect.asked} {effect.subject}"
+            return f"observe {effect.kind} {effect.subject}"
         case Nominate():
-            pods = sum(len(one) for one in effect.places.values())
-            return f"nominate {counted(len(effect.places), 'place')} for {counted(pods, 'pod')}"
+            pods = sum(len(keys) for keys in effect.nominations.values())
+            return (
+                f"nominate {pluralize(len(effect.nominations), 'place')} for "
+                f"{pluralize(pods, 'pod')}"
+            )
         case Avoid():
-            return f"avoid {effect.subject}: {effect.times} in a row"
+            return f"avoid {effect.subject}: {effect.count} in a row"
         case Acknowledge():
             return f"acknowledge {effect.notice.kind} notice {effect.notice.id}"
         case Suppose():
@@ -175,6 +176,6 @@ def describe(effect: AnyEffect) -> str:  # noqa: C901 - one case for each effect
             return f"publish {effect.reason} on {effect.regarding}: {effect.message}"
 
 
-def _shortly(body: dict[str, Any]) -> str:
+def _abbreviate(body: dict[str, Any]) -> str:
     text = msgspec.json.encode(body).decode()
     return text if len(text) <= 160 else text[:157] + "..."  # noqa: PLR2004

@@ -1,9 +1,7 @@
-"""Where do we rehearse?
+"""The cluster simulator.
 
-An embedded API server with an HTTP face, the actors of a cluster and the machines of a simulated
-cloud, faults, and checkers, around the production loop in virtual time or before somebody's eyes.
-It imitates servers, never our own clients.
-
-May import: runtime and below.
-Must not: be imported by the adapters, or have a shortcut that production code could notice.
+An embedded API server with an HTTP front end, simulated controllers, kubelets and cloud instances,
+fault injection and invariant checks. The production control loop runs against it in virtual or
+paced time. It simulates servers, never unmoor's own clients, and offers no shortcut that production
+code could observe.
 """

@@ -1,9 +1,8 @@
-"""What people may do to a simulated cluster: one function for each habit.
+"""Simulated user actions: deleting, cordoning, scaling and editing, sensibly or not.
 
-Each is one request or two, as ``kubectl`` would send it. Where there is nothing to do it to,
-nothing is done.
-
-Must not: touch what unmoor alone writes, or know what it is going to do.
+Each action is one or two requests, as kubectl would send them, and does nothing if it has no
+target. Users never touch fields that only unmoor writes. When the faults end, they remove what only
+a user can: unsatisfiable PDBs and their own finalizers.
 """
 
 from __future__ import annotations
@@ -15,265 +14,271 @@ from unmoor.model.base import JSON
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim import draws, manifests
-from unmoor.sim.draws import APPS, BAD_SETTINGS, CLUSTER, GOOD_SETTINGS
-from unmoor.sim.person import Person, machine_of
-from unmoor.sim.truth import controller_of, is_deleting, marks_of
+from unmoor.sim.draws import APPS_NAMESPACE, CLUSTER, INVALID_SETTINGS, VALID_SETTINGS
+from unmoor.sim.person import UserClient, machine_name
+from unmoor.sim.truth import controller_ref, get_annotations, is_deleting
 
-MACHINES_MOST = 9
-INTERFERENCE_LOOK_S = 2.0
-INTERFERENCE_LOOKS = 300
-"""Who waits for a command waits ten minutes at most."""
+MAX_MACHINES = 9
+INTERFERENCE_POLL_S = 2.0
+MAX_INTERFERENCE_POLLS = 300
+"""Wait at most ten minutes for a command."""
 EMPTY_TTL = "ttlSecondsAfterEmpty"
 
 # Nodes and machines.
 
 
-async def delete_node(person: Person) -> None:
-    """``kubectl delete node``, rather one with pods on it than an empty one."""
-    nodes = [n for n in await person.our_nodes() if not is_deleting(n)]
-    used = {pod["spec"].get("nodeName") for pod in await person.all(kinds.PODS)}
+async def delete_node(user: UserClient) -> None:
+    """Delete a node, preferring one with pods."""
+    nodes = [node for node in await user.nodes_with_machine() if not is_deleting(node)]
+    used = {pod["spec"].get("nodeName") for pod in await user.all(kinds.PODS)}
     busy = [node for node in nodes if node["metadata"]["name"] in used]
-    await person.delete_one(busy if busy and person.dice.randrange(3) else nodes)
+    await user.delete_random(busy if busy and user.rng.randrange(3) else nodes)
 
 
-async def delete_machine(person: Person) -> None:
-    """``kubectl delete machine``."""
-    await person.delete_one(await person.our_machines())
+async def delete_machine(user: UserClient) -> None:
+    """Delete a managed Machine."""
+    await user.delete_random(await user.managed_machines())
 
 
-async def delete_foreign_node(person: Person) -> None:
-    """A node that is not unmoor's: nobody may hurry it on."""
-    await person.delete_one([n for n in await person.all(kinds.NODES) if not machine_of(n)])
+async def delete_foreign_node(user: UserClient) -> None:
+    """Delete an unmanaged node, which unmoor must leave alone."""
+    await user.delete_random(
+        [node for node in await user.all(kinds.NODES) if not machine_name(node)]
+    )
 
 
-async def create_machine(person: Person) -> None:
-    """Apply a Machine, if there is room for one."""
-    if len(await person.our_machines()) < MACHINES_MOST:
-        name = person.another("n")
-        provisioner = person.dice.choice(sorted(person.provisioners))
-        await person.apply(_machine(person, name, provisioner))
+async def create_machine(user: UserClient) -> None:
+    """Create a Machine, unless there are already ``MAX_MACHINES``."""
+    if len(await user.managed_machines()) < MAX_MACHINES:
+        name = user.next_name("n")
+        provisioner = user.rng.choice(sorted(user.provisioners))
+        await user.apply(_machine_manifest(user, name, provisioner))
 
 
-async def create_bad_machine(person: Person) -> None:
-    """Apply a Machine that cannot be launched."""
-    ref, body = _machine(person, person.another("bad"), "red")
+async def create_invalid_machine(user: UserClient) -> None:
+    """Create a Machine that cannot be launched."""
+    ref, body = _machine_manifest(user, user.next_name("bad"), "red")
     requirements: list[JSON] = body["spec"]["requirements"]
-    requirements[0] = person.dice.choice(
+    requirements[0] = user.rng.choice(
         (
             {**requirements[0], "operator": "Near"},
             {**requirements[0], "values": ["no-such-type"]},
             {"key": "karpenter.k8s.aws/instance-cpu", "operator": "Gt", "values": ["lots"]},
         )
     )
-    await person.apply((ref, body))
+    await user.apply((ref, body))
 
 
-def _machine(person: Person, name: str, provisioner: str) -> manifests.Manifest:
-    return manifests.machine(name, provisioner, cluster=CLUSTER, types=person.drawn.types)
+def _machine_manifest(user: UserClient, name: str, provisioner: str) -> manifests.Manifest:
+    return manifests.machine(name, provisioner, cluster=CLUSTER, types=user.scenario.types)
 
 
-async def cordon(person: Person) -> None:
-    """``kubectl cordon``: says nothing to a node that is cordoned already."""
-    nodes = [n for n in await person.all(kinds.NODES) if not n["spec"].get("unschedulable")]
+async def cordon(user: UserClient) -> None:
+    """Cordon a schedulable node."""
+    nodes = [node for node in await user.all(kinds.NODES) if not node["spec"].get("unschedulable")]
     if nodes:
-        used = {pod["spec"].get("nodeName") for pod in await person.all(kinds.PODS)}
+        used = {pod["spec"].get("nodeName") for pod in await user.all(kinds.PODS)}
         empty = [node for node in nodes if node["metadata"]["name"] not in used]
-        node = person.dice.choice(empty if empty and person.dice.randrange(2) else nodes)
-        await person.cordon(node)
+        node = user.rng.choice(empty if empty and user.rng.randrange(2) else nodes)
+        await user.cordon(node)
 
 
-async def uncordon(person: Person) -> None:
-    """``kubectl uncordon``, whoever has cordoned it."""
-    nodes = [n for n in await person.all(kinds.NODES) if n["spec"].get("unschedulable")]
+async def uncordon(user: UserClient) -> None:
+    """Uncordon a node, regardless of who cordoned it."""
+    nodes = [node for node in await user.all(kinds.NODES) if node["spec"].get("unschedulable")]
     if nodes:
-        await person.uncordon(person.dice.choice(nodes))
+        await user.uncordon(user.rng.choice(nodes))
 
 
-async def protect_node(person: Person) -> None:
-    """``karpenter.sh/do-not-disrupt``, for a while."""
-    nodes = await person.our_nodes()
+async def protect_node(user: UserClient) -> None:
+    """Toggle ``karpenter.sh/do-not-disrupt`` on a node."""
+    nodes = await user.nodes_with_machine()
     if nodes:
-        node = person.dice.choice(nodes)
-        value = None if names.DO_NOT_DISRUPT in marks_of(node) else names.TRUE
-        await person.patch(node, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: value}}})
+        node = user.rng.choice(nodes)
+        value = None if names.DO_NOT_DISRUPT in get_annotations(node) else names.TRUE
+        await user.patch(node, {"metadata": {"annotations": {names.DO_NOT_DISRUPT: value}}})
 
 
-async def annotate_deadline(person: Person) -> None:
-    """Give the drain of one node an end."""
-    nodes = await person.our_nodes()
+async def annotate_deadline(user: UserClient) -> None:
+    """Set a drain deadline on a node; the value is sometimes invalid."""
+    nodes = await user.nodes_with_machine()
     if nodes:
-        value = person.dice.choice(("240s", "900s", "later"))
+        value = user.rng.choice(("240s", "900s", "later"))
         body = {"metadata": {"annotations": {names.DRAIN_DEADLINE: value}}}
-        await person.patch(person.dice.choice(nodes), body)
+        await user.patch(user.rng.choice(nodes), body)
 
 
 # Provisioners, settings and commands.
 
 
-async def delete_provisioner(person: Person) -> None:
-    """The cascade, in the background or in the foreground; then the Provisioner comes back."""
-    name = person.dice.choice(sorted(person.provisioners))
+async def delete_provisioner(user: UserClient) -> None:
+    """Delete a Provisioner with background or foreground propagation, then recreate it."""
+    name = user.rng.choice(sorted(user.provisioners))
     background = DeleteOptions(propagation="Background")
     foreground = DeleteOptions(propagation="Foreground")
-    options = person.dice.choice((background, foreground))
-    await person.api.delete(kinds.PROVISIONERS.ref(name), options)
-    await person.clock.sleep(person.dice.uniform(30, 600))
-    await person.apply(person.provisioners[name])
+    options = user.rng.choice((background, foreground))
+    await user.api.delete(kinds.PROVISIONERS.ref(name), options)
+    await user.clock.sleep(user.rng.uniform(30, 600))
+    await user.apply(user.provisioners[name])
 
 
-async def change_ttl(person: Person) -> None:
-    """Let empty nodes go sooner or later, where they go at all."""
-    having = person.provisioners_with(EMPTY_TTL)
-    if having:
-        found = await person.api.get(kinds.PROVISIONERS.ref(person.dice.choice(having)))
-        await person.patch(found, {"spec": {EMPTY_TTL: person.dice.randint(0, 400)}})
+async def change_ttl(user: UserClient) -> None:
+    """Change the emptiness TTL of a Provisioner that has one."""
+    with_ttl = user.provisioners_with(EMPTY_TTL)
+    if with_ttl:
+        provisioner = await user.api.get(kinds.PROVISIONERS.ref(user.rng.choice(with_ttl)))
+        await user.patch(provisioner, {"spec": {EMPTY_TTL: user.rng.randint(0, 400)}})
 
 
-async def edit_provisioner(person: Person) -> None:
-    """Ask for other nodes: those that are there drift."""
-    name = person.dice.choice(sorted(person.provisioners))
-    found = await person.api.get(kinds.PROVISIONERS.ref(name))
-    edition = str(person.dice.randint(1, 3))
-    await person.patch(found, {"spec": {"annotations": {"example.org/edition": edition}}})
+async def edit_provisioner(user: UserClient) -> None:
+    """Edit a Provisioner so that its nodes drift."""
+    name = user.rng.choice(sorted(user.provisioners))
+    provisioner = await user.api.get(kinds.PROVISIONERS.ref(name))
+    edition = str(user.rng.randint(1, 3))
+    await user.patch(provisioner, {"spec": {"annotations": {"example.org/edition": edition}}})
 
 
-async def edit_settings(person: Person) -> None:
-    """Set something, or return something to its default."""
-    change: dict[str, str | None] = dict(person.dice.choice(GOOD_SETTINGS))
-    if person.dice.randrange(3) == 0:
+async def edit_settings(user: UserClient) -> None:
+    """Set a setting, or reset it to its default."""
+    change: dict[str, str | None] = dict(user.rng.choice(VALID_SETTINGS))
+    if user.rng.randrange(3) == 0:
         change = dict.fromkeys(change)
-    person.allow_deadline(change.get("unmoor.drainDeadline"))
+    user.allow_deadline(change.get("unmoor.drainDeadline"))
     rounds = change.get("unmoor.returningPodsRounds")
     if rounds:
-        person.allowances.rounds = min(person.allowances.rounds, int(rounds))
-    await _edit(person, change)
+        user.tolerances.returning_pod_rounds = min(
+            user.tolerances.returning_pod_rounds, int(rounds)
+        )
+    await _patch_settings(user, change)
 
 
-async def edit_settings_badly(person: Person) -> None:
-    """Set something to nonsense."""
-    await _edit(person, dict(person.dice.choice(BAD_SETTINGS)))
+async def set_invalid_settings(user: UserClient) -> None:
+    """Set a setting to an invalid value."""
+    await _patch_settings(user, dict(user.rng.choice(INVALID_SETTINGS)))
 
 
-async def _edit(person: Person, change: JSON) -> None:
-    await person.api.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": change})
+async def _patch_settings(user: UserClient, change: JSON) -> None:
+    await user.api.patch(kinds.CONFIG_MAPS.ref(CONFIG_MAP_NAME, NAMESPACE), {"data": change})
 
 
-async def delete_command(person: Person) -> None:
-    """``kubectl delete disruption``."""
-    await person.delete_one(await person.all(kinds.DISRUPTIONS))
+async def delete_command(user: UserClient) -> None:
+    """Delete a Disruption."""
+    await user.delete_random(await user.all(kinds.DISRUPTIONS))
 
 
-async def interfere(person: Person) -> None:
-    """Have a node that is empty, wait for a command to mark it, and change one's mind then."""
-    having = person.provisioners_with(EMPTY_TTL)
-    if not having:
+async def interfere(user: UserClient) -> None:
+    """Create an empty node, wait for a command to annotate it, then race with the command."""
+    with_ttl = user.provisioners_with(EMPTY_TTL)
+    if not with_ttl:
         return
-    provisioner, name = person.dice.choice(having), person.another("e")
-    await person.apply(_machine(person, name, provisioner))
-    is_to_be_cordoned = person.dice.randrange(3) > 0
-    for _ in range(INTERFERENCE_LOOKS):
-        await person.clock.sleep(INTERFERENCE_LOOK_S)
-        node = next((n for n in await person.our_nodes() if machine_of(n) == name), None)
+    provisioner, name = user.rng.choice(with_ttl), user.next_name("e")
+    await user.apply(_machine_manifest(user, name, provisioner))
+    should_cordon = user.rng.randrange(3) > 0
+    for _ in range(MAX_INTERFERENCE_POLLS):
+        await user.clock.sleep(INTERFERENCE_POLL_S)
+        node = next(
+            (node for node in await user.nodes_with_machine() if machine_name(node) == name), None
+        )
         if node is None:
             continue
         if is_deleting(node):
             return
-        if names.DISRUPTION in marks_of(node):
-            await person.clock.sleep(person.dice.uniform(0.0, 3.0))
-            await _interfere_with(person, node)
+        if names.DISRUPTION in get_annotations(node):
+            await user.clock.sleep(user.rng.uniform(0.0, 3.0))
+            await _interfere_with(user, node)
             return
-        if is_to_be_cordoned:
-            await person.cordon(node)
-            is_to_be_cordoned = False
+        if should_cordon:
+            await user.cordon(node)
+            should_cordon = False
 
 
-async def _interfere_with(person: Person, node: JSON) -> None:
-    match person.dice.randrange(4):
+async def _interfere_with(user: UserClient, node: JSON) -> None:
+    match user.rng.randrange(4):
         case 0:
-            await person.uncordon(node)
+            await user.uncordon(node)
         case 1:
-            command = marks_of(node)[names.DISRUPTION]
-            await person.api.delete(kinds.DISRUPTIONS.ref(command), DeleteOptions())
+            command = get_annotations(node)[names.DISRUPTION]
+            await user.api.delete(kinds.DISRUPTIONS.ref(command), DeleteOptions())
         case 2:
             body = {"metadata": {"annotations": {names.DO_NOT_DISRUPT: names.TRUE}}}
-            await person.patch(node, body)
+            await user.patch(node, body)
         case _:
             spec = manifests.pod_spec(nodeName=node["metadata"]["name"])
-            await person.apply(manifests.pod(person.another("late"), APPS, spec))
+            await user.apply(manifests.bare_pod(user.next_name("late"), APPS_NAMESPACE, spec))
 
 
 # Workloads.
 
 
-async def scale(person: Person) -> None:
+async def scale(user: UserClient) -> None:
     """Scale a workload up or down."""
-    await _scale_to(person, person.dice.randint(1, 6))
+    await _scale_to(user, user.rng.randint(1, 6))
 
 
-async def scale_to_nothing(person: Person) -> None:
-    """Scale a workload down to no pods; its nodes may be empty then."""
-    await _scale_to(person, 0)
+async def scale_to_zero(user: UserClient) -> None:
+    """Scale a workload to zero, which can leave nodes empty."""
+    await _scale_to(user, 0)
 
 
-async def _scale_to(person: Person, replicas: int) -> None:
-    owners = [*await person.all(kinds.DEPLOYMENTS), *await person.all(kinds.STATEFUL_SETS)]
+async def _scale_to(user: UserClient, replicas: int) -> None:
+    owners = [*await user.all(kinds.DEPLOYMENTS), *await user.all(kinds.STATEFUL_SETS)]
     if owners:
-        await person.patch(person.dice.choice(owners), {"spec": {"replicas": replicas}})
+        await user.patch(user.rng.choice(owners), {"spec": {"replicas": replicas}})
 
 
-async def remove_budget(person: Person) -> None:
-    """Somebody gives in."""
-    await person.delete_one(await person.all(kinds.BUDGETS))
+async def delete_pdb(user: UserClient) -> None:
+    """Delete a PDB."""
+    await user.delete_random(await user.all(kinds.PDBS))
 
 
-async def create_budget(person: Person) -> None:
-    """Protect a workload that was not protected, or once more."""
-    app = f"web{person.dice.randrange(3)}"
-    spec = person.dice.choice(({"maxUnavailable": 1}, {"minAvailable": "50%"}))
-    await person.apply(manifests.budget(person.another(f"{app}-"), APPS, app, **spec))
+async def create_pdb(user: UserClient) -> None:
+    """Create a PDB, possibly for a workload that already has one."""
+    app = f"web{user.rng.randrange(3)}"
+    spec = user.rng.choice(({"maxUnavailable": 1}, {"minAvailable": "50%"}))
+    await user.apply(manifests.pdb(user.next_name(f"{app}-"), APPS_NAMESPACE, app, **spec))
 
 
-async def create_pod(person: Person) -> None:
-    """A naked pod."""
-    await person.apply(draws.naked_pod(person.dice, person.another("bare")))
+async def create_pod(user: UserClient) -> None:
+    """Create a bare pod."""
+    await user.apply(draws.draw_bare_pod(user.rng, user.next_name("bare")))
 
 
-async def delete_pod(person: Person) -> None:
-    """``kubectl delete pod``."""
-    await person.delete_one(await person.all(kinds.PODS))
+async def delete_pod(user: UserClient) -> None:
+    """Delete a pod."""
+    await user.delete_random(await user.all(kinds.PODS))
 
 
-async def force_pod(person: Person) -> None:
-    """Delete a node and, at once, force its pods away; a StatefulSet's is back elsewhere."""
-    ours = {node["metadata"]["name"]: node for node in await person.our_nodes()}
-    pods = [p for p in await person.all(kinds.PODS) if p["spec"].get("nodeName") in ours]
-    named = [pod for pod in pods if controller_of(pod).get("kind") == "StatefulSet"]
+async def force_delete_pods(user: UserClient) -> None:
+    """Delete a node and force delete its pods; StatefulSet pods reappear elsewhere."""
+    managed = {node["metadata"]["name"]: node for node in await user.nodes_with_machine()}
+    pods = [pod for pod in await user.all(kinds.PODS) if pod["spec"].get("nodeName") in managed]
+    stateful = [pod for pod in pods if controller_ref(pod).get("kind") == "StatefulSet"]
     if not pods:
         return
-    name = person.dice.choice(named or pods)["spec"]["nodeName"]
-    if not is_deleting(ours[name]):
-        await person.delete(ours[name])
-        await person.clock.sleep(person.dice.uniform(0.0, 3.0))
-    for pod in (one for one in named or pods if one["spec"]["nodeName"] == name):
-        await person.delete(pod, DeleteOptions(grace_s=0))
+    name = user.rng.choice(stateful or pods)["spec"]["nodeName"]
+    if not is_deleting(managed[name]):
+        await user.delete(managed[name])
+        await user.clock.sleep(user.rng.uniform(0.0, 3.0))
+    for pod in (pod for pod in stateful or pods if pod["spec"]["nodeName"] == name):
+        await user.delete(pod, DeleteOptions(grace_s=0))
 
 
-ACTS: dict[str, Callable[[Person], Awaitable[None]]] = {
+ACTION_HANDLERS: dict[str, Callable[[UserClient], Awaitable[None]]] = {
     "delete a node": delete_node,
     "delete a machine": delete_machine,
     "create a machine": create_machine,
-    "create a bad machine": create_bad_machine,
+    "create a bad machine": create_invalid_machine,
     "scale": scale,
-    "scale to nothing": scale_to_nothing,
+    "scale to nothing": scale_to_zero,
     "cordon": cordon,
     "uncordon": uncordon,
     "edit the settings": edit_settings,
-    "edit the settings badly": edit_settings_badly,
-    "remove a budget": remove_budget,
-    "create a budget": create_budget,
+    "edit the settings badly": set_invalid_settings,
+    "remove a budget": delete_pdb,
+    "create a budget": create_pdb,
     "create a pod": create_pod,
     "delete a pod": delete_pod,
-    "force a pod": force_pod,
+    "force a pod": force_delete_pods,
     "interfere": interfere,
     "delete a command": delete_command,
     "protect a node": protect_node,
@@ -283,4 +288,4 @@ ACTS: dict[str, Callable[[Person], Awaitable[None]]] = {
     "annotate a deadline": annotate_deadline,
     "edit a provisioner": edit_provisioner,
 }
-"""Every habit that can be drawn."""
+"""Every action that can be drawn."""

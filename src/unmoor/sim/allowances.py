@@ -1,6 +1,8 @@
-"""What is allowed for when unmoor is held to the rules: what cannot be known, and nothing else.
+"""The server's actual state and history, and the tolerances that invariants apply.
 
-Must not: judge.
+The history is built from every write to the server, and objects are its raw JSON. Nothing here uses
+unmoor's decision code, because a checker that shares a bug with it cannot detect that bug.
+Tolerances cover only what a process cannot know.
 """
 
 from __future__ import annotations
@@ -8,26 +10,26 @@ from __future__ import annotations
 import msgspec
 
 
-class Allowances(msgspec.Struct, kw_only=True):
-    """What is allowed for in a world. Raised by whoever makes it harder."""
+class InvariantTolerances(msgspec.Struct, kw_only=True):
+    """The tolerances of one run. Fault injection and user actions widen them."""
 
-    unseen_s: float
-    """A pod bound less than this ago may not be known to a process yet."""
-    blind_s: float = 0.0
-    """What a process believes of pods may be this old: a watch may hang, and nobody notices."""
+    watch_lag_s: float
+    """A pod bound more recently than this may be unknown to a process."""
+    staleness_s: float = 0.0
+    """Maximum age of a process's cache, given that a watch can hang unnoticed."""
     skew_s: float = 0.0
-    """How far any process's wall clock has been off. That ends nobody's grace: what is waited for
-    is counted on the monotonic clock, too."""
+    """The largest wall clock skew so far. Skew never shortens a grace period, because waits are
+    also measured on the monotonic clock.
+    """
     invisible_s: float = 0.0
     """How long the cloud may hide a new instance."""
     stuck_s: float = 60.0
-    """How long past its grace a pod is waited for."""
+    """How long past its grace period a terminating pod is waited for."""
     deadline_s: float | None = None
-    """The shortest drain deadline that was ever set for all nodes."""
-    deadline_least_s: float = 300.0
-    """No longer deadline passes sooner than this, whatever the clocks say."""
-    respect_s: float = 1800.0
-    """How long a workload that was moved is not moved again by a replacement: the shortest time
-    that was ever set."""
-    rounds: int = 3
-    """How often pods of one owner return until they are no longer waited for (R1)."""
+    """The shortest cluster-wide drain deadline ever set."""
+    min_deadline_s: float = 300.0
+    """A longer deadline never expires sooner than this, whatever the skew."""
+    cooldown_s: float = 1800.0
+    """The shortest workload cooldown ever set."""
+    returning_pod_rounds: int = 3
+    """How often an owner's pods may return before the drain stops waiting for them (R1)."""

@@ -1,13 +1,10 @@
-"""What must never happen, checked at every write of unmoor against the true state of the server.
+"""Safety invariants, checked against the server's true state on every write by unmoor.
 
-Each rule is plain code on raw objects, and shares nothing with what decides; but where a pod fits,
-the oracle says (``vacancies``, ``promises``). A breach is noted with the rule's name, the time and
-the objects concerned; whoever runs the world looks at ``breaches``.
+Each invariant is plain code on raw objects and shares nothing with the decision code, except that
+pod fit comes from the reference scheduler. Violations are collected in ``violations``.
 
-What cannot be known is allowed for, and nothing else: a process learns of a pod a little later than
-the server (``unseen_s``), and reads the time off a wall clock that may be wrong (``skew_s``).
-
-Must not: import policy or lifecycle, or write anything.
+Only what cannot be known is tolerated: a process sees a pod later than the server does
+(``watch_lag_s``), and its wall clock can be wrong (``skew_s``).
 """
 
 from __future__ import annotations
@@ -19,364 +16,427 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.base import JSON, Ref
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import Resource
 from unmoor.sim import methods, purchases, replaced, vacancies, voluntary
-from unmoor.sim import truth as true
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.ours import not_ours
-from unmoor.sim.past import Past
-from unmoor.sim.truth import Truth
-from unmoor.sim.witness import Act, Witness
+from unmoor.sim import truth as raw
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.ours import check_ownership
+from unmoor.sim.past import CommandHistory
+from unmoor.sim.truth import GroundTruth
+from unmoor.sim.witness import AuditedWrite, AuditLog
 
-BREACHES_KEPT = 20
+MAX_VIOLATIONS = 20
 
 
-class Breach(msgspec.Struct, frozen=True):
-    """A rule that was broken. ``about``: the objects whose story is to be told."""
+class InvariantViolation(msgspec.Struct, frozen=True):
+    """A violated invariant. ``refs`` are the objects whose traces to print."""
 
-    rule: str
+    invariant: str
     at_s: float
     message: str
-    about: tuple[Ref, ...] = ()
+    refs: tuple[Ref, ...] = ()
 
     def __str__(self) -> str:
-        """``t=14.9s no-machine-ended-under-a-pod: ...``."""
-        return f"t={self.at_s:.1f}s {self.rule}: {self.message}"
+        """Format as ``t=14.9s no-machine-ended-under-a-pod: ...``."""
+        return f"t={self.at_s:.1f}s {self.invariant}: {self.message}"
 
 
-Rule = Callable[["Checkers", Act, Entry], Iterator[str]]
+SafetyCheck = Callable[["InvariantChecker", AuditedWrite, WriteRecord], Iterator[str]]
 
 
-class Checkers:
-    """The rules at work in one world."""
+class InvariantChecker:
+    """Checks the safety invariants during one run."""
 
-    def __init__(self, truth: Truth, witness: Witness, allowances: Allowances) -> None:
-        """Watch the server of ``truth`` from now on."""
+    def __init__(
+        self, truth: GroundTruth, audit_log: AuditLog, tolerances: InvariantTolerances
+    ) -> None:
+        """Start observing the server of ``truth``."""
         self.truth = truth
-        self.allowances = allowances
-        self.breaches: list[Breach] = []
-        self.hung_s: Callable[[str], float] = lambda _who: 0.0
-        """For how long a process has heard nothing by now: one watch after the other may hang."""
+        self.tolerances = tolerances
+        self.violations: list[InvariantViolation] = []
+        self.watch_stall_s: Callable[[str], float] = lambda _writer: 0.0
+        """Returns for how long a process's watches have been hanging."""
         self.launches: dict[str, tuple[str, str, float]] = {}
-        """By token: the instance's name, the process that launched it, and when."""
+        """By token: the instance name, the process that launched it, and the time."""
         self.interrupted: set[str] = set()
-        """Instances, by name, for which the cloud has sent a notice that calls for a drain."""
-        self.limits = purchases.Limits(truth)
-        self.past = Past(truth, allowances)
-        self._voluntary = voluntary.rules(self.past)
-        self._witness = witness
+        """Names of the instances with an interruption notice that requires a drain."""
+        self.limits = purchases.LimitsInvariant(truth)
+        self.history = CommandHistory(truth, tolerances)
+        self._disruption_invariants = voluntary.disruption_invariants(self.history)
+        self._audit_log = audit_log
         truth.server.observers.append(self._observe)
-        witness.listen(self._heard)
+        audit_log.add_listener(self._on_applied_write)
 
-    def breach(self, rule: str, message: str, *about: Ref) -> None:
-        """Note that a rule was broken."""
-        if len(self.breaches) < BREACHES_KEPT:
-            self.breaches.append(Breach(rule, self.truth.time_s(), message, about))
+    def report(self, invariant: str, message: str, *refs: Ref) -> None:
+        """Record a violation."""
+        if len(self.violations) < MAX_VIOLATIONS:
+            self.violations.append(
+                InvariantViolation(invariant, self.truth.time_s(), message, refs)
+            )
 
-    def _observe(self, _resource: Resource[Any], entry: Entry) -> None:
-        act = self._witness.acting
-        if act is not None:
-            self._judge(act, entry)
-        who = act.who if act is not None else ""
-        self.past.note(entry, who)
-        for one in self._voluntary:
-            one.note(entry, who)
-        self.truth.note(entry, who)
+    def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
+        write = self._audit_log.current_write
+        if write is not None:
+            self._check_write(write, entry)
+        writer = write.writer if write is not None else ""
+        self.history.record(entry, writer)
+        for invariant in self._disruption_invariants:
+            invariant.record(entry, writer)
+        self.truth.record(entry, writer)
 
-    def _judge(self, act: Act, entry: Entry) -> None:
-        allowed = self.allowances
-        blind_s = self.hung_s(act.who) + allowed.unseen_s
-        allowed.blind_s = max(allowed.blind_s, blind_s)
-        for name, rule in _RULES_OF.get(entry.obj.get("kind", ""), ()):
-            self._apply(name, rule, act, entry)
-        self._say("nothing-that-is-not-ours", not_ours(self.truth, act, entry), act, entry)
-        for one in self._voluntary:
-            self._say(one.name, one.broken(entry, act.who), act, entry)
+    def _check_write(self, write: AuditedWrite, entry: WriteRecord) -> None:
+        tolerances = self.tolerances
+        staleness_s = self.watch_stall_s(write.writer) + tolerances.watch_lag_s
+        tolerances.staleness_s = max(tolerances.staleness_s, staleness_s)
+        for name, check in _CHECKS_BY_KIND.get(entry.obj.get("kind", ""), ()):
+            self._run_check(name, check, write, entry)
+        self._report_all(
+            "nothing-that-is-not-ours", check_ownership(self.truth, write, entry), write, entry
+        )
+        for invariant in self._disruption_invariants:
+            self._report_all(invariant.name, invariant.check(entry, write.writer), write, entry)
 
-    def _apply(self, name: str, rule: Rule, act: Act, entry: Entry) -> None:
-        self._say(name, rule(self, act, entry), act, entry)
+    def _run_check(
+        self, name: str, check: SafetyCheck, write: AuditedWrite, entry: WriteRecord
+    ) -> None:
+        self._report_all(name, check(self, write, entry), write, entry)
 
-    def _say(self, name: str, messages: Iterable[str], act: Act, entry: Entry) -> None:
+    def _report_all(
+        self, name: str, messages: Iterable[str], write: AuditedWrite, entry: WriteRecord
+    ) -> None:
         for message in messages:
-            said = f"{act.who}, {act.call.verb} {act.call.ref}: {message}"
+            full_message = f"{write.writer}, {write.call.verb} {write.call.ref}: {message}"
             meta = entry.obj["metadata"]
             kind = str(entry.obj.get("kind", ""))
             ref = Ref(kind, meta["name"], namespace=meta.get("namespace", ""), uid=meta["uid"])
-            self.breach(name, said, ref)
+            self.report(name, full_message, ref)
 
-    def _heard(self, act: Act) -> None:
-        """An eviction that changed nothing was admitted all the same: the pod was going already."""
-        if act.call.subresource == "eviction":
-            pod = self.truth.get("Pod", act.call.ref.name, act.call.ref.namespace)
-            sent = act.call.body.get("deleteOptions") or {}
-            meant = (sent.get("preconditions") or {}).get("uid", "")
-            if pod is not None and meant in {"", true.uid(pod)}:
-                self.truth.admit(pod)
+    def _on_applied_write(self, write: AuditedWrite) -> None:
+        """Record evictions of pods that were already terminating, which cause no write."""
+        if write.call.subresource == "eviction":
+            pod = self.truth.get("Pod", write.call.ref.name, write.call.ref.namespace)
+            options = write.call.body.get("deleteOptions") or {}
+            expected_uid = (options.get("preconditions") or {}).get("uid", "")
+            if pod is not None and expected_uid in {"", raw.uid(pod)}:
+                self.truth.record_eviction(pod)
 
-    # What is allowed for.
+    # Tolerances.
 
-    def is_over(self, node: JSON | None) -> bool:
-        """The drain of this node may have been over by force: deadline and clock allowed for."""
-        if node is None or not true.is_deleting(node):
+    def is_past_deadline(self, node: JSON | None) -> bool:
+        """Return whether the node's drain deadline may have passed, allowing for skew."""
+        if node is None or not raw.is_deleting(node):
             return False
-        since = true.deleted_at(node)
-        lengths = []
-        if self.allowances.deadline_s is not None:
-            lengths.append(self.allowances.deadline_s)
-        written = true.marks_of(node).get(names.DRAIN_DEADLINE, "")
-        if written.endswith("s") and written[:-1].isdigit():
-            lengths.append(float(written[:-1]))
-        least_s, skew_s = self.allowances.deadline_least_s, self.allowances.skew_s
-        gone_s = (self.truth.now() - since).total_seconds() + 1.0
-        return any(gone_s >= max(one - skew_s, min(one, least_s)) for one in lengths)
+        since = raw.deleted_at(node)
+        deadlines = []
+        if self.tolerances.deadline_s is not None:
+            deadlines.append(self.tolerances.deadline_s)
+        annotation = raw.get_annotations(node).get(names.DRAIN_DEADLINE, "")
+        if annotation.endswith("s") and annotation[:-1].isdigit():
+            deadlines.append(float(annotation[:-1]))
+        min_s, skew_s = self.tolerances.min_deadline_s, self.tolerances.skew_s
+        elapsed_s = (self.truth.now() - since).total_seconds() + 1.0
+        return any(
+            elapsed_s >= max(deadline_s - skew_s, min(deadline_s, min_s))
+            for deadline_s in deadlines
+        )
 
     def is_stuck(self, pod: JSON, skew_s: float = 0.0) -> bool:
-        """It should have been gone for long enough; ``skew_s``: as a wrong clock may see it."""
-        if not true.is_deleting(pod):
+        """Return whether the pod is stuck terminating, as seen by a clock off by ``skew_s``."""
+        if not raw.is_deleting(pod):
             return False
-        waited = self.truth.now() - true.deleted_at(pod)
-        return waited.total_seconds() + skew_s + 1.0 >= self.allowances.stuck_s
+        waited = self.truth.now() - raw.deleted_at(pod)
+        return waited.total_seconds() + skew_s + 1.0 >= self.tolerances.stuck_s
 
     def is_unseen(self, pod: JSON) -> bool:
-        """Bound so lately that a process may not know it."""
-        at = self.truth.bound_at.get(true.uid(pod), 0.0)
-        return self.truth.time_s() - at < self.allowances.unseen_s
+        """Return whether the pod was bound too recently for a process to know."""
+        at = self.truth.bound_at.get(raw.uid(pod), 0.0)
+        return self.truth.time_s() - at < self.tolerances.watch_lag_s
 
     def may_seem_gone(self, instance: JSON) -> bool:
         """True when the cloud may hide the instance, and wrong clocks may make it seem too old."""
-        allowed, launch = self.allowances, self.launches.get(instance["spec"].get("token", ""))
-        if launch is None or not allowed.skew_s or not allowed.invisible_s:
+        tolerances, launch = self.tolerances, self.launches.get(instance["spec"].get("token", ""))
+        if launch is None or not tolerances.skew_s or not tolerances.invisible_s:
             return False
         age_s = self.truth.time_s() - launch[2]
         # One wrong clock writes the launch time, another reads it.
-        seems_old = age_s + 2 * allowed.skew_s >= Cadence().instance_visibility_s
-        return seems_old and age_s <= allowed.invisible_s + allowed.blind_s
+        seems_old = age_s + 2 * tolerances.skew_s >= Timing().instance_visibility_s
+        return seems_old and age_s <= tolerances.invisible_s + tolerances.staleness_s
 
-    def may_be_left(self, node: JSON, pod: JSON) -> bool:
-        """Its machine may end although the pod is there (001:28, R1, drain deadline)."""
-        if not true.is_workload(pod) or self.is_stuck(pod):
+    def may_terminate_under(self, node: JSON, pod: JSON) -> bool:
+        """Return whether the instance may be terminated with this pod still on it (R1)."""
+        if not raw.is_workload(pod) or self.is_stuck(pod):
             return True
-        if self.is_unseen(pod) or self.is_over(node):
+        if self.is_unseen(pod) or self.is_past_deadline(node):
             return True
-        rounds = self.truth.rounds[true.name(node), true.owner_of(pod)]
-        is_returning = bool(true.owner_of(pod)) and rounds > self.allowances.rounds
-        is_asked = true.uid(pod) in self.truth.admitted or true.is_deleting(pod)
-        return is_returning and is_asked
+        rounds = self.truth.eviction_counts[raw.name(node), raw.owner_uid(pod)]
+        is_returning = bool(raw.owner_uid(pod)) and rounds > self.tolerances.returning_pod_rounds
+        is_evicted = raw.uid(pod) in self.truth.evicted or raw.is_deleting(pod)
+        return is_returning and is_evicted
 
 
-# The rules. Each gets the act, and what it has written: ``old`` is what stood there before.
+# The invariants. Each gets the write and its entry, whose ``old`` is the previous state.
 
 
-def _pod_leaves_by_eviction(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """A pod that unmoor removes leaves by an admitted eviction, or at a drain's deadline."""
+def _pod_leaves_by_eviction(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """unmoor removes a pod only by eviction, or after a drain deadline."""
     pod = entry.old or entry.obj
-    if act.call.subresource == "eviction":
-        self.truth.admit(pod)
+    if write.call.subresource == "eviction":
+        checker.truth.record_eviction(pod)
         return
-    node = self.past.node(pod["spec"].get("nodeName", ""))
-    has_deadline = self.allowances.deadline_s is not None or (
-        node is not None and names.DRAIN_DEADLINE in true.marks_of(node)
+    node = checker.history.recent_node(pod["spec"].get("nodeName", ""))
+    has_deadline = checker.tolerances.deadline_s is not None or (
+        node is not None and names.DRAIN_DEADLINE in raw.get_annotations(node)
     )
-    if true.is_deleting(pod) and has_deadline:
+    if raw.is_deleting(pod) and has_deadline:
         return
-    if not self.is_over(node):
+    if not checker.is_past_deadline(node):
         yield "the pod was removed past the Eviction API, and no deadline is over"
 
 
-def _ended_machine_is_drained(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """No machine is told to go under a pod that was not evicted first and waited for."""
-    del act
-    if entry.old is None or true.is_going(entry.old) or not entry.obj["spec"].get("terminate"):
+def _instance_is_drained_first(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """No instance is terminated before its pods are evicted and waited for."""
+    del write
+    if entry.old is None or raw.is_terminating(entry.old) or not entry.obj["spec"].get("terminate"):
         return
-    node = self.truth.get("Node", true.name(entry.obj))
+    node = checker.truth.get("Node", raw.name(entry.obj))
     if node is None:
         return
-    for pod in self.truth.pods_on(true.name(node)):
-        if not self.may_be_left(node, pod):
-            yield f"pod {pod['metadata']['namespace']}/{true.name(pod)} still runs on it"
+    for pod in checker.truth.pods_on(raw.name(node)):
+        if not checker.may_terminate_under(node, pod):
+            yield f"pod {pod['metadata']['namespace']}/{raw.name(pod)} still runs on it"
 
 
-def _launched_once(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """One Machine, one instance; each under a token that was written down before."""
+def _launched_once(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A Machine has one instance, launched with a token that was persisted first."""
     if entry.type != "ADDED":
         return
     token = entry.obj["spec"].get("token", "")
-    self.launches[token] = (true.name(entry.obj), act.who, self.truth.time_s())
-    if token not in self.truth.attempts:
+    checker.launches[token] = (raw.name(entry.obj), write.writer, checker.truth.time_s())
+    if token not in checker.truth.launch_tokens:
         yield f"token {token} was never written to a Machine"
     machine = token.rpartition("-")[0]
     others = [
-        true.name(one)
-        for one in self.truth.all("Instance")
-        if one["spec"].get("token", "").rpartition("-")[0] == machine
-        and one is not entry.obj
-        and not true.is_going(one)
+        raw.name(instance)
+        for instance in checker.truth.all("Instance")
+        if instance["spec"].get("token", "").rpartition("-")[0] == machine
+        and instance is not entry.obj
+        and not raw.is_terminating(instance)
     ]
     if others:
         yield f"the Machine of token {token} has an instance already: {', '.join(others)}"
 
 
-def _finalizer_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """A finalizer of ours goes when the machine was told to go, or is gone."""
+def _finalizer_outlasts_instance(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """The termination finalizer is removed only once the instance is terminating or gone."""
     old, new = entry.old, entry.obj
-    if old is None or names.TERMINATION_FINALIZER not in true.finalizers(old):
+    if old is None or names.TERMINATION_FINALIZER not in raw.finalizers(old):
         return
-    if entry.type != "DELETED" and names.TERMINATION_FINALIZER in true.finalizers(new):
+    if entry.type != "DELETED" and names.TERMINATION_FINALIZER in raw.finalizers(new):
         return
     holder = old["spec"] if old["kind"] == "Node" else old.get("status") or {}
-    instance = self.truth.instance_of(holder.get("providerID", ""))
-    token = f"{true.uid(old)}-{true.marks_of(old).get(names.LAUNCH_ATTEMPT, '')}"
-    name, launched_by, _ = self.launches.get(token, ("", "", 0.0))
-    # The status may not name it yet. Another process may have launched it after a refusal.
-    if instance is None and launched_by == act.who:
-        instance = self.truth.get("Instance", name)
-    if instance is not None and not true.is_going(instance) and not self.may_seem_gone(instance):
-        yield f"its instance {true.name(instance)} runs and was not told to go"
+    instance = checker.truth.instance_for(holder.get("providerID", ""))
+    token = f"{raw.uid(old)}-{raw.get_annotations(old).get(names.LAUNCH_ATTEMPT, '')}"
+    name, launched_by, _ = checker.launches.get(token, ("", "", 0.0))
+    # The status may not have the ID yet. Another process may have launched it after an error.
+    if instance is None and launched_by == write.writer:
+        instance = checker.truth.get("Instance", name)
+    if (
+        instance is not None
+        and not raw.is_terminating(instance)
+        and not checker.may_seem_gone(instance)
+    ):
+        yield f"its instance {raw.name(instance)} runs and was not told to go"
 
 
-def cordon_of_a_person_stays(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """R27."""
-    del act
+def user_cordon_is_kept(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """Check that unmoor never removes a user's cordon (R27)."""
+    del write
     old, new = entry.old, entry.obj
     if old is None or entry.type == "DELETED" or not old["spec"].get("unschedulable"):
         return
-    by = self.truth.cordoned_by.get(true.uid(old), "")
-    if not new["spec"].get("unschedulable") and by == true.PERSON:
+    writer = checker.truth.cordoned_by.get(raw.uid(old), "")
+    if not new["spec"].get("unschedulable") and writer == raw.USER:
         yield "the cordon was a person's"
 
 
-def _node_goes_for_a_reason(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """Unmoor deletes a node with its machine, or for a command, whose method may want it empty."""
-    del act
+def _node_deletion_is_justified(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A node is deleted with its Machine or for a command, whose method may need it empty."""
+    del write
     old = entry.old
-    if old is None or true.is_deleting(old) or not _is_gone(entry):
+    if old is None or raw.is_deleting(old) or not _is_deletion(entry):
         return
-    machines = self.truth.machines_of(old["spec"].get("providerID", ""))
-    if not machines or any(true.is_deleting(one) for one in machines):
+    machines = checker.truth.machines_for(old["spec"].get("providerID", ""))
+    if not machines or any(raw.is_deleting(machine) for machine in machines):
         return
-    instance = self.truth.instance_of(old["spec"].get("providerID", ""))
-    if instance is None or true.is_going(instance):
+    instance = checker.truth.instance_for(old["spec"].get("providerID", ""))
+    if instance is None or raw.is_terminating(instance):
         return
-    asking = self.past.asking(old)
-    if not asking:
+    commands = checker.history.commands_for_node(old)
+    if not commands:
         yield "nobody has asked for the node's deletion"
-    # Where a person has taken one away and another was begun, either may be carried out.
-    missing = [list(replaced.not_up(self.truth, command)) for command in asking]
+    # If a user deleted one command and another started, either may be executing.
+    missing = [
+        list(replaced.check_replacements_initialized(checker.truth, command))
+        for command in commands
+    ]
     if all(missing):
-        yield from (words for one in missing[:1] for words in one)
-    if any(methods.takes_pods(one) for one in asking):
+        yield from (message for messages in missing[:1] for message in messages)
+    if any(methods.may_evict_pods(command) for command in commands):
         return
-    for pod in self.truth.pods_on(true.name(old)):
-        # A node may be called empty too soon by a wrong clock: its drain waits for the pod.
-        is_stuck = self.is_stuck(pod, self.allowances.skew_s)
-        if true.is_workload(pod) and not is_stuck and not self.is_unseen(pod):
-            yield f"it is not empty: pod {pod['metadata']['namespace']}/{true.name(pod)}"
+    for pod in checker.truth.pods_on(raw.name(old)):
+        # A skewed clock can judge a node empty too early; its drain still waits for the pod.
+        is_stuck = checker.is_stuck(pod, checker.tolerances.skew_s)
+        if raw.is_workload(pod) and not is_stuck and not checker.is_unseen(pod):
+            yield f"it is not empty: pod {pod['metadata']['namespace']}/{raw.name(pod)}"
 
 
-def _is_gone(entry: Entry) -> bool:
-    return entry.type == "DELETED" or true.is_deleting(entry.obj)
+def _is_deletion(entry: WriteRecord) -> bool:
+    return entry.type == "DELETED" or raw.is_deleting(entry.obj)
 
 
-def _machine_goes_for_a_reason(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """Unmoor deletes a Machine when its node goes, its instance goes, or none came to be."""
-    del act
+def _machine_deletion_is_justified(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A Machine is deleted only if its node or instance is terminating, or never came up."""
+    del write
     old = entry.old
-    if old is None or true.is_deleting(old) or not _is_gone(entry):
+    if old is None or raw.is_deleting(old) or not _is_deletion(entry):
         return
     status = old.get("status") or {}
     provider_id = status.get("providerID", "")
-    nodes = [one for one in self.truth.all("Node") if one["spec"].get("providerID") == provider_id]
-    if not provider_id or any(true.is_deleting(node) for node in nodes):
+    nodes = [
+        node for node in checker.truth.all("Node") if node["spec"].get("providerID") == provider_id
+    ]
+    if not provider_id or any(raw.is_deleting(node) for node in nodes):
         return
-    instance = self.truth.instance_of(provider_id)
-    if instance is None or true.is_going(instance):
+    instance = checker.truth.instance_for(provider_id)
+    if instance is None or raw.is_terminating(instance):
         return
-    if true.name(instance) in self.interrupted:
+    if raw.name(instance) in checker.interrupted:
         return
-    if replaced.taken_back(self.truth, old):
-        served = [one for one in replaced.serving(self.truth, old) if not self.is_unseen(one)]
-        yield from (f"pod {true.name(pod)} is on its node" for pod in served)
+    if replaced.is_abandoned(checker.truth, old):
+        pods = [
+            pod for pod in replaced.workload_pods(checker.truth, old) if not checker.is_unseen(pod)
+        ]
+        yield from (f"pod {raw.name(pod)} is on its node" for pod in pods)
         return
-    known = [one["type"] for one in status.get("conditions") or () if one["status"] == "True"]
-    if "MachineRegistered" in known and true.name(instance) not in self.truth.going:
+    true_conditions = [
+        condition["type"]
+        for condition in status.get("conditions") or ()
+        if condition["status"] == "True"
+    ]
+    if (
+        "MachineRegistered" in true_conditions
+        and raw.name(instance) not in checker.truth.deleted_nodes
+    ):
         yield "its node stays and its instance runs"
 
 
-def _machine_is_needed(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """No more machines are made than there are pods that none on its way takes, or as a command
-    has asked for.
-    """
+def _machine_is_needed(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A Machine is created only for uncovered pods or at a command's request."""
     if entry.type == "ADDED" and replaced.is_replacement(entry.obj):
-        yield from replaced.made(self.truth, entry.obj, self.allowances.blind_s)
+        yield from replaced.check_replacement_created(
+            checker.truth, entry.obj, checker.tolerances.staleness_s
+        )
     elif entry.type == "ADDED":
-        yield from purchases.needless(self.truth, entry.obj, act.who, self.allowances.blind_s)
+        yield from purchases.check_machine_needed(
+            checker.truth, entry.obj, write.writer, checker.tolerances.staleness_s
+        )
 
 
-def _machine_is_for_want_of_room(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """No machine is made while everybody would find a place without it."""
-    blind_s, skew_s = self.allowances.blind_s, self.allowances.skew_s
+def _no_spare_capacity(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """No Machine is created while all pending pods fit on existing capacity."""
+    staleness_s, skew_s = checker.tolerances.staleness_s, checker.tolerances.skew_s
     if entry.type == "ADDED" and not replaced.is_replacement(entry.obj):
-        yield from vacancies.overlooked(self.truth, entry.obj, act.who, blind_s, skew_s)
+        yield from vacancies.check_no_spare_capacity(
+            checker.truth, entry.obj, write.writer, staleness_s, skew_s
+        )
 
 
-def _limits_hold(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """No Provisioner has more than it may, when a machine is made, and when it is known what."""
+def _limits_hold(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """No Provisioner exceeds its limits, at Machine creation or after the launch."""
     if entry.type == "ADDED":
-        yield from self.limits.made(entry.obj, act.who, self.allowances.blind_s)
+        yield from checker.limits.check_created(
+            entry.obj, write.writer, checker.tolerances.staleness_s
+        )
     elif entry.old is not None:
-        yield from self.limits.changed(entry.old, entry.obj)
+        yield from checker.limits.check_updated(entry.old, entry.obj)
 
 
-def _one_command(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """One voluntary command at a time; one that another process has just begun may be unknown."""
-    for other in self.truth.all("Disruption") if entry.type == "ADDED" else ():
-        is_news = self.truth.is_news(other, act.who, self.allowances.blind_s)
-        if true.uid(other) != true.uid(entry.obj) and true.is_active(other) and not is_news:
-            yield f"{true.name(other)} is not over yet"
+def _one_active_command(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """One command is active at a time, unless another process has only just started one."""
+    for other in checker.truth.all("Disruption") if entry.type == "ADDED" else ():
+        is_unseen = checker.truth.is_unseen_command(
+            other, write.writer, checker.tolerances.staleness_s
+        )
+        if raw.uid(other) != raw.uid(entry.obj) and raw.is_active(other) and not is_unseen:
+            yield f"{raw.name(other)} is not over yet"
 
 
-def _asked_for(self: Checkers, act: Act, entry: Entry) -> Iterator[str]:
-    """A command takes only nodes whose Provisioner lets them go by its method (R6)."""
-    del act
+def _method_is_enabled(
+    checker: InvariantChecker, write: AuditedWrite, entry: WriteRecord
+) -> Iterator[str]:
+    """A command includes only nodes whose Provisioner enables its method (R6)."""
+    del write
     if entry.type != "ADDED":
         return
-    method = methods.method_of(entry.obj)
-    row = methods.METHODS.get(method)
-    if row is None:
+    method = methods.command_method(entry.obj)
+    contract = methods.METHODS.get(method)
+    if contract is None:
         yield f'when a node may go by "{method}" is not known: give it a row in sim/methods.py'
         return
-    for named in entry.obj["spec"].get("nodes") or ():
-        node = self.truth.get("Node", named["name"])
-        if node is None or true.uid(node) != named["uid"]:
+    for candidate in entry.obj["spec"].get("nodes") or ():
+        node = checker.truth.get("Node", candidate["name"])
+        if node is None or raw.uid(node) != candidate["uid"]:
             continue
-        provisioner = self.truth.provisioner_of(node)
-        if provisioner is None or not row.asks(provisioner):
-            yield f"no Provisioner lets node {named['name']} go by {method}"
+        provisioner = checker.truth.provisioner_for(node)
+        if provisioner is None or not contract.is_enabled(provisioner):
+            yield f"no Provisioner lets node {candidate['name']} go by {method}"
 
 
-_RULES_OF: dict[str, tuple[tuple[str, Rule], ...]] = {
+_CHECKS_BY_KIND: dict[str, tuple[tuple[str, SafetyCheck], ...]] = {
     "Pod": (("a-pod-leaves-by-eviction", _pod_leaves_by_eviction),),
     "Instance": (
-        ("no-machine-ended-under-a-pod", _ended_machine_is_drained),
+        ("no-machine-ended-under-a-pod", _instance_is_drained_first),
         ("a-machine-is-launched-once", _launched_once),
     ),
     "Node": (
-        ("the-finalizer-holds", _finalizer_stays),
-        ("a-cordon-of-a-person-stays", cordon_of_a_person_stays),
-        ("a-node-goes-for-a-reason", _node_goes_for_a_reason),
+        ("the-finalizer-holds", _finalizer_outlasts_instance),
+        ("a-cordon-of-a-person-stays", user_cordon_is_kept),
+        ("a-node-goes-for-a-reason", _node_deletion_is_justified),
     ),
     "Machine": (
-        ("the-finalizer-holds", _finalizer_stays),
-        ("a-machine-goes-for-a-reason", _machine_goes_for_a_reason),
+        ("the-finalizer-holds", _finalizer_outlasts_instance),
+        ("a-machine-goes-for-a-reason", _machine_deletion_is_justified),
         ("a-machine-is-made-for-a-pod", _machine_is_needed),
-        ("a-machine-is-made-for-want-of-room", _machine_is_for_want_of_room),
+        ("a-machine-is-made-for-want-of-room", _no_spare_capacity),
         ("limits-hold", _limits_hold),
     ),
     "Disruption": (
-        ("one-command-at-a-time", _one_command),
-        ("a-command-is-asked-for", _asked_for),
+        ("one-command-at-a-time", _one_active_command),
+        ("a-command-is-asked-for", _method_is_enabled),
     ),
 }
-"""Besides these, "nothing-that-is-not-ours" is asked of every write."""
+"""In addition, "nothing-that-is-not-ours" is checked on every write."""

@@ -1,9 +1,7 @@
-"""What have worlds met? A rule that nothing has come near to says nothing.
+"""Swarm coverage: which command phases and faults the runs have exercised.
 
-Counted are commands of each method, how far they came, and what befell them. What is expected
-follows from the methods' rows and from what can be drawn, so that neither grows unnoticed.
-
-Must not: judge what unmoor did.
+An invariant proves nothing about states that were never reached. The expected points derive from
+the method contracts and the fault lists, so additions to either are covered automatically.
 """
 
 from __future__ import annotations
@@ -11,37 +9,41 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from unmoor.sim import interruptions
-from unmoor.sim.draws import CONSISTENCY_FAULTS, KINDS_OF_FAULTS
+from unmoor.sim.draws import CONSISTENCY_FAULTS, FAULT_KINDS
 from unmoor.sim.methods import METHODS
 from unmoor.sim.shutdowns.draws import OUTAGES, OUTCOMES
 
-FAULTS = (*KINDS_OF_FAULTS, *CONSISTENCY_FAULTS)
-DELETING = ("Pending", "Deleting", "Settling", "Succeeded", "Cancelled")
-"""How far a command that only deletes can come, in this order."""
-REPLACING = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "Cancelled")
+FAULTS = (*FAULT_KINDS, *CONSISTENCY_FAULTS)
+DELETE_PHASES = ("Pending", "Deleting", "Settling", "Succeeded", "Cancelled")
+"""The phases of a delete-only command, in order."""
+REPLACE_PHASES = ("Pending", "Launching", "Deleting", "Settling", "Succeeded", "Cancelled")
 
 
-def expected(*, shutdowns: bool = False) -> list[str]:
-    """Return everything that enough worlds, or enough shutdown worlds, must meet."""
+def expected_points(*, shutdowns: bool = False) -> list[str]:
+    """Return the points that enough runs, or enough shutdown runs, must reach."""
     if shutdowns:
-        return [*(f"outcomes {what}" for what in OUTCOMES), *OUTAGES, *FAULTS]
-    found: list[str] = []
-    for method, row in METHODS.items():
-        found += [f"{method}/delete {phase}" for phase in DELETING]
-        found += [f"{method}/replace {phase}" for phase in REPLACING if row.takes_pods]
-    return [*found, *(f"interruptions {what}" for what in interruptions.COUNTED), *FAULTS]
+        return [*(f"outcomes {point}" for point in OUTCOMES), *OUTAGES, *FAULTS]
+    points: list[str] = []
+    for method, contract in METHODS.items():
+        points += [f"{method}/delete {phase}" for phase in DELETE_PHASES]
+        points += [f"{method}/replace {phase}" for phase in REPLACE_PHASES if contract.evicts_pods]
+    return [
+        *points,
+        *(f"interruptions {point}" for point in interruptions.COVERAGE_POINTS),
+        *FAULTS,
+    ]
 
 
-def never_met(met: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:
-    """Return what is expected and was not met."""
-    return [what for what in expected(shutdowns=shutdowns) if not met.get(what)]
+def uncovered_points(hits: Mapping[str, int], *, shutdowns: bool = False) -> list[str]:
+    """Return the expected points that were never reached."""
+    return [point for point in expected_points(shutdowns=shutdowns) if not hits.get(point)]
 
 
-def lines(met: Mapping[str, int], *, shutdowns: bool = False) -> Iterator[str]:
-    """Say it for people: a line for each kind of command, one for the faults."""
-    said: dict[str, list[str]] = {}
-    for what in expected(shutdowns=shutdowns):
-        is_fault = what in FAULTS or what in OUTAGES
-        kind, _, phase = ("faults", "", what) if is_fault else what.partition(" ")
-        said.setdefault(kind, []).append(f"{phase} {met.get(what, 0):,}")
-    yield from (f"{kind}: {', '.join(counts)}" for kind, counts in said.items())
+def format_coverage(hits: Mapping[str, int], *, shutdowns: bool = False) -> Iterator[str]:
+    """Yield one line for each kind of command and one for the faults."""
+    groups: dict[str, list[str]] = {}
+    for point in expected_points(shutdowns=shutdowns):
+        is_fault = point in FAULTS or point in OUTAGES
+        kind, _, phase = ("faults", "", point) if is_fault else point.partition(" ")
+        groups.setdefault(kind, []).append(f"{phase} {hits.get(point, 0):,}")
+    yield from (f"{kind}: {', '.join(counts)}" for kind, counts in groups.items())

@@ -1,10 +1,8 @@
-"""The direct face of the embedded API server: the ``Api`` port without a wire.
+"""In-process client: the ``Api`` port on the embedded API server, without HTTP.
 
-Decodes as the production client does, from raw JSON to the kind's struct, once for each version of
-an object however many read it. Never yields to other tasks unless a watch has nothing to tell: a
-wrapper at the port adds latency and faults where a rehearsal wants them.
-
-Must not: be a shortcut; what the HTTP face cannot do, this one cannot do either.
+Objects are decoded as in the production client, once per resourceVersion. Calls never yield to
+other tasks, except for an idle watch; wrappers add latency and faults. It offers nothing that is
+not also available over HTTP.
 """
 
 from __future__ import annotations
@@ -18,67 +16,66 @@ import msgspec
 
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import Resource
-from unmoor.runtime.broken import broken_of
+from unmoor.runtime.broken import to_undecodable
 from unmoor.runtime.ports import (
     ALL,
     Bookmark,
-    Broken,
-    Change,
     Clock,
     DeleteOptions,
-    Page,
+    ListPage,
+    ObjectChange,
     PatchType,
     Query,
+    Undecodable,
     WatchEvent,
 )
-from unmoor.sim.apiserver.server import Server
-from unmoor.sim.apiserver.terms import PLAIN, Terms
+from unmoor.sim.apiserver.server import ApiServer
+from unmoor.sim.apiserver.terms import DEFAULT_OPTIONS, RequestOptions
 
 T = TypeVar("T")
 
-BOOKMARK_EVERY_S = 60.0
-"""How often a real server tells quiet watchers how far they are."""
-CACHE_LIMIT_OBJECTS = 200_000
-"""Decoded objects that are remembered for each type; then all are forgotten."""
+BOOKMARK_INTERVAL_S = 60.0
+"""How often kube-apiserver sends watch bookmarks."""
+MAX_CACHED_OBJECTS = 200_000
+"""Decoded objects cached per type. A full cache is cleared."""
 
-MANAGER = "unmoor"
-"""Who owns what is written here, when nobody says otherwise."""
+DEFAULT_FIELD_MANAGER = "unmoor"
 
 _NO_OPTIONS = DeleteOptions()
 
 
-class Decoder:
-    """Raw JSON to structs, remembered by type and uid for the latest version seen."""
+class CachingDecoder:
+    """Decodes raw JSON to structs, caching the latest version by type and UID."""
 
     def __init__(self) -> None:
-        """Remember nothing yet."""
-        self._known: dict[Any, dict[str, tuple[str, Any]]] = {}
+        """Start with an empty cache."""
+        self._caches: dict[Any, dict[str, tuple[str, Any]]] = {}
 
-    def decode(self, resource: Resource[T], obj: JSON) -> T | Broken:
-        """The object as ``resource.type``, or why it cannot be read as such."""
-        wanted: Any = resource.type
-        if wanted == _RAW:
+    def decode(self, resource: Resource[T], obj: JSON) -> T | Undecodable:
+        """Decode the object as ``resource.type``, or return the decoding failure."""
+        target_type: Any = resource.type
+        if target_type == _RAW:
             return cast("T", obj)
-        if wanted is msgspec.Raw:
+        if target_type is msgspec.Raw:
             return cast("T", msgspec.Raw(msgspec.json.encode(obj)))
         meta = obj["metadata"]
-        known = self._known.setdefault(wanted, {})
+        cache = self._caches.setdefault(target_type, {})
         uid, version = meta["uid"], meta["resourceVersion"]
-        found = known.get(uid)
-        if found is not None and found[0] == version:
-            return cast("T | Broken", found[1])
+        cached = cache.get(uid)
+        if cached is not None and cached[0] == version:
+            return cast("T | Undecodable", cached[1])
         try:
-            decoded: T | Broken = msgspec.convert(obj, wanted)
+            decoded: T | Undecodable = msgspec.convert(obj, target_type)
         except msgspec.ValidationError as error:
-            decoded = broken_of(resource.kind, obj, error)
-        if len(known) >= CACHE_LIMIT_OBJECTS:
-            known.clear()
-        known[uid] = (version, decoded)
+            decoded = to_undecodable(resource.kind, obj, error)
+        if len(cache) >= MAX_CACHED_OBJECTS:
+            cache.clear()
+        cache[uid] = (version, decoded)
         return decoded
 
     def forget(self, resource: Resource[Any], obj: JSON) -> None:
-        """Drop what is remembered of an object that was deleted."""
-        self._known.get(resource.type, {}).pop(obj["metadata"]["uid"], None)
+        """Drop a deleted object from the cache."""
+        self._caches.get(resource.type, {}).pop(obj["metadata"]["uid"], None)
 
 
 _RAW = dict[str, Any]
@@ -88,46 +85,54 @@ class DirectApi:
     """The ``Api`` port on a server in the same process."""
 
     def __init__(
-        self, server: Server, decoder: Decoder | None = None, *, manager: str = MANAGER
+        self,
+        server: ApiServer,
+        decoder: CachingDecoder | None = None,
+        *,
+        manager: str = DEFAULT_FIELD_MANAGER,
     ) -> None:
-        """Several faces of one server may share a decoder. ``manager``: who owns what we write."""
+        """Use ``manager`` as field manager. Clients of one server may share a decoder."""
         self._server = server
-        self._decoder = decoder or Decoder()
-        self._terms = Terms(manager=manager) if server.manners.tracks("Node") else PLAIN
-        self._apply_terms = Terms(manager=manager, force=True)
-        """An apply takes fields over from other managers, as controllers should."""
+        self._decoder = decoder or CachingDecoder()
+        self._options = (
+            RequestOptions(manager=manager)
+            if server.features.tracks_fields("Node")
+            else DEFAULT_OPTIONS
+        )
+        self._apply_options = RequestOptions(manager=manager, force=True)
+        """Server-side apply forces conflicts, as controllers should."""
 
     async def list(
-        self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, after: str = ""
-    ) -> Page[T]:
-        """One page of a list."""
-        listing = self._server.list(resource, query, limit=limit, after=after)
+        self, resource: Resource[T], query: Query = ALL, *, limit: int = 0, continue_token: str = ""
+    ) -> ListPage[T]:
+        """List one page."""
+        result = self._server.list(resource, query, limit=limit, continue_token=continue_token)
         items: list[T] = []
-        broken: list[Broken] = []
-        for obj in listing.items:
+        broken: list[Undecodable] = []
+        for obj in result.items:
             decoded = self._decoder.decode(resource, obj)
-            if isinstance(decoded, Broken):
+            if isinstance(decoded, Undecodable):
                 broken.append(decoded)
             else:
                 items.append(decoded)
-        return Page(tuple(items), tuple(broken), listing.resource_version, listing.next)
+        return ListPage(tuple(items), tuple(broken), result.resource_version, result.continue_token)
 
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Changes after a version, for as long as the server keeps the watch open."""
+        """Stream changes after a resourceVersion until the server closes the watch."""
         watch = self._server.watch(resource, query, since=since)
         decode = self._decoder.decode
         try:
             while True:
-                told = watch.next()
-                if told is not None:
-                    decoded = decode(resource, told[1])
-                    if told[0] == "DELETED":
-                        self._decoder.forget(resource, told[1])
-                    yield _event(told[0], decoded)
+                event = watch.next()
+                if event is not None:
+                    decoded = decode(resource, event[1])
+                    if event[0] == "DELETED":
+                        self._decoder.forget(resource, event[1])
+                    yield _to_watch_event(event[0], decoded)
                 elif watch.take_bookmark():
-                    yield Bookmark(str(watch.seen))
+                    yield Bookmark(str(watch.last_version))
                 elif watch.is_open:
                     ready = asyncio.get_running_loop().create_future()
                     watch.when_ready(partial(_wake, ready))
@@ -138,7 +143,7 @@ class DirectApi:
             watch.is_open = False
 
     async def get(self, ref: Ref) -> JSON:
-        """One object as it is now."""
+        """GET the current object."""
         return self._server.get(ref)
 
     async def create(
@@ -146,28 +151,37 @@ class DirectApi:
     ) -> JSON:
         """POST."""
         return self._server.create(
-            ref, _as_sent(body), subresource=subresource, dry_run=dry_run, terms=self._terms
+            ref,
+            _json_round_trip(body),
+            subresource=subresource,
+            dry_run=dry_run,
+            options=self._options,
         )
 
     async def replace(self, ref: Ref, body: JSON, *, subresource: str = "") -> JSON:
         """PUT."""
-        sent = _as_sent(body)
-        return self._server.replace(ref, sent, subresource=subresource, terms=self._terms)
+        payload = _json_round_trip(body)
+        return self._server.replace(ref, payload, subresource=subresource, options=self._options)
 
     async def patch(
         self,
         ref: Ref,
         body: Any,
         *,
-        how: PatchType = "merge",
+        patch_type: PatchType = "merge",
         subresource: str = "",
         dry_run: bool = False,
     ) -> JSON:
         """PATCH."""
-        sent = _as_sent(body)
-        terms = self._apply_terms if how == "apply" else self._terms
+        payload = _json_round_trip(body)
+        options = self._apply_options if patch_type == "apply" else self._options
         return self._server.patch(
-            ref, sent, how=how, subresource=subresource, dry_run=dry_run, terms=terms
+            ref,
+            payload,
+            patch_type=patch_type,
+            subresource=subresource,
+            dry_run=dry_run,
+            options=options,
         )
 
     async def delete(self, ref: Ref, options: DeleteOptions = _NO_OPTIONS) -> JSON:
@@ -175,26 +189,28 @@ class DirectApi:
         return self._server.delete(ref, options)
 
 
-def _event(change: Literal["ADDED", "MODIFIED", "DELETED"], decoded: T | Broken) -> WatchEvent[T]:
-    if not isinstance(decoded, Broken):
-        return Change(change, decoded)
+def _to_watch_event(
+    change: Literal["ADDED", "MODIFIED", "DELETED"], decoded: T | Undecodable
+) -> WatchEvent[T]:
+    if not isinstance(decoded, Undecodable):
+        return ObjectChange(change, decoded)
     return msgspec.structs.replace(decoded, is_deleted=change == "DELETED")
 
 
 async def send_bookmarks(
-    server: Server, clock: Clock, *, every_s: float = BOOKMARK_EVERY_S
+    server: ApiServer, clock: Clock, *, interval_s: float = BOOKMARK_INTERVAL_S
 ) -> None:
-    """Tell every watcher how far it is, now and then, until cancelled."""
+    """Send bookmarks to all watches periodically, until cancelled."""
     while True:
-        await clock.sleep(every_s)
+        await clock.sleep(interval_s)
         server.send_bookmarks()
 
 
-def _as_sent(body: Any) -> Any:
-    """What is left of a body on a wire: plain JSON that nobody else holds."""
+def _json_round_trip(body: Any) -> Any:
+    """Return a plain JSON copy of the body, as if it had been sent over HTTP."""
     return msgspec.json.decode(msgspec.json.encode(body))
 
 
-def _wake(sleeper: asyncio.Future[None]) -> None:
-    if not sleeper.done():
-        sleeper.set_result(None)
+def _wake(waiter: asyncio.Future[None]) -> None:
+    if not waiter.done():
+        waiter.set_result(None)

@@ -1,9 +1,7 @@
-"""What a seed stands for: which cluster, which workloads, which people, which faults.
+"""Derives a swarm scenario from a seed: cluster, workloads, user actions and faults.
 
-Everything is drawn before the world begins, from dice of its own, so that a change in one part of a
-world does not change what the other parts are. Each seed has at least three kinds of faults.
-
-Must not: run anything.
+Everything is drawn before the run starts. Separate concerns use separate random generators, so
+changing one does not change the others. Each seed has at least three kinds of faults.
 """
 
 from __future__ import annotations
@@ -16,19 +14,19 @@ import msgspec
 
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.sim import manifests
 from unmoor.sim.actors.kubelet import RUN_SECONDS, STOP_SECONDS
-from unmoor.sim.demands import Demands, demands_of
+from unmoor.sim.demands import ProvisioningScenario, generate_provisioning_scenario
 from unmoor.sim.faults import ALWAYS, ApiFaults, CloudFaults, Ratio
 from unmoor.sim.manifests import Manifest
-from unmoor.sim.terms import dear_types, respect, with_terms
+from unmoor.sim.terms import draw_cooldown_setting, oversized_types, with_disruption_settings
 
 CLUSTER = "swarm"
-ELSEWHERE = "elsewhere"
-"""Another cluster that has machines in the same cloud."""
-APPS = "apps"
-DRAWN = frozenset(
+FOREIGN_CLUSTER = "elsewhere"
+"""Another cluster with instances in the same cloud."""
+APPS_NAMESPACE = "apps"
+SWARM_INSTANCE_TYPES = frozenset(
     f"{family}.{size}"
     for families, sizes in (
         ("c6i m5", "large xlarge 2xlarge 4xlarge 8xlarge"),
@@ -40,9 +38,9 @@ DRAWN = frozenset(
     for family in families.split()
     for size in sizes.split()
 )
-"""The ordinary machines. Named, so that a seed's story stays when a cloud sells more types."""
-FAULTS_LEAST = 3
-FAULTS_MOST = 9
+"""A fixed list, so that scenarios do not change when the catalog grows."""
+MIN_FAULTS = 3
+MAX_FAULTS = 9
 
 API_FAULTS = (
     "lost_request",
@@ -65,7 +63,7 @@ CLOUD_FAULTS = (
     "slow",
     "lagging",
 )
-MISCHIEF = (
+CHAOS_EVENTS = (
     "machine death",
     "kubelet crash",
     "restart",
@@ -77,14 +75,14 @@ MISCHIEF = (
     "clock jump",
     "server restart",
 )
-"""What happens to machines, and to unmoor itself."""
-KINDS_OF_FAULTS = (
+"""Faults of instances, the API server and unmoor's processes."""
+FAULT_KINDS = (
     *(f"api {name}" for name in API_FAULTS),
     *(f"cloud {name}" for name in CLOUD_FAULTS),
-    *MISCHIEF,
+    *CHAOS_EVENTS,
 )
 CONSISTENCY_FAULTS = ("cloud invisible", "cloud keeps_token", "cloud token_pending")
-"""Those of an eventually consistent cloud. They come together, from a generator of their own."""
+"""Eventual consistency faults. They are drawn together, from their own generator."""
 
 RATES: dict[str, tuple[Ratio, ...]] = {
     "watch_cut": ((1, 100), (1, 30)),
@@ -94,177 +92,184 @@ RATES: dict[str, tuple[Ratio, ...]] = {
     "stock_out": ((1, 4), (1, 2)),
     "lagging": ((1, 2), (1, 1)),
 }
-USUAL_RATES: tuple[Ratio, ...] = ((1, 100), (1, 30), (1, 8), (1, 4))
+DEFAULT_RATES: tuple[Ratio, ...] = ((1, 100), (1, 30), (1, 8), (1, 4))
 
 
-class Draw(msgspec.Struct, frozen=True, kw_only=True):
-    """One world before it begins."""
+class SwarmScenario(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a seed determines before its run starts."""
 
     seed: int
     types: tuple[str, ...]
     provisioners: tuple[Manifest, ...]
     machines: tuple[tuple[str, str], ...]
-    """(name, Provisioner) of each machine of ours."""
-    foreign: int
+    """(name, Provisioner) of each managed Machine."""
+    foreign_nodes: int
     apps: tuple[Manifest, ...]
-    budgets: tuple[Manifest, ...]
+    pdbs: tuple[Manifest, ...]
     settings: dict[str, str]
     faults: tuple[str, ...]
     api: ApiFaults
     cloud: CloudFaults
-    mischief: dict[str, int]
-    """How often each kind happens."""
-    habits: tuple[tuple[str, int], ...]
-    """What people do, and how often."""
-    pause_s: float
-    """The mean time between two of their acts."""
-    demands: Demands
-    """Pods, Provisioners and workloads are listed above with these applied already."""
+    chaos_events: dict[str, int]
+    """Number of occurrences of each event."""
+    action_weights: tuple[tuple[str, int], ...]
+    """The user actions and their relative weights."""
+    action_interval_s: float
+    """Mean time between user actions."""
+    provisioning: ProvisioningScenario
+    """Already applied to ``provisioners`` and ``apps``."""
 
-    def lines(self) -> Iterator[str]:
-        """What was drawn, for people."""
-        having = ", ".join(f"{ref.name} ({_terms_of(body)})" for ref, body in self.provisioners)
-        yield f"seed {self.seed}: {counted(len(self.machines), 'machine')} of {having}"
-        yield f"  {counted(self.foreign, 'node')} of others; types {', '.join(self.types)}"
+    def describe(self) -> Iterator[str]:
+        """Yield a readable summary."""
+        provisioners = ", ".join(
+            f"{ref.name} ({_describe_provisioner(body)})" for ref, body in self.provisioners
+        )
+        yield f"seed {self.seed}: {pluralize(len(self.machines), 'machine')} of {provisioners}"
+        yield f"  {pluralize(self.foreign_nodes, 'node')} of others; types {', '.join(self.types)}"
         yield f"  workloads: {', '.join(str(ref) for ref, _ in self.apps)}"
-        yield from self.demands.lines()
-        budgets = ", ".join(f"{ref.name} {_rule_of(body)}" for ref, body in self.budgets)
-        yield f"  budgets: {budgets or 'none'}"
+        yield from self.provisioning.describe()
+        pdbs = ", ".join(f"{ref.name} {_describe_pdb(body)}" for ref, body in self.pdbs)
+        yield f"  budgets: {pdbs or 'none'}"
         yield f"  settings: {', '.join(f'{k}={v}' for k, v in sorted(self.settings.items()))}"
         yield f"  faults: {', '.join(self.faults)}"
-        habits = ", ".join(f"{what} {weight}" for what, weight in self.habits)
-        yield f"  people, every {self.pause_s:.0f} s: {habits}"
+        actions = ", ".join(f"{action} {weight}" for action, weight in self.action_weights)
+        yield f"  people, every {self.action_interval_s:.0f} s: {actions}"
 
 
-def _rule_of(body: JSON) -> str:
+def _describe_pdb(body: JSON) -> str:
     return " ".join(f"{k}={v}" for k, v in body["spec"].items() if k != "selector")
 
 
-def _terms_of(body: JSON) -> str:
-    """By what the nodes of a Provisioner go."""
-    terms = {**body["spec"], **body["metadata"].get("annotations", {})}
-    terms.pop("providerRef")
-    return " ".join(f"{k}={v}" for k, v in terms.items()) or "its nodes stay"
+def _describe_provisioner(body: JSON) -> str:
+    fields = {**body["spec"], **body["metadata"].get("annotations", {})}
+    fields.pop("providerRef")
+    return " ".join(f"{k}={v}" for k, v in fields.items()) or "its nodes stay"
 
 
-def draw(seed: int, types: Sequence[str]) -> Draw:
-    """Draw a world; ``types`` are the instance types on sale, of which DRAWN are used, if any."""
-    dice = Random(f"swarm/{seed}")
-    choices = sorted(DRAWN.intersection(types)) or sorted(types)
-    usual = tuple(sorted(dice.sample(choices, min(2, len(choices)))))
-    types = dear_types(seed, choices) or usual
-    provisioners = tuple(with_terms(seed, _provisioners(dice)))
+def generate_scenario(seed: int, types: Sequence[str]) -> SwarmScenario:
+    """Draw a seed's scenario, using those ``types`` in SWARM_INSTANCE_TYPES if any are."""
+    rng = Random(f"swarm/{seed}")
+    choices = sorted(SWARM_INSTANCE_TYPES.intersection(types)) or sorted(types)
+    default_types = tuple(sorted(rng.sample(choices, min(2, len(choices)))))
+    types = oversized_types(seed, choices) or default_types
+    provisioners = tuple(with_disruption_settings(seed, _draw_provisioners(rng)))
     machines = tuple(
-        (f"m{index}", dice.choice(provisioners)[0].name) for index in range(dice.randint(5, 9))
+        (f"m{index}", rng.choice(provisioners)[0].name) for index in range(rng.randint(5, 9))
     )
-    apps = tuple(_apps(dice))
-    demands = demands_of(seed, APPS, apps)
-    budgets = tuple(_budgets(dice, apps))
-    faults = tuple(sorted(dice.sample(KINDS_OF_FAULTS, dice.randint(FAULTS_LEAST, FAULTS_MOST))))
-    api = {name: _rate(dice, name) for name in API_FAULTS if f"api {name}" in faults}
+    apps = tuple(_draw_apps(rng))
+    provisioning = generate_provisioning_scenario(seed, APPS_NAMESPACE, apps)
+    pdbs = tuple(_draw_pdbs(rng, apps))
+    faults = tuple(sorted(rng.sample(FAULT_KINDS, rng.randint(MIN_FAULTS, MAX_FAULTS))))
+    api = {name: _draw_rate(rng, name) for name in API_FAULTS if f"api {name}" in faults}
     cloud: dict[str, Any]
-    cloud = {name: _rate(dice, name) for name in CLOUD_FAULTS if f"cloud {name}" in faults}
+    cloud = {name: _draw_rate(rng, name) for name in CLOUD_FAULTS if f"cloud {name}" in faults}
     consistency = _draw_consistency(seed)
-    return Draw(
+    return SwarmScenario(
         seed=seed,
         types=types,
-        provisioners=(*provisioners, *demands.provisioners),
+        provisioners=(*provisioners, *provisioning.provisioners),
         machines=machines,
-        foreign=dice.randint(1, 2),
-        apps=demands.of(apps),
-        budgets=budgets,
-        settings=_settings(dice) | respect(seed),
+        foreign_nodes=rng.randint(1, 2),
+        apps=provisioning.apply(apps),
+        pdbs=pdbs,
+        settings=_draw_settings(rng) | draw_cooldown_setting(seed),
         faults=(*faults, *(CONSISTENCY_FAULTS if consistency else ())),
         api=ApiFaults(**api),
         cloud=CloudFaults(**cloud, **consistency),
-        mischief={kind: dice.randint(1, 6) for kind in MISCHIEF if kind in faults},
-        habits=(*_habits(dice), *_edits(seed)),
-        pause_s=dice.choice((60.0, 120.0, 240.0, 400.0)),
-        demands=demands,
+        chaos_events={kind: rng.randint(1, 6) for kind in CHAOS_EVENTS if kind in faults},
+        action_weights=(*_draw_action_weights(rng), *_draw_drift_edits(seed)),
+        action_interval_s=rng.choice((60.0, 120.0, 240.0, 400.0)),
+        provisioning=provisioning,
     )
 
 
 def _draw_consistency(seed: int) -> dict[str, Any]:
     """Return the CloudFaults of an eventually consistent cloud for a quarter of the seeds."""
-    random = Random(f"swarm/consistency/{seed}")
-    if random.randrange(4):
+    rng = Random(f"swarm/consistency/{seed}")
+    if rng.randrange(4):
         return {}
     return {
-        "invisible": random.choice(((1, 2), ALWAYS)),
-        "keeps_token": random.choice(((1, 8), (1, 3))),
+        "invisible": rng.choice(((1, 2), ALWAYS)),
+        "keeps_token": rng.choice(((1, 8), (1, 3))),
         "token_pending": ALWAYS,
         "consistency_seed": seed,
     }
 
 
-def _rate(dice: Random, name: str) -> Ratio:
-    return dice.choice(RATES.get(name, USUAL_RATES))
+def _draw_rate(rng: Random, name: str) -> Ratio:
+    return rng.choice(RATES.get(name, DEFAULT_RATES))
 
 
-def _provisioners(dice: Random) -> tuple[Manifest, ...]:
-    """One of the two lets its empty nodes go, often both, seldom none."""
-    ttls = dice.choice(((30, None), (60, None), (300, None), (30, 120), (0, 300), (None, None)))
+def _draw_provisioners(rng: Random) -> tuple[Manifest, ...]:
+    """Usually one has an emptiness TTL, often both, rarely neither."""
+    ttls = rng.choice(((30, None), (60, None), (300, None), (30, 120), (0, 300), (None, None)))
     specs: list[JSON] = [{} if ttl_s is None else {"ttlSecondsAfterEmpty": ttl_s} for ttl_s in ttls]
     return (manifests.provisioner("red", **specs[0]), manifests.provisioner("blue", **specs[1]))
 
 
-def _apps(dice: Random) -> Iterator[Manifest]:
-    for index in range(dice.randint(3, 5)):
+def _draw_apps(rng: Random) -> Iterator[Manifest]:
+    for index in range(rng.randint(3, 5)):
         app = f"web{index}"
         yield manifests.workload(
-            kinds.DEPLOYMENTS, app, APPS, _pod(dice, app), replicas=dice.randint(1, 6)
+            kinds.DEPLOYMENTS,
+            app,
+            APPS_NAMESPACE,
+            _draw_pod_template(rng, app),
+            replicas=rng.randint(1, 6),
         )
-    if dice.randrange(4):
-        pod = _pod(dice, "db")
-        policy = dice.choice(("OrderedReady", "Parallel"))
+    if rng.randrange(4):
+        pod = _draw_pod_template(rng, "db")
+        policy = rng.choice(("OrderedReady", "Parallel"))
         yield manifests.workload(
             kinds.STATEFUL_SETS,
             "db",
-            APPS,
+            APPS_NAMESPACE,
             pod,
-            replicas=dice.randint(1, 3),
+            replicas=rng.randint(1, 3),
             serviceName="db",
             podManagementPolicy=policy,
         )
-    if dice.randrange(2):
-        yield manifests.workload(kinds.DAEMON_SETS, "agent", APPS, manifests.template("agent", {}))
-    if dice.randrange(2):
-        pod = manifests.template("batch", {RUN_SECONDS: str(dice.randint(30, 900))})
-        yield manifests.job("batch", APPS, pod, dice.randint(1, 4))
-    for index in range(dice.randint(0, 2)):
-        yield naked_pod(dice, f"naked{index}")
+    if rng.randrange(2):
+        yield manifests.workload(
+            kinds.DAEMON_SETS, "agent", APPS_NAMESPACE, manifests.pod_template("agent", {})
+        )
+    if rng.randrange(2):
+        pod = manifests.pod_template("batch", {RUN_SECONDS: str(rng.randint(30, 900))})
+        yield manifests.job("batch", APPS_NAMESPACE, pod, rng.randint(1, 4))
+    for index in range(rng.randint(0, 2)):
+        yield draw_bare_pod(rng, f"naked{index}")
 
 
-def naked_pod(dice: Random, name: str) -> Manifest:
-    """A pod without a controller, some with a finalizer of somebody else's."""
-    held = ["example.org/hold"] if dice.randrange(4) == 0 else []
-    stop = {STOP_SECONDS: str(dice.choice((1, 5, 400)))}
-    spec = manifests.pod_spec(terminationGracePeriodSeconds=dice.choice((0, 5, 30)))
-    return manifests.pod(name, APPS, spec, annotations=stop, finalizers=held)
+def draw_bare_pod(rng: Random, name: str) -> Manifest:
+    """Draw a pod without a controller, sometimes with a third-party finalizer."""
+    finalizers = ["example.org/hold"] if rng.randrange(4) == 0 else []
+    stop = {STOP_SECONDS: str(rng.choice((1, 5, 400)))}
+    spec = manifests.pod_spec(terminationGracePeriodSeconds=rng.choice((0, 5, 30)))
+    return manifests.bare_pod(name, APPS_NAMESPACE, spec, annotations=stop, finalizers=finalizers)
 
 
-def _pod(dice: Random, app: str) -> JSON:
+def _draw_pod_template(rng: Random, app: str) -> JSON:
     annotations: dict[str, str] = {}
-    more: dict[str, Any] = {"terminationGracePeriodSeconds": dice.choice((0, 5, 10, 30, 120))}
-    if dice.randrange(4) == 0:
-        annotations[STOP_SECONDS] = str(dice.choice((1, 20, 300)))
-    if dice.randrange(6) == 0:
+    overrides: dict[str, Any] = {"terminationGracePeriodSeconds": rng.choice((0, 5, 10, 30, 120))}
+    if rng.randrange(4) == 0:
+        annotations[STOP_SECONDS] = str(rng.choice((1, 20, 300)))
+    if rng.randrange(6) == 0:
         annotations[names.DO_NOT_EVICT] = names.TRUE
-    if dice.randrange(5) == 0:
-        more["tolerations"] = [{"operator": "Exists"}]
-    if dice.randrange(4) == 0:
-        more["priorityClassName"] = dice.choice(
+    if rng.randrange(5) == 0:
+        overrides["tolerations"] = [{"operator": "Exists"}]
+    if rng.randrange(4) == 0:
+        overrides["priorityClassName"] = rng.choice(
             (names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL)
         )
-    return manifests.template(app, annotations, **more)
+    return manifests.pod_template(app, annotations, **overrides)
 
 
-def _budgets(dice: Random, apps: Sequence[Manifest]) -> Iterator[Manifest]:
+def _draw_pdbs(rng: Random, apps: Sequence[Manifest]) -> Iterator[Manifest]:
     for ref, body in apps:
-        if ref.kind not in {"Deployment", "StatefulSet"} or not dice.randrange(3):
+        if ref.kind not in {"Deployment", "StatefulSet"} or not rng.randrange(3):
             continue
         replicas = body["spec"]["replicas"]
-        spec = dice.choice(
+        spec = rng.choice(
             (
                 {"minAvailable": max(replicas - 1, 0)},
                 {"maxUnavailable": 1},
@@ -274,29 +279,29 @@ def _budgets(dice: Random, apps: Sequence[Manifest]) -> Iterator[Manifest]:
                 {"maxUnavailable": 0},
             )
         )
-        if dice.randrange(4) == 0:
+        if rng.randrange(4) == 0:
             spec = {**spec, "unhealthyPodEvictionPolicy": "AlwaysAllow"}
-        yield manifests.budget(ref.name, APPS, ref.name, **spec)
-        if dice.randrange(6) == 0:
-            yield manifests.budget(f"{ref.name}-too", APPS, ref.name, maxUnavailable=1)
+        yield manifests.pdb(ref.name, APPS_NAMESPACE, ref.name, **spec)
+        if rng.randrange(6) == 0:
+            yield manifests.pdb(f"{ref.name}-too", APPS_NAMESPACE, ref.name, maxUnavailable=1)
 
 
-def _settings(dice: Random) -> dict[str, str]:
-    """Cadences are a little longer than by default: hours must not cost minutes."""
+def _draw_settings(rng: Random) -> dict[str, str]:
+    """Intervals are longer than the defaults, to keep long simulations fast."""
     data = {
         "aws.clusterName": CLUSTER,
-        "cadence.drainPoll": dice.choice(("5s", "10s")),
-        "cadence.deprovisioningPoll": dice.choice(("15s", "30s")),
-        "cadence.evictionBackoffMost": dice.choice(("20s", "40s")),
+        "cadence.drainPoll": rng.choice(("5s", "10s")),
+        "cadence.deprovisioningPoll": rng.choice(("15s", "30s")),
+        "cadence.evictionBackoffMost": rng.choice(("20s", "40s")),
     }
-    if dice.randrange(4) == 0:
-        data["unmoor.drainDeadline"] = dice.choice(("3m", "10m"))
-    if dice.randrange(4) == 0:
-        data["unmoor.loadBalancerWait"] = dice.choice(("5s", "45s"))
+    if rng.randrange(4) == 0:
+        data["unmoor.drainDeadline"] = rng.choice(("3m", "10m"))
+    if rng.randrange(4) == 0:
+        data["unmoor.loadBalancerWait"] = rng.choice(("5s", "45s"))
     return data
 
 
-GOOD_SETTINGS = (
+VALID_SETTINGS = (
     {"unmoor.loadBalancerWait": "20s"},
     {"unmoor.returningPodsRounds": "2"},
     {"unmoor.keptDisruptions": "3"},
@@ -304,7 +309,7 @@ GOOD_SETTINGS = (
     {"cadence.machineGc": "45s"},
     {"unmoor.drainDeadline": "8m"},
 )
-BAD_SETTINGS = (
+INVALID_SETTINGS = (
     {"unmoor.drainDeadline": "soon"},
     {"cadence.drainPoll": "-1s"},
     {"unmoor.returningPodsRounds": "many"},
@@ -312,8 +317,8 @@ BAD_SETTINGS = (
     {"no.such.key": "1"},
 )
 
-EDIT_A_PROVISIONER = "edit a provisioner"  # drawn for itself: the others stay what they are
-OTHER_HABITS = (
+EDIT_PROVISIONER = "edit a provisioner"  # drawn separately, so other draws are unchanged
+BASE_ACTIONS = (
     "delete a node",
     "delete a machine",
     "create a machine",
@@ -337,19 +342,19 @@ OTHER_HABITS = (
     "delete a foreign node",
     "annotate a deadline",
 )
-HABITS = (*OTHER_HABITS, EDIT_A_PROVISIONER)
+USER_ACTIONS = (*BASE_ACTIONS, EDIT_PROVISIONER)
 
 
-def _edits(seed: int) -> tuple[tuple[str, int], ...]:
-    """In a third of the worlds somebody edits what nodes are made from, and they drift."""
-    dice = Random(f"swarm/drift/{seed}")
-    return ((EDIT_A_PROVISIONER, dice.randint(1, 3)),) if dice.randrange(3) == 0 else ()
+def _draw_drift_edits(seed: int) -> tuple[tuple[str, int], ...]:
+    """In a third of the scenarios a user edits Provisioners, which causes drift."""
+    rng = Random(f"swarm/drift/{seed}")
+    return ((EDIT_PROVISIONER, rng.randint(1, 3)),) if rng.randrange(3) == 0 else ()
 
 
-def _habits(dice: Random) -> tuple[tuple[str, int], ...]:
-    """Everybody does other things, and other things more often."""
-    some = sorted(dice.sample(OTHER_HABITS, dice.randint(6, len(OTHER_HABITS))))
+def _draw_action_weights(rng: Random) -> tuple[tuple[str, int], ...]:
+    """Draw a subset of the actions, with weights; a few are always included."""
+    sampled = sorted(rng.sample(BASE_ACTIONS, rng.randint(6, len(BASE_ACTIONS))))
     always = {"delete a node", "create a machine", "scale to nothing", "interfere", "force a pod"}
-    weights = {what: dice.randint(1, 6) for what in some}
-    weights |= {what: dice.randint(2, 6) for what in sorted(always - set(some))}
+    weights = {action: rng.randint(1, 6) for action in sampled}
+    weights |= {action: rng.randint(2, 6) for action in sorted(always - set(sampled))}
     return tuple(sorted(weights.items()))

@@ -1,9 +1,9 @@
-"""A gate in one process's way to the API server: sees every call, and can be shut.
+"""Intercepts a process's API calls, to audit them or to crash it at a chosen write.
 
-With it a world kills a process between two effects (the gate shuts; nothing more gets through),
-stops it before or after its n-th write, and records who wrote what.
-
-Must not: change a call or an answer.
+``ApiGate`` observes every call without changing it, and can be closed. ``CrashPoint`` cuts a
+process off just before or just after its n-th write. Before: the write never reaches the server.
+After: it does, but the process never sees the response or the error. No later call gets through.
+The owner of the process is notified and must end it.
 """
 
 from __future__ import annotations
@@ -12,61 +12,61 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TypeVar
 
 from unmoor.model.kinds import Resource
-from unmoor.runtime.around import ApiAround, Call, call_of_many
+from unmoor.runtime.around import ApiCall, ApiMiddleware, collection_call
 from unmoor.runtime.ports import ALL, Api, PortError, Query, Unreachable, WatchEvent
 
 T = TypeVar("T")
 
 
-def _see_nothing(_call: Call) -> None:
-    """Look away."""
+def _ignore_call(_call: ApiCall) -> None:
+    """Do nothing."""
 
 
-class Gate(ApiAround):
-    """The API port, watched. ``before`` and ``after`` may raise to end the caller there."""
+class ApiGate(ApiMiddleware):
+    """An API port with hooks. ``before`` and ``after`` may raise to abort the caller."""
 
     def __init__(
         self,
         api: Api,
         *,
-        before: Callable[[Call], None] = _see_nothing,
-        after: Callable[[Call], None] = _see_nothing,
-        refused: Callable[[Call], None] = _see_nothing,
+        before: Callable[[ApiCall], None] = _ignore_call,
+        after: Callable[[ApiCall], None] = _ignore_call,
+        on_error: Callable[[ApiCall], None] = _ignore_call,
     ) -> None:
-        """Stand in front of ``api``; of ``after`` and ``refused`` one is called for each call."""
+        """Wrap ``api``. Each call triggers either ``after`` or ``on_error``."""
         super().__init__(api)
         self._before = before
         self._after = after
-        self._refused = refused
-        self.is_shut = False
+        self._on_error = on_error
+        self.is_closed = False
 
-    def shut(self) -> None:
-        """Let nothing through any more, in either direction."""
-        self.is_shut = True
+    def close(self) -> None:
+        """Block all further requests and responses."""
+        self.is_closed = True
 
     async def watch(
         self, resource: Resource[T], query: Query = ALL, *, since: str
     ) -> AsyncIterator[WatchEvent[T]]:
-        """Watch."""
-        self._see(call_of_many("watch", resource, query))
+        """Watch until the gate is closed."""
+        self._admit(collection_call("watch", resource, query))
         async for event in self._api.watch(resource, query, since=since):
-            if self.is_shut:
+            if self.is_closed:
                 raise Unreachable("the gate is shut")
             yield event
 
-    async def _through(self, call: Call, ask: Callable[[], Awaitable[T]]) -> T:
-        self._see(call)
+    async def _intercept(self, call: ApiCall, send: Callable[[], Awaitable[T]]) -> T:
+        self._admit(call)
         try:
-            answer = await ask()
+            response = await send()
         except PortError:
-            self._refused(call)
+            self._on_error(call)
             raise
-        if self.is_shut:
+        if self.is_closed:
             raise Unreachable("the gate is shut")
         self._after(call)
-        return answer
+        return response
 
-    def _see(self, call: Call) -> None:
-        if self.is_shut:
+    def _admit(self, call: ApiCall) -> None:
+        if self.is_closed:
             raise Unreachable("the gate is shut")
         self._before(call)

@@ -1,9 +1,7 @@
-"""Is no command half done, once all is calm?
+"""Liveness properties: what must eventually hold once faults and user actions stop.
 
-Of one that succeeded every node is gone, but those that it left out; of one that was cancelled
-before its last look none is, by its doing. Neither has anything on its way.
-
-Must not: import policy or lifecycle, or write anything.
+Each property yields what has not converged yet. Cases that only a user can resolve are exempt, and
+each exemption is stated. The checks share no code with the policy that they check.
 """
 
 from __future__ import annotations
@@ -12,37 +10,52 @@ from collections.abc import Iterator
 
 from unmoor.model.base import JSON
 from unmoor.sim import past
-from unmoor.sim import truth as true
-from unmoor.sim.past import Past
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.past import CommandHistory
+from unmoor.sim.truth import GroundTruth
 
 
-def half_done(known: Past) -> Iterator[tuple[str, JSON]]:
-    """Say which commands are, in words, with each command."""
-    truth = known.truth
-    nodes = {true.uid(one): one for one in truth.all("Node")}
+def find_partial_commands(history: CommandHistory) -> Iterator[tuple[str, JSON]]:
+    """Yield (message, command) for each command that was only partly carried out.
+
+    After success, all its nodes are gone except those it left out. After cancellation before
+    validation, it has deleted no node and has no replacement in flight.
+    """
+    truth = history.truth
+    nodes = {raw.uid(node): node for node in truth.all("Node")}
     for command in truth.all("Disruption"):
-        phase = past.phase_of(command)
+        phase = past.command_phase(command)
         status = command.get("status") or {}
         left_out = status.get("leftOut") or {}
-        named = [one for one in command["spec"].get("nodes") or () if one["name"] not in left_out]
-        for one in named if phase == "Succeeded" else ():
-            node = nodes.get(one["uid"])
-            if node is not None and not true.is_deleting(node):
-                yield f"it has succeeded, and node {one['name']} is there", command
-        was_decided = true.uid(command) in known.decided_at
-        for one in () if was_decided else command["spec"].get("nodes") or ():
-            if known.deleted_for.get(one["uid"]) == true.uid(command):
-                yield f"it was never past its last look, and has deleted {one['name']}", command
-        if phase == "Cancelled" and not was_decided:
-            for replacement in _on_their_way(truth, command):
+        candidates = [
+            candidate
+            for candidate in command["spec"].get("nodes") or ()
+            if candidate["name"] not in left_out
+        ]
+        for candidate in candidates if phase == "Succeeded" else ():
+            node = nodes.get(candidate["uid"])
+            if node is not None and not raw.is_deleting(node):
+                yield f"it has succeeded, and node {candidate['name']} is there", command
+        was_validated = raw.uid(command) in history.validated_at
+        for candidate in () if was_validated else command["spec"].get("nodes") or ():
+            if history.deleted_for.get(candidate["uid"]) == raw.uid(command):
+                yield (
+                    f"it was never past its last look, and has deleted {candidate['name']}",
+                    command,
+                )
+        if phase == "Cancelled" and not was_validated:
+            for replacement in _in_flight_replacements(truth, command):
                 yield f"it was cancelled, and {replacement} still comes", command
 
 
-def _on_their_way(truth: Truth, command: JSON) -> Iterator[str]:
-    """Machines that were made for it and that nobody has use for yet."""
-    made = {one["name"] for one in command["spec"].get("replacements") or ()}
+def _in_flight_replacements(truth: GroundTruth, command: JSON) -> Iterator[str]:
+    """Yield the command's Machines that were never initialized."""
+    replacement_names = {
+        replacement["name"] for replacement in command["spec"].get("replacements") or ()
+    }
     for machine in truth.all("Machine"):
-        is_its = true.name(machine) in made and true.uid(machine) in truth.made
-        if is_its and true.uid(machine) not in truth.risen:
-            yield true.name(machine)
+        is_replacement = (
+            raw.name(machine) in replacement_names and raw.uid(machine) in truth.created_machines
+        )
+        if is_replacement and raw.uid(machine) not in truth.initialized_machines:
+            yield raw.name(machine)

@@ -1,9 +1,8 @@
-"""What does systemd-logind do with a shutdown request? A simulated one, and its client.
+"""A simulated systemd-logind and its client.
 
-It signals, waits until every delay lock is closed or its limit has passed, and lets the machine go
-down. ``tests/contract/logind.py`` holds it and the real one to the same behaviour.
-
-Must not: know Kubernetes. Block locks, sleep and sessions are not simulated.
+On a shutdown request it emits the signal, waits until every delay lock is closed or the limit has
+passed, and lets the machine go down. Contract tests run against both this and the real logind.
+Block locks, sleep and sessions are not simulated.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ class SimulatedLogind:
         """Start with this ``InhibitDelayMaxSec``."""
         self.limit_s = limit_s
         self.drop_in_s: float | None = None
-        """What the client's drop-in says."""
+        """The value in the client's drop-in."""
         self.is_limit_fixed = False
         """Another drop-in sorts after the client's, and wins."""
         self.reload_s = 0.0
@@ -48,7 +47,7 @@ class SimulatedLogind:
             self._go_down_if_unlocked()
 
     def cancel(self) -> None:
-        """Call the shutdown off, if there is one."""
+        """Cancel the shutdown, if there is one."""
         if self.is_preparing and self._limit is not None:
             self._limit.cancel()
             self.is_preparing = False
@@ -56,7 +55,7 @@ class SimulatedLogind:
             self.emit(False)
 
     def emit(self, value: object) -> None:
-        """Send ``PrepareForShutdown`` with any argument to those who are subscribed now."""
+        """Send ``PrepareForShutdown`` with any argument to the current subscribers."""
         for subscriptions in self.connections.values():
             for queue in subscriptions:
                 queue.put_nowait(value)
@@ -68,7 +67,7 @@ class SimulatedLogind:
             client.disconnect()
 
     def lock(self) -> int:
-        """Hand out a delay lock: the lowest free number, as file descriptors are."""
+        """Take a delay lock. Like a file descriptor, it is the lowest free number."""
         if self.is_preparing:
             raise LogindError("The operation inhibition has been requested for is already running")
         lock = next(number for number in count(3) if number not in self.locks)
@@ -81,16 +80,16 @@ class SimulatedLogind:
         self._go_down_if_unlocked()
 
     def read_configuration(self) -> None:
-        """Take the limit from the drop-in that wins."""
+        """Apply the limit from the drop-in with the highest precedence."""
         if self.drop_in_s is not None and not self.is_limit_fixed:
             self.limit_s = self.drop_in_s
 
     def rebooted(self) -> SimulatedLogind:
-        """The logind of the next boot: the same configuration, and nothing else."""
-        following = SimulatedLogind(self.limit_s)
-        following.drop_in_s, following.is_limit_fixed = self.drop_in_s, self.is_limit_fixed
-        following.read_configuration()
-        return following
+        """Return the next boot's logind, which keeps only the configuration."""
+        next_boot = SimulatedLogind(self.limit_s)
+        next_boot.drop_in_s, next_boot.is_limit_fixed = self.drop_in_s, self.is_limit_fixed
+        next_boot.read_configuration()
+        return next_boot
 
     def _go_down_if_unlocked(self) -> None:
         if self.is_preparing and not self.locks:
@@ -102,10 +101,10 @@ class SimulatedLogind:
 
 
 class LogindClient:
-    """The port ``Logind`` on a simulated logind."""
+    """The ``Logind`` port on a simulated logind."""
 
     def __init__(self, logind: SimulatedLogind) -> None:
-        """Not connected yet."""
+        """Start disconnected."""
         self._logind = logind
 
     async def connect(self) -> None:
@@ -121,17 +120,17 @@ class LogindClient:
             queue.put_nowait(_CLOSED)
 
     async def subscribe(self) -> AsyncIterator[object]:
-        """The signals from now on."""
+        """Return a stream of future signals."""
         queue: asyncio.Queue[object] = asyncio.Queue()
         self._connected().connections[self].append(queue)
         return _signals(queue)
 
     async def delay_limit_s(self) -> float:
-        """The limit in force."""
+        """Return the effective delay limit."""
         return self._connected().limit_s
 
     async def is_preparing(self) -> bool:
-        """Whether a shutdown is under way."""
+        """Return whether a shutdown is in progress."""
         return self._connected().is_preparing
 
     async def override(self, limit_s: int) -> None:
@@ -139,7 +138,7 @@ class LogindClient:
         self._logind.drop_in_s = limit_s
 
     async def reload(self) -> None:
-        """Have the drop-in read, some time later."""
+        """Reload the configuration after a delay."""
         logind = self._connected()
         asyncio.get_running_loop().call_later(logind.reload_s, logind.read_configuration)
 

@@ -1,9 +1,4 @@
-"""What people of a simulated world write: manifests as plain JSON that a real API server accepts.
-
-Names are given, never drawn.
-
-Must not: send anything.
-"""
+"""Builders for manifests, as plain JSON that a real API server accepts."""
 
 from __future__ import annotations
 
@@ -17,10 +12,10 @@ Manifest = tuple[Ref, JSON]
 CSI_DRIVER = f"block.{names.SIM_GROUP}"
 
 
-def make(
+def manifest(
     resource: Resource[Any], name: str, spec: JSON | None = None, namespace: str = "", **meta: Any
 ) -> Manifest:
-    """An object of any kind; ``meta`` is more of its metadata, left out where it is empty."""
+    """Build an object of any kind; ``meta`` adds metadata fields, omitting empty ones."""
     metadata: JSON = {"name": name, **{key: value for key, value in meta.items() if value}}
     if namespace:
         metadata["namespace"] = namespace
@@ -31,13 +26,13 @@ def make(
 
 
 def provisioner(name: str, *, annotations: dict[str, str] | None = None, **spec: Any) -> Manifest:
-    """A Provisioner; ``spec`` in the API's own words."""
+    """Build a Provisioner; ``spec`` uses API field names."""
     body = {"providerRef": {"name": "default"}, **spec}
-    return make(kinds.PROVISIONERS, name, body, annotations=annotations)
+    return manifest(kinds.PROVISIONERS, name, body, annotations=annotations)
 
 
 def machine(name: str, provisioner: str, *, cluster: str, types: tuple[str, ...]) -> Manifest:
-    """A Machine; ``cluster`` "" leaves out the annotation that makes it unmoor's."""
+    """Build a Machine; an empty ``cluster`` omits the managed-by annotation."""
     spec = {
         "requirements": [
             {"key": names.INSTANCE_TYPE, "operator": "In", "values": list(types)},
@@ -46,7 +41,7 @@ def machine(name: str, provisioner: str, *, cluster: str, types: tuple[str, ...]
         "resources": {"requests": {"cpu": "500m", "memory": "256Mi"}},
         "machineTemplateRef": {"name": "default"},
     }
-    return make(
+    return manifest(
         kinds.MACHINES,
         name,
         spec,
@@ -55,55 +50,59 @@ def machine(name: str, provisioner: str, *, cluster: str, types: tuple[str, ...]
     )
 
 
-def pod_spec(**more: Any) -> JSON:
-    """A small pod; ``more`` in the API's own words."""
+def pod_spec(**overrides: Any) -> JSON:
+    """Build a small pod spec; ``overrides`` uses API field names."""
     container = {
         "name": "main",
         "image": "registry.example/app:1",
         "resources": {"requests": {"cpu": "200m", "memory": "128Mi"}},
     }
-    return {"containers": [container], "terminationGracePeriodSeconds": 10, **more}
+    return {"containers": [container], "terminationGracePeriodSeconds": 10, **overrides}
 
 
-def template(app: str, annotations: dict[str, str], **more: Any) -> JSON:
-    """A pod template of one application."""
+def pod_template(app: str, annotations: dict[str, str], **overrides: Any) -> JSON:
+    """Build the pod template of one app."""
     meta = {"labels": {"app": app}, "annotations": annotations}
-    return {"metadata": meta, "spec": pod_spec(**more)}
+    return {"metadata": meta, "spec": pod_spec(**overrides)}
 
 
 def workload(resource: Resource[Any], app: str, namespace: str, pod: JSON, **spec: Any) -> Manifest:
-    """A Deployment, StatefulSet or DaemonSet."""
+    """Build a Deployment, StatefulSet or DaemonSet."""
     selector = {"matchLabels": {"app": app}}
-    return make(resource, app, {"selector": selector, "template": pod, **spec}, namespace)
+    return manifest(resource, app, {"selector": selector, "template": pod, **spec}, namespace)
 
 
 def job(name: str, namespace: str, pod: JSON, completions: int) -> Manifest:
-    """A Job."""
-    inner = {**pod, "spec": {**pod["spec"], "restartPolicy": "Never"}}
-    spec = {"template": inner, "completions": completions, "parallelism": min(completions, 2)}
-    return make(kinds.JOBS, name, spec, namespace)
+    """Build a Job."""
+    job_template = {**pod, "spec": {**pod["spec"], "restartPolicy": "Never"}}
+    spec = {
+        "template": job_template,
+        "completions": completions,
+        "parallelism": min(completions, 2),
+    }
+    return manifest(kinds.JOBS, name, spec, namespace)
 
 
-def budget(name: str, namespace: str, app: str, **spec: Any) -> Manifest:
-    """A PodDisruptionBudget over one application."""
+def pdb(name: str, namespace: str, app: str, **spec: Any) -> Manifest:
+    """Build a PodDisruptionBudget that selects one app."""
     selector = {"matchLabels": {"app": app}}
-    return make(kinds.BUDGETS, name, {"selector": selector, **spec}, namespace)
+    return manifest(kinds.PDBS, name, {"selector": selector, **spec}, namespace)
 
 
-def pod(app: str, namespace: str, spec: JSON, **meta: Any) -> Manifest:
-    """A pod without a controller."""
-    return make(kinds.PODS, app, spec, namespace, labels={"app": app}, **meta)
+def bare_pod(app: str, namespace: str, spec: JSON, **meta: Any) -> Manifest:
+    """Build a pod without a controller."""
+    return manifest(kinds.PODS, app, spec, namespace, labels={"app": app}, **meta)
 
 
-def settings(name: str, namespace: str, data: dict[str, str]) -> Manifest:
-    """The settings ConfigMap."""
-    ref, body = make(kinds.CONFIG_MAPS, name, namespace=namespace)
+def settings_config_map(name: str, namespace: str, data: dict[str, str]) -> Manifest:
+    """Build the settings ConfigMap."""
+    ref, body = manifest(kinds.CONFIG_MAPS, name, namespace=namespace)
     return ref, {**body, "data": data}
 
 
 def storage_class(name: str = "block", *, is_zonal: bool = False) -> Manifest:
-    """A class of CSI volumes, reachable from the first consumer's zone or from everywhere."""
-    ref, body = make(kinds.STORAGE_CLASSES, name)
+    """Build a CSI StorageClass: zonal (WaitForFirstConsumer) or reachable from any zone."""
+    ref, body = manifest(kinds.STORAGE_CLASSES, name)
     mode = "WaitForFirstConsumer" if is_zonal else "Immediate"
     return ref, {**body, "provisioner": CSI_DRIVER, "volumeBindingMode": mode}
 
@@ -111,7 +110,7 @@ def storage_class(name: str = "block", *, is_zonal: bool = False) -> Manifest:
 def stateful_set(
     app: str, namespace: str, replicas: int, pod: JSON | None = None, class_name: str = "block"
 ) -> Manifest:
-    """A StatefulSet whose pods start in parallel, each with a ReadWriteOnce volume ``data``."""
+    """Build a Parallel StatefulSet whose pods each have a ReadWriteOnce volume ``data``."""
     claim = {
         "accessModes": ["ReadWriteOnce"],
         "storageClassName": class_name,
@@ -121,7 +120,7 @@ def stateful_set(
         kinds.STATEFUL_SETS,
         app,
         namespace,
-        pod or template(app, {}),
+        pod or pod_template(app, {}),
         replicas=replicas,
         serviceName=app,
         podManagementPolicy="Parallel",

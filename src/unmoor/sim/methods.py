@@ -1,9 +1,7 @@
-"""When may a node go by a method, and when must it be gone? One row for each method.
+"""An independent specification of when each method may, and must, remove a node.
 
-This is what the checkers hold unmoor to, so it is said a second time, in plain code on raw objects.
-A method that has no row is a breach, and every command of it.
-
-Must not: import policy or lifecycle.
+It is deliberately written a second time, on raw objects, without the policy's code. A command whose
+method is not listed here is a violation.
 """
 
 from __future__ import annotations
@@ -14,48 +12,48 @@ from datetime import timedelta
 import msgspec
 
 from unmoor.model.base import JSON
-from unmoor.sim import truth as true
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.truth import GroundTruth
 
-EMPTY_PATIENCE_S = 120.0
-"""An empty node is gone this long after its TTL."""
+EMPTY_REMOVAL_SLACK_S = 120.0
+"""An empty node must be gone this long after its TTL."""
 STUCK_S = 60.0
-"""A terminating pod counts until this long after it should be gone."""
+"""A terminating pod occupies its node until this long after its grace period."""
 
 
-class Row(msgspec.Struct, frozen=True, kw_only=True):
-    """A method as the checkers see it."""
+class MethodContract(msgspec.Struct, frozen=True, kw_only=True):
+    """What the invariants expect of a disruption method."""
 
-    asks: Callable[[JSON], bool]
-    """The Provisioner lets its nodes go by it (R6)."""
-    takes_pods: bool
-    """A node may be deleted with workload pods on it; they are evicted then."""
-    overdue: Callable[[Truth, JSON, JSON], str]
-    """Why a node of a Provisioner that asks for it should have gone by now, "" when it may stay.
+    is_enabled: Callable[[JSON], bool]
+    """Whether a Provisioner enables the method (R6)."""
+    evicts_pods: bool
+    """Whether it may delete a node that has workload pods."""
+    overdue_reason: Callable[[GroundTruth, JSON, JSON], str]
+    """Returns why a node should be gone by now, or "".
 
-    Nodes that are not up yet, going already or protected are not asked about.
+    Not called for uninitialized, terminating or protected nodes.
     """
-    budget: str = ""
-    """As what its nodes use up budgets; "": as what they are, empty or not."""
-    is_for_the_bill: bool = False
-    """It must save something, and moves nobody again so soon for that."""
+    budget_reason: str = ""
+    """The budget reason; "" means Empty or Underutilized, depending on the node."""
+    is_cost_driven: bool = False
+    """Whether it must save money and honour the workload cooldown."""
 
 
-def method_of(command: JSON) -> str:
-    """The method of a Disruption."""
+def command_method(command: JSON) -> str:
+    """Return the method of a Disruption."""
     return str(command["spec"].get("method", ""))
 
 
-def takes_pods(command: JSON) -> bool:
-    """A node of this command may go with its pods."""
-    row = METHODS.get(method_of(command))
-    return row is not None and row.takes_pods
+def may_evict_pods(command: JSON) -> bool:
+    """Return whether the command may delete nodes that have workload pods."""
+    contract = METHODS.get(command_method(command))
+    return contract is not None and contract.evicts_pods
 
 
-def is_for_the_bill(command: JSON) -> bool:
-    """Its method is about money alone."""
-    row = METHODS.get(method_of(command))
-    return row is not None and row.is_for_the_bill
+def is_cost_driven(command: JSON) -> bool:
+    """Return whether the command's method exists only to save money."""
+    contract = METHODS.get(command_method(command))
+    return contract is not None and contract.is_cost_driven
 
 
 # Emptiness.
@@ -65,68 +63,84 @@ def _has_ttl(provisioner: JSON) -> bool:
     return provisioner["spec"].get("ttlSecondsAfterEmpty") is not None
 
 
-def _is_empty_for_too_long(truth: Truth, node: JSON, provisioner: JSON) -> str:
+def _emptiness_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
     ttl_s = provisioner["spec"]["ttlSecondsAfterEmpty"]
-    if any(_counts(truth, pod) for pod in truth.pods_on(true.name(node))):
+    if any(_occupies_node(truth, pod) for pod in truth.pods_on(raw.name(node))):
         return ""
-    # Since a pod of it last came or went, or since it is there.
-    there_s = (truth.now() - true.created_at(node)).total_seconds()
-    left_s = truth.time_s() - truth.occupied_at.get(true.name(node), 0.0)
-    is_late = min(there_s, left_s) > ttl_s + EMPTY_PATIENCE_S
+    # Measured from the later of the node's creation and its last pod change.
+    age_s = (truth.now() - raw.created_at(node)).total_seconds()
+    empty_s = truth.time_s() - truth.pods_changed_at.get(raw.name(node), 0.0)
+    is_late = min(age_s, empty_s) > ttl_s + EMPTY_REMOVAL_SLACK_S
     return f"it is empty for longer than {ttl_s} s" if is_late else ""
 
 
-def _counts(truth: Truth, pod: JSON) -> bool:
-    if not true.is_workload(pod):
+def _occupies_node(truth: GroundTruth, pod: JSON) -> bool:
+    if not raw.is_workload(pod):
         return False
-    if not true.is_deleting(pod):
+    if not raw.is_deleting(pod):
         return True
-    return truth.now() < true.deleted_at(pod) + timedelta(seconds=STUCK_S)
+    return truth.now() < raw.deleted_at(pod) + timedelta(seconds=STUCK_S)
 
 
-# Consolidation: what it costs and saves is for others to say (``engine``, tests/policy).
+# Consolidation. Savings are tested in tests/engine and tests/policy.
 
 
-def _is_consolidated(provisioner: JSON) -> bool:
+def _has_consolidation(provisioner: JSON) -> bool:
     return bool((provisioner["spec"].get("consolidation") or {}).get("enabled"))
 
 
-def _never(_truth: Truth, _node: JSON, _provisioner: JSON) -> str:
+def _never_overdue(_truth: GroundTruth, _node: JSON, _provisioner: JSON) -> str:
     return ""
 
 
-# Expiration. Those with pods take their turn, and as long as their pods need.
+# Expiration. Only empty nodes can be overdue; others take as long as their drains need.
 
 
 def _has_lifetime(provisioner: JSON) -> bool:
     return provisioner["spec"].get("ttlSecondsUntilExpired") is not None
 
 
-def _is_too_old(truth: Truth, node: JSON, provisioner: JSON) -> str:
+def _expiration_overdue(truth: GroundTruth, node: JSON, provisioner: JSON) -> str:
     ttl_s = provisioner["spec"]["ttlSecondsUntilExpired"]
-    if any(_counts(truth, pod) for pod in truth.pods_on(true.name(node))):
+    if any(_occupies_node(truth, pod) for pod in truth.pods_on(raw.name(node))):
         return ""
-    there_s = (truth.now() - true.created_at(node)).total_seconds()
-    left_s = truth.time_s() - truth.occupied_at.get(true.name(node), 0.0)
-    is_late = min(there_s - ttl_s, left_s) > EMPTY_PATIENCE_S
+    age_s = (truth.now() - raw.created_at(node)).total_seconds()
+    empty_s = truth.time_s() - truth.pods_changed_at.get(raw.name(node), 0.0)
+    is_late = min(age_s - ttl_s, empty_s) > EMPTY_REMOVAL_SLACK_S
     return f"it is empty and older than {ttl_s} s" if is_late else ""
 
 
-# Drift: it is on unless the gate is shut (R15); what differs is for others to say (tests/policy).
+# Drift. On unless its feature gate is off (R15); detection is tested in tests/policy.
 
 
 def _may_drift(_provisioner: JSON) -> bool:
     return True
 
 
-METHODS: dict[str, Row] = {
-    "expiration": Row(asks=_has_lifetime, takes_pods=True, overdue=_is_too_old, budget="Expired"),
-    "drift": Row(asks=_may_drift, takes_pods=True, overdue=_never, budget="Drifted"),
-    "emptiness": Row(
-        asks=_has_ttl, takes_pods=False, overdue=_is_empty_for_too_long, budget="Empty"
+METHODS: dict[str, MethodContract] = {
+    "expiration": MethodContract(
+        is_enabled=_has_lifetime,
+        evicts_pods=True,
+        overdue_reason=_expiration_overdue,
+        budget_reason="Expired",
     ),
-    "consolidation": Row(
-        asks=_is_consolidated, takes_pods=True, overdue=_never, is_for_the_bill=True
+    "drift": MethodContract(
+        is_enabled=_may_drift,
+        evicts_pods=True,
+        overdue_reason=_never_overdue,
+        budget_reason="Drifted",
+    ),
+    "emptiness": MethodContract(
+        is_enabled=_has_ttl,
+        evicts_pods=False,
+        overdue_reason=_emptiness_overdue,
+        budget_reason="Empty",
+    ),
+    "consolidation": MethodContract(
+        is_enabled=_has_consolidation,
+        evicts_pods=True,
+        overdue_reason=_never_overdue,
+        is_cost_driven=True,
     ),
 }
-"""By the name that a Disruption has in ``spec.method``."""
+"""By ``spec.method`` of a Disruption."""

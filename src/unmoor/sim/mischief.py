@@ -1,10 +1,8 @@
-"""What befalls machines, the API server and unmoor's own processes in a simulated cluster.
+"""Chaos for a swarm run: failures of instances, the API server and unmoor's processes.
 
-A crew is the processes of one world: the first runs nearly always, the second only for a while, in
-two minds about the lease. Everything happens at times drawn beforehand; ``calm`` ends it all and
-leaves one healthy process.
-
-Must not: be fair.
+There are three processes. The first runs nearly always, the second joins briefly as a standby, and
+the third runs briefly without leader election. Event times are drawn in advance. ``recover`` ends
+all faults and leaves one healthy process.
 """
 
 from __future__ import annotations
@@ -17,289 +15,299 @@ from functools import partial
 from itertools import count
 from random import Random
 
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.leader import LeaseTimes
 from unmoor.runtime.ports import Api, Cloud
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import RECONCILERS
-from unmoor.runtime.story import Record, Story
+from unmoor.runtime.story import StepRecord, Trace
 from unmoor.sim import promises
-from unmoor.sim.checkers import Checkers
-from unmoor.sim.draws import CLUSTER, Draw
+from unmoor.sim.checkers import InvariantChecker
+from unmoor.sim.draws import CLUSTER, SwarmScenario
 from unmoor.sim.faults import FaultyApi, FaultyCloud
-from unmoor.sim.promises import Promises
-from unmoor.sim.trap import Trap, When
-from unmoor.sim.witness import Witness
-from unmoor.sim.world import Process, World
+from unmoor.sim.promises import NominationChecker
+from unmoor.sim.trap import CrashPoint, CrashTiming
+from unmoor.sim.witness import AuditLog
+from unmoor.sim.world import ControllerProcess, Environment
 
 LEASE = LeaseTimes(duration_s=60.0, renew_deadline_s=40.0, retry_s=10.0)
-"""Four times the defaults: hours must not cost minutes."""
-FIRST_AT_S = 60.0
-TRAPPED_S = 300.0
-"""How long a trap waits for its write."""
+"""Four times the defaults, to keep long simulations fast."""
+WARM_UP_S = 60.0
+CRASH_POINT_TIMEOUT_S = 300.0
+"""How long an armed crash point waits for its write."""
 
-CloudMaker = Callable[[Api], Cloud]
+CloudFactory = Callable[[Api], Cloud]
 
 
-class Member:
-    """One process with the faults on its ways, and all that is needed to pull its plug."""
+class ChaosReplica:
+    """One unmoor process with its fault injectors and crash point."""
 
-    def __init__(self, crew: Crew, who: str, lease: LeaseTimes | None) -> None:
-        """Named ``who``; ``lease`` None makes it act without asking."""
-        world, draw = crew.world, crew.draw
-        self.who = who
-        self.trap = Trap()
-        self.story = Story()
-        clock = world.clock
-        dice = Random(f"{who}/{draw.seed}")
-        through = crew.witness.door(who, world.api, self.trap)
-        self.api = FaultyApi(through, dice, clock, draw.api)
-        door = crew.witness.door(f"{who} in the cloud", world.api, self.trap)
-        self.cloud = FaultyCloud(crew.cloud(door), dice, clock, draw.cloud)
-        self.process = Process(
-            world,
-            Options(identity=who, cluster=CLUSTER, lease=lease),
-            api=crew.meddling.api(self.api),
-            cloud=crew.meddling.cloud(self.cloud),
-            observers=(self.story, partial(crew.notice, who)),
-            reconcilers=crew.reconcilers,
+    def __init__(self, chaos: ChaosRunner, identity: str, lease: LeaseTimes | None) -> None:
+        """If ``lease`` is None, the process runs without leader election."""
+        env, scenario = chaos.env, chaos.scenario
+        self.identity = identity
+        self.crash_point = CrashPoint()
+        self.trace = Trace()
+        clock = env.clock
+        rng = Random(f"{identity}/{scenario.seed}")
+        audited = chaos.audit_log.audited_api(identity, env.api, self.crash_point)
+        self.api = FaultyApi(audited, rng, clock, scenario.api)
+        cloud_api = chaos.audit_log.audited_api(
+            f"{identity} in the cloud", env.api, self.crash_point
+        )
+        self.cloud = FaultyCloud(chaos.cloud(cloud_api), rng, clock, scenario.cloud)
+        self.process = ControllerProcess(
+            env,
+            OperatorOptions(identity=identity, cluster=CLUSTER, lease=lease),
+            api=chaos.interceptor.wrap_api(self.api),
+            cloud=chaos.interceptor.wrap_cloud(self.cloud),
+            observers=(self.trace, partial(chaos.check_step, identity)),
+            reconcilers=chaos.reconcilers,
         )
 
     async def start(self) -> None:
-        """Start it, with an open way."""
+        """Start the process with its crash point disarmed, unless it is running."""
         if not self.process.is_running:
-            self.trap.disarm()
+            self.crash_point.disarm()
             await self.process.start()
 
 
-class Meddling:
-    """What a test may put between unmoor and its ways, to see whether it is found."""
+class Interceptor:
+    """Hooks that let a test inject a bug, to check that the invariants catch it."""
 
-    def api(self, api: Api) -> Api:
-        """In front of a process's API, and of its faults."""
+    def wrap_api(self, api: Api) -> Api:
+        """Wrap a process's API port, outside its fault injector."""
         return api
 
-    def cloud(self, cloud: Cloud) -> Cloud:
-        """In front of a process's cloud, and of its faults."""
+    def wrap_cloud(self, cloud: Cloud) -> Cloud:
+        """Wrap a process's cloud port, outside its fault injector."""
         return cloud
 
-    def rows(self, rows: tuple[Reconciler, ...]) -> tuple[Reconciler, ...]:
-        """In place of the table."""
-        return rows
+    def wrap_reconcilers(self, reconcilers: tuple[Reconciler, ...]) -> tuple[Reconciler, ...]:
+        """Replace or wrap the reconcilers."""
+        return reconcilers
 
 
-class Crew:
-    """The processes of one world, and what befalls them."""
+class ChaosRunner:
+    """Runs the unmoor processes of one swarm run and injects its chaos events."""
 
     def __init__(
         self,
-        world: World,
-        draw: Draw,
-        cloud: CloudMaker,
-        witness: Witness,
-        checkers: Checkers,
-        meddling: Meddling,
+        env: Environment,
+        scenario: SwarmScenario,
+        cloud: CloudFactory,
+        audit_log: AuditLog,
+        checker: InvariantChecker,
+        interceptor: Interceptor,
     ) -> None:
         """Nothing runs before ``start``."""
-        self.world = world
-        self.draw = draw
+        self.env = env
+        self.scenario = scenario
         self.cloud = cloud
-        self.witness = witness
-        self.checkers = checkers
-        self.meddling = meddling
-        self.reconcilers = meddling.rows(RECONCILERS)
+        self.audit_log = audit_log
+        self.checker = checker
+        self.interceptor = interceptor
+        self.reconcilers = interceptor.wrap_reconcilers(RECONCILERS)
         self.counts: Counter[str] = Counter()
-        self._promises = Promises(checkers.truth, checkers.breach)
-        self.first = Member(self, "unmoor-a", LEASE)
-        self.second = Member(self, "unmoor-b", LEASE)
-        self.third = Member(self, "unmoor-c", None)
-        checkers.hung_s = self._hung_s
-        self._dice = Random(f"mischief/{draw.seed}")
-        self._order = count()
-        self._agenda: list[tuple[float, int, Callable[[], Awaitable[None]]]] = []
+        self._nominations = NominationChecker(checker.truth, checker.report)
+        self.primary = ChaosReplica(self, "unmoor-a", LEASE)
+        self.standby = ChaosReplica(self, "unmoor-b", LEASE)
+        self.unelected = ChaosReplica(self, "unmoor-c", None)
+        checker.watch_stall_s = self._watch_stall_s
+        self._rng = Random(f"mischief/{scenario.seed}")
+        self._sequence = count()
+        self._schedule: list[tuple[float, int, Callable[[], Awaitable[None]]]] = []
 
     @property
-    def members(self) -> tuple[Member, ...]:
-        """All, running or not. Only the third acts without a lease."""
-        return (self.first, self.second, self.third)
+    def replicas(self) -> tuple[ChaosReplica, ...]:
+        """All processes, running or not."""
+        return (self.primary, self.standby, self.unelected)
 
-    def notice(self, who: str, record: Record) -> None:
-        """A step of unmoor never crashes, whatever it finds; what it promises is kept."""
+    def check_step(self, identity: str, record: StepRecord) -> None:
+        """Check that a step did not crash and that its nominations are valid."""
         if record.crash:
-            last = record.crash.strip().splitlines()[-1]
-            self.checkers.breach("no-step-crashes", f"{record.reconciler} {record.key}: {last}")
-        promised = promises.promised_by(who, record)
-        if promised is not None:
-            unseen_s = self.checkers.allowances.unseen_s
-            self._promises.note(promised, self._hung_s(who) + unseen_s)
+            last_line = record.crash.strip().splitlines()[-1]
+            self.checker.report("no-step-crashes", f"{record.reconciler} {record.key}: {last_line}")
+        batch = promises.extract_nominations(identity, record)
+        if batch is not None:
+            watch_lag_s = self.checker.tolerances.watch_lag_s
+            self._nominations.check(batch, self._watch_stall_s(identity) + watch_lag_s)
 
-    def _hung_s(self, who: str) -> float:
-        """For how long a process has heard nothing, 0 for one that hears, or has no watches."""
-        now_s = self.world.clock.now().mono
-        blind = (one.api.blind_since for one in self.members if one.who == who)
-        return max((now_s - since for since in blind if since is not None), default=0.0)
+    def _watch_stall_s(self, identity: str) -> float:
+        """Return for how long a process's watches have been hanging, or 0."""
+        now_s = self.env.clock.now().mono
+        stale_since = (
+            replica.api.stale_since for replica in self.replicas if replica.identity == identity
+        )
+        return max((now_s - since for since in stale_since if since is not None), default=0.0)
 
     async def run(self, until_s: float) -> None:
-        """Let it all happen, until ``until_s``."""
-        for kind, times in sorted(self.draw.mischief.items()):
+        """Schedule the scenario's chaos events before ``until_s``, and run them."""
+        for kind, times in sorted(self.scenario.chaos_events.items()):
             for _ in range(times):
-                self._plan(self._dice.uniform(FIRST_AT_S, until_s), HAPPENS[kind], kind)
-        while self._agenda:
-            at, _, happen = heapq.heappop(self._agenda)
-            await self.world.clock.sleep(at - self.world.clock.now().mono)
-            await happen()
+                self._schedule_at(self._rng.uniform(WARM_UP_S, until_s), CHAOS_HANDLERS[kind], kind)
+        while self._schedule:
+            at, _, handler = heapq.heappop(self._schedule)
+            await self.env.clock.sleep(at - self.env.clock.now().mono)
+            await handler()
 
-    async def calm(self) -> None:
-        """Good weather from now on, one process, and its clock is right."""
-        for member in self.members:
-            member.api.calm()
-            member.cloud.calm()
-        for member in (self.second, self.third):
-            await member.process.stop()
-            member.process.clock.skew_s = 0.0
-        self.first.process.clock.skew_s = 0.0
-        self.first.trap.disarm()
-        await self.first.start()
+    async def recover(self) -> None:
+        """Disable all faults and leave only the primary running, with a correct clock."""
+        for replica in self.replicas:
+            replica.api.disable_faults()
+            replica.cloud.disable_faults()
+        for replica in (self.standby, self.unelected):
+            await replica.process.stop()
+            replica.process.clock.skew_s = 0.0
+        self.primary.process.clock.skew_s = 0.0
+        self.primary.crash_point.disarm()
+        await self.primary.start()
 
     async def stop(self) -> None:
-        """End all processes; whatever one of them raised is a breach."""
-        for member in self.members:
+        """Kill all processes; an exception from one is a violation."""
+        for replica in self.replicas:
             try:
-                await member.process.kill()
-            except Exception as error:  # noqa: BLE001 - a bug of ours, told like any other
-                self.checkers.breach("no-process-crashes", f"{member.who}: {error!r}")
+                await replica.process.kill()
+            except Exception as error:  # noqa: BLE001  # any exception is reported as a violation
+                self.checker.report("no-process-crashes", f"{replica.identity}: {error!r}")
 
-    def weather(self) -> Counter[str]:
-        """How often each fault has happened."""
+    def fault_counts(self) -> Counter[str]:
+        """Return how often each fault has occurred."""
         counts = Counter(self.counts)
-        for member in self.members:
-            counts.update({f"api {what}": n for what, n in member.api.counts.items()})
-            counts.update({f"cloud {what}": n for what, n in member.cloud.counts.items()})
+        for replica in self.replicas:
+            counts.update({f"api {fault}": total for fault, total in replica.api.counts.items()})
+            counts.update(
+                {f"cloud {fault}": total for fault, total in replica.cloud.counts.items()}
+            )
         return counts
 
-    # The agenda.
+    # Scheduling.
 
-    def _plan(self, at: float, happen: Callable[[Crew], Awaitable[None]], kind: str = "") -> None:
-        async def now() -> None:
+    def _schedule_at(
+        self, at: float, handler: Callable[[ChaosRunner], Awaitable[None]], kind: str = ""
+    ) -> None:
+        async def fire() -> None:
             if kind:
                 self.counts[kind] += 1
-            await happen(self)
+            await handler(self)
 
-        heapq.heappush(self._agenda, (at, next(self._order), now))
+        heapq.heappush(self._schedule, (at, next(self._sequence), fire))
 
-    def _later(
-        self, seconds: tuple[float, float], happen: Callable[[Crew], Awaitable[None]]
+    def _schedule_after(
+        self, seconds: tuple[float, float], handler: Callable[[ChaosRunner], Awaitable[None]]
     ) -> None:
-        self._plan(self.world.clock.now().mono + self._dice.uniform(*seconds), happen)
+        self._schedule_at(self.env.clock.now().mono + self._rng.uniform(*seconds), handler)
 
     async def start(self) -> None:
-        """Start the first process, if it is not running."""
-        await self.first.start()
+        """Start the primary, unless it is running."""
+        await self.primary.start()
 
-    # What happens.
+    # Chaos events.
 
-    async def machine_death(self) -> None:
-        """A machine is gone from one moment to the next."""
+    async def kill_instance(self) -> None:
+        """Terminate a random instance without notice."""
         running = [
-            one["metadata"]["name"]
-            for one in self.world.server.store.tables["Instance"].objects.values()
-            if (one.get("status") or {}).get("phase") == "Running"
-            and one["spec"].get("cluster") == CLUSTER
+            instance["metadata"]["name"]
+            for instance in self.env.server.store.tables["Instance"].objects.values()
+            if (instance.get("status") or {}).get("phase") == "Running"
+            and instance["spec"].get("cluster") == CLUSTER
         ]
         if running:
-            await self.world.machines.kill(self._dice.choice(running))
+            await self.env.machines.kill(self._rng.choice(running))
 
-    async def kubelet_crash(self) -> None:
-        """A kubelet is silent for a while; its containers go on."""
-        nodes = [key[1] for key in self.world.server.store.tables["Node"].objects]
+    async def crash_kubelet(self) -> None:
+        """Stop a random kubelet for a while; its containers keep running."""
+        nodes = [key[1] for key in self.env.server.store.tables["Node"].objects]
         if nodes:
-            self.world.kubelets.crash(self._dice.choice(nodes), self._dice.uniform(10, 400))
+            self.env.kubelets.crash(self._rng.choice(nodes), self._rng.uniform(10, 400))
 
     async def restart(self) -> None:
-        """SIGTERM, and up again."""
-        await self.first.process.stop()
-        self._later((0.0, 30.0), Crew.start)
+        """Stop the primary gracefully and restart it later."""
+        await self.primary.process.stop()
+        self._schedule_after((0.0, 30.0), ChaosRunner.start)
 
     async def kill(self) -> None:
-        """SIGKILL: now, or before or after one of its next writes."""
-        first = self.first
-        if self._dice.randrange(3) == 0:
-            await first.process.kill()
-            self._later((0.0, 60.0), Crew.start)
+        """Kill the primary now, or just before or after one of its next writes."""
+        primary = self.primary
+        if self._rng.randrange(3) == 0:
+            await primary.process.kill()
+            self._schedule_after((0.0, 60.0), ChaosRunner.start)
             return
-        sprung = asyncio.Event()
+        crashed = asyncio.Event()
 
-        def spring() -> None:
-            first.process.cut()
-            sprung.set()
+        def on_crash() -> None:
+            primary.process.disconnect()
+            crashed.set()
 
-        first.trap.arm(
-            self._dice.randint(1, 8), self._dice.choice((When.BEFORE, When.AFTER)), spring
+        primary.crash_point.arm(
+            self._rng.randint(1, 8),
+            self._rng.choice((CrashTiming.BEFORE, CrashTiming.AFTER)),
+            on_crash,
         )
         try:
-            async with asyncio.timeout(TRAPPED_S):
-                await sprung.wait()
+            async with asyncio.timeout(CRASH_POINT_TIMEOUT_S):
+                await crashed.wait()
         except TimeoutError:
-            first.trap.disarm()
+            primary.crash_point.disarm()
             return
-        await first.process.kill()
-        self._later((0.0, 60.0), Crew.start)
+        await primary.process.kill()
+        self._schedule_after((0.0, 60.0), ChaosRunner.start)
 
-    async def wipe(self) -> None:
-        """Everything that may be forgotten is forgotten."""
-        for member in self.members:
-            if member.process.is_running and member.process.controller is not None:
-                member.process.controller.loop.forget()
+    async def drop_memory(self) -> None:
+        """Drop all non-essential in-memory state."""
+        for replica in self.replicas:
+            if replica.process.is_running and replica.process.controller is not None:
+                replica.process.controller.loop.clear_memory()
 
-    async def join(self) -> None:
-        """A second instance, well-behaved: it waits for the lease."""
-        await self.second.start()
-        self._later((60.0, 900.0), Crew.part)
+    async def start_standby(self) -> None:
+        """Start a second process that waits for the lease."""
+        await self.standby.start()
+        self._schedule_after((60.0, 900.0), ChaosRunner.stop_standby)
 
-    async def part(self) -> None:
-        """The second instance ends, one way or the other."""
+    async def stop_standby(self) -> None:
+        """Stop or kill the standby."""
         await (
-            self.second.process.kill() if self._dice.randrange(2) else self.second.process.stop()
+            self.standby.process.kill() if self._rng.randrange(2) else self.standby.process.stop()
         )
 
-    async def intrude(self) -> None:
-        """Another instance that does not care for the lease, for moments."""
-        await self.third.start()
-        self._later((5.0, 120.0), Crew.leave)
+    async def start_unelected(self) -> None:
+        """Briefly run a process that ignores the lease."""
+        await self.unelected.start()
+        self._schedule_after((5.0, 120.0), ChaosRunner.kill_unelected)
 
-    async def leave(self) -> None:
-        """It ends."""
-        await self.third.process.kill()
+    async def kill_unelected(self) -> None:
+        """Kill the process that ignores the lease."""
+        await self.unelected.process.kill()
 
-    async def skew(self) -> None:
-        """A clock that is wrong from now on."""
-        self._set_skew(self._dice.uniform(-120.0, 120.0))
+    async def skew_clock(self) -> None:
+        """Give a random process a random clock skew."""
+        self._set_skew(self._rng.uniform(-120.0, 120.0))
 
-    async def jump(self) -> None:
-        """A clock that is set right, or wrong, at once."""
-        self._set_skew(self._dice.choice((0.0, -90.0, -20.0, 20.0, 45.0, 600.0)))
+    async def jump_clock(self) -> None:
+        """Step a random process's clock to one of several fixed offsets."""
+        self._set_skew(self._rng.choice((0.0, -90.0, -20.0, 20.0, 45.0, 600.0)))
 
     def _set_skew(self, skew_s: float) -> None:
-        allowances = self.checkers.allowances
-        allowances.skew_s = max(allowances.skew_s, abs(skew_s))
-        self._dice.choice(self.members).process.clock.skew_s = skew_s
+        tolerances = self.checker.tolerances
+        tolerances.skew_s = max(tolerances.skew_s, abs(skew_s))
+        self._rng.choice(self.replicas).process.clock.skew_s = skew_s
 
-    async def server_restart(self) -> None:
-        """All watches end, and sometimes the history is gone, too."""
-        if self._dice.randrange(2):
-            self.world.server.compact()
-        self.world.server.close_watches()
+    async def restart_server(self) -> None:
+        """Close all watches, and sometimes compact the event history."""
+        if self._rng.randrange(2):
+            self.env.server.compact()
+        self.env.server.close_watches()
 
 
-HAPPENS: dict[str, Callable[[Crew], Awaitable[None]]] = {
-    "machine death": Crew.machine_death,
-    "kubelet crash": Crew.kubelet_crash,
-    "restart": Crew.restart,
-    "kill": Crew.kill,
-    "memory wiped": Crew.wipe,
-    "two instances": Crew.join,
-    "two instances without a lease": Crew.intrude,
-    "skew": Crew.skew,
-    "clock jump": Crew.jump,
-    "server restart": Crew.server_restart,
+CHAOS_HANDLERS: dict[str, Callable[[ChaosRunner], Awaitable[None]]] = {
+    "machine death": ChaosRunner.kill_instance,
+    "kubelet crash": ChaosRunner.crash_kubelet,
+    "restart": ChaosRunner.restart,
+    "kill": ChaosRunner.kill,
+    "memory wiped": ChaosRunner.drop_memory,
+    "two instances": ChaosRunner.start_standby,
+    "two instances without a lease": ChaosRunner.start_unelected,
+    "skew": ChaosRunner.skew_clock,
+    "clock jump": ChaosRunner.jump_clock,
+    "server restart": ChaosRunner.restart_server,
 }

@@ -1,10 +1,8 @@
-"""When did anything change that decides who may be where, and for whom does that matter?
+"""Records when state that affects scheduling last changed.
 
-What a process plans is held against it only where it can have known: of the place in question, and,
-for a pod that looks at others, of those whom it looks at and of the nodes that they are on. All
-else may change as often as it likes.
-
-Must not: judge whether a pod fits.
+A nomination counts as a violation only if the process could have known the relevant state: the
+target node and, for a pod with topology constraints, the related pods and their nodes. Unrelated
+changes excuse nothing.
 """
 
 from __future__ import annotations
@@ -15,17 +13,17 @@ from typing import Any
 
 import msgspec
 
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.wish import Wish, required_apart
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.wish import PodInfo, required_anti_affinity
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.sim import truth as true
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.truth import GroundTruth
 
-OF_THE_PLACE = frozenset(
+NODE_LOCAL_CONSTRAINTS = frozenset(
     (
         Constraint.UNSCHEDULABLE,
         Constraint.TAINT,
@@ -38,137 +36,147 @@ OF_THE_PLACE = frozenset(
         Constraint.INSTANCE_TYPE,
     )
 )
-"""For these a place refuses by what it is, and by who is on it: nothing elsewhere matters."""
-OF_COMPANY = frozenset((Constraint.SPREAD, Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY))
-"""For these it refuses by where other pods are, too."""
+"""Constraints that depend only on the node and its pods."""
+TOPOLOGY_CONSTRAINTS = frozenset(
+    (Constraint.SPREAD, Constraint.POD_AFFINITY, Constraint.POD_ANTI_AFFINITY)
+)
+"""Constraints that also depend on pods elsewhere."""
 
 
-class News:
-    """The times of the last changes, in seconds of the world."""
+class ChangeLog:
+    """The times of the last changes, in simulated seconds."""
 
-    def __init__(self, truth: Truth) -> None:
-        """Nothing has changed yet."""
+    def __init__(self, truth: GroundTruth) -> None:
+        """Start with no changes."""
         self._truth = truth
-        self._last = -inf
-        self._at: dict[str, float] = {}
-        """Of a node, or a machine, or who is there; by name."""
-        self._daemons = -inf
-        self._sites = -inf
-        """Of any node, machine or Provisioner: where pods are counted, and may yet be."""
-        self._people: dict[Hashable, tuple[Pod, float]] = {}
-        """Of where pods are that look the same to others: one of them, and when."""
+        self._any_changed_at = -inf
+        self._changed_at: dict[str, float] = {}
+        """By name: the last change to a node or Machine, or to its pods."""
+        self._daemon_sets_changed_at = -inf
+        self._nodes_changed_at = -inf
+        """The last change to any node, Machine or Provisioner, which define the domains."""
+        self._signatures: dict[Hashable, tuple[Pod, float]] = {}
+        """By pod signature: a sample pod, and when such pods last changed."""
 
-    def observe(self, entry: Entry) -> None:
-        """Take a write; a machine that unmoor makes is its own doing."""
-        old = None if entry.old is None else _decisive(entry.old)
-        new = None if entry.type == "DELETED" else _decisive(entry.obj)
-        is_unheard = old == new and not _is_waiting_pod_gone(entry)
-        if is_unheard or self._is_made_by_unmoor(entry):
+    def observe(self, entry: WriteRecord) -> None:
+        """Record a write. unmoor's own Machine creations are ignored."""
+        old = None if entry.old is None else _scheduling_fields(entry.old)
+        new = None if entry.type == "DELETED" else _scheduling_fields(entry.obj)
+        is_irrelevant = old == new and not _is_pending_pod_deleted(entry)
+        if is_irrelevant or self._is_created_by_unmoor(entry):
             return
-        now = self._last = self._truth.time_s()
+        now = self._any_changed_at = self._truth.time_s()
         match entry.obj["kind"]:
             case "Pod":
                 if node := entry.obj["spec"].get("nodeName"):
-                    self._at[node] = now
-                self._note_people(entry, now)
+                    self._changed_at[node] = now
+                self._record_signatures(entry, now)
             case "DaemonSet":
-                self._daemons = now
+                self._daemon_sets_changed_at = now
             case _:
-                self._at[true.name(entry.obj)] = self._sites = now
+                self._changed_at[raw.name(entry.obj)] = self._nodes_changed_at = now
 
-    def _note_people(self, entry: Entry, now: float) -> None:
-        """Pods like this one, and like it was, are not all where they were."""
+    def _record_signatures(self, entry: WriteRecord, now: float) -> None:
+        """Record a change for the pod's signature, and for its previous one if that differs."""
         pods = [entry.obj]
-        if entry.old is not None and _looks_of(entry.old) != _looks_of(entry.obj):
+        if entry.old is not None and _pod_signature(entry.old) != _pod_signature(entry.obj):
             pods.append(entry.old)
         for pod in pods:
-            looks = _looks_of(pod)
-            known = self._people.get(looks)
-            self._people[looks] = (true.typed(pod) if known is None else known[0], now)
+            signature = _pod_signature(pod)
+            cached = self._signatures.get(signature)
+            self._signatures[signature] = (raw.typed(pod) if cached is None else cached[0], now)
 
-    def _is_made_by_unmoor(self, entry: Entry) -> bool:
+    def _is_created_by_unmoor(self, entry: WriteRecord) -> bool:
         is_new = entry.obj.get("kind") == "Machine" and entry.type == "ADDED"
-        return is_new and true.uid(entry.obj) in self._truth.made
+        return is_new and raw.uid(entry.obj) in self._truth.created_machines
 
     @property
-    def of_daemons(self) -> float:
-        """When a DaemonSet last came, changed or went."""
-        return self._daemons
+    def daemon_sets_changed_at(self) -> float:
+        """When a DaemonSet was last created, changed or deleted."""
+        return self._daemon_sets_changed_at
 
-    def of_place(self, place: str) -> float:
-        """When a node or machine last changed, or who is there, or what DaemonSets ask there.
+    def target_changed_at(self, target: str) -> float:
+        """Return when a node or Machine, its pods or any DaemonSet last changed.
 
-        ``place``: ``node/NAME`` or ``machine/NAME``.
+        ``target`` is ``node/NAME`` or ``machine/NAME``.
         """
-        here = (self._at.get(name, -inf) for name in self._names_of(place))
-        return max(self._daemons, *here)
+        times = (self._changed_at.get(name, -inf) for name in self._aliases(target))
+        return max(self._daemon_sets_changed_at, *times)
 
-    def _names_of(self, place: str) -> Iterable[str]:
-        """Its own, and that of the node that a machine has become, or of a node's machine."""
-        kind, _, name = place.partition("/")
+    def _aliases(self, target: str) -> Iterable[str]:
+        """Return the target's name and that of its node or Machine."""
+        kind, _, name = target.partition("/")
         if kind == "machine":
             machine = self._truth.get("Machine", name) or {}
             provider_id = (machine.get("status") or {}).get("providerID", "")
             nodes = self._truth.all("Node") if provider_id else ()
-            others = [one for one in nodes if one["spec"].get("providerID") == provider_id]
+            counterparts = [
+                candidate
+                for candidate in nodes
+                if candidate["spec"].get("providerID") == provider_id
+            ]
         else:
             node = self._truth.get("Node", name) or {"spec": {}}
-            others = self._truth.machines_of(node["spec"].get("providerID", ""))
-        return [name, *map(true.name, others)]
+            counterparts = self._truth.machines_for(node["spec"].get("providerID", ""))
+        return [name, *map(raw.name, counterparts)]
 
-    def of_company(self, wish: Wish) -> float:
-        """When anything last changed about where those are whom the pod looks at, or who look at
-        it; and about which nodes there are.
-        """
-        meant = [one.selection for one in wish.spreads]
-        meant += [term.selection for group in (*wish.near, wish.apart) for term in group]
-        found = self._sites
-        for person, at in self._people.values():
-            shunned = required_apart(person, View.of())
-            if any(one.has(person) for one in meant) or any(
-                term.selection.has(wish.pod) for term in shunned
+    def topology_changed_at(self, pod_info: PodInfo) -> float:
+        """Return when the nodes, or pods related to this one by a constraint, last changed."""
+        selections = [spread.pod_selector for spread in pod_info.spreads]
+        selections += [
+            term.pod_selector
+            for group in (*pod_info.pod_affinity, pod_info.pod_anti_affinity)
+            for term in group
+        ]
+        changed_at = self._nodes_changed_at
+        for pod, at in self._signatures.values():
+            anti_affinity = required_anti_affinity(pod, View.from_objects())
+            if any(selection.matches_pod(pod) for selection in selections) or any(
+                term.pod_selector.matches_pod(pod_info.pod) for term in anti_affinity
             ):
-                found = max(found, at)
-        return found
+                changed_at = max(changed_at, at)
+        return changed_at
 
-    def of_refusal(self, one: Refusal, place: str, wish: Wish) -> float:
-        """When anything last changed for which the place might refuse the pod for this reason."""
-        is_apart = one.constraint is Constraint.POD_ANTI_AFFINITY
-        if one.constraint in OF_THE_PLACE or (is_apart and one.subject == names.HOSTNAME):
-            return self.of_place(place)
-        if one.constraint in OF_COMPANY:
-            return max(self.of_place(place), self.of_company(wish))
-        return self._last
+    def failure_changed_at(self, failure: FilterFailure, target: str, pod_info: PodInfo) -> float:
+        """Return when the state behind this filter failure last changed."""
+        is_anti_affinity = failure.constraint is Constraint.POD_ANTI_AFFINITY
+        if failure.constraint in NODE_LOCAL_CONSTRAINTS or (
+            is_anti_affinity and failure.subject == names.HOSTNAME
+        ):
+            return self.target_changed_at(target)
+        if failure.constraint in TOPOLOGY_CONSTRAINTS:
+            return max(self.target_changed_at(target), self.topology_changed_at(pod_info))
+        return self._any_changed_at
 
 
-def _is_waiting_pod_gone(entry: Entry) -> bool:
-    """Others may have been promised their places for its sake."""
+def _is_pending_pod_deleted(entry: WriteRecord) -> bool:
+    """Other pods' nominations may have depended on the deleted pod."""
     obj = entry.obj
     is_waiting = obj.get("kind") == "Pod" and not obj["spec"].get("nodeName")
-    return is_waiting and (entry.type == "DELETED" or true.is_deleting(obj))
+    return is_waiting and (entry.type == "DELETED" or raw.is_deleting(obj))
 
 
-def _looks_of(pod: JSON) -> Hashable:
-    """What others see of it."""
+def _pod_signature(pod: JSON) -> Hashable:
+    """Return the fields that other pods' constraints depend on."""
     meta = pod["metadata"]
     anti = (pod["spec"].get("affinity") or {}).get("podAntiAffinity")
-    seen = (meta.get("namespace", ""), meta.get("labels"), anti)
-    return msgspec.json.encode(seen, order="sorted")
+    signature = (meta.get("namespace", ""), meta.get("labels"), anti)
+    return msgspec.json.encode(signature, order="sorted")
 
 
-def _decisive(obj: JSON) -> Any:
-    """All of an object that decides who may be where; None when it does not."""
+def _scheduling_fields(obj: JSON) -> Any:
+    """Return the fields that affect scheduling, or None if there are none."""
     meta, status = obj["metadata"], obj.get("status") or {}
     match obj.get("kind"):
         case "Pod" if obj["spec"].get("nodeName"):
-            is_over = status.get("phase") in true.TERMINAL
-            return [obj["spec"], meta.get("labels"), true.is_deleting(obj), is_over]
+            is_terminal = status.get("phase") in raw.TERMINAL_POD_PHASES
+            return [obj["spec"], meta.get("labels"), raw.is_deleting(obj), is_terminal]
         case "Node":
-            return true.room_of(obj)
+            return raw.node_scheduling_fields(obj)
         case "Machine":
-            said = {key: value for key, value in status.items() if key != "conditions"}
-            return [said, true.is_deleting(obj)]
+            status_fields = {key: value for key, value in status.items() if key != "conditions"}
+            return [status_fields, raw.is_deleting(obj)]
         case "Provisioner" | "DaemonSet":
-            return [obj.get("spec"), true.is_deleting(obj)]
+            return [obj.get("spec"), raw.is_deleting(obj)]
         case _:
             return None

@@ -1,10 +1,8 @@
-"""How does a simulated cluster run before somebody's eyes? On a loop with a speed.
+"""An event loop whose clock runs at a configurable multiple of real time.
 
-Its time is the only time that the cluster has: actors, cloud, API server and unmoor wait on it and
-read it, so all of them are as fast as each other. At ``JUMPING`` nothing is waited for, as in
-virtual time; at 1 the loop's second is everybody's. Sockets and signals are served at any speed.
-
-Must not: know what runs on it.
+Controllers, cloud, API server and unmoor all read this clock, so they run at the same speed. At
+``MAX_SPEED`` waits are skipped, as in virtual time; at 1 the loop runs in real time. Sockets and
+signals are served at any speed.
 """
 
 from __future__ import annotations
@@ -17,12 +15,12 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
-JUMPING = inf
-"""Simulated seconds in a second when there is nothing to look at."""
+MAX_SPEED = inf
+"""The speed at which the loop skips every wait."""
 
 
 class _PacedSelector(selectors.DefaultSelector):
-    """Waits for its share of what the loop would have waited."""
+    """Scales the loop's timeouts by its speed."""
 
     def __init__(self, loop: PacedLoop) -> None:
         super().__init__()
@@ -31,7 +29,7 @@ class _PacedSelector(selectors.DefaultSelector):
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if timeout is None or timeout <= 0:
             return super().select(timeout)
-        if self._loop.speed != JUMPING:
+        if self._loop.speed != MAX_SPEED:
             return super().select(timeout / self._loop.speed)
         ready = super().select(0)
         if not ready:
@@ -40,45 +38,45 @@ class _PacedSelector(selectors.DefaultSelector):
 
 
 class PacedLoop(asyncio.SelectorEventLoop):
-    """An event loop whose clock starts at 0 and runs ``speed`` times as fast as the machine's."""
+    """An event loop whose clock starts at 0 and runs ``speed`` times faster than real time."""
 
-    def __init__(self, speed: float = JUMPING) -> None:
-        """Start at time 0. ``speed``: simulated seconds in a second, above 0."""
+    def __init__(self, speed: float = MAX_SPEED) -> None:
+        """Start at time 0. ``speed`` is simulated seconds per real second, above 0."""
         self._speed = speed
-        self._then_s = 0.0
-        self._since_s = super().time()
+        self._base_sim_s = 0.0
+        self._base_real_s = super().time()
         super().__init__(_PacedSelector(self))
 
     def time(self) -> float:
-        """Simulated seconds since the beginning."""
-        if self._speed == JUMPING:
-            return self._then_s
-        return self._then_s + (super().time() - self._since_s) * self._speed
+        """Return simulated seconds since the start."""
+        if self._speed == MAX_SPEED:
+            return self._base_sim_s
+        return self._base_sim_s + (super().time() - self._base_real_s) * self._speed
 
     @property
     def speed(self) -> float:
-        """Simulated seconds in a second, from now on; no time is lost or won by a change."""
+        """Simulated seconds per real second. Changing it does not move the clock."""
         return self._speed
 
     @speed.setter
     def speed(self, speed: float) -> None:
-        """Run so fast from now on: simulated seconds in a second, above 0."""
-        self._then_s, self._since_s = self.time(), super().time()
+        """Set the speed from now on; it must be above 0."""
+        self._base_sim_s, self._base_real_s = self.time(), super().time()
         self._speed = speed
 
     def skip(self, seconds: float) -> None:
-        """Let time pass at once."""
-        self._then_s += seconds
+        """Advance the clock without waiting."""
+        self._base_sim_s += seconds
 
 
-def running() -> PacedLoop:
-    """The loop that runs now, which must be one of these."""
+def get_running_loop() -> PacedLoop:
+    """Return the running loop, which must be a PacedLoop."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, PacedLoop), "runs on a paced loop only"
     return loop
 
 
 def run(main: Coroutine[Any, Any, T]) -> T:
-    """Run ``main`` to its end; it begins jumping, and sets the speed itself."""
+    """Run ``main`` to completion. The loop starts at ``MAX_SPEED``; ``main`` can change it."""
     with asyncio.Runner(loop_factory=PacedLoop) as runner:
         return runner.run(main)

@@ -1,9 +1,7 @@
-"""What the rules about commands must know of the past, and of whom a node's deletion is.
+"""The history of disruption commands, and which command deleted which node.
 
-A command is past its last look when its phase becomes ``Deleting``: what was so for long enough by
-then, it must have known.
-
-Must not: judge.
+A command has passed validation when its phase becomes ``Deleting``. It must have known any state
+that had been stable for long enough by then.
 """
 
 from __future__ import annotations
@@ -13,109 +11,113 @@ from collections.abc import Iterator
 
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.sim import truth as true
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.truth import GroundTruth
 
 
-class Past:
-    """``decided_at``: when each command, by uid, was past its last look. ``deleted_for``: the uid
-    of the command that each node, by uid, was deleted for.
-    """
+class CommandHistory:
+    """``validated_at``: by command UID. ``deleted_for``: node UID to command UID."""
 
-    def __init__(self, truth: Truth, allowances: Allowances) -> None:
-        """Begin with nothing."""
+    def __init__(self, truth: GroundTruth, tolerances: InvariantTolerances) -> None:
+        """Start with an empty history."""
         self.truth = truth
-        self.allowances = allowances
-        self.decided_at: dict[str, float] = {}
+        self.tolerances = tolerances
+        self.validated_at: dict[str, float] = {}
         self.deleted_for: dict[str, str] = {}
-        self._gone: dict[str, tuple[JSON, float]] = {}
-        self.reached: Counter[str] = Counter()
-        """How many commands came how far, as ``METHOD/delete PHASE``."""
+        self._deleted_nodes: dict[str, tuple[JSON, float]] = {}
+        self.coverage: Counter[str] = Counter()
+        """Number of commands that reached each phase, keyed as ``METHOD/delete PHASE``."""
 
-    def deleting_for(self, entry: Entry) -> Iterator[tuple[JSON, JSON]]:
-        """Return node and command when a write of unmoor deletes a node for a command.
+    def deletions_by_command(self, entry: WriteRecord) -> Iterator[tuple[JSON, JSON]]:
+        """Yield (node, command) if unmoor's write deletes a node for a command.
 
-        A node that goes with its machine, or whose machine is gone, has no choice.
+        A node deleted because its Machine or instance is terminating does not count.
         """
         node, truth = entry.old, self.truth
-        if node is None or node.get("kind") != "Node" or true.is_deleting(node):
+        if node is None or node.get("kind") != "Node" or raw.is_deleting(node):
             return
-        if entry.type != "DELETED" and not true.is_deleting(entry.obj):
+        if entry.type != "DELETED" and not raw.is_deleting(entry.obj):
             return
         provider_id = node["spec"].get("providerID", "")
-        machines = truth.machines_of(provider_id)
-        instance = truth.instance_of(provider_id)
-        is_free = machines and not any(true.is_deleting(one) for one in machines)
-        if is_free and instance is not None and not true.is_going(instance):
-            asking = self.asking(node)
-            active = [one for one in asking if true.is_active(one)]
-            # One that a person took away is not what deletes a node that a later one has marked.
-            mark = truth.get("Disruption", true.marks_of(node).get(names.DISRUPTION, ""))
-            named = [one for one in active if mark is not None and true.uid(one) == true.uid(mark)]
-            yield from ((node, command) for command in named or active or asking)
+        machines = truth.machines_for(provider_id)
+        instance = truth.instance_for(provider_id)
+        has_live_machine = machines and not any(raw.is_deleting(machine) for machine in machines)
+        if has_live_machine and instance is not None and not raw.is_terminating(instance):
+            commands = self.commands_for_node(node)
+            active = [command for command in commands if raw.is_active(command)]
+            # Prefer the command named in the node's annotation to one that a user deleted.
+            annotated = truth.get("Disruption", raw.get_annotations(node).get(names.DISRUPTION, ""))
+            named = [
+                command
+                for command in active
+                if annotated is not None and raw.uid(command) == raw.uid(annotated)
+            ]
+            yield from ((node, command) for command in named or active or commands)
 
-    def asking(self, node: JSON) -> list[JSON]:
-        """Return the commands that want a node gone; also those that a person took away lately."""
-        commands = self.truth.commands_since(self.allowances.blind_s)
-        return [one for one in commands if true.uid(node) in uids_of(one)]
+    def commands_for_node(self, node: JSON) -> list[JSON]:
+        """Return the commands that include the node, including recently deleted ones."""
+        commands = self.truth.commands_since(self.tolerances.staleness_s)
+        return [command for command in commands if raw.uid(node) in command_node_uids(command)]
 
-    def node(self, name: str) -> JSON | None:
-        """Return a node, also one that is gone so lately that a process may not know it."""
-        gone, at_s = self._gone.get(name, (None, 0.0))
-        is_news = self.truth.time_s() - at_s < self.allowances.unseen_s
-        return self.truth.get("Node", name) or (gone if is_news else None)
+    def recent_node(self, name: str) -> JSON | None:
+        """Return a node, even if it was deleted too recently for a process to know."""
+        deleted, at_s = self._deleted_nodes.get(name, (None, 0.0))
+        is_recent = self.truth.time_s() - at_s < self.tolerances.watch_lag_s
+        return self.truth.get("Node", name) or (deleted if is_recent else None)
 
-    def known_s(self, command: JSON) -> float:
-        """Return the time from which on it cannot have known of what has changed."""
-        at_s = self.decided_at.get(true.uid(command), self.truth.time_s())
-        return at_s - self.allowances.blind_s
+    def knowledge_cutoff_s(self, command: JSON) -> float:
+        """Return the time after which changes may be unknown to the command."""
+        at_s = self.validated_at.get(raw.uid(command), self.truth.time_s())
+        return at_s - self.tolerances.staleness_s
 
     def known_pods(self, node: JSON, command: JSON) -> list[JSON]:
-        """Return the workload pods on a node that a command must have known of, and that stay."""
-        known_s = self.known_s(command)
+        """Return the node's non-terminating workload pods that the command must have seen."""
+        cutoff_s = self.knowledge_cutoff_s(command)
         return [
             pod
-            for pod in self.truth.pods_on(true.name(node))
-            if true.is_workload(pod)
-            and not true.is_deleting(pod)
-            and self.truth.bound_at.get(true.uid(pod), known_s) < known_s
+            for pod in self.truth.pods_on(raw.name(node))
+            if raw.is_workload(pod)
+            and not raw.is_deleting(pod)
+            and self.truth.bound_at.get(raw.uid(pod), cutoff_s) < cutoff_s
         ]
 
-    def note(self, entry: Entry, who: str) -> None:
-        """Remember a write. ``who``: "" for everybody but unmoor."""
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a write. ``writer`` is "" unless unmoor made it."""
         obj = entry.obj
         if obj.get("kind") == "Disruption" and entry.type != "DELETED":
-            self._note_phase(entry.old, obj)
+            self._record_phase(entry.old, obj)
         if obj.get("kind") == "Node" and entry.type == "DELETED":
-            self._gone[true.name(obj)] = (obj, self.truth.time_s())
-        for node, command in self.deleting_for(entry) if who else ():
-            self.deleted_for[true.uid(node)] = true.uid(command)
+            self._deleted_nodes[raw.name(obj)] = (obj, self.truth.time_s())
+        for node, command in self.deletions_by_command(entry) if writer else ():
+            self.deleted_for[raw.uid(node)] = raw.uid(command)
 
-    def _note_phase(self, old: JSON | None, new: JSON) -> None:
-        phase = phase_of(new)
+    def _record_phase(self, old: JSON | None, new: JSON) -> None:
+        phase = command_phase(new)
         if phase == "Deleting":
-            self.decided_at.setdefault(true.uid(new), self.truth.time_s())
-        if old is None or phase != phase_of(old):
+            self.validated_at.setdefault(raw.uid(new), self.truth.time_s())
+        if old is None or phase != command_phase(old):
             action = "replace" if new["spec"].get("replacements") else "delete"
-            self.reached[f"{new['spec'].get('method', '')}/{action} {phase}"] += 1
+            self.coverage[f"{new['spec'].get('method', '')}/{action} {phase}"] += 1
 
 
-def uids_of(command: JSON) -> list[str]:
-    """Return the nodes of a command, by uid."""
+def command_node_uids(command: JSON) -> list[str]:
+    """Return the UIDs of a command's nodes."""
     return [str(node["uid"]) for node in command["spec"].get("nodes") or ()]
 
 
-def phase_of(command: JSON) -> str:
-    """Return how far it has come."""
+def command_phase(command: JSON) -> str:
+    """Return a command's phase."""
     return str((command.get("status") or {}).get("phase", "Pending"))
 
 
-def mover_of(truth: Truth, pod: JSON) -> JSON | None:
-    """Return the command that moves a pod: the one that its node bears the name of."""
+def evicting_command(truth: GroundTruth, pod: JSON) -> JSON | None:
+    """Return the command named in the annotation of the pod's node, if it has that node."""
     node = truth.get("Node", pod["spec"].get("nodeName", ""))
-    name = true.marks_of(node).get(names.DISRUPTION, "") if node is not None else ""
+    name = raw.get_annotations(node).get(names.DISRUPTION, "") if node is not None else ""
     command = truth.get("Disruption", name) if name else None
-    is_its = node is not None and command is not None and true.uid(node) in uids_of(command)
-    return command if is_its else None
+    owns_node = (
+        node is not None and command is not None and raw.uid(node) in command_node_uids(command)
+    )
+    return command if owns_node else None

@@ -1,45 +1,42 @@
-"""People: whoever deletes, cordons, scales and edits in a simulated cluster, wisely or not.
-
-They stop when they are told to, and then remove what only a person can: budgets that nothing can
-satisfy, and their own holds.
-
-Must not: touch what unmoor alone writes, or know what it is going to do.
-"""
+"""The random user."""
 
 from __future__ import annotations
 
 from unmoor.model import kinds
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.acts import ACTS
-from unmoor.sim.person import Person
+from unmoor.sim.acts import ACTION_HANDLERS
+from unmoor.sim.person import UserClient
 
-LIFETIME = "ttlSecondsUntilExpired"
-CALM_LIFETIME_S = 86_400
-"""Longer than any world lasts: where a node's time may end in the calm, nothing comes to rest."""
+EXPIRATION_TTL = "ttlSecondsUntilExpired"
+RECOVERY_EXPIRATION_TTL_S = 86_400
+"""Longer than any run: a cluster whose nodes keep expiring never converges."""
 
 
-class People(Person):
-    """They act as their habits were drawn, now and then."""
+class RandomUser(UserClient):
+    """Performs the scenario's actions at random intervals."""
 
     async def run(self) -> None:
-        """Act until cancelled."""
-        habits = [what for what, _ in self.drawn.habits]
-        weights = [weight for _, weight in self.drawn.habits]
+        """Perform actions until cancelled."""
+        actions = [action for action, _ in self.scenario.action_weights]
+        weights = [weight for _, weight in self.scenario.action_weights]
         while True:
-            await self.clock.sleep(self.dice.expovariate(1 / self.drawn.pause_s))
-            (what,) = self.dice.choices(habits, weights)
+            await self.clock.sleep(self.rng.expovariate(1 / self.scenario.action_interval_s))
+            (action,) = self.rng.choices(actions, weights)
             try:
-                await ACTS[what](self)
+                await ACTION_HANDLERS[action](self)
             except ApiError:
                 continue
 
-    async def settle(self) -> None:
-        """Remove what would hold a drain for ever, or begin another one all the time."""
+    async def remove_blockers(self) -> None:
+        """Remove whatever would block drains forever or keep starting new ones."""
         for provisioner in await self.all(kinds.PROVISIONERS):
-            if provisioner["spec"].get(LIFETIME, CALM_LIFETIME_S) < CALM_LIFETIME_S:
-                await self.patch(provisioner, {"spec": {LIFETIME: CALM_LIFETIME_S}})
-        for budget in await self.all(kinds.BUDGETS):
-            await self.delete(budget)
+            if (
+                provisioner["spec"].get(EXPIRATION_TTL, RECOVERY_EXPIRATION_TTL_S)
+                < RECOVERY_EXPIRATION_TTL_S
+            ):
+                await self.patch(provisioner, {"spec": {EXPIRATION_TTL: RECOVERY_EXPIRATION_TTL_S}})
+        for pdb in await self.all(kinds.PDBS):
+            await self.delete(pdb)
         for pod in await self.all(kinds.PODS):
             if pod["metadata"].get("finalizers"):
                 await self.patch(pod, {"metadata": {"finalizers": None}})

@@ -1,10 +1,4 @@
-"""What a person has at hand in a simulated cluster: ``kubectl``, and a memory of what was applied.
-
-Each call is one request to the API server, on what is there at that moment; what the server refuses
-is the caller's problem.
-
-Must not: choose what to do (``acts``).
-"""
+"""A user's client."""
 
 from __future__ import annotations
 
@@ -15,67 +9,75 @@ from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.draws import CLUSTER, Draw
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.draws import CLUSTER, SwarmScenario
 from unmoor.sim.manifests import Manifest
-from unmoor.sim.truth import marks_of
+from unmoor.sim.truth import get_annotations
 
-DEADLINES = {"3m": 180.0, "8m": 480.0, "10m": 600.0}
-"""The drain deadlines that can be read, in seconds."""
+DEADLINES_S = {"3m": 180.0, "8m": 480.0, "10m": 600.0}
+"""The valid drain deadlines, in seconds."""
 
 
-class Person:
-    """Everybody who speaks to the server; ``dice`` decide what cannot be looked up."""
+class UserClient:
+    """A user's kubectl, and a record of what was applied. API errors are raised."""
 
-    def __init__(self, api: Api, clock: Clock, drawn: Draw, allowances: Allowances) -> None:
-        """``allowances``: what they do to deadlines and rounds is allowed for."""
+    def __init__(
+        self, api: Api, clock: Clock, scenario: SwarmScenario, tolerances: InvariantTolerances
+    ) -> None:
+        """``tolerances`` is widened when the user changes deadlines or eviction rounds."""
         self.api = api
         self.clock = clock
-        self.drawn = drawn
-        self.dice = Random(f"people/{drawn.seed}")
-        self.allowances = allowances
-        self.provisioners = {ref.name: (ref, body) for ref, body in drawn.provisioners}
-        """The manifests that people keep in their repository."""
+        self.scenario = scenario
+        self.rng = Random(f"people/{scenario.seed}")
+        self.tolerances = tolerances
+        self.provisioners = {ref.name: (ref, body) for ref, body in scenario.provisioners}
+        """The original manifests, for recreating a deleted Provisioner."""
         self.cordons: set[str] = set()
-        """Uids of nodes that a person has cordoned and not let go again."""
-        self._made = 0
-        self.allow_deadline(drawn.settings.get("unmoor.drainDeadline"))
+        """UIDs of the nodes that the user has cordoned and not uncordoned."""
+        self._name_count = 0
+        self.allow_deadline(scenario.settings.get("unmoor.drainDeadline"))
 
-    def another(self, prefix: str) -> str:
-        """A name that nobody has used."""
-        self._made += 1
-        return f"{prefix}{self._made - 1}"
+    def next_name(self, prefix: str) -> str:
+        """Return an unused name."""
+        self._name_count += 1
+        return f"{prefix}{self._name_count - 1}"
 
     def allow_deadline(self, value: str | None) -> None:
-        """Nodes may be drained by force from now on, after that time."""
-        deadline_s = DEADLINES.get(value or "")
+        """Tell the invariants that drains may be forced after this deadline."""
+        deadline_s = DEADLINES_S.get(value or "")
         if deadline_s is not None:
-            known = self.allowances.deadline_s
-            self.allowances.deadline_s = deadline_s if known is None else min(known, deadline_s)
+            current = self.tolerances.deadline_s
+            self.tolerances.deadline_s = deadline_s if current is None else min(current, deadline_s)
 
     def provisioners_with(self, field: str) -> list[str]:
-        """The names of those that set a field of their spec."""
-        return sorted(n for n, (_, body) in self.provisioners.items() if field in body["spec"])
+        """Return the names of the Provisioners that set a spec field."""
+        return sorted(
+            name for name, (_, body) in self.provisioners.items() if field in body["spec"]
+        )
 
-    # Looking.
+    # Reads.
 
     async def all(self, resource: Resource[Any]) -> list[JSON]:
-        """Every object of a kind."""
+        """List every object of a kind."""
         return list((await self.api.list(resource.raw())).items)
 
-    async def our_machines(self) -> list[JSON]:
-        """The Machines of this cluster."""
-        found = await self.all(kinds.MACHINES)
-        return [m for m in found if marks_of(m).get(names.MANAGED_BY) == CLUSTER]
+    async def managed_machines(self) -> list[JSON]:
+        """Return this cluster's Machines."""
+        machines = await self.all(kinds.MACHINES)
+        return [
+            machine
+            for machine in machines
+            if get_annotations(machine).get(names.MANAGED_BY) == CLUSTER
+        ]
 
-    async def our_nodes(self) -> list[JSON]:
-        """The nodes that have a Machine."""
-        return [node for node in await self.all(kinds.NODES) if machine_of(node)]
+    async def nodes_with_machine(self) -> list[JSON]:
+        """Return the nodes that a Machine owns."""
+        return [node for node in await self.all(kinds.NODES) if machine_name(node)]
 
-    # Doing.
+    # Writes.
 
     async def apply(self, *objects: Manifest) -> None:
-        """Create objects; one that is there stays as it is."""
+        """Create objects, leaving existing ones unchanged."""
         for ref, body in objects:
             try:
                 await self.api.create(ref, body)
@@ -84,36 +86,36 @@ class Person:
                     raise
 
     async def patch(self, obj: JSON, body: JSON) -> None:
-        """Merge into an object."""
-        await self.api.patch(ref_of(obj), body)
+        """Apply a merge patch."""
+        await self.api.patch(name_ref(obj), body)
 
     async def delete(self, obj: JSON, options: DeleteOptions = DeleteOptions()) -> None:
         """Delete an object."""
-        await self.api.delete(ref_of(obj), options)
+        await self.api.delete(name_ref(obj), options)
 
-    async def delete_one(self, some: list[JSON]) -> None:
-        """Delete one of several, if there is any."""
-        if some:
-            await self.delete(self.dice.choice(some))
+    async def delete_random(self, candidates: list[JSON]) -> None:
+        """Delete one of the candidates, if there are any."""
+        if candidates:
+            await self.delete(self.rng.choice(candidates))
 
     async def cordon(self, node: JSON) -> None:
-        """``kubectl cordon``."""
+        """Cordon a node."""
         await self.patch(node, {"spec": {"unschedulable": True}})
         self.cordons.add(node["metadata"]["uid"])
 
     async def uncordon(self, node: JSON) -> None:
-        """``kubectl uncordon``."""
+        """Uncordon a node."""
         await self.patch(node, {"spec": {"unschedulable": None}})
         self.cordons.discard(node["metadata"]["uid"])
 
 
-def ref_of(obj: JSON) -> Ref:
-    """By name, as people do."""
+def name_ref(obj: JSON) -> Ref:
+    """Return a reference without a UID, as kubectl uses."""
     meta = obj["metadata"]
     return Ref(obj["kind"], meta["name"], namespace=meta.get("namespace", ""))
 
 
-def machine_of(node: JSON) -> str:
-    """The name of its Machine, "" when it has none."""
+def machine_name(node: JSON) -> str:
+    """Return the name of the node's Machine, or ""."""
     owners = node["metadata"].get("ownerReferences") or []
-    return next((str(one["name"]) for one in owners if one["kind"] == "Machine"), "")
+    return next((str(owner["name"]) for owner in owners if owner["kind"] == "Machine"), "")

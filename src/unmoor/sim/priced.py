@@ -1,9 +1,6 @@
-"""Does no bill rise by consolidation?
+"""Invariants for voluntary disruption: cost, protection, workload cooldown and budgets.
 
-When a command is past its last look, what has come in place of its nodes is there: it costs less
-than they do, by the prices of the offerings that they really are.
-
-Must not: import policy or lifecycle, or write anything.
+They read raw objects and share no code with the policy that they check.
 """
 
 from __future__ import annotations
@@ -12,64 +9,79 @@ from collections.abc import Iterator
 
 from unmoor.model.base import JSON
 from unmoor.sim import past
-from unmoor.sim import truth as true
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.methods import is_for_the_bill
-from unmoor.sim.past import Past
+from unmoor.sim import truth as raw
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.methods import is_cost_driven
+from unmoor.sim.past import CommandHistory
 
 
-class Priced:
-    """What each node of a command costs, also when it is gone since."""
+class CostInvariant:
+    """Consolidation never raises cost.
+
+    When a command passes validation, its replacements exist and cost less than its nodes, at the
+    prices of the offerings actually launched.
+    """
 
     name = "no-bill-rises"
 
-    def __init__(self, known: Past) -> None:
-        """Begin with nothing."""
-        self._truth = known.truth
+    def __init__(self, history: CommandHistory) -> None:
+        """Index the offering prices."""
+        self._truth = history.truth
         self._prices = {
-            (one.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
-            for one in self._truth.types
-            for offering in one.offerings
+            (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
+            for instance_type in self._truth.types
+            for offering in instance_type.offerings
         }
-        self._of_node: dict[str, float] = {}
+        self._node_prices: dict[str, float] = {}
 
-    def broken(self, entry: Entry, who: str) -> Iterator[str]:
-        """Say when a command goes on although what it makes costs more than it saves."""
-        del who
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield a violation if a command proceeds although its replacements are not cheaper."""
+        del writer
         command, old = entry.obj, entry.old
-        if command.get("kind") != "Disruption" or not is_for_the_bill(command):
+        if command.get("kind") != "Disruption" or not is_cost_driven(command):
             return
-        is_decided = past.phase_of(command) == "Deleting" != past.phase_of(old or {})
+        is_validated = past.command_phase(command) == "Deleting" != past.command_phase(old or {})
         launched = (command.get("status") or {}).get("launched") or {}
-        if not is_decided or not launched:
+        if not is_validated or not launched:
             return
         left_out = (command.get("status") or {}).get("leftOut") or {}
-        going = [n for n in command["spec"].get("nodes") or () if n["name"] not in left_out]
-        nodes = (self._truth.get("Node", one["name"]) for one in going)
-        if all(node is None or true.is_deleting(node) for node in nodes):
-            return  # A person has deleted them: their pods need what comes, whatever it costs.
-        known = [self._of_node.get(one["uid"]) for one in going]
-        come = [one for one in self._truth.all("Machine") if true.uid(one) in launched.values()]
-        coming = [self._price(one) for one in come]
-        before, after = sum(one or 0.0 for one in known), sum(one or 0.0 for one in coming)
-        if None in known or None in coming:
+        candidates = [
+            candidate
+            for candidate in command["spec"].get("nodes") or ()
+            if candidate["name"] not in left_out
+        ]
+        nodes = (self._truth.get("Node", candidate["name"]) for candidate in candidates)
+        if all(node is None or raw.is_deleting(node) for node in nodes):
+            return  # A user deleted the nodes, so their pods need the replacements at any price.
+        old_prices = [self._node_prices.get(candidate["uid"]) for candidate in candidates]
+        replacements = [
+            machine
+            for machine in self._truth.all("Machine")
+            if raw.uid(machine) in launched.values()
+        ]
+        new_prices = [self._price(machine) for machine in replacements]
+        before, after = (
+            sum(price or 0.0 for price in old_prices),
+            sum(price or 0.0 for price in new_prices),
+        )
+        if None in old_prices or None in new_prices:
             yield "nobody knows what it costs"
         elif after >= before:
             yield f"what goes costs {before:g} USD/h, and what comes {after:g}"
 
-    def note(self, entry: Entry, who: str) -> None:
-        """Remember what a node costs."""
-        del who
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a node's price, which is needed even after the node is gone."""
+        del writer
         if entry.obj.get("kind") == "Node" and entry.type != "DELETED":
             price = self._price(entry.obj)
             if price is not None:
-                self._of_node[true.uid(entry.obj)] = price
+                self._node_prices[raw.uid(entry.obj)] = price
 
     def _price(self, obj: JSON) -> float | None:
-        """What the instance of a Node or Machine costs."""
+        """Return the price of the instance behind a Node or Machine."""
         holder = obj["spec"] if obj["kind"] == "Node" else obj.get("status") or {}
-        instance = self._truth.instance_of(holder.get("providerID", ""))
+        instance = self._truth.instance_for(holder.get("providerID", ""))
         spec = instance["spec"] if instance is not None else {}
-        where = ("instanceType", "zone", "capacityType")
-        kind, zone, capacity_type = (spec.get(key, "") for key in where)
-        return self._prices.get((kind, zone, capacity_type))
+        keys = ("instanceType", "zone", "capacityType")
+        instance_type, zone, capacity_type = (spec.get(key, "") for key in keys)
+        return self._prices.get((instance_type, zone, capacity_type))

@@ -1,14 +1,10 @@
-"""Is a pod promised a place where it may run, and does it get no second machine while it waits?
+"""Invariants for nominations: the target is feasible, and a pod gets only one Machine.
 
-Whatever provisioning nominates a pod to is judged on the true state of the server, by what
-kube-scheduler would refuse, preferences aside. The oracle is asked, so what is found is a mistake
-in the fast engine, or in what leads to a plan or follows from it; a mistake of the oracle itself is
-for others to find (tests/engine).
+Each nomination is checked against the server's true state with the reference scheduler, ignoring
+preferences. A violation is therefore a bug in the bin packer or in the code around a solve; the
+reference scheduler itself is tested in tests/engine.
 
-What unmoor may not know yet is left out: nothing is said of a pod and a place when something that
-decides about these two has changed not long before the plan was made (``news``).
-
-Must not: import policy, or what decides in lifecycle; or write anything.
+A nomination is skipped if relevant state changed shortly before it was made (``change_log``).
 """
 
 from __future__ import annotations
@@ -22,367 +18,440 @@ from typing import Any
 import msgspec
 
 from unmoor.engine import oracle
-from unmoor.engine.refusal import Constraint, Refusals
-from unmoor.engine.sites import Opened, Standing
-from unmoor.engine.wish import Wish, levels_of, wish_of
+from unmoor.engine.refusal import Constraint, FilterFailures
+from unmoor.engine.sites import ExistingNode, PendingMachine
+from unmoor.engine.wish import PodInfo, build_pod_info, max_relaxation
 from unmoor.lifecycle.effects import Create, Nominate
 from unmoor.model import names
 from unmoor.model.base import JSON, Key
 from unmoor.model.kinds import Resource
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.runtime.story import Record
+from unmoor.runtime.story import StepRecord
 from unmoor.sim import replaced, vacancies
-from unmoor.sim import truth as true
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.news import OF_COMPANY, News
-from unmoor.sim.past import phase_of
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.news import TOPOLOGY_CONSTRAINTS, ChangeLog
+from unmoor.sim.past import command_phase
+from unmoor.sim.truth import GroundTruth
 
-KEPT = "promises-are-kept"
-ROOMY = "a-machine-has-room-for-its-pods"
-ONCE = "a-pod-gets-one-machine"
-PLANNING_S = 1.0
-"""So long a pass over the cluster takes at most, until what it plans is done."""
+NOMINATION_IS_FEASIBLE = "promises-are-kept"
+MACHINE_FITS_ITS_PODS = "a-machine-has-room-for-its-pods"
+ONE_MACHINE_PER_POD = "a-pod-gets-one-machine"
+MAX_PASS_S = 1.0
+"""Maximum time from the start of a pass until its effects are applied."""
 
-MACHINE = "machine/"
+MACHINE_PREFIX = "machine/"
 
-Places = Mapping[str, Sequence[Key]]
-"""``node/NAME`` or ``machine/NAME`` to the pods that are to go there."""
+PodsByTarget = Mapping[str, Sequence[Key]]
+"""Maps ``node/NAME`` or ``machine/NAME`` to the pods nominated to it."""
 
 
-class Promised(msgspec.Struct, frozen=True):
-    """What one look has promised.
+class NominationBatch(msgspec.Struct, frozen=True):
+    """The nominations of one provisioning pass.
 
-    ``made``: the names of machines that it has created. ``failed``: by name, those that it could
-    not create, or does not know to be there, as it wanted them. Nobody is promised anything there,
-    and yet others may have been promised their places for the sake of pods that were to go there.
+    ``created`` names the Machines it created. ``failed`` holds the bodies of those whose creation
+    failed or is unconfirmed. No pod is nominated to these, but other nominations can depend on the
+    pods that were planned for them.
     """
 
-    who: str
+    writer: str
     at_s: float
-    places: Places
-    made: frozenset[str] = frozenset()
+    targets: PodsByTarget
+    created: frozenset[str] = frozenset()
     failed: Mapping[str, JSON] = {}
 
 
-def promised_by(who: str, record: Record) -> Promised | None:
-    """Return what a step has promised, None when it was nothing."""
-    made: set[str] = set()
+def extract_nominations(writer: str, record: StepRecord) -> NominationBatch | None:
+    """Return the nominations in a step's record, or None if there are none."""
+    created: set[str] = set()
     failed: dict[str, JSON] = {}
-    nominated: Places | None = None
+    nominated: PodsByTarget | None = None
     for outcome in record.outcomes:
         match outcome.effect:
             case Create(ref=ref) if outcome.problem is None:
-                made.add(ref.name)
+                created.add(ref.name)
             case Create(ref=ref, body=body):
                 failed[ref.name] = body
-            case Nominate(places=planned):
+            case Nominate(nominations=planned):
                 nominated = planned
             case _:
                 pass
     if nominated is None:
         return None
-    return Promised(who, record.moment.mono, nominated, frozenset(made), failed)
+    return NominationBatch(writer, record.moment.mono, nominated, frozenset(created), failed)
 
 
-class Promises:
-    """What was promised, and when anything changed that decides about places."""
+class NominationChecker:
+    """Checks each batch of nominations against the true state."""
 
-    def __init__(self, truth: Truth, breach: Callable[[str, str], None]) -> None:
-        """Watch the server of ``truth`` from now on; call ``breach`` with a rule, and how."""
+    def __init__(self, truth: GroundTruth, report: Callable[[str, str], None]) -> None:
+        """Observe the server; call ``report`` with an invariant name and a message."""
         self._truth = truth
-        self._breach = breach
-        self._meant: dict[str, tuple[Sequence[Key], float]] = {}
-        """Machines, by uid, that are not launched yet, the pods that they were made for, and since
-        when nothing may be known to whoever has made them."""
-        self._made_for: dict[str, frozenset[str]] = {}
-        """The same of every machine, launched or not: pods by uid."""
-        self._news = News(truth)
-        self._judged: tuple[Places, Mapping[str, JSON]] | None = None
-        """The plan that was judged last, on the world as it still is."""
-        self._judgement: list[Refused] = []
-        self._looked: dict[str, float] = {}
-        """When each command, by name, was no longer one whose nodes are called back (R58)."""
+        self._report = report
+        self._unlaunched: dict[str, tuple[Sequence[Key], float]] = {}
+        """By UID of an unlaunched Machine: its pods, and its creator's knowledge cutoff."""
+        self._intended_pods: dict[str, frozenset[str]] = {}
+        """By UID of any Machine: the UIDs of the pods it was created for."""
+        self._changes = ChangeLog(truth)
+        self._cache_key: tuple[PodsByTarget, Mapping[str, JSON]] | None = None
+        """The last batch checked; reset when the cluster changes."""
+        self._cached_result: list[InfeasibleNomination] = []
+        self._validated_at: dict[str, float] = {}
+        """By command name: when it left Pending, after which its cordons are final (R58)."""
         truth.server.observers.append(self._observe)
 
-    def _observe(self, _resource: Resource[Any], entry: Entry) -> None:
-        if entry.obj.get("kind") in vacancies.LOOKED_AT:
-            self._judged = None
+    def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
+        if entry.obj.get("kind") in vacancies.SCHEDULING_KINDS:
+            self._cache_key = None
         if entry.obj.get("kind") == "Machine":
-            self._look_for_room(entry.obj)
+            self._check_capacity(entry.obj)
         if entry.obj.get("kind") == "Disruption":
-            self._note_command(entry)
-        self._news.observe(entry)
+            self._record_command(entry)
+        self._changes.observe(entry)
 
-    def _note_command(self, entry: Entry) -> None:
-        is_undecided = entry.type != "DELETED" and phase_of(entry.obj) == "Pending"
-        if is_undecided:
-            self._looked.pop(true.name(entry.obj), None)
+    def _record_command(self, entry: WriteRecord) -> None:
+        is_unvalidated = entry.type != "DELETED" and command_phase(entry.obj) == "Pending"
+        if is_unvalidated:
+            self._validated_at.pop(raw.name(entry.obj), None)
         else:
-            self._looked.setdefault(true.name(entry.obj), self._truth.time_s())
+            self._validated_at.setdefault(raw.name(entry.obj), self._truth.time_s())
 
-    def note(self, plan: Promised, blind_s: float) -> None:
-        """Take what was promised."""
+    def check(self, batch: NominationBatch, staleness_s: float) -> None:
+        """Check and record a batch of nominations."""
         truth = self._truth
-        lately = plan.at_s - blind_s - PLANNING_S
-        for one in self._broken(plan, lately):
-            said = "; ".join(map(str, one.why)) or "it is not there"
-            self._breach(KEPT, f"{plan.who}: pod {one.name} was promised {one.place}: {said}")
-        bodies = {key: truth.get("Pod", key[1], key[0]) for key in chain(*plan.places.values())}
-        for place, keys in plan.places.items():
-            if place.removeprefix(MACHINE) in plan.made:
+        cutoff = batch.at_s - staleness_s - MAX_PASS_S
+        for nomination in self._violations(batch, cutoff):
+            message = "; ".join(map(str, nomination.failures)) or "it is not there"
+            self._report(
+                NOMINATION_IS_FEASIBLE,
+                f"{batch.writer}: pod {nomination.name} was promised {nomination.target}: "
+                f"{message}",
+            )
+        bodies = {key: truth.get("Pod", key[1], key[0]) for key in chain(*batch.targets.values())}
+        for target, keys in batch.targets.items():
+            if target.removeprefix(MACHINE_PREFIX) in batch.created:
                 for body in filter(None, map(bodies.get, keys)):
-                    self._compare(plan, body, place, lately)
-        for place, keys in plan.places.items():
-            name = place.removeprefix(MACHINE)
-            if name in plan.failed:
+                    self._check_second_machine(batch, body, target, cutoff)
+        for target, keys in batch.targets.items():
+            name = target.removeprefix(MACHINE_PREFIX)
+            if name in batch.failed:
                 continue
-            known = filter(None, map(bodies.get, keys))
-            uids = [true.uid(body) for body in known if _still_waits(truth, body)]
-            truth.promised.update(dict.fromkeys(uids, (place, plan.at_s)))
-            truth.planned |= {true.uid(one) for one in (truth.get("Machine", name),) if one}
-            made = truth.get("Machine", name) if name in plan.made else None
-            if made is not None:
-                self._meant[true.uid(made)] = (keys, lately)
-                self._made_for[true.uid(made)] = frozenset(uids)
-                self._look_for_room(made)
+            existing = filter(None, map(bodies.get, keys))
+            uids = [raw.uid(body) for body in existing if _still_needs_node(truth, body)]
+            truth.nominations.update(dict.fromkeys(uids, (target, batch.at_s)))
+            truth.nominated_machines |= {
+                raw.uid(machine) for machine in (truth.get("Machine", name),) if machine
+            }
+            created = truth.get("Machine", name) if name in batch.created else None
+            if created is not None:
+                self._unlaunched[raw.uid(created)] = (keys, cutoff)
+                self._intended_pods[raw.uid(created)] = frozenset(uids)
+                self._check_capacity(created)
 
-    def _broken(self, plan: Promised, lately: float) -> Iterator[Refused]:
-        """Whom a place refuses for what was known.
+    def _violations(self, batch: NominationBatch, cutoff: float) -> Iterator[InfeasibleNomination]:
+        """Yield the nominations that the writer could have known to be infeasible.
 
-        A pod that looks at others may also miss one that was refused for what was not; and where
-        they are to be even, a machine that another process has just made is one more place.
+        Topology failures count only if nothing is uncertain: they can follow from another pod's
+        excused failure, or from a Machine that another process just created.
         """
-        made = self._truth.made.values()
-        is_alone = not any(who != plan.who and at >= lately for who, at in made)
-        left = self._refused(plan)
-        known = [self._known(one, lately) for one in left]
-        is_sure = is_alone and None not in known
-        for one, why in zip(left, known, strict=True):
-            if why is not None and (is_sure or not why or why - OF_COMPANY):
-                yield one
+        creations = self._truth.created_machines.values()
+        is_alone = not any(creator != batch.writer and at >= cutoff for creator, at in creations)
+        infeasible = self._cached_infeasible(batch)
+        known_constraints = [
+            self._known_constraints(nomination, cutoff) for nomination in infeasible
+        ]
+        is_certain = is_alone and None not in known_constraints
+        for nomination, constraints in zip(infeasible, known_constraints, strict=True):
+            if constraints is not None and (
+                is_certain or not constraints or constraints - TOPOLOGY_CONSTRAINTS
+            ):
+                yield nomination
 
-    def _known(self, one: Refused, lately: float) -> frozenset[Constraint] | None:
-        """For which reasons whoever may know nothing since ``lately`` knew that it is refused.
+    def _known_constraints(
+        self, nomination: InfeasibleNomination, cutoff: float
+    ) -> frozenset[Constraint] | None:
+        """Return the failed constraints whose inputs last changed before ``cutoff``.
 
-        None: for none of them. No reason: it was known that there is no such place.
+        None means that there are none. An empty set means that the target was known not to exist.
         """
-        if not one.why:
-            return frozenset() if self._news.of_place(one.place) < lately else None
-        news = self._news
-        is_open = self._is_called_back(one.place, lately)
-        known = (
-            r
-            for r in one.why
-            if not (is_open and r.constraint is Constraint.UNSCHEDULABLE)
-            and news.of_refusal(r, one.place, one.wish) < lately
+        if not nomination.failures:
+            return (
+                frozenset() if self._changes.target_changed_at(nomination.target) < cutoff else None
+            )
+        changes = self._changes
+        is_revocable = self._is_cordon_revocable(nomination.target, cutoff)
+        known_failures = (
+            failure
+            for failure in nomination.failures
+            if not (is_revocable and failure.constraint is Constraint.UNSCHEDULABLE)
+            and changes.failure_changed_at(failure, nomination.target, nomination.pod_info) < cutoff
         )
-        return frozenset(reason.constraint for reason in known) or None
+        return frozenset(reason.constraint for reason in known_failures) or None
 
-    def _is_called_back(self, place: str, lately: float) -> bool:
-        """A command has cordoned the node, and lets it go for whoever is to run there (R58)."""
-        node = self._truth.get("Node", place.removeprefix("node/"))
-        by = self._truth.cordoned_by.get(true.uid(node)) if node is not None else None
-        if node is None or by in {None, true.PERSON}:
+    def _is_cordon_revocable(self, target: str, cutoff: float) -> bool:
+        """Return whether a command cordoned the node and would release it for a pod (R58)."""
+        node = self._truth.get("Node", target.removeprefix("node/"))
+        writer = self._truth.cordoned_by.get(raw.uid(node)) if node is not None else None
+        if node is None or writer in {None, raw.USER}:
             return False
-        command = true.marks_of(node).get(names.DISRUPTION, "")
-        return bool(command) and self._looked.get(command, inf) >= lately
+        command = raw.get_annotations(node).get(names.DISRUPTION, "")
+        return bool(command) and self._validated_at.get(command, inf) >= cutoff
 
-    def _refused(self, plan: Promised) -> list[Refused]:
-        """As :func:`refused` says. The same plan, while nothing has changed, is judged once."""
-        asked = (plan.places, plan.failed)
-        if asked != self._judged:
-            self._judgement = list(refused(self._truth, *asked))
-            self._judged = asked
-        return self._judgement
+    def _cached_infeasible(self, batch: NominationBatch) -> list[InfeasibleNomination]:
+        cache_key = (batch.targets, batch.failed)
+        if cache_key != self._cache_key:
+            self._cached_result = list(find_infeasible(self._truth, *cache_key))
+            self._cache_key = cache_key
+        return self._cached_result
 
-    def _compare(self, plan: Promised, pod: JSON, place: str, lately: float) -> None:
-        """With where the pod was to go before: no second machine while that one would take it.
+    def _check_second_machine(
+        self, batch: NominationBatch, pod: JSON, target: str, cutoff: float
+    ) -> None:
+        """Report a new Machine for a pod that still fits on its previously nominated one.
 
-        A pod that was bound since, and whose node goes, has none to come back to.
+        A pod that was bound in between has no nomination to return to.
         """
-        truth, who = self._truth, plan.who
-        before, promised_at = truth.promised.get(true.uid(pod), (place, 0.0))
-        if truth.bound_at.get(true.uid(pod), -inf) > promised_at:
+        truth, writer = self._truth, batch.writer
+        previous, nominated_at = truth.nominations.get(raw.uid(pod), (target, 0.0))
+        if truth.bound_at.get(raw.uid(pod), -inf) > nominated_at:
             return
-        name = before.removeprefix(MACHINE)
-        first = truth.get("Machine", name)
-        if before == place or first is None or true.is_deleting(first) or name in plan.made:
-            return  # It is gone, even though another has its name.
-        if replaced.is_replacement(first):
-            return  # Others have come before it.
-        maker, made_at = truth.made.get(true.uid(first), (who, 0.0))
-        if maker != who and made_at >= lately:
-            return  # It may not know of that one.
-        if truth.bound_at.get(true.uid(pod), -inf) > made_at:
-            return  # It has had another place since, and loses that; others come first now.
-        if true.uid(first) in truth.risen and self._is_taken(plan, pod, before):
+        name = previous.removeprefix(MACHINE_PREFIX)
+        machine = truth.get("Machine", name)
+        if (
+            previous == target
+            or machine is None
+            or raw.is_deleting(machine)
+            or name in batch.created
+        ):
+            return  # The Machine is gone, even if a new one has its name.
+        if replaced.is_replacement(machine):
+            return  # Other pods have priority on a replacement.
+        creator, created_s = truth.created_machines.get(raw.uid(machine), (writer, 0.0))
+        if creator != writer and created_s >= cutoff:
+            return  # The writer may not know that Machine yet.
+        if truth.bound_at.get(raw.uid(pod), -inf) > created_s:
+            return  # The pod was bound since, so other pods now have priority.
+        if raw.uid(machine) in truth.initialized_machines and self._is_full(batch, pod, previous):
             return
-        if self._is_known(first, pod, lately) and self._takes(plan, first, pod, before):
-            self._breach(
-                ONCE, f"{who}: pod {true.name(pod)} had {before} coming up and got {place}"
+        if self._is_fit_known(machine, pod, cutoff) and self._would_fit(
+            batch, machine, pod, previous
+        ):
+            self._report(
+                ONE_MACHINE_PER_POD,
+                f"{writer}: pod {raw.name(pod)} had {previous} coming up and got {target}",
             )
 
-    def _is_taken(self, plan: Promised, pod: JSON, before: str) -> bool:
-        """The machine is up, and others are to run there now, beside whom there is no room.
+    def _is_full(self, batch: NominationBatch, pod: JSON, previous: str) -> bool:
+        """Return whether pods nominated to the now initialized node leave no room for this one.
 
-        It was kept for its pods while it came up. Who cannot leave a node for long is one of many.
+        Capacity is reserved for a Machine's pods only while it is starting.
         """
         truth = self._truth
-        others = plan.places.get(f"node/{vacancies.site_of(truth, before)}", ())
-        key = (pod["metadata"].get("namespace", ""), true.name(pod))
-        together = {before: [*(one for one in others if one != key), key]}
-        return bool(others) and any(one.name == true.name(pod) for one in refused(truth, together))
+        others = batch.targets.get(f"node/{vacancies.scheduling_node_name(truth, previous)}", ())
+        key = (pod["metadata"].get("namespace", ""), raw.name(pod))
+        together = {previous: [*(other for other in others if other != key), key]}
+        return bool(others) and any(
+            nomination.name == raw.name(pod) for nomination in find_infeasible(truth, together)
+        )
 
-    def _is_known(self, machine: JSON, pod: JSON, lately: float) -> bool:
-        """Whether the machine takes this pod is known to whoever may know nothing since ``lately``.
+    def _is_fit_known(self, machine: JSON, pod: JSON, cutoff: float) -> bool:
+        """Return whether the pod's fit on the Machine was knowable at ``cutoff``.
 
-        What the cloud is out of may keep a machine from a zone, and so from pods that look at zones
-        and at each other; all others may go there, whatever it becomes.
+        Insufficient capacity can change the Machine's zone, which matters only to pods with
+        placement constraints.
         """
-        if self._news.of_place(f"{MACHINE}{true.name(machine)}") >= lately:
+        if self._changes.target_changed_at(f"{MACHINE_PREFIX}{raw.name(machine)}") >= cutoff:
             return False
-        if not vacancies.is_choosy(pod):
+        if not vacancies.has_placement_constraints(pod):
             return True
         is_launched = bool((machine.get("status") or {}).get("providerID"))
-        is_sure = is_launched or self._truth.is_in_stock
-        return is_sure and self._news.of_company(_insisting(self._truth, pod)) < lately
+        is_certain = is_launched or self._truth.has_unlimited_capacity
+        return (
+            is_certain
+            and self._changes.topology_changed_at(_required_pod_info(self._truth, pod)) < cutoff
+        )
 
-    def _takes(self, plan: Promised, machine: JSON, pod: JSON, place: str) -> bool:
-        """Whom it was made for comes first; a later pod goes there when all have room together.
+    def _would_fit(self, batch: NominationBatch, machine: JSON, pod: JSON, target: str) -> bool:
+        """Return whether the pod fits. The Machine's intended pods come first; others must all fit.
 
-        Pods that the plan has on other places that were there count for spread and affinity.
+        Pods that the batch nominates to other existing targets count for spread and affinity.
         """
         truth = self._truth
-        mine = self._made_for.get(true.uid(machine), frozenset())
-        is_first = true.uid(pod) in mine
-        meant = [
-            (one["metadata"].get("namespace", ""), true.name(one))
-            for one in truth.all("Pod")
-            if truth.promised.get(true.uid(one), ("", 0.0))[0] == place
-            and (true.uid(one) in mine or not is_first)
+        intended_uids = self._intended_pods.get(raw.uid(machine), frozenset())
+        is_intended = raw.uid(pod) in intended_uids
+        pod_keys = [
+            (other["metadata"].get("namespace", ""), raw.name(other))
+            for other in truth.all("Pod")
+            if truth.nominations.get(raw.uid(other), ("", 0.0))[0] == target
+            and (raw.uid(other) in intended_uids or not is_intended)
         ]
-        meant += [] if is_first else [k for k in plan.places.get(place, ()) if k not in meant]
+        pod_keys += (
+            []
+            if is_intended
+            else [pod_key for pod_key in batch.targets.get(target, ()) if pod_key not in pod_keys]
+        )
         others = {
-            at: [key for key in pods if key not in meant]
-            for at, pods in plan.places.items()
-            if at != place and at.removeprefix(MACHINE) not in plan.made
+            other_target: [key for key in pods if key not in pod_keys]
+            for other_target, pods in batch.targets.items()
+            if other_target != target
+            and other_target.removeprefix(MACHINE_PREFIX) not in batch.created
         }
-        left = [one.name for one in refused(truth, others | {place: meant}) if one.place == place]
-        return true.name(pod) not in left if is_first else not left
+        rejected = [
+            nomination.name
+            for nomination in find_infeasible(truth, others | {target: pod_keys})
+            if nomination.target == target
+        ]
+        return raw.name(pod) not in rejected if is_intended else not rejected
 
-    def _look_for_room(self, machine: JSON) -> None:
-        """As soon as it is known what a machine is. Nobody else can be there yet, unless a
-        DaemonSet has come that nobody knew of, or the answer of the cloud came after the node.
+    def _check_capacity(self, machine: JSON) -> None:
+        """Check that a just launched Machine fits the pods it was created for.
+
+        Skipped if a DaemonSet changed in the meantime, or if the node already has pods because it
+        registered before the launch response arrived.
         """
         if not (machine.get("status") or {}).get("providerID"):
             return
-        name = true.name(machine)
-        meant, lately = self._meant.pop(true.uid(machine), ((), 0.0))
-        node = vacancies.site_of(self._truth, f"{MACHINE}{name}")
-        is_sure = meant and self._news.of_daemons <= lately and not self._truth.pods_on(node)
-        for one in refused(self._truth, {f"{MACHINE}{name}": meant} if is_sure else {}):
-            short = [str(why) for why in one.why if why.constraint is Constraint.RESOURCES]
-            if short:
-                said = f"machine {name} was made for pod {one.name}: {'; '.join(short)}"
-                self._breach(ROOMY, said)
+        name = raw.name(machine)
+        pod_keys, cutoff = self._unlaunched.pop(raw.uid(machine), ((), 0.0))
+        node = vacancies.scheduling_node_name(self._truth, f"{MACHINE_PREFIX}{name}")
+        is_certain = (
+            pod_keys
+            and self._changes.daemon_sets_changed_at <= cutoff
+            and not self._truth.pods_on(node)
+        )
+        for nomination in find_infeasible(
+            self._truth, {f"{MACHINE_PREFIX}{name}": pod_keys} if is_certain else {}
+        ):
+            shortfalls = [
+                str(failure)
+                for failure in nomination.failures
+                if failure.constraint is Constraint.RESOURCES
+            ]
+            if shortfalls:
+                message = (
+                    f"machine {name} was made for pod {nomination.name}: {'; '.join(shortfalls)}"
+                )
+                self._report(MACHINE_FITS_ITS_PODS, message)
 
 
-def expected(truth: Truth, without: Collection[str]) -> dict[str, int]:
-    """Return the machines that take pods of these (uid), which were promised to them last: how many
-    at least. Of choosy ones it can be told of one, where all of them would be taken, and none is to
-    be spread over zones: one more in which a machine could be, and it is to go there.
+def count_pods_per_machine(truth: GroundTruth, pod_uids: Collection[str]) -> dict[str, int]:
+    """Return, by Machine name, a lower bound on the given nominated pods that fit on it.
+
+    Pods with placement constraints count as one, and only if they all fit and none has a zonal
+    spread, which a new Machine in another zone could change.
     """
-    waiting: dict[str, list[JSON]] = {}
+    by_target: dict[str, list[JSON]] = {}
     for pod in truth.all("Pod"):
-        place, _ = truth.promised.get(true.uid(pod), ("", 0.0))
-        if true.uid(pod) in without and place.startswith(MACHINE):
-            waiting.setdefault(place, []).append(pod)
-    found = {}
-    for place, pods in waiting.items():
-        keys = [(pod["metadata"].get("namespace", ""), true.name(pod)) for pod in pods]
-        left = {one.name for one in refused(truth, {place: keys})}
-        plain = [one for one in pods if not vacancies.is_choosy(one) and true.name(one) not in left]
-        if plain or not (left or any(map(vacancies.is_spread_wide, pods))):
-            found[place.removeprefix(MACHINE)] = max(len(plain), 1)
-    return found
+        target, _ = truth.nominations.get(raw.uid(pod), ("", 0.0))
+        if raw.uid(pod) in pod_uids and target.startswith(MACHINE_PREFIX):
+            by_target.setdefault(target, []).append(pod)
+    counts = {}
+    for target, pods in by_target.items():
+        keys = [(pod["metadata"].get("namespace", ""), raw.name(pod)) for pod in pods]
+        rejected = {nomination.name for nomination in find_infeasible(truth, {target: keys})}
+        unconstrained = [
+            pod
+            for pod in pods
+            if not vacancies.has_placement_constraints(pod) and raw.name(pod) not in rejected
+        ]
+        if unconstrained or not (rejected or any(map(vacancies.has_zonal_spread, pods))):
+            counts[target.removeprefix(MACHINE_PREFIX)] = max(len(unconstrained), 1)
+    return counts
 
 
-class Refused(msgspec.Struct, frozen=True):
-    """A pod, by what it insists on, the place that refuses it, and why.
+class InfeasibleNomination(msgspec.Struct, frozen=True):
+    """A pod's required constraints, its target and the filters that fail.
 
-    No reason: there is no such place.
+    No failures means that the target does not exist.
     """
 
-    wish: Wish
-    place: str
-    why: Refusals
+    pod_info: PodInfo
+    target: str
+    failures: FilterFailures
 
     @property
     def name(self) -> str:
-        """That of the pod."""
-        return self.wish.pod.name
+        """The pod's name."""
+        return self.pod_info.pod.name
 
 
-def refused(
-    truth: Truth, places: Places, failed: Mapping[str, JSON] = MappingProxyType({})
-) -> Iterator[Refused]:
-    """Return whom a promised place refuses, however the others come.
+def find_infeasible(
+    truth: GroundTruth, targets: PodsByTarget, failed: Mapping[str, JSON] = MappingProxyType({})
+) -> Iterator[InfeasibleNomination]:
+    """Yield the nominations that stay infeasible after retrying until no more pods fit.
 
-    ``failed``: machines that count as if they were there.
+    The Machines in ``failed`` are treated as existing.
     """
-    where = {key: place for place, keys in places.items() for key in keys}
-    bodies = (truth.get("Pod", name, namespace) for namespace, name in where)
-    pods = [truth.typed(one) for one in bodies if one is not None and _still_waits(truth, one)]
+    target_by_pod = {key: target for target, keys in targets.items() for key in keys}
+    bodies = (truth.get("Pod", name, namespace) for namespace, name in target_by_pod)
+    pods = [
+        truth.typed(body) for body in bodies if body is not None and _still_needs_node(truth, body)
+    ]
     if not pods:
         return
-    run = oracle.Run(vacancies.scene_now(truth, pods, instead=failed))
+    run = oracle.ReferenceScheduler(vacancies.build_true_state(truth, pods, overrides=failed))
     run.watch(pods)
-    sites: dict[str, Standing | Opened] = {site.name: site for site in run.standing}
-    sites |= {site.name: site for site in run.opened}
-    queue = sorted((_least(run, pod) for pod in pods), key=lambda w: oracle.order_of(w.pod, w))
+    nodes: dict[str, ExistingNode | PendingMachine] = {node.name: node for node in run.existing}
+    nodes |= {node.name: node for node in run.machines}
+    queue = sorted(
+        (_fully_relaxed(run, pod) for pod in pods),
+        key=lambda info: oracle.queue_key(info.pod, info),
+    )
 
-    def site_of(wish: Wish) -> Standing | Opened | None:
-        return sites.get(vacancies.site_of(truth, where[wish.pod.key]))
+    def target_node(pod_info: PodInfo) -> ExistingNode | PendingMachine | None:
+        return nodes.get(vacancies.scheduling_node_name(truth, target_by_pod[pod_info.pod.key]))
 
-    is_moving = True
-    while is_moving:
-        left = [wish for wish in queue if _refusals(run, wish, site_of(wish)) is not None]
-        is_moving = len(left) < len(queue)
-        queue = left
-    for wish in queue:
-        yield Refused(wish, where[wish.pod.key], _refusals(run, wish, site_of(wish)) or ())
-
-
-def _insisting(truth: Truth, pod: JSON) -> Wish:
-    """What a pod insists on, wherever it may go."""
-    found: Pod = truth.typed(pod)
-    return wish_of(found, View.of(), levels_of(found))
-
-
-def _least(run: oracle.Run, pod: Pod) -> Wish:
-    """What it insists on."""
-    return run.wish(pod, levels_of(pod, has_soft_taints=run.has_soft_taints))
+    has_progress = True
+    while has_progress:
+        remaining = [
+            pod_info
+            for pod_info in queue
+            if _try_place(run, pod_info, target_node(pod_info)) is not None
+        ]
+        has_progress = len(remaining) < len(queue)
+        queue = remaining
+    for pod_info in queue:
+        yield InfeasibleNomination(
+            pod_info,
+            target_by_pod[pod_info.pod.key],
+            _try_place(run, pod_info, target_node(pod_info)) or (),
+        )
 
 
-def _refusals(run: oracle.Run, wish: Wish, site: Standing | Opened | None) -> Refusals | None:
-    """Put it there, or say why not; None when it is there."""
-    if site is None:
+def _required_pod_info(truth: GroundTruth, pod: JSON) -> PodInfo:
+    """Return the pod's constraints with all preferences relaxed."""
+    typed_pod: Pod = truth.typed(pod)
+    return build_pod_info(typed_pod, View.from_objects(), max_relaxation(typed_pod))
+
+
+def _fully_relaxed(run: oracle.ReferenceScheduler, pod: Pod) -> PodInfo:
+    return run.get_pod_info(pod, max_relaxation(pod, has_soft_taints=run.has_soft_taints))
+
+
+def _try_place(
+    run: oracle.ReferenceScheduler, pod_info: PodInfo, node: ExistingNode | PendingMachine | None
+) -> FilterFailures | None:
+    """Place the pod and return None, or return the filter failures."""
+    if node is None:
         return ()
-    company = run.company(wish)
-    if isinstance(site, Standing):
-        why = oracle.standing_refusals(wish, company, site)
-        if not why:
-            site.put(wish)
-        return why or None
-    found = oracle.fit(wish, company, site)
-    if not isinstance(found, oracle.Fit):
-        return found
-    site.put(wish, found.requirements, found.types)
+    topology = run.get_topology(pod_info)
+    if isinstance(node, ExistingNode):
+        failures = oracle.filter_existing_node(pod_info, topology, node)
+        if not failures:
+            node.add_pod(pod_info)
+        return failures or None
+    result = oracle.fit_machine(pod_info, topology, node)
+    if not isinstance(result, oracle.MachineFit):
+        return result
+    node.add_pod(pod_info, result.requirements, result.types)
     return None
 
 
-def _still_waits(truth: Truth, pod: JSON) -> bool:
+def _still_needs_node(truth: GroundTruth, pod: JSON) -> bool:
     node = pod["spec"].get("nodeName", "")
-    return true.is_workload(pod) and not true.is_deleting(pod) and (not node or node in truth.going)
+    return (
+        raw.is_workload(pod)
+        and not raw.is_deleting(pod)
+        and (not node or node in truth.deleted_nodes)
+    )

@@ -1,9 +1,7 @@
-"""Is each machine that unmoor makes needed, and within its Provisioner's limits?
+"""Invariants for provisioning: each new Machine is needed and within limits.
 
-Plain code on the server's objects, like all that checks: what unmoor may not know yet, since a
-watch hangs or another instance has just acted, is left out of what is held against it.
-
-Must not: import engine, policy or lifecycle, or know where a pod fits (``promises`` does).
+The checks read raw objects and share no code with the policy. They excuse what unmoor cannot know
+yet because a watch hangs or another process has just acted.
 """
 
 from __future__ import annotations
@@ -16,41 +14,49 @@ from unmoor.model import names, resources
 from unmoor.model.base import JSON
 from unmoor.model.resources import Resources
 from unmoor.sim import promises, replaced
-from unmoor.sim import truth as true
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.truth import GroundTruth
 
 
-def needless(truth: Truth, made: JSON, who: str, blind_s: float) -> Iterator[str]:
-    """Say when more machines are made than pods are, or were lately, without a place to go to.
+def check_machine_needed(
+    truth: GroundTruth, created: JSON, writer: str, staleness_s: float
+) -> Iterator[str]:
+    """Yield a violation if there are more new Machines than pods that need capacity.
 
-    A pod has one when a machine that is on its way takes it, and ``who`` must know. It cannot be
-    told of choosy pods: as many of them have one as there are machines that take nobody else.
+    A pod is covered if it fits on an in-flight Machine that ``writer`` must know of. Pods with
+    placement constraints count as one per Machine that covers no other pod.
     """
-    lately = truth.time_s() - blind_s
-    without = truth.without_place(blind_s)
-    taken = promises.expected(truth, without)
-    same_plan, going_there, coming = 0, 0, []
-    for one in truth.all("Machine"):
-        is_coming = not true.is_deleting(one) and not (one.get("status") or {}).get("nodeName")
-        if one is made or true.uid(one) not in truth.made or not is_coming:
+    cutoff = truth.time_s() - staleness_s
+    pending_uids = truth.uids_needing_capacity(staleness_s)
+    pods_per_machine = promises.count_pods_per_machine(truth, pending_uids)
+    same_batch, covered, in_flight = 0, 0, []
+    for machine in truth.all("Machine"):
+        is_in_flight = not raw.is_deleting(machine) and not (machine.get("status") or {}).get(
+            "nodeName"
+        )
+        if machine is created or raw.uid(machine) not in truth.created_machines or not is_in_flight:
             continue
-        if replaced.is_replacement(one) and true.name(one) not in taken:
-            continue  # It is for others.
-        by, at = truth.made[true.uid(one)]
-        if by == who and at > lately and true.uid(one) not in truth.planned:
-            same_plan += 1
-        elif (by == who or at <= lately) and true.name(one) in taken:
-            going_there += taken[true.name(one)]
-            coming.append(true.name(one))
-    if going_there + same_plan + 1 > len(without):
-        pods = ", ".join(without) or "none"
-        said = f"pods without a place: {pods}; machines on their way: {', '.join(coming) or 'none'}"
-        yield f"{said}, for {going_there} of them; made with it: {same_plan}"
+        if replaced.is_replacement(machine) and raw.name(machine) not in pods_per_machine:
+            continue  # Reserved for a command's pods.
+        creator, at = truth.created_machines[raw.uid(machine)]
+        if creator == writer and at > cutoff and raw.uid(machine) not in truth.nominated_machines:
+            same_batch += 1
+        elif (creator == writer or at <= cutoff) and raw.name(machine) in pods_per_machine:
+            covered += pods_per_machine[raw.name(machine)]
+            in_flight.append(raw.name(machine))
+    if covered + same_batch + 1 > len(pending_uids):
+        pods = ", ".join(pending_uids) or "none"
+        message = (
+            f"pods without a place: {pods}; machines on their way: {', '.join(in_flight) or 'none'}"
+        )
+        yield f"{message}, for {covered} of them; made with it: {same_batch}"
 
 
-class Reckoning(msgspec.Struct, frozen=True):
-    """A machine was made: which machines (uid) its Provisioner had then, itself among them, which
-    nodes (uid) without a machine, and what it may have.
+class LimitSnapshot(msgspec.Struct, frozen=True):
+    """A Provisioner's limits when a Machine was created, and what counted against them.
+
+    ``machines`` holds Machine UIDs including the new one; ``nodes`` holds the UIDs of nodes without
+    a Machine.
     """
 
     provisioner: str
@@ -58,126 +64,154 @@ class Reckoning(msgspec.Struct, frozen=True):
     machines: frozenset[str]
     nodes: frozenset[str]
 
-    def breaches(self, has: Resources) -> Iterator[str]:
-        """Say which limit they pass. ``has``: what they have in sum."""
-        for name in resources.exceeds(has, resources.parse_resources(self.limits)):
-            said = f"{resources.render(has)[name]} of {name}, and its limit is {self.limits[name]}"
-            yield f"Provisioner {self.provisioner} would have {said}"
+    def violations(self, usage: Resources) -> Iterator[str]:
+        """Yield a message for each limit that ``usage`` exceeds."""
+        for name in resources.exceeds(usage, resources.parse_resources(self.limits)):
+            message = (
+                f"{resources.render(usage)[name]} of {name}, and its limit is {self.limits[name]}"
+            )
+            yield f"Provisioner {self.provisioner} would have {message}"
 
 
-class Limits:
-    """Does a Provisioner have more than it may? Asked when a machine is made, and once more when it
-    is known what it, or one that was reckoned with, has become.
+class LimitsInvariant:
+    """A Provisioner stays within its limits.
 
-    A machine has what its status says, or its node; before it is launched, what the largest type
-    has that it may become. So however the cloud chooses, what those have that were reckoned with
-    can only become less. A node whose Machine is gone is its Provisioner's all the same (spec 9.4).
+    Checked when a Machine is created, and again when the capacity of any counted Machine becomes
+    known. An unlaunched Machine counts as the largest type it allows, so a launch can only lower
+    the total. A node without a Machine still counts.
     """
 
-    def __init__(self, truth: Truth) -> None:
-        """Nothing was made yet."""
+    def __init__(self, truth: GroundTruth) -> None:
+        """Start with no snapshots."""
         self._truth = truth
-        self._types = {one.name: one for one in truth.types}
-        self._reckonings: dict[str, Reckoning] = {}
-        """By the uid of the machine that was made last of them."""
+        self._types = {instance_type.name: instance_type for instance_type in truth.types}
+        self._snapshots: dict[str, LimitSnapshot] = {}
+        """By the UID of the Machine whose creation took the snapshot."""
 
-    def made(self, machine: JSON, who: str, blind_s: float) -> Iterator[str]:
-        """Say when a machine is made although its Provisioner has as much as it may have.
+    def check_created(self, machine: JSON, writer: str, staleness_s: float) -> Iterator[str]:
+        """Yield a violation if the new Machine exceeds its Provisioner's limits.
 
-        One that a person has written counts once it is launched: there may be no such machine.
+        A Machine created by a user counts only once launched, since its launch may be impossible.
         """
-        truth, owner = self._truth, _provisioner_of(machine)
+        truth, owner = self._truth, _provisioner_name(machine)
         provisioner = truth.get("Provisioner", owner)
         limits = ((provisioner or {}).get("spec", {}).get("limits") or {}).get("resources") or {}
         if not limits:
             return
-        reckoned = {true.uid(machine)}
-        going = replaced.making_way(truth, machine)
-        for one in truth.all("Machine"):
-            provider_id = (one.get("status") or {}).get("providerID", "")
-            by, at = truth.made.get(true.uid(one), ("", truth.time_s()))
-            is_unseen = by != who and at > truth.time_s() - blind_s
-            if _provisioner_of(one) != owner or (is_unseen and not _is_older(truth, one, blind_s)):
+        counted = {raw.uid(machine)}
+        replaced_ids = replaced.replaced_provider_ids(truth, machine)
+        for other in truth.all("Machine"):
+            provider_id = (other.get("status") or {}).get("providerID", "")
+            creator, at = truth.created_machines.get(raw.uid(other), ("", truth.time_s()))
+            is_unseen = creator != writer and at > truth.time_s() - staleness_s
+            if _provisioner_name(other) != owner or (
+                is_unseen and not _is_older(truth, other, staleness_s)
+            ):
                 continue
-            if (not provider_id and true.uid(one) not in truth.made) or provider_id in going:
+            if (
+                not provider_id and raw.uid(other) not in truth.created_machines
+            ) or provider_id in replaced_ids:
                 continue
-            if not true.is_deleting(one) and not _is_leaving(truth, provider_id):
-                reckoned.add(true.uid(one))
-        nodes = (true.uid(one) for one in _alone(truth, owner, blind_s))
-        reckoning = Reckoning(owner, limits, frozenset(reckoned), frozenset(nodes))
-        self._reckonings[true.uid(machine)] = reckoning
-        yield from reckoning.breaches(self._sum(reckoning))
+            if not raw.is_deleting(other) and not _is_node_deleting(truth, provider_id):
+                counted.add(raw.uid(other))
+        nodes = (raw.uid(node) for node in _nodes_without_machine(truth, owner, staleness_s))
+        snapshot = LimitSnapshot(owner, limits, frozenset(counted), frozenset(nodes))
+        self._snapshots[raw.uid(machine)] = snapshot
+        yield from snapshot.violations(self._total_usage(snapshot))
 
-    def changed(self, old: JSON, machine: JSON) -> Iterator[str]:
-        """Say when it turns out to be more than was reckoned with; those that go now, included."""
-        if self._has(old) == self._has(machine):
+    def check_updated(self, old: JSON, machine: JSON) -> Iterator[str]:
+        """Recheck the snapshots that count this Machine, including terminating ones in them."""
+        if self._machine_capacity(old) == self._machine_capacity(machine):
             return
-        there = {true.uid(one) for one in self._truth.all("Machine")}
-        self._reckonings = {uid: one for uid, one in self._reckonings.items() if uid in there}
-        concerned = (o for o in self._reckonings.values() if true.uid(machine) in o.machines)
-        said = (words for one in concerned for words in one.breaches(self._sum(one)))
-        yield from dict.fromkeys(said)
+        existing = {raw.uid(other) for other in self._truth.all("Machine")}
+        self._snapshots = {
+            uid: snapshot for uid, snapshot in self._snapshots.items() if uid in existing
+        }
+        affected = (
+            snapshot
+            for snapshot in self._snapshots.values()
+            if raw.uid(machine) in snapshot.machines
+        )
+        messages = (
+            message
+            for snapshot in affected
+            for message in snapshot.violations(self._total_usage(snapshot))
+        )
+        yield from dict.fromkeys(messages)
 
-    def _sum(self, reckoning: Reckoning) -> Resources:
-        """Of all that are there. An instance counts once."""
-        found: list[Resources] = []
+    def _total_usage(self, snapshot: LimitSnapshot) -> Resources:
+        """Sum the snapshot's objects that still exist, counting each instance once."""
+        capacities: list[Resources] = []
         seen: set[str] = set()
-        for one in self._truth.all("Machine"):
-            provider_id = (one.get("status") or {}).get("providerID", "")
-            if true.uid(one) in reckoning.machines and provider_id not in seen:
+        for machine in self._truth.all("Machine"):
+            provider_id = (machine.get("status") or {}).get("providerID", "")
+            if raw.uid(machine) in snapshot.machines and provider_id not in seen:
                 seen |= {provider_id} - {""}
-                found.append(self._has(one))
-        for node in self._truth.all("Node") if reckoning.nodes else ():
-            if true.uid(node) in reckoning.nodes and node["spec"]["providerID"] not in seen:
+                capacities.append(self._machine_capacity(machine))
+        for node in self._truth.all("Node") if snapshot.nodes else ():
+            if raw.uid(node) in snapshot.nodes and node["spec"]["providerID"] not in seen:
                 seen.add(node["spec"]["providerID"])
-                found.append(resources.parse_resources(node["status"].get("capacity") or {}))
-        return resources.total(found)
+                capacities.append(resources.parse_resources(node["status"].get("capacity") or {}))
+        return resources.total(capacities)
 
-    def _has(self, machine: JSON) -> Resources:
+    def _machine_capacity(self, machine: JSON) -> Resources:
         status = machine.get("status") or {}
         provider_id = status.get("providerID", "")
         if provider_id:
-            nodes = _nodes_of(self._truth, provider_id)
-            told = (status, *(node.get("status") or {} for node in nodes))
-            has: JSON = next((one["capacity"] for one in told if one.get("capacity")), {})
-            return resources.parse_resources(has)
+            nodes = _nodes_for_instance(self._truth, provider_id)
+            statuses = (status, *(node.get("status") or {} for node in nodes))
+            capacity: JSON = next(
+                (source["capacity"] for source in statuses if source.get("capacity")), {}
+            )
+            return resources.parse_resources(capacity)
         labels = machine["metadata"].get("labels") or {}
-        chosen = labels.get(names.INSTANCE_TYPE, "")
-        wanted = [
+        labelled_type = labels.get(names.INSTANCE_TYPE, "")
+        type_names = [
             name
-            for one in machine["spec"].get("requirements") or ()
-            if (one["key"], one["operator"]) == (names.INSTANCE_TYPE, "In")
-            for name in one.get("values") or ()
+            for requirement in machine["spec"].get("requirements") or ()
+            if (requirement["key"], requirement["operator"]) == (names.INSTANCE_TYPE, "In")
+            for name in requirement.get("values") or ()
         ]
-        known = (self._types.get(name) for name in ([chosen] if chosen else wanted))
-        return resources.largest(*(one.capacity for one in known if one is not None))
+        instance_types = (
+            self._types.get(name) for name in ([labelled_type] if labelled_type else type_names)
+        )
+        return resources.max_resources(
+            *(
+                instance_type.capacity
+                for instance_type in instance_types
+                if instance_type is not None
+            )
+        )
 
 
-def _alone(truth: Truth, owner: str, blind_s: float) -> Iterator[JSON]:
-    """Nodes of a Provisioner that stay and have no Machine, as everybody should know by now."""
-    lately = truth.time_s() - blind_s
+def _nodes_without_machine(truth: GroundTruth, owner: str, staleness_s: float) -> Iterator[JSON]:
+    """Yield the Provisioner's live nodes that have had no Machine for long enough to know."""
+    cutoff = truth.time_s() - staleness_s
     for node in truth.all("Node"):
         provider_id = node["spec"].get("providerID", "")
-        if not provider_id or _provisioner_of(node) != owner or true.is_deleting(node):
+        if not provider_id or _provisioner_name(node) != owner or raw.is_deleting(node):
             continue
-        changed = (truth.room_at.get(true.name(node), 0.0), truth.orphaned_at.get(provider_id, 0.0))
-        if not truth.machines_of(provider_id) and max(changed) <= lately:
+        changed = (
+            truth.capacity_changed_at.get(raw.name(node), 0.0),
+            truth.orphaned_at.get(provider_id, 0.0),
+        )
+        if not truth.machines_for(provider_id) and max(changed) <= cutoff:
             yield node
 
 
-def _is_older(truth: Truth, machine: JSON, age_s: float) -> bool:
-    return (truth.now() - true.created_at(machine)).total_seconds() > age_s
+def _is_older(truth: GroundTruth, machine: JSON, age_s: float) -> bool:
+    return (truth.now() - raw.created_at(machine)).total_seconds() > age_s
 
 
-def _is_leaving(truth: Truth, provider_id: str) -> bool:
-    return any(true.is_deleting(node) for node in _nodes_of(truth, provider_id))
+def _is_node_deleting(truth: GroundTruth, provider_id: str) -> bool:
+    return any(raw.is_deleting(node) for node in _nodes_for_instance(truth, provider_id))
 
 
-def _nodes_of(truth: Truth, provider_id: str) -> list[JSON]:
+def _nodes_for_instance(truth: GroundTruth, provider_id: str) -> list[JSON]:
     nodes = truth.all("Node") if provider_id else ()
     return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
 
-def _provisioner_of(obj: JSON) -> str:
+def _provisioner_name(obj: JSON) -> str:
     labels = obj["metadata"].get("labels") or {}
     return str(labels.get(names.PROVISIONER_NAME, ""))

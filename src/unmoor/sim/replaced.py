@@ -1,9 +1,4 @@
-"""Do the machines that a command makes come and go as they should?
-
-Plain code on the server's objects, like all that checks.
-
-Must not: import policy or lifecycle, or write anything.
-"""
+"""Invariants for the replacement Machines of disruption commands."""
 
 from __future__ import annotations
 
@@ -11,67 +6,71 @@ from collections.abc import Iterator
 
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.sim import truth as true
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.truth import GroundTruth
 
 
-def command_of(machine: JSON) -> str:
-    """The name of the command that a Machine is a replacement for, "" for none."""
-    return true.marks_of(machine).get(names.REPLACEMENT_FOR, "")
+def replacement_for(machine: JSON) -> str:
+    """Return the name of the command that the Machine is a replacement for, or ""."""
+    return raw.get_annotations(machine).get(names.REPLACEMENT_FOR, "")
 
 
 def is_replacement(machine: JSON) -> bool:
-    """It was made for a command that may be under way."""
-    return bool(command_of(machine))
+    """Return whether the Machine was created for a command."""
+    return bool(replacement_for(machine))
 
 
-def made(truth: Truth, machine: JSON, blind_s: float) -> Iterator[str]:
-    """Say when a replacement is made that no command asks for any more, or that was there already.
+def check_replacement_created(
+    truth: GroundTruth, machine: JSON, staleness_s: float
+) -> Iterator[str]:
+    """Yield a violation if no active command needs this replacement, or it was launched.
 
-    That a command has ended lately may not be known to whoever makes it.
+    The creator may not know that a command has just ended.
     """
-    name = command_of(machine)
+    name = replacement_for(machine)
     command = truth.get("Disruption", name)
-    if truth.time_s() - truth.ended_at.get(name, -blind_s) < blind_s:
+    if truth.time_s() - truth.ended_at.get(name, -staleness_s) < staleness_s:
         return
-    if command is None or not true.is_active(command):
+    if command is None or not raw.is_active(command):
         yield f"there is no command {name} under way"
         return
-    listed = [one["name"] for one in command["spec"].get("replacements") or ()]
+    listed = [replacement["name"] for replacement in command["spec"].get("replacements") or ()]
     status = command.get("status") or {}
-    if true.name(machine) not in listed:
+    if raw.name(machine) not in listed:
         yield f"command {name} has not asked for it"
     if status.get("phase") != "Launching":
         yield f"command {name} is {status.get('phase', 'Pending')}"
-    if true.name(machine) in (status.get("launched") or {}):
+    if raw.name(machine) in (status.get("launched") or {}):
         yield f"command {name} has had it already"
 
 
-def not_up(truth: Truth, command: JSON) -> Iterator[str]:
-    """Say which replacement of a command was never ready for pods, when a node of it goes."""
+def check_replacements_initialized(truth: GroundTruth, command: JSON) -> Iterator[str]:
+    """Yield a violation for each of the command's replacements that never initialized."""
     launched = (command.get("status") or {}).get("launched") or {}
-    for one in command["spec"].get("replacements") or ():
-        if launched.get(one["name"]) not in truth.risen:
-            yield f"its replacement {one['name']} was never ready for pods"
+    for replacement in command["spec"].get("replacements") or ():
+        if launched.get(replacement["name"]) not in truth.initialized_machines:
+            yield f"its replacement {replacement['name']} was never ready for pods"
 
 
-def taken_back(truth: Truth, machine: JSON) -> bool:
-    """It came for a command that is over, so it may go although its instance runs."""
-    command = truth.get("Disruption", command_of(machine))
-    return is_replacement(machine) and (command is None or not true.is_active(command))
+def is_abandoned(truth: GroundTruth, machine: JSON) -> bool:
+    """Return whether its command has ended, so it may be deleted while its instance runs."""
+    command = truth.get("Disruption", replacement_for(machine))
+    return is_replacement(machine) and (command is None or not raw.is_active(command))
 
 
-def serving(truth: Truth, machine: JSON) -> list[JSON]:
-    """The workload pods on the node of a machine."""
+def workload_pods(truth: GroundTruth, machine: JSON) -> list[JSON]:
+    """Return the non-terminating workload pods on a Machine's node."""
     provider_id = (machine.get("status") or {}).get("providerID", "")
-    nodes = (one for one in truth.all("Node") if one["spec"].get("providerID") == provider_id)
-    on_it = (pod for node in nodes for pod in truth.pods_on(true.name(node)) if provider_id)
-    return [pod for pod in on_it if true.is_workload(pod) and not true.is_deleting(pod)]
+    nodes = (node for node in truth.all("Node") if node["spec"].get("providerID") == provider_id)
+    pods = (pod for node in nodes for pod in truth.pods_on(raw.name(node)) if provider_id)
+    return [pod for pod in pods if raw.is_workload(pod) and not raw.is_deleting(pod)]
 
 
-def making_way(truth: Truth, machine: JSON) -> frozenset[str]:
-    """The instances (provider ids) that go when a replacement is up: limits count without (R41)."""
-    command = truth.get("Disruption", command_of(machine)) if is_replacement(machine) else None
-    uids = {one["uid"] for one in command["spec"].get("nodes") or ()} if command else set()
-    nodes = [one for one in truth.all("Node") if true.uid(one) in uids]
-    return frozenset(one["spec"].get("providerID", "") for one in nodes)
+def replaced_provider_ids(truth: GroundTruth, machine: JSON) -> frozenset[str]:
+    """Return the provider IDs that a replacement replaces; limits exclude them (R41)."""
+    command = truth.get("Disruption", replacement_for(machine)) if is_replacement(machine) else None
+    uids = (
+        {candidate["uid"] for candidate in command["spec"].get("nodes") or ()} if command else set()
+    )
+    nodes = [node for node in truth.all("Node") if raw.uid(node) in uids]
+    return frozenset(node["spec"].get("providerID", "") for node in nodes)

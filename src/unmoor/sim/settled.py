@@ -1,10 +1,4 @@
-"""What must finally hold, once faults have stopped and people leave the cluster alone.
-
-Each rule lists what is not settled yet; a world is settled when none lists anything. What only a
-person can resolve is not waited for, and each such case is named here.
-
-Must not: import policy or lifecycle, or write anything.
-"""
+"""Liveness properties."""
 
 from __future__ import annotations
 
@@ -15,22 +9,28 @@ from unmoor.model.base import JSON, Ref
 from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.settings import Settings
 from unmoor.sim import replaced
-from unmoor.sim import truth as true
-from unmoor.sim.halves import half_done
+from unmoor.sim import truth as raw
+from unmoor.sim.halves import find_partial_commands
 from unmoor.sim.methods import METHODS
-from unmoor.sim.past import Past
-from unmoor.sim.truth import Truth
+from unmoor.sim.past import CommandHistory
+from unmoor.sim.truth import GroundTruth
 
-Unsettled = tuple[str, Ref]
-Rule = Callable[[Truth], Iterator[Unsettled]]
+LivenessGap = tuple[str, Ref]
+LivenessCheck = Callable[[GroundTruth], Iterator[LivenessGap]]
 
 
-def unsettled(truth: Truth, past: Past | None = None) -> list[tuple[str, str, Ref]]:
-    """What is not as it finally should be: rule, words, object. ``past``: of commands."""
-    found = [(name, message, ref) for name, rule in RULES.items() for message, ref in rule(truth)]
-    halves = half_done(past) if past is not None else ()
-    found += [("no-command-is-half-done", said, _ref(command)) for said, command in halves]
-    return found
+def check_liveness(
+    truth: GroundTruth, history: CommandHistory | None = None
+) -> list[tuple[str, str, Ref]]:
+    """Return (property, message, object) for everything that has not converged."""
+    gaps = [
+        (name, message, ref)
+        for name, check in LIVENESS_CHECKS.items()
+        for message, ref in check(truth)
+    ]
+    partial = find_partial_commands(history) if history is not None else ()
+    gaps += [("no-command-is-half-done", message, _ref(command)) for message, command in partial]
+    return gaps
 
 
 def _ref(obj: JSON) -> Ref:
@@ -38,129 +38,137 @@ def _ref(obj: JSON) -> Ref:
     return Ref(obj["kind"], meta["name"], namespace=meta.get("namespace", ""), uid=meta["uid"])
 
 
-def _deleted_nodes_are_gone(truth: Truth) -> Iterator[Unsettled]:
+def _deleted_nodes_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     for node in truth.all("Node"):
-        held = names.TERMINATION_FINALIZER in true.finalizers(node)
-        if true.is_deleting(node) and truth.is_ours(node) and held:
-            yield f"node {true.name(node)} was deleted and is still there", _ref(node)
+        has_finalizer = names.TERMINATION_FINALIZER in raw.finalizers(node)
+        if raw.is_deleting(node) and truth.is_managed_node(node) and has_finalizer:
+            yield f"node {raw.name(node)} was deleted and is still there", _ref(node)
 
 
-def _deleted_machines_are_gone(truth: Truth) -> Iterator[Unsettled]:
+def _deleted_machines_are_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
     for machine in truth.all("Machine"):
-        if true.is_deleting(machine) and truth.is_our_machine(machine):
-            yield f"machine {true.name(machine)} was deleted and is still there", _ref(machine)
+        if raw.is_deleting(machine) and truth.is_managed_machine(machine):
+            yield f"machine {raw.name(machine)} was deleted and is still there", _ref(machine)
 
 
-def _instances_have_machines(truth: Truth) -> Iterator[Unsettled]:
-    """But one with a claimed node whose Provisioner is gone: a person has to say (T03)."""
+def _instances_have_machines(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Exempts an instance with a node whose Provisioner is gone: a user must decide (T03)."""
     tokens = set()
     for machine in truth.all("Machine"):
-        number = true.marks_of(machine).get(names.LAUNCH_ATTEMPT, "")
-        tokens.add(f"{true.uid(machine)}-{number}")
+        attempt = raw.get_annotations(machine).get(names.LAUNCH_ATTEMPT, "")
+        tokens.add(f"{raw.uid(machine)}-{attempt}")
     for instance in truth.all("Instance"):
         spec = instance["spec"]
-        if spec.get("cluster") != truth.cluster or true.is_going(instance):
+        if spec.get("cluster") != truth.cluster or raw.is_terminating(instance):
             continue
-        if truth.machines_of(f"{SIMULATED_SCHEME}:///{spec['zone']}/{true.name(instance)}"):
+        if truth.machines_for(f"{SIMULATED_SCHEME}:///{spec['zone']}/{raw.name(instance)}"):
             continue
         provisioner = (spec.get("labels") or {}).get(names.PROVISIONER_NAME, "")
-        claimed = [n for n in truth.all("Node") if true.name(n) == true.name(instance)]
+        claimed = [node for node in truth.all("Node") if raw.name(node) == raw.name(instance)]
         if provisioner and truth.get("Provisioner", provisioner) is None and claimed:
             continue
-        waits = "and is waited for" if spec.get("token") in tokens else "and no Machine"
-        yield f"instance {true.name(instance)} runs {waits}", _ref(instance)
+        state = "and is waited for" if spec.get("token") in tokens else "and no Machine"
+        yield f"instance {raw.name(instance)} runs {state}", _ref(instance)
 
 
-def _machines_have_instances(truth: Truth) -> Iterator[Unsettled]:
+def _machines_have_instances(truth: GroundTruth) -> Iterator[LivenessGap]:
     for machine in truth.all("Machine"):
         provider_id = (machine.get("status") or {}).get("providerID", "")
-        if not truth.is_our_machine(machine):
+        if not truth.is_managed_machine(machine):
             continue
-        instance = truth.instance_of(provider_id)
-        if provider_id and (instance is None or true.is_going(instance)):
-            yield f"machine {true.name(machine)} has no instance any more", _ref(machine)
+        instance = truth.instance_for(provider_id)
+        if provider_id and (instance is None or raw.is_terminating(instance)):
+            yield f"machine {raw.name(machine)} has no instance any more", _ref(machine)
 
 
-def _machines_are_up_or_gone(truth: Truth) -> Iterator[Unsettled]:
-    """A Machine that never gets a node is given up after a while."""
+def _machines_are_up_or_gone(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A Machine that never registers is eventually deleted."""
     for machine in truth.all("Machine"):
         conditions = (machine.get("status") or {}).get("conditions") or ()
-        known = [one["type"] for one in conditions if one["status"] == "True"]
-        if truth.is_our_machine(machine) and "MachineRegistered" not in known:
-            yield f"machine {true.name(machine)} has no node and was not given up", _ref(machine)
+        true_conditions = [
+            condition["type"] for condition in conditions if condition["status"] == "True"
+        ]
+        if truth.is_managed_machine(machine) and "MachineRegistered" not in true_conditions:
+            yield f"machine {raw.name(machine)} has no node and was not given up", _ref(machine)
 
 
-def _nothing_of_ours_is_left(truth: Truth) -> Iterator[Unsettled]:
-    """No mark and no cordon of ours on a node that no command acts on and nobody deleted."""
-    active = {true.name(one) for one in truth.all("Disruption") if true.is_active(one)}
+def _nodes_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """A node outside any active command keeps no annotation or cordon from unmoor."""
+    active = {raw.name(command) for command in truth.all("Disruption") if raw.is_active(command)}
     for node in truth.all("Node"):
-        marks = true.marks_of(node)
-        if true.is_deleting(node) or marks.get(names.DISRUPTION) in active:
+        node_annotations = raw.get_annotations(node)
+        if raw.is_deleting(node) or node_annotations.get(names.DISRUPTION) in active:
             continue
-        if names.DISRUPTION in marks:
-            yield f"node {true.name(node)} still bears the name of a command", _ref(node)
-        by = truth.cordoned_by.get(true.uid(node), true.PERSON)
-        if node["spec"].get("unschedulable") and by != true.PERSON:
-            yield f"node {true.name(node)} is still cordoned by {by}", _ref(node)
+        if names.DISRUPTION in node_annotations:
+            yield f"node {raw.name(node)} still bears the name of a command", _ref(node)
+        writer = truth.cordoned_by.get(raw.uid(node), raw.USER)
+        if node["spec"].get("unschedulable") and writer != raw.USER:
+            yield f"node {raw.name(node)} is still cordoned by {writer}", _ref(node)
 
 
-def _no_node_is_steered_away_from(truth: Truth) -> Iterator[Unsettled]:
-    """Our taint against what is to go soon is gone when no command runs, whosever node it is."""
-    if any(map(true.is_active, truth.all("Disruption"))):
+def _soft_taints_are_removed(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """With no active command, no node has the soft taint, managed or not."""
+    if any(map(raw.is_active, truth.all("Disruption"))):
         return
     for node in truth.all("Node"):
         taints = node["spec"].get("taints") or ()
-        if any((one["key"], one.get("value")) == (names.GOING_SOON, names.TRUE) for one in taints):
-            yield f"node {true.name(node)} is still tainted as if it went soon", _ref(node)
+        if any(
+            (taint["key"], taint.get("value")) == (names.SOFT_TAINT, names.TRUE) for taint in taints
+        ):
+            yield f"node {raw.name(node)} is still tainted as if it went soon", _ref(node)
 
 
-def _machines_bear_no_command(truth: Truth) -> Iterator[Unsettled]:
-    """What came for a command is an ordinary machine, or gone, when the command is over."""
-    active = {true.name(one) for one in truth.all("Disruption") if true.is_active(one)}
+def _replacements_are_released(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """After its command ends, a replacement is an ordinary Machine or is gone."""
+    active = {raw.name(command) for command in truth.all("Disruption") if raw.is_active(command)}
     for machine in truth.all("Machine"):
-        name = replaced.command_of(machine)
-        if name and name not in active and truth.is_our_machine(machine):
-            yield f"machine {true.name(machine)} still bears the name of {name}", _ref(machine)
+        name = replaced.replacement_for(machine)
+        if name and name not in active and truth.is_managed_machine(machine):
+            yield f"machine {raw.name(machine)} still bears the name of {name}", _ref(machine)
 
 
-def _commands_are_over(truth: Truth) -> Iterator[Unsettled]:
+def _commands_are_finished(truth: GroundTruth) -> Iterator[LivenessGap]:
     for command in truth.all("Disruption"):
-        if true.is_active(command):
+        if raw.is_active(command):
             phase = (command.get("status") or {}).get("phase", "Pending")
-            yield f"disruption {true.name(command)} is still {phase}", _ref(command)
+            yield f"disruption {raw.name(command)} is still {phase}", _ref(command)
 
 
-def _nodes_have_gone_in_time(truth: Truth) -> Iterator[Unsettled]:
-    """Where their Provisioner says so, and nobody has asked for them to stay.
+def _no_node_is_overdue(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Nodes are removed as their Provisioner requires, unless they are protected.
 
-    After commands that failed one after the other a person is to look first.
+    Exempt while consecutive failed commands have stopped disruption.
     """
-    for node in () if _waits_for_a_person(truth) else truth.all("Node"):
-        provisioner = truth.provisioner_of(node)
-        if provisioner is None or not truth.is_ours(node) or true.is_deleting(node):
+    for node in () if _is_circuit_breaker_open(truth) else truth.all("Node"):
+        provisioner = truth.provisioner_for(node)
+        if provisioner is None or not truth.is_managed_node(node) or raw.is_deleting(node):
             continue
-        is_up = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
-        if not is_up or not truth.machines_of(node["spec"].get("providerID", "")):
+        is_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
+        if not is_initialized or not truth.machines_for(node["spec"].get("providerID", "")):
             continue
-        if names.DO_NOT_DISRUPT in true.marks_of(node):
+        if names.DO_NOT_DISRUPT in raw.get_annotations(node):
             continue
-        for method, row in METHODS.items():
-            late = row.overdue(truth, node, provisioner) if row.asks(provisioner) else ""
-            if late:
-                yield f"node {true.name(node)} should have gone by {method}: {late}", _ref(node)
+        for method, spec in METHODS.items():
+            reason = (
+                spec.overdue_reason(truth, node, provisioner)
+                if spec.is_enabled(provisioner)
+                else ""
+            )
+            if reason:
+                yield f"node {raw.name(node)} should have gone by {method}: {reason}", _ref(node)
 
 
-def _waits_for_a_person(truth: Truth) -> bool:
-    most = Settings().failed_commands_most
-    over = [
+def _is_circuit_breaker_open(truth: GroundTruth) -> bool:
+    max_failures = Settings().failed_commands_most
+    finished = [
         ((command["metadata"]["creationTimestamp"], status["finishedAt"]), status)
         for command in truth.all("Disruption")
         if (status := command.get("status") or {}).get("finishedAt")
         and "LimitExceeded" not in _reasons(status)
     ]
-    over.sort(key=lambda one: one[0])
-    last = [status for _, status in over[-most:]]
-    return len(last) == most and all(map(_has_failed, last))
+    finished.sort(key=lambda item: item[0])
+    last = [status for _, status in finished[-max_failures:]]
+    return len(last) == max_failures and all(map(_has_failed, last))
 
 
 def _has_failed(status: JSON) -> bool:
@@ -168,72 +176,72 @@ def _has_failed(status: JSON) -> bool:
 
 
 def _reasons(status: JSON) -> set[str]:
-    return {one["reason"] for one in (status.get("leftOut") or {}).values()}
+    return {left_out["reason"] for left_out in (status.get("leftOut") or {}).values()}
 
 
-def _pods_that_left_are_evicted(truth: Truth) -> Iterator[Unsettled]:
-    """No pod of ours is left on a machine that is gone, but those that somebody holds."""
+def _no_pod_is_orphaned(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """No pod stays bound to a deleted node, unless it has a finalizer."""
     for pod in truth.all("Pod"):
         node = pod["spec"].get("nodeName", "")
-        if not node or true.finalizers(pod) or truth.get("Node", node) is not None:
+        if not node or raw.finalizers(pod) or truth.get("Node", node) is not None:
             continue
-        yield f"pod {true.name(pod)} is bound to {node}, which is gone", _ref(pod)
+        yield f"pod {raw.name(pod)} is bound to {node}, which is gone", _ref(pod)
 
 
-def _provisioners_say_what_they_have(truth: Truth) -> Iterator[Unsettled]:
-    """Each instance once, in cores; and where nothing of it is ours, nothing has to be said."""
+def _provisioner_status_is_accurate(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Status CPU counts each instance once. Exempts Provisioners with no managed Machine."""
     for provisioner in truth.all("Provisioner"):
-        of_it = [
-            one
-            for one in (*truth.all("Machine"), *truth.all("Node"))
-            if (one["metadata"].get("labels") or {}).get(names.PROVISIONER_NAME)
-            == true.name(provisioner)
+        owned = [
+            obj
+            for obj in (*truth.all("Machine"), *truth.all("Node"))
+            if (obj["metadata"].get("labels") or {}).get(names.PROVISIONER_NAME)
+            == raw.name(provisioner)
         ]
-        machines = [one for one in of_it if one["kind"] == "Machine"]
-        if true.is_deleting(provisioner) or (
-            of_it and not any(map(truth.is_our_machine, machines))
+        machines = [obj for obj in owned if obj["kind"] == "Machine"]
+        if raw.is_deleting(provisioner) or (
+            owned and not any(map(truth.is_managed_machine, machines))
         ):
             continue
         cores = {}
-        for one in of_it:
-            status = one.get("status") or {}
-            known = status.get("providerID") or one["spec"].get("providerID") or true.uid(one)
-            cores[known] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
+        for obj in owned:
+            status = obj.get("status") or {}
+            instance_key = status.get("providerID") or obj["spec"].get("providerID") or raw.uid(obj)
+            cores[instance_key] = quantity.parse((status.get("capacity") or {}).get("cpu", 0))
         status = provisioner.get("status") or {}
-        said = quantity.parse((status.get("resources") or {}).get("cpu", 0))
-        if said != sum(cores.values()) or not status.get("conditions"):
-            words = f"says {quantity.format_decimal(said)} cores"
-            has = quantity.format_decimal(sum(cores.values()))
+        reported = quantity.parse((status.get("resources") or {}).get("cpu", 0))
+        if reported != sum(cores.values()) or not status.get("conditions"):
+            reported_text = f"says {quantity.format_decimal(reported)} cores"
+            actual = quantity.format_decimal(sum(cores.values()))
             yield (
-                f"provisioner {true.name(provisioner)} {words} and has {has}",
+                f"provisioner {raw.name(provisioner)} {reported_text} and has {actual}",
                 _ref(provisioner),
             )
 
 
-def _pods_have_places(truth: Truth) -> Iterator[Unsettled]:
-    """As long as some Provisioner may have as many machines as it takes."""
-    is_open = any(
-        not true.is_deleting(one) and not one["spec"].get("limits")
-        for one in truth.all("Provisioner")
+def _pods_are_scheduled(truth: GroundTruth) -> Iterator[LivenessGap]:
+    """Applies only while some Provisioner has no limits."""
+    has_unlimited_provisioner = any(
+        not raw.is_deleting(provisioner) and not provisioner["spec"].get("limits")
+        for provisioner in truth.all("Provisioner")
     )
-    for pod in truth.all("Pod") if is_open else ():
-        is_waiting = not pod["spec"].get("nodeName") and not true.is_deleting(pod)
-        if is_waiting and true.is_workload(pod) and true.has_found_no_place(pod):
-            yield f"pod {true.name(pod)} still waits for a node", _ref(pod)
+    for pod in truth.all("Pod") if has_unlimited_provisioner else ():
+        is_pending = not pod["spec"].get("nodeName") and not raw.is_deleting(pod)
+        if is_pending and raw.is_workload(pod) and raw.is_unschedulable(pod):
+            yield f"pod {raw.name(pod)} still waits for a node", _ref(pod)
 
 
-RULES: dict[str, Rule] = {
+LIVENESS_CHECKS: dict[str, LivenessCheck] = {
     "deleted-nodes-go": _deleted_nodes_are_gone,
     "deleted-machines-go": _deleted_machines_are_gone,
     "no-instance-is-leaked": _instances_have_machines,
     "no-machine-outlives-its-instance": _machines_have_instances,
     "machines-come-up-or-go": _machines_are_up_or_gone,
-    "nothing-of-ours-is-left": _nothing_of_ours_is_left,
-    "no-node-is-steered-away-from": _no_node_is_steered_away_from,
-    "no-machine-waits-for-a-command": _machines_bear_no_command,
-    "commands-end": _commands_are_over,
-    "nodes-go-in-time": _nodes_have_gone_in_time,
-    "no-pod-is-forgotten": _pods_that_left_are_evicted,
-    "pods-find-a-place": _pods_have_places,
-    "provisioners-say-what-they-have": _provisioners_say_what_they_have,
+    "nothing-of-ours-is-left": _nodes_are_released,
+    "no-node-is-steered-away-from": _soft_taints_are_removed,
+    "no-machine-waits-for-a-command": _replacements_are_released,
+    "commands-end": _commands_are_finished,
+    "nodes-go-in-time": _no_node_is_overdue,
+    "no-pod-is-forgotten": _no_pod_is_orphaned,
+    "pods-find-a-place": _pods_are_scheduled,
+    "provisioners-say-what-they-have": _provisioner_status_is_accurate,
 }

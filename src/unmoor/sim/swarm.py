@@ -1,11 +1,8 @@
-"""One seed, one world: hours of cluster life with people, workloads and faults, then calm.
+"""Runs one swarm seed: hours of user actions and faults, followed by recovery.
 
-While it goes on, every write of unmoor is held against the rules that must never be broken
-(``checkers``). Then faults stop and people leave, and within a bounded time everything has to be as
-it finally should be (``settled``), and unmoor has to be quiet. A seed is its own bug report: the
-same seed is the same story on any machine.
-
-Must not: know any adapter; the cloud and its types are handed in.
+Every write by unmoor is checked against the safety invariants. Then faults and user actions stop,
+and within a bounded time the liveness properties must hold and unmoor must stop writing. A seed
+reproduces the same run on any machine.
 """
 
 from __future__ import annotations
@@ -17,64 +14,68 @@ import msgspec
 
 from unmoor.model import kinds
 from unmoor.model.base import JSON, Ref
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.instance import InstanceType, LaunchRequest
 from unmoor.model.names import INSTANCE_TYPE, PROVISIONER_NAME, TERMINATION_FINALIZER
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.runtime.ports import Api, Cloud
-from unmoor.runtime.story import Record, describe, tell
+from unmoor.runtime.story import StepRecord, describe_effect, format_trace
 from unmoor.sim import interruptions, manifests, settled, virtual
-from unmoor.sim import truth as true
+from unmoor.sim import truth as raw
 from unmoor.sim.actors.kubelet import KubeletDelays
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.apiserver import EASY
-from unmoor.sim.checkers import Breach, Checkers
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.apiserver import LENIENT
+from unmoor.sim.checkers import InvariantChecker, InvariantViolation
 from unmoor.sim.direct import DirectApi
-from unmoor.sim.draws import APPS, CLUSTER, ELSEWHERE, Draw, draw
+from unmoor.sim.draws import (
+    APPS_NAMESPACE,
+    CLUSTER,
+    FOREIGN_CLUSTER,
+    SwarmScenario,
+    generate_scenario,
+)
 from unmoor.sim.faults import NEVER
-from unmoor.sim.mischief import Crew, Meddling
-from unmoor.sim.people import People
-from unmoor.sim.shortages import Shortages
-from unmoor.sim.terms import RESPECTS
-from unmoor.sim.truth import Truth
-from unmoor.sim.witness import Witness
-from unmoor.sim.world import Delays, World
+from unmoor.sim.mischief import ChaosRunner, Interceptor
+from unmoor.sim.people import RandomUser
+from unmoor.sim.shortages import ShortageInjector
+from unmoor.sim.terms import COOLDOWNS_S
+from unmoor.sim.truth import GroundTruth
+from unmoor.sim.witness import AuditLog
+from unmoor.sim.world import Environment, SimDelays
 
 BOOT_LIMIT_S = 600.0
-"""How long people wait for their first nodes before they begin."""
-LOOK_S = 10.0
-"""How often the world is asked whether a rule is broken, or all is settled."""
+"""How long setup waits for the initial nodes."""
+CHECK_INTERVAL_S = 10.0
+"""How often to check for violations and convergence."""
 LIVENESS_LIMIT_S = 3600.0
-"""From the calm until everything has to be settled: registration's 15 min, settling's 10 min, and
-the back-offs between them, with room."""
+"""Time allowed to converge: 15 min for registration, 10 min for workload recovery, and the backoffs
+in between, with a margin.
+"""
 QUIET_S = 240.0
-"""Nothing but leases and events is written for so long: then unmoor is quiet."""
-UNSEEN_S = 15.0
-"""How long a process may not know of a pod when nothing is slow: a failed watch is tried again
-after at most 10 s."""
-RECORDS_TOLD = 60
-PATIENT = Delays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
-"""Heartbeats are rare: hours must not cost minutes."""
+"""unmoor is quiescent after writing only Leases and Events for this long."""
+BASE_WATCH_LAG_S = 15.0
+"""Watch lag without latency faults: a failed watch is retried within 10 s."""
+MAX_TRACE_RECORDS = 60
+SWARM_DELAYS = SimDelays(kubelet=KubeletDelays(lease_every_s=20.0, status_every_s=1800.0))
+"""Infrequent heartbeats keep long simulations fast."""
 
 
 class SeedResult(msgspec.Struct, frozen=True):
-    """What came of one seed. ``rule``: the first that was broken, "" when none was; ``broken_s``:
-    when, since the world began.
-    """
+    """The outcome of one seed. ``invariant`` is the first one violated, or ""."""
 
     seed: int
     ok: bool
     summary: str
     trace_hash: str
-    story: str = ""
-    rule: str = ""
-    broken_s: float = 0.0
+    trace: str = ""
+    invariant: str = ""
+    violated_at_s: float = 0.0
     writes: int = 0
     methods: tuple[str, ...] = ()
-    """Those that have begun a command."""
-    met: dict[str, int] = {}
-    """How often what was met that can be (``coverage``)."""
+    """The methods that started a command."""
+    coverage: dict[str, int] = {}
+    """Hit counts of the coverage points."""
 
 
 def run_seed(
@@ -83,268 +84,295 @@ def run_seed(
     *,
     cloud: Callable[[Api], Cloud],
     types: Mapping[str, InstanceType],
-    meddling: Meddling | None = None,
+    interceptor: Interceptor | None = None,
 ) -> SeedResult:
-    """Live through one seed; ``meddling`` is for tests that plant a bug."""
-    drawn = draw(seed, sorted(types))
+    """Run one seed. ``interceptor`` lets tests inject a bug."""
+    scenario = generate_scenario(seed, sorted(types))
 
-    async def play() -> SeedResult:
-        return await Run(drawn, hours * 3600.0, cloud, types, meddling or Meddling()).play()
+    async def main() -> SeedResult:
+        return await SwarmRun(
+            scenario, hours * 3600.0, cloud, types, interceptor or Interceptor()
+        ).run()
 
-    return virtual.run(play())
+    return virtual.run(main())
 
 
-class Run:
-    """One world in the making. A subclass is another family of worlds (``shutdowns``)."""
+class SwarmRun:
+    """One swarm run. Subclasses define other families of scenarios."""
 
-    _manners = EASY
+    _server_features = LENIENT
     _may_interrupt = True
 
     def __init__(
         self,
-        drawn: Draw,
+        scenario: SwarmScenario,
         seconds: float,
         cloud: Callable[[Api], Cloud],
         types: Mapping[str, InstanceType],
-        meddling: Meddling,
+        interceptor: Interceptor,
     ) -> None:
-        """Faults and people act for ``seconds``; nothing moves before ``play``."""
-        self._draw = drawn
+        """Faults and user actions last for ``seconds``; nothing happens before ``run``."""
+        self._scenario = scenario
         self._seconds = seconds
-        delays = PATIENT if drawn.demands.boot_s is None else _slow(drawn.demands.boot_s)
-        self._world = World(
-            drawn.seed, cloud=cloud, types=types, delays=delays, manners=self._manners
+        delays = (
+            SWARM_DELAYS
+            if scenario.provisioning.boot_s is None
+            else _with_boot_time(scenario.provisioning.boot_s)
         )
-        self._witness = Witness(self._time_s)
-        self._truth = Truth(
-            self._world.server,
+        self._env = Environment(
+            scenario.seed, cloud=cloud, types=types, delays=delays, manners=self._server_features
+        )
+        self._audit_log = AuditLog(self._time_s)
+        self._truth = GroundTruth(
+            self._env.server,
             CLUSTER,
             self._time_s,
             tuple(types.values()),
-            drawn.cloud.stock_out == NEVER and not drawn.demands.shortages,
+            scenario.cloud.stock_out == NEVER and not scenario.provisioning.shortages,
         )
-        self._allowances = Allowances(
-            unseen_s=_unseen_s(drawn),
-            blind_s=_blind_s(drawn),
-            respect_s=_respect_s(drawn),
-            invisible_s=_invisible_s(drawn),
+        self._tolerances = InvariantTolerances(
+            watch_lag_s=_watch_lag_s(scenario),
+            staleness_s=_staleness_s(scenario),
+            cooldown_s=_cooldown_s(scenario),
+            invisible_s=_invisible_s(scenario),
         )
-        self._checkers = self._new_checkers()
-        kubectl = DirectApi(self._world.server, manager="kubectl")
-        self._people = People(kubectl, self._world.clock, drawn, self._allowances)
-        self._crew = Crew(self._world, drawn, cloud, self._witness, self._checkers, meddling)
-        self._shortages = Shortages(self._world.api, self._world.clock, drawn.demands.shortages)
+        self._checker = self._new_checker()
+        kubectl = DirectApi(self._env.server, manager="kubectl")
+        self._user = RandomUser(kubectl, self._env.clock, scenario, self._tolerances)
+        self._chaos = ChaosRunner(
+            self._env, scenario, cloud, self._audit_log, self._checker, interceptor
+        )
+        self._shortages = ShortageInjector(
+            self._env.api, self._env.clock, scenario.provisioning.shortages
+        )
         self._nodes = 0
-        self._interruptor: interruptions.Interruptor | None = None
-        if self._may_interrupt and interruptions.has_interruptions(drawn.seed):
-            self._interruptor = interruptions.Interruptor(self._world, self._checkers, drawn.seed)
-            self._draw = msgspec.structs.replace(
-                drawn, settings=drawn.settings | interruptions.SETTINGS
+        self._interruptions: interruptions.InterruptionInjector | None = None
+        if self._may_interrupt and interruptions.has_interruptions(scenario.seed):
+            self._interruptions = interruptions.InterruptionInjector(
+                self._env, self._checker, scenario.seed
             )
-            for member in self._crew.members:
-                member.process.interruptions = self._interruptor
+            self._scenario = msgspec.structs.replace(
+                scenario, settings=scenario.settings | interruptions.SETTINGS
+            )
+            for replica in self._chaos.replicas:
+                replica.process.interruptions = self._interruptions
 
     def _time_s(self) -> float:
         return asyncio.get_running_loop().time()
 
-    async def play(self) -> SeedResult:
-        """From the first manifest to the verdict."""
-        async with self._world:
+    async def run(self) -> SeedResult:
+        """Set up, inject faults, converge and return the result."""
+        async with self._env:
             try:
-                await self._raise_cluster()
-                await self._live()
-                await self._settle()
+                await self._set_up()
+                await self._run_faults()
+                await self._converge()
             finally:
-                await self._crew.stop()
-        return self.result(next(iter(self._checkers.breaches), None))
+                await self._chaos.stop()
+        return self.result(next(iter(self._checker.violations), None))
 
-    # What a family of worlds may extend.
+    # Hooks for subclasses.
 
-    def _new_checkers(self) -> Checkers:
-        return Checkers(self._truth, self._witness, self._allowances)
+    def _new_checker(self) -> InvariantChecker:
+        return InvariantChecker(self._truth, self._audit_log, self._tolerances)
 
-    def _acts(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
+    def _background_tasks(self, end_s: float) -> dict[str, Coroutine[None, None, None]]:
         return {
-            "people": self._people.run(),
-            "mischief": self._crew.run(end_s),
+            "people": self._user.run(),
+            "mischief": self._chaos.run(end_s),
             "shortages": self._shortages.run(),
-            **({"interruptions": self._interruptor.run(end_s)} if self._interruptor else {}),
+            **({"interruptions": self._interruptions.run(end_s)} if self._interruptions else {}),
         }
 
-    async def _calm(self) -> None:
-        await self._crew.calm()
-        if self._interruptor is not None:
-            self._interruptor.is_calm = True
+    async def _recover(self) -> None:
+        await self._chaos.recover()
+        if self._interruptions is not None:
+            self._interruptions.faults_disabled = True
         await self._shortages.end()
-        await self._people.settle()
+        await self._user.remove_blockers()
 
-    def _unsettled(self) -> list[tuple[str, str, Ref]]:
-        interrupted = self._interruptor.unsettled() if self._interruptor else ()
-        return [*settled.unsettled(self._truth, self._checkers.past), *interrupted]
+    def _liveness_gaps(self) -> list[tuple[str, str, Ref]]:
+        interrupted = self._interruptions.check_liveness() if self._interruptions else ()
+        return [*settled.check_liveness(self._truth, self._checker.history), *interrupted]
 
-    def _faults(self) -> Mapping[str, int]:
-        counts = self._interruptor.counts.items() if self._interruptor else ()
-        return {**self._crew.weather(), **{f"interruptions {what}": n for what, n in counts if n}}
+    def _fault_counts(self) -> Mapping[str, int]:
+        counts = self._interruptions.counts.items() if self._interruptions else ()
+        return {
+            **self._chaos.fault_counts(),
+            **{f"interruptions {key}": count for key, count in counts if count},
+        }
 
-    def _preface(self, _breach: Breach) -> Iterable[str]:
-        return self._draw.lines()
+    def _trace_header(self, _violation: InvariantViolation) -> Iterable[str]:
+        return self._scenario.describe()
 
-    # The three parts of a world's life.
+    # The three phases of a run.
 
-    async def _raise_cluster(self) -> None:
-        people, drawn = self._people, self._draw
-        await people.apply(
-            manifests.make(kinds.NAMESPACES, NAMESPACE),
-            manifests.make(kinds.NAMESPACES, APPS),
-            manifests.settings(CONFIG_MAP_NAME, NAMESPACE, drawn.settings),
-            *drawn.provisioners,
+    async def _set_up(self) -> None:
+        user, scenario = self._user, self._scenario
+        await user.apply(
+            manifests.manifest(kinds.NAMESPACES, NAMESPACE),
+            manifests.manifest(kinds.NAMESPACES, APPS_NAMESPACE),
+            manifests.settings_config_map(CONFIG_MAP_NAME, NAMESPACE, scenario.settings),
+            *scenario.provisioners,
             *(
-                manifests.machine(name, owner, cluster=CLUSTER, types=drawn.types)
-                for name, owner in drawn.machines
+                manifests.machine(name, owner, cluster=CLUSTER, types=scenario.types)
+                for name, owner in scenario.machines
             ),
-            *drawn.apps[::2],
+            *scenario.apps[::2],
         )
-        for index in range(drawn.foreign):
-            await self._launch_elsewhere(index)
-        await self._crew.start()
+        for index in range(scenario.foreign_nodes):
+            await self._launch_foreign_instance(index)
+        await self._chaos.start()
         await self._until(self._is_up, BOOT_LIMIT_S)
-        await self._adopt()
-        await people.apply(*drawn.apps, *drawn.budgets)
+        await self._create_foreign_machine()
+        await user.apply(*scenario.apps, *scenario.pdbs)
 
-    async def _live(self) -> None:
+    async def _run_faults(self) -> None:
         end = self._time_s() + self._seconds
-        acts = [asyncio.create_task(act, name=name) for name, act in self._acts(end).items()]
+        tasks = [
+            asyncio.create_task(task, name=name)
+            for name, task in self._background_tasks(end).items()
+        ]
         try:
-            await self._until(lambda: bool(self._checkers.breaches), self._seconds)
+            await self._until(lambda: bool(self._checker.violations), self._seconds)
         finally:
-            for act in acts:
-                act.cancel()
-            for result in await asyncio.gather(*acts, return_exceptions=True):
+            for task in tasks:
+                task.cancel()
+            for result in await asyncio.gather(*tasks, return_exceptions=True):
                 if isinstance(result, Exception):
                     raise result
 
-    async def _settle(self) -> None:
-        if self._checkers.breaches:
+    async def _converge(self) -> None:
+        if self._checker.violations:
             return
-        await self._calm()
+        await self._recover()
         self._nodes = sum(1 for _ in self._truth.all("Node"))
         await self._until_quiet()
-        if self._interruptor is not None and self._is_quiet() and not self._checkers.breaches:
-            await self._interruptor.check_drain()
+        if self._interruptions is not None and self._is_quiet() and not self._checker.violations:
+            await self._interruptions.check_drain()
             await self._until_quiet()
-        for rule, message, ref in self._unsettled():
-            self._checkers.breach(rule, message, ref)
-        if not self._checkers.breaches and not self._is_quiet():
-            self._checkers.breach("unmoor-comes-to-rest", "it goes on writing")
-        self._hold_cordons()
+        for invariant, message, ref in self._liveness_gaps():
+            self._checker.report(invariant, message, ref)
+        if not self._checker.violations and not self._is_quiet():
+            self._checker.report("unmoor-comes-to-rest", "it goes on writing")
+        self._check_user_cordons()
 
     async def _until_quiet(self) -> None:
         await self._until(
-            lambda: bool(self._checkers.breaches) or self._is_quiet(), LIVENESS_LIMIT_S
+            lambda: bool(self._checker.violations) or self._is_quiet(), LIVENESS_LIMIT_S
         )
 
-    def _hold_cordons(self) -> None:
-        """R27: a person's cordon is there until a person takes it away."""
+    def _check_user_cordons(self) -> None:
+        """A user's cordon stays until a user removes it (R27)."""
         for node in self._truth.all("Node"):
-            if true.uid(node) in self._people.cordons and not node["spec"].get("unschedulable"):
-                message = f"the cordon of node {true.name(node)} was a person's and is gone"
-                self._checkers.breach("a-cordon-of-a-person-stays", message)
+            if raw.uid(node) in self._user.cordons and not node["spec"].get("unschedulable"):
+                message = f"the cordon of node {raw.name(node)} was a person's and is gone"
+                self._checker.report("a-cordon-of-a-person-stays", message)
 
-    async def _until(self, is_so: Callable[[], bool], limit_s: float) -> None:
+    async def _until(self, predicate: Callable[[], bool], limit_s: float) -> None:
         end = self._time_s() + limit_s
-        while not is_so() and self._time_s() < end:
-            await self._world.clock.sleep(min(LOOK_S, end - self._time_s()))
+        while not predicate() and self._time_s() < end:
+            await self._env.clock.sleep(min(CHECK_INTERVAL_S, end - self._time_s()))
 
     def _is_up(self) -> bool:
-        wanted = len(self._draw.machines)
-        nodes = [node for node in self._truth.all("Node") if self._truth.is_ours(node)]
-        return len(nodes) >= wanted
+        expected = len(self._scenario.machines)
+        nodes = [node for node in self._truth.all("Node") if self._truth.is_managed_node(node)]
+        return len(nodes) >= expected
 
     def _is_quiet(self) -> bool:
-        has_rested = self._time_s() - self._witness.last_effect_s >= QUIET_S
-        return has_rested and not self._unsettled()
+        is_idle = self._time_s() - self._audit_log.last_effect_s >= QUIET_S
+        return is_idle and not self._liveness_gaps()
 
-    # Those who are not ours.
+    # Unmanaged nodes.
 
-    async def _launch_elsewhere(self, index: int) -> None:
-        """A machine of another cluster, in the same cloud."""
+    async def _launch_foreign_instance(self, index: int) -> None:
+        """Launch another cluster's instance in the same cloud."""
         request = LaunchRequest(
             token=f"karpenter-{index}-1",
-            cluster=ELSEWHERE,
+            cluster=FOREIGN_CLUSTER,
             machine=f"karpenter-{index}",
-            requirements=((INSTANCE_TYPE, "In", self._draw.types),),
+            requirements=((INSTANCE_TYPE, "In", self._scenario.types),),
             labels={PROVISIONER_NAME: "red"} if index == 0 else {},
         )
-        await self._world.cloud.create(request)
+        await self._env.cloud.create(request)
 
-    async def _adopt(self) -> None:
-        """Karpenter's Machine for the first of them, with the finalizer that it shares with us."""
-        api = self._world.api
+    async def _create_foreign_machine(self) -> None:
+        """Give the first foreign node a Karpenter Machine, with the finalizer that unmoor
+        shares.
+        """
+        api = self._env.api
         for instance in list(self._truth.all("Instance")):
-            name = true.name(instance)
+            name = raw.name(instance)
             is_first = instance["spec"].get("token") == "karpenter-0-1"
             node = self._truth.get("Node", name)
             if not is_first or node is None:
                 continue
             machine, body = manifests.machine(
-                "karpenter-0", "red", cluster="", types=self._draw.types
+                "karpenter-0", "red", cluster="", types=self._scenario.types
             )
             body["metadata"]["finalizers"] = [TERMINATION_FINALIZER]
             await api.create(machine, body)
             status: JSON = {"providerID": node["spec"]["providerID"], "nodeName": name}
             await api.patch(machine, {"status": status}, subresource="status")
-            held = {"metadata": {"finalizers": [TERMINATION_FINALIZER]}}
-            await api.patch(kinds.NODES.ref(name), held)
+            finalizer_patch = {"metadata": {"finalizers": [TERMINATION_FINALIZER]}}
+            await api.patch(kinds.NODES.ref(name), finalizer_patch)
 
-    # The verdict.
+    # The result.
 
-    def result(self, breach: Breach | None) -> SeedResult:
-        """Say what came of it."""
-        faults = self._faults()
-        told = ", ".join(f"{what} {n}" for what, n in sorted(faults.items())) or "none"
-        writes = self._witness.writes
-        begun = sorted(self._truth.commands.items())
+    def result(self, violation: InvariantViolation | None) -> SeedResult:
+        """Summarize the run."""
+        faults = self._fault_counts()
+        fault_summary = (
+            ", ".join(f"{key} {count}" for key, count in sorted(faults.items())) or "none"
+        )
+        writes = self._audit_log.writes
+        command_counts = sorted(self._truth.command_counts.items())
         commands = (
-            ", ".join(f"{counted(n, 'command')} by {method}" for method, n in begun)
+            ", ".join(
+                f"{pluralize(count, 'command')} by {method}" for method, count in command_counts
+            )
             or "no commands"
         )
-        went = (
-            f"{counted(writes['eviction Pod'], 'eviction')}, "
-            f"{counted(writes['delete Node'], 'node')} deleted, {commands}, "
-            f"{counted(writes['create Instance'], 'instance')} launched"
+        activity = (
+            f"{pluralize(writes['eviction Pod'], 'eviction')}, "
+            f"{pluralize(writes['delete Node'], 'node')} deleted, {commands}, "
+            f"{pluralize(writes['create Instance'], 'instance')} launched"
         )
-        total = sum(n for what, n in writes.items() if not what.endswith((" Lease", " Event")))
-        verdict = "ok" if breach is None else f"FAILED {breach}"
+        total = sum(
+            count for key, count in writes.items() if not key.endswith((" Lease", " Event"))
+        )
+        verdict = "ok" if violation is None else f"FAILED {violation}"
         summary = (
-            f"seed={self._draw.seed} {verdict}; {counted(len(self._draw.machines), 'machine')}, "
-            f"{counted(total, 'write')}, {went}; faults: {told}"
+            f"seed={self._scenario.seed} {verdict}; "
+            f"{pluralize(len(self._scenario.machines), 'machine')}, {pluralize(total, 'write')}, "
+            f"{activity}; faults: {fault_summary}"
         )
         return SeedResult(
-            seed=self._draw.seed,
-            ok=breach is None,
+            seed=self._scenario.seed,
+            ok=violation is None,
             summary=summary,
-            trace_hash=self._witness.trace_hash,
-            story="" if breach is None else self._story(breach),
-            rule="" if breach is None else breach.rule,
-            broken_s=0.0 if breach is None else breach.at_s,
+            trace_hash=self._audit_log.trace_hash,
+            trace="" if violation is None else self._format_trace(violation),
+            invariant="" if violation is None else violation.invariant,
+            violated_at_s=0.0 if violation is None else violation.at_s,
             writes=total,
-            methods=tuple(method for method, _ in begun),
-            met={**self._checkers.past.reached, **faults},
+            methods=tuple(method for method, _ in command_counts),
+            coverage={**self._checker.history.coverage, **faults},
         )
 
-    def _story(self, breach: Breach) -> str:
-        lines = [*self._preface(breach), f"seed={self._draw.seed} {breach}"]
-        keys = self._keys_of(breach.about)
-        for member in self._crew.members:
-            records = [one for one in member.story.all() if _concerns(one, keys)]
+    def _format_trace(self, violation: InvariantViolation) -> str:
+        lines = [*self._trace_header(violation), f"seed={self._scenario.seed} {violation}"]
+        keys = self._trace_keys(violation.refs)
+        for replica in self._chaos.replicas:
+            records = [record for record in replica.trace.all() if _is_relevant(record, keys)]
             if records:
-                lines += [f"--- {member.who}", tell(records[-RECORDS_TOLD:])]
+                lines += [f"--- {replica.identity}", format_trace(records[-MAX_TRACE_RECORDS:])]
         return "\n".join(lines)
 
-    def _keys_of(self, about: Iterable[Ref]) -> frozenset[str]:
-        """The names under which the objects concerned are stepped."""
+    def _trace_keys(self, refs: Iterable[Ref]) -> frozenset[str]:
+        """Return the reconcile keys of these objects."""
         keys: set[str] = set()
-        for ref in about:
+        for ref in refs:
             keys.add(ref.name)
             obj = self._truth.get(ref.kind, ref.name, ref.namespace)
             if ref.kind == "Pod" and obj is not None:
@@ -352,44 +380,44 @@ class Run:
             if ref.kind == "Instance" and obj is not None:
                 keys.add(obj["spec"].get("machine", ""))
             for instance in self._truth.all("Instance"):
-                if true.name(instance) in keys:
+                if raw.name(instance) in keys:
                     keys.add(instance["spec"].get("machine", ""))
         return frozenset(keys - {""})
 
 
-def _slow(boot_s: tuple[float, float]) -> Delays:
-    kubelet = msgspec.structs.replace(PATIENT.kubelet, boot_s=boot_s)
-    return msgspec.structs.replace(PATIENT, kubelet=kubelet)
+def _with_boot_time(boot_s: tuple[float, float]) -> SimDelays:
+    kubelet = msgspec.structs.replace(SWARM_DELAYS.kubelet, boot_s=boot_s)
+    return msgspec.structs.replace(SWARM_DELAYS, kubelet=kubelet)
 
 
-def _unseen_s(drawn: Draw) -> float:
-    """From a pod's binding until a machine that is told to go can know of it, in this weather."""
-    api, cloud = drawn.api, drawn.cloud
-    seen_s = UNSEEN_S + (api.slow_s[1] if api.slow != NEVER else 0.0)
-    return seen_s + (cloud.slow_s[1] if cloud.slow != NEVER else 0.0)
+def _watch_lag_s(scenario: SwarmScenario) -> float:
+    """Return the longest time until a pod's binding can affect an instance termination."""
+    api, cloud = scenario.api, scenario.cloud
+    lag_s = BASE_WATCH_LAG_S + (api.slow_s[1] if api.slow != NEVER else 0.0)
+    return lag_s + (cloud.slow_s[1] if cloud.slow != NEVER else 0.0)
 
 
-def _blind_s(drawn: Draw) -> float:
-    """How old a picture of the pods may be: until a watch that hangs is given up, if one may."""
-    hangs = drawn.api.watch_silent != NEVER
-    return _unseen_s(drawn) + (Cadence().watch_silence_s if hangs else 0.0)
+def _staleness_s(scenario: SwarmScenario) -> float:
+    """Return the maximum cache age, including the hung watch timeout if watches can hang."""
+    hangs = scenario.api.watch_silent != NEVER
+    return _watch_lag_s(scenario) + (Timing().watch_silence_s if hangs else 0.0)
 
 
-def _invisible_s(drawn: Draw) -> float:
-    cloud = drawn.cloud
+def _invisible_s(scenario: SwarmScenario) -> float:
+    cloud = scenario.cloud
     if cloud.invisible != NEVER:
         return cloud.invisible_s[1]
     return cloud.lag_s[1] if cloud.lagging != NEVER else 0.0
 
 
-def _respect_s(drawn: Draw) -> float:
-    value = drawn.settings.get("unmoor.movedWorkloadRespect", "")
-    return RESPECTS.get(value, Allowances(unseen_s=0.0).respect_s)
+def _cooldown_s(scenario: SwarmScenario) -> float:
+    value = scenario.settings.get("unmoor.movedWorkloadRespect", "")
+    return COOLDOWNS_S.get(value, InvariantTolerances(watch_lag_s=0.0).cooldown_s)
 
 
-def _concerns(record: Record, keys: frozenset[str]) -> bool:
-    """The record is of one of these keys, does something to one, or crashed."""
+def _is_relevant(record: StepRecord, keys: frozenset[str]) -> bool:
+    """Return whether the record has one of the keys, affects one, or crashed."""
     if not keys or record.key in keys or record.crash:
         return True
-    said = [describe(outcome.effect) for outcome in record.outcomes]
-    return any(key in text for key in keys for text in said)
+    descriptions = [describe_effect(outcome.effect) for outcome in record.outcomes]
+    return any(key in text for key in keys for text in descriptions)

@@ -1,73 +1,71 @@
-"""Pulling the plug of a process right before, or right after, its n-th write from now.
-
-Before: the write never reaches the server. After: it does, and the process never hears of it, nor
-that it was refused. From then on nothing of the process reaches anybody, whatever it still tries.
-
-Must not: end the process itself; ``spring`` tells whoever runs it.
-"""
+"""Crash points."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from enum import Enum
 
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 from unmoor.runtime.ports import Unreachable
 
 
-class When(Enum):
-    """On which side of the write."""
+class CrashTiming(Enum):
+    """Whether the crash comes before or after the write."""
 
     BEFORE = "before"
     AFTER = "after"
 
 
-class Trap:
-    """On all doors of one process: API and cloud are counted together."""
+class CrashPoint:
+    """Crashes one process at a write. API and cloud writes are counted together."""
 
     def __init__(self) -> None:
-        """Wait to be armed; count writes meanwhile."""
+        """Start disarmed; writes are counted regardless."""
         self.writes = 0
-        """How many were begun."""
-        self.is_sprung = False
-        self._at = 0
-        self._when = When.BEFORE
-        self._spring: Callable[[], None] = _nothing
+        """Number of writes started."""
+        self.is_triggered = False
+        self._target_write = 0
+        self._timing = CrashTiming.BEFORE
+        self._on_crash: Callable[[], None] = _noop
 
-    def arm(self, nth: int, when: When, spring: Callable[[], None]) -> None:
-        """Call ``spring`` at the ``nth`` write from now."""
+    def arm(self, nth: int, timing: CrashTiming, on_crash: Callable[[], None]) -> None:
+        """Call ``on_crash`` at the ``nth`` write from now."""
         assert nth > 0, "the next one is number 1"
-        self._at, self._when, self._spring = self.writes + nth, when, spring
-        self.is_sprung = False
+        self._target_write, self._timing, self._on_crash = self.writes + nth, timing, on_crash
+        self.is_triggered = False
 
     def disarm(self) -> None:
-        """Let everything pass again."""
-        self._at = 0
-        self.is_sprung = False
+        """Let all calls through again."""
+        self._target_write = 0
+        self.is_triggered = False
 
-    def before(self, call: Call) -> None:
-        """Called before anything is sent."""
-        self._hold()
+    def before(self, call: ApiCall) -> None:
+        """Run before a request is sent."""
+        self._raise_if_triggered()
         if call.is_write:
             self.writes += 1
-            if self.writes == self._at and self._when is When.BEFORE:
-                self._pull()
+            if self.writes == self._target_write and self._timing is CrashTiming.BEFORE:
+                self._trigger()
 
-    def after(self, call: Call) -> None:
-        """Called when the server has answered; writes end in the order of their begin."""
-        self._hold()
-        if call.is_write and self.writes == self._at and self._when is When.AFTER:
-            self._pull()
+    def after(self, call: ApiCall) -> None:
+        """Run after the server responds. Writes complete in the order in which they start."""
+        self._raise_if_triggered()
+        if (
+            call.is_write
+            and self.writes == self._target_write
+            and self._timing is CrashTiming.AFTER
+        ):
+            self._trigger()
 
-    def _hold(self) -> None:
-        if self.is_sprung:
+    def _raise_if_triggered(self) -> None:
+        if self.is_triggered:
             raise Unreachable("the plug was pulled")
 
-    def _pull(self) -> None:
-        self.is_sprung = True
-        self._spring()
+    def _trigger(self) -> None:
+        self.is_triggered = True
+        self._on_crash()
         raise Unreachable("the plug was pulled")
 
 
-def _nothing() -> None:
-    """Nobody wants to know."""
+def _noop() -> None:
+    """Do nothing."""

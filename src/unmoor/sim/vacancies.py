@@ -1,9 +1,7 @@
-"""Was there room already, when a machine is made?
+"""Invariant: no Machine is created while the pending pods fit on existing capacity.
 
-The oracle is asked, on the true state of the server. So what is found is a mistake in what leads to
-a plan or follows from it; a mistake of the oracle itself is for others to find (tests/engine).
-
-Must not: import policy or lifecycle, or write anything.
+The reference scheduler runs on the server's true state. A violation is therefore a bug in the code
+around a solve; the reference scheduler itself is tested in tests/engine.
 """
 
 from __future__ import annotations
@@ -15,189 +13,211 @@ from types import MappingProxyType
 import msgspec
 
 from unmoor.engine import oracle
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.engine.scene import (
-    ASKED_FOR,
-    Doubts,
-    Scene,
-    Started,
-    machine_of_site,
-    site_of_machine,
+    VIEW_KINDS,
+    ClusterState,
+    Exclusions,
+    InFlightMachine,
+    to_machine_name,
+    to_state_name,
 )
-from unmoor.engine.scenery import MADE_OF, scene_of
+from unmoor.engine.scenery import STATE_KINDS, build_cluster_state
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import PODS, PROVISIONERS
 from unmoor.model.pod import Pod
 from unmoor.model.scheduling import SCHEDULE_ANYWAY
 from unmoor.model.snapshot import View
 from unmoor.sim import replaced
-from unmoor.sim import truth as true
-from unmoor.sim.truth import Truth
+from unmoor.sim import truth as raw
+from unmoor.sim.truth import GroundTruth
 
-LOOKED_AT = sorted({*MADE_OF, *ASKED_FOR} - {PROVISIONERS.kind})
-"""Nobody asks here what could be bought."""
+SCHEDULING_KINDS = sorted({*STATE_KINDS, *VIEW_KINDS} - {PROVISIONERS.kind})
+"""Provisioners are omitted, because these checks never launch new capacity."""
 
 
-def overlooked(
-    truth: Truth, made: JSON, who: str, blind_s: float, skew_s: float = 0.0
+def check_no_spare_capacity(
+    truth: GroundTruth, created: JSON, writer: str, staleness_s: float, skew_s: float = 0.0
 ) -> Iterator[str]:
-    """Say where everybody without a place would have found one, had ``made`` not been made.
+    """Yield a violation if every pending pod would have fit without ``created``.
 
-    What cannot be told is no place: room that was made in the last ``blind_s``, and machines of the
-    same plan, or that another process has just made. Of a machine that is not launched yet, where
-    the cloud may be out of something, there is the smallest that it may become. Whom a place is
-    kept for that is coming up comes first.
+    Uncertain capacity is excluded: capacity freed within ``staleness_s``, Machines of the same
+    batch, and Machines that another process just created. If the cloud can run out of capacity, an
+    unlaunched Machine counts as its smallest type. Pods nominated to starting capacity are placed
+    first.
 
-    Nothing is said where somebody is choosy and anything of that has happened, or any of them has
-    gone meanwhile; where pods must be spread over what machines to come may add, as zones; where a
-    clock may be off by ``skew_s`` and a node be late. And for what a pod prefers, a machine may be
-    made (spec 9.4).
+    The check is skipped if pods have placement constraints and anything is uncertain or a pending
+    pod has just gone, or if a pod has a zonal spread. Nodes that may look overdue under ``skew_s``
+    are excluded. A Machine may be created to satisfy a preference.
     """
-    bodies = truth.placeless(blind_s)
-    lately = truth.time_s() - blind_s
-    unsure = _unsure(truth, made, who, lately)
-    is_quiet = not unsure and all(until < lately for until in truth.placeless_until.values())
-    has_choosy = any(map(is_choosy, bodies))
-    if not bodies or (has_choosy and not is_quiet) or any(map(is_spread_wide, bodies)):
+    bodies = truth.pods_needing_capacity(staleness_s)
+    cutoff = truth.time_s() - staleness_s
+    uncertain = _uncertain_targets(truth, created, writer, cutoff)
+    is_quiet = not uncertain and all(
+        until < cutoff for until in truth.needed_capacity_until.values()
+    )
+    has_constrained = any(map(has_placement_constraints, bodies))
+    if not bodies or (has_constrained and not is_quiet) or any(map(has_zonal_spread, bodies)):
         return
     pods = [truth.typed(body) for body in bodies]
-    late = [true.name(one) for one in truth.all("Node") if _is_late(truth, one, blind_s + skew_s)]
-    found = scene_now(truth, pods, without=[true.name(made)], late=late)
-    started: Iterable[Started] = found.started
-    if not truth.is_in_stock:
-        some = () if has_choosy else (one for one in started if one.types)
-        started = map(_smallest, some)
-    scene = msgspec.structs.replace(
-        found,
-        places=tuple(one for one in found.places if machine_of_site(one.name) not in unsure),
-        started=tuple(one for one in started if machine_of_site(one.name) not in unsure),
+    late = [
+        raw.name(node) for node in truth.all("Node") if _is_late(truth, node, staleness_s + skew_s)
+    ]
+    true_state = build_true_state(truth, pods, without=[raw.name(created)], late=late)
+    in_flight: Iterable[InFlightMachine] = true_state.in_flight
+    if not truth.has_unlimited_capacity:
+        typed = () if has_constrained else (machine for machine in in_flight if machine.types)
+        in_flight = map(_assume_smallest_type, typed)
+    state = msgspec.structs.replace(
+        true_state,
+        nodes=tuple(
+            node for node in true_state.nodes if to_machine_name(node.name) not in uncertain
+        ),
+        in_flight=tuple(
+            machine for machine in in_flight if to_machine_name(machine.name) not in uncertain
+        ),
     )
-    kept = {one.name for one in scene.started}
-    kept |= {one.name for one in scene.places if not one.is_initialized}
-    promised = {(pod.namespace, pod.name): _promised(truth, pod) for pod in pods}
-    known = {key: site for key, site in promised.items() if site in kept}
-    plan = oracle.solve(msgspec.structs.replace(scene, promised=known), pods)
-    if _is_short(plan) or (known and _is_short(oracle.solve(scene, pods))):
-        return  # A process may have forgotten what it promised, and plans otherwise.
-    places = sorted(plan.placements.items())
-    said = ", ".join(f"{name} on {where}" for (_, name), where in places)
-    yield f"there was room without it: {said}"
+    starting = {machine.name for machine in state.in_flight}
+    starting |= {node.name for node in state.nodes if not node.is_initialized}
+    nominated = {(pod.namespace, pod.name): _nominated_node(truth, pod) for pod in pods}
+    nominations = {key: node_name for key, node_name in nominated.items() if node_name in starting}
+    result = oracle.solve(msgspec.structs.replace(state, nominations=nominations), pods)
+    if _is_incomplete(result) or (nominations and _is_incomplete(oracle.solve(state, pods))):
+        return  # A process may have forgotten its nominations and solved differently.
+    placements = sorted(result.placements.items())
+    summary = ", ".join(f"{name} on {target}" for (_, name), target in placements)
+    yield f"there was room without it: {summary}"
 
 
-def _is_short(plan: Plan) -> bool:
-    return bool(plan.refused or plan.given_up)
+def _is_incomplete(result: SchedulingResult) -> bool:
+    return bool(result.unschedulable or result.relaxed)
 
 
-def is_spread_wide(pod: JSON) -> bool:
-    """It must be spread over what machines to come may add."""
+def has_zonal_spread(pod: JSON) -> bool:
+    """Return whether the pod has a required spread over a key other than the hostname."""
     spreads = pod["spec"].get("topologySpreadConstraints") or ()
-    hard = (one for one in spreads if one.get("whenUnsatisfiable") != SCHEDULE_ANYWAY)
-    return any(one["topologyKey"] != names.HOSTNAME for one in hard)
+    hard = (spread for spread in spreads if spread.get("whenUnsatisfiable") != SCHEDULE_ANYWAY)
+    return any(spread["topologyKey"] != names.HOSTNAME for spread in hard)
 
 
-def _unsure(truth: Truth, made: JSON, who: str, lately: float) -> set[str]:
-    """Nodes and machines of which ``who`` may not know that there is room, or could not; or whose
-    room is for the pods that a command will move.
-    """
-    found = {name for name, at in truth.room_at.items() if at > lately}
-    for one in truth.all("Machine"):
-        by, at = truth.made.get(true.uid(one), (who, 0.0))
-        is_of_the_plan = by == who and true.uid(one) not in truth.planned
-        is_hidden = at > lately and (by != who or is_of_the_plan)
-        if one is not made and (is_hidden or replaced.is_replacement(one)):
-            found.add(true.name(one))
-            found |= {true.name(node) for node in _nodes_of(truth, one)}
-    return found
+def _uncertain_targets(truth: GroundTruth, created: JSON, writer: str, cutoff: float) -> set[str]:
+    """Return the nodes and Machines whose capacity ``writer`` may not know, or is reserved."""
+    uncertain = {name for name, at in truth.capacity_changed_at.items() if at > cutoff}
+    for machine in truth.all("Machine"):
+        creator, at = truth.created_machines.get(raw.uid(machine), (writer, 0.0))
+        is_same_batch = creator == writer and raw.uid(machine) not in truth.nominated_machines
+        is_hidden = at > cutoff and (creator != writer or is_same_batch)
+        if machine is not created and (is_hidden or replaced.is_replacement(machine)):
+            uncertain.add(raw.name(machine))
+            uncertain |= {raw.name(node) for node in _nodes_for_machine(truth, machine)}
+    return uncertain
 
 
-def _nodes_of(truth: Truth, machine: JSON) -> list[JSON]:
+def _nodes_for_machine(truth: GroundTruth, machine: JSON) -> list[JSON]:
     provider_id = (machine.get("status") or {}).get("providerID", "")
     nodes = truth.all("Node") if provider_id else ()
     return [node for node in nodes if node["spec"].get("providerID") == provider_id]
 
 
-def _smallest(started: Started) -> Started:
-    """It has what each of its types has at least."""
-    first, *others = started.types
-    least = {
-        name: min([amount, *(one.allocatable.get(name, 0) for one in others)])
+def _assume_smallest_type(in_flight: InFlightMachine) -> InFlightMachine:
+    """Replace the Machine's types with the per-resource minimum of them."""
+    first, *others = in_flight.types
+    minimum = {
+        name: min([amount, *(other.allocatable.get(name, 0) for other in others)])
         for name, amount in first.allocatable.items()
     }
     return msgspec.structs.replace(
-        started, types=(msgspec.structs.replace(first, allocatable=least),)
+        in_flight, types=(msgspec.structs.replace(first, allocatable=minimum),)
     )
 
 
-def _promised(truth: Truth, pod: Pod) -> str:
-    place, _ = truth.promised.get(pod.uid, ("", 0.0))
-    return site_of(truth, place) if place else ""
+def _nominated_node(truth: GroundTruth, pod: Pod) -> str:
+    target, _ = truth.nominations.get(pod.uid, ("", 0.0))
+    return scheduling_node_name(truth, target) if target else ""
 
 
-def site_of(truth: Truth, place: str) -> str:
-    """Under which name a scene has a place: that of the node, once there is one.
+def scheduling_node_name(truth: GroundTruth, target: str) -> str:
+    """Return the target's name in the cluster state: its node's name, once there is one.
 
-    ``place``: ``node/NAME`` or ``machine/NAME``.
+    ``target`` is ``node/NAME`` or ``machine/NAME``.
     """
-    kind, _, name = place.partition("/")
+    kind, _, name = target.partition("/")
     machine = truth.get("Machine", name) if kind == "machine" else None
     provider_id = ((machine or {}).get("status") or {}).get("providerID", "")
-    nodes = (one for one in truth.all("Node") if one["spec"].get("providerID") == provider_id)
+    nodes = (
+        candidate
+        for candidate in truth.all("Node")
+        if candidate["spec"].get("providerID") == provider_id
+    )
     node = next(nodes, None) if provider_id else None
     if node is not None:
-        return true.name(node)
+        return raw.name(node)
     is_namesake = kind == "machine" and truth.get("Node", name) is not None
-    return site_of_machine(name, is_namesake=is_namesake)
+    return to_state_name(name, has_name_conflict=is_namesake)
 
 
-def is_choosy(pod: JSON) -> bool:
-    """Where it may run depends on more than the place itself, and its room."""
+def has_placement_constraints(pod: JSON) -> bool:
+    """Return whether the pod has affinity, spread, a node selector or volume claims."""
     spec = pod["spec"]
-    asks = ("affinity", "topologySpreadConstraints", "nodeSelector")
+    fields = ("affinity", "topologySpreadConstraints", "nodeSelector")
     volumes = spec.get("volumes") or ()
-    is_stored = any({"persistentVolumeClaim", "ephemeral"} & one.keys() for one in volumes)
-    return is_stored or any(spec.get(field) for field in asks)
+    has_claims = any({"persistentVolumeClaim", "ephemeral"} & volume.keys() for volume in volumes)
+    return has_claims or any(spec.get(field) for field in fields)
 
 
-def _is_late(truth: Truth, node: JSON, slack_s: float) -> bool:
-    """It may have been unready for longer than anybody waits for it."""
-    said = (node.get("status") or {}).get("conditions") or ()
-    stamps = [one.get("lastTransitionTime") for one in said if one["type"] == "Ready"]
+def _is_late(truth: GroundTruth, node: JSON, slack_s: float) -> bool:
+    """Return whether the node may have been unready for longer than unmoor waits."""
+    conditions = (node.get("status") or {}).get("conditions") or ()
+    stamps = [
+        condition.get("lastTransitionTime")
+        for condition in conditions
+        if condition["type"] == "Ready"
+    ]
     since = [datetime.fromisoformat(stamp) for stamp in stamps if stamp]
-    age_s = (truth.now() - max([true.created_at(node), *since])).total_seconds()
-    was_up = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
-    usual = Cadence()
-    is_booting = truth.is_ours(node) and not was_up
-    limit_s = usual.registration_limit_s if is_booting else usual.unready_node_limit_s
+    age_s = (truth.now() - max([raw.created_at(node), *since])).total_seconds()
+    was_initialized = (node["metadata"].get("labels") or {}).get(names.INITIALIZED) == names.TRUE
+    timing = Timing()
+    is_booting = truth.is_managed_node(node) and not was_initialized
+    limit_s = timing.registration_limit_s if is_booting else timing.unready_node_limit_s
     return age_s + slack_s >= limit_s
 
 
-def scene_now(
-    truth: Truth,
+def build_true_state(
+    truth: GroundTruth,
     pods: Iterable[Pod],
     without: Iterable[str] = (),
     late: Iterable[str] = (),
-    instead: Mapping[str, JSON] = MappingProxyType({}),
-) -> Scene:
-    """Return what is there and coming up, as it truly is; ``pods`` are to be placed anew.
+    overrides: Mapping[str, JSON] = MappingProxyType({}),
+) -> ClusterState:
+    """Build the true cluster state, with ``pods`` to be scheduled.
 
-    ``instead``: machines by name, as if they were like this, whether they are there or not.
+    ``overrides`` adds or replaces Machines by name.
     """
-    there = (one for kind in LOOKED_AT for one in truth.all(kind) if not _is_among(instead, one))
-    view = View.of(*map(truth.typed, there), *map(true.typed, instead.values()))
-    now = ((pod, view.get(PODS, pod.name, pod.namespace)) for pod in pods)
-    # Who has come after one that is gone, under its name, stays where it is.
-    placing = [pod.key for pod, there in now if there is not None and there.uid == pod.uid]
-    lingering = frozenset(
-        true.name(one)
-        for one in truth.all("Node")
-        if not truth.is_ours(one)
-        and any(map(true.is_deleting, (one, *truth.machines_of(one["spec"].get("providerID", "")))))
+    bodies = (
+        obj
+        for kind in SCHEDULING_KINDS
+        for obj in truth.all(kind)
+        if not _is_overridden(overrides, obj)
     )
-    doubts = Doubts(late=frozenset(late), lingering=lingering)
-    return scene_of(view, truth.types, without=tuple(without), placing=placing, doubts=doubts)
+    view = View.from_objects(*map(truth.typed, bodies), *map(raw.typed, overrides.values()))
+    pairs = ((pod, view.get(PODS, pod.name, pod.namespace)) for pod in pods)
+    # A newer pod that reuses the name of a deleted one stays on its node.
+    placing = [pod.key for pod, current in pairs if current is not None and current.uid == pod.uid]
+    lingering = frozenset(
+        raw.name(node)
+        for node in truth.all("Node")
+        if not truth.is_managed_node(node)
+        and any(
+            map(raw.is_deleting, (node, *truth.machines_for(node["spec"].get("providerID", ""))))
+        )
+    )
+    exclusions = Exclusions(overdue_taint_nodes=frozenset(late), externally_drained=lingering)
+    return build_cluster_state(
+        view, truth.types, without=tuple(without), rescheduling=placing, exclusions=exclusions
+    )
 
 
-def _is_among(machines: Mapping[str, JSON], obj: JSON) -> bool:
-    return obj["kind"] == "Machine" and true.name(obj) in machines
+def _is_overridden(machines: Mapping[str, JSON], obj: JSON) -> bool:
+    return obj["kind"] == "Machine" and raw.name(obj) in machines

@@ -1,33 +1,35 @@
-"""The rules about what commands may do to pods, budgets and bills: one small module each.
-
-Must not: judge.
-"""
+"""The list of disruption invariants."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Protocol
 
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.past import Past
-from unmoor.sim.priced import Priced
-from unmoor.sim.protected import Protected
-from unmoor.sim.respected import Respected
-from unmoor.sim.spent import Spent
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.past import CommandHistory
+from unmoor.sim.priced import CostInvariant
+from unmoor.sim.protected import ProtectionInvariant
+from unmoor.sim.respected import CooldownInvariant
+from unmoor.sim.spent import BudgetInvariant
 
 
-class Rule(Protocol):
-    """One rule with its memory."""
+class DisruptionInvariant(Protocol):
+    """A stateful invariant about disruption commands."""
 
     name: str
 
-    def broken(self, entry: Entry, who: str) -> Iterator[str]:
-        """Say what is wrong about a write of unmoor, before it is noted."""
+    def check(self, entry: WriteRecord, writer: str) -> Iterator[str]:
+        """Yield the violations in one of unmoor's writes. Called before ``record``."""
 
-    def note(self, entry: Entry, who: str) -> None:
-        """Remember a write. ``who``: "" for everybody but unmoor."""
+    def record(self, entry: WriteRecord, writer: str) -> None:
+        """Record a write. ``writer`` is "" unless unmoor made it."""
 
 
-def rules(known: Past) -> tuple[Rule, ...]:
-    """All of them, for one world."""
-    return (Protected(known), Spent(known), Respected(known), Priced(known))
+def disruption_invariants(history: CommandHistory) -> tuple[DisruptionInvariant, ...]:
+    """Return all disruption invariants for one run."""
+    return (
+        ProtectionInvariant(history),
+        BudgetInvariant(history),
+        CooldownInvariant(history),
+        CostInvariant(history),
+    )

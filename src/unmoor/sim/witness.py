@@ -1,11 +1,9 @@
-"""Who wrote what? Every write of every unmoor process in a world, at the moment it was made.
+"""The audit log: attributes each write on the server to the unmoor process that made it.
 
-A witness stands right in front of the server, behind whatever loses and delays, so it sees what
-really arrives, in the order in which it does. While a call is being carried out, ``acting`` says
-whose it is: the server's observers, called in the middle of it, can tell unmoor's writes from
-everybody else's. All calls together are one trace: two runs with the same trace were the same.
-
-Must not: judge (``checkers``), or keep more than a number and a digest of what has passed.
+It sits directly in front of the server, behind fault injection, so it sees the writes that arrive
+in the order they arrive. During a call, ``current_write`` lets the server's observers tell unmoor's
+writes from all others. Only counts and a hash are kept; two runs with the same trace hash made the
+same writes.
 """
 
 from __future__ import annotations
@@ -16,83 +14,84 @@ from collections.abc import Callable
 
 import msgspec
 
-from unmoor.runtime.around import Call
+from unmoor.runtime.around import ApiCall
 from unmoor.runtime.ports import Api
-from unmoor.sim.gate import Gate
-from unmoor.sim.trap import Trap
+from unmoor.sim.gate import ApiGate
+from unmoor.sim.trap import CrashPoint
 
 
-class Act(msgspec.Struct, frozen=True):
-    """One call of one process, while it lasts."""
+class AuditedWrite(msgspec.Struct, frozen=True):
+    """A write call and the process that made it."""
 
-    who: str
-    call: Call
-
-
-Heard = Callable[[Act], None]
-"""Called with an act that the server has carried out."""
+    writer: str
+    call: ApiCall
 
 
-class Witness:
-    """The record of a world. ``acting``: what is being carried out at this very moment."""
+WriteListener = Callable[[AuditedWrite], None]
+"""Called with each write that the server has applied."""
+
+
+class AuditLog:
+    """Records unmoor's writes. ``current_write`` is the one being applied, if any."""
 
     def __init__(self, time_s: Callable[[], float]) -> None:
-        """``time_s`` reads the world's clock."""
+        """``time_s`` reads the simulated clock."""
         self._time_s = time_s
         self._digest = hashlib.sha256()
-        self._listeners: list[Heard] = []
-        self.acting: Act | None = None
+        self._listeners: list[WriteListener] = []
+        self.current_write: AuditedWrite | None = None
         self.writes: Counter[str] = Counter()
-        """How many writes of each kind of object and verb were carried out."""
+        """Number of applied writes by verb and kind."""
         self.last_effect_s = 0.0
-        """When something was written last that is neither a lease nor an event."""
+        """Time of the last write to anything but a Lease or an Event."""
 
     @property
     def trace_hash(self) -> str:
-        """A digest of every write so far: when, who, what."""
+        """A hash of the time, writer and content of every write so far."""
         return self._digest.hexdigest()
 
-    def listen(self, heard: Heard) -> None:
-        """Be told of every write that the server has carried out."""
-        self._listeners.append(heard)
+    def add_listener(self, listener: WriteListener) -> None:
+        """Call ``listener`` after each applied write."""
+        self._listeners.append(listener)
 
-    def door(self, who: str, api: Api, trap: Trap | None = None) -> Gate:
-        """A way to the server for one process, under this witness's eyes.
+    def audited_api(self, writer: str, api: Api, crash_point: CrashPoint | None = None) -> ApiGate:
+        """Return an audited API port for one process.
 
-        ``api`` must answer without waiting, or somebody else's write would be taken for this one's.
+        ``api`` must respond without suspending, or another client's write would be attributed to
+        this process.
         """
-        sprung = trap or Trap()
+        active_point = crash_point or CrashPoint()
 
-        def begin(call: Call) -> None:
-            sprung.before(call)
+        def begin(call: ApiCall) -> None:
+            active_point.before(call)
             if call.is_write:
-                self.acting = Act(who, call)
+                self.current_write = AuditedWrite(writer, call)
 
-        def end(call: Call) -> None:
-            self._end(who, call)
-            sprung.after(call)
+        def end(call: ApiCall) -> None:
+            self._on_success(writer, call)
+            active_point.after(call)
 
-        def refused(call: Call) -> None:
-            self._refused(call)
-            sprung.after(call)
+        def on_error(call: ApiCall) -> None:
+            self._on_error(call)
+            active_point.after(call)
 
-        return Gate(api, before=begin, after=end, refused=refused)
+        return ApiGate(api, before=begin, after=end, on_error=on_error)
 
-    def _end(self, who: str, call: Call) -> None:
+    def _on_success(self, writer: str, call: ApiCall) -> None:
         if not call.is_write:
             return
-        self.acting = None
+        self.current_write = None
         kind = call.ref.kind
         self.writes[f"{call.subresource or call.verb} {kind}"] += 1
         now = self._time_s()
         if kind not in {"Lease", "Event"}:
             self.last_effect_s = now
-        said = (now, who, call.verb, str(call.ref), call.subresource, call.body)
-        self._digest.update(msgspec.json.encode(said, order="deterministic"))
-        act = Act(who, call)
-        for heard in self._listeners:
-            heard(act)
+        record = (now, writer, call.verb, str(call.ref), call.subresource, call.body)
+        self._digest.update(msgspec.json.encode(record, order="deterministic"))
+        write = AuditedWrite(writer, call)
+        for listener in self._listeners:
+            listener(write)
 
-    def _refused(self, call: Call) -> None:
+    def _on_error(self, call: ApiCall) -> None:
         if call.is_write:
-            self.acting = None
+            self.current_write = None

@@ -1,10 +1,8 @@
-"""A simulated cluster with its cast, its cloud and unmoor itself, in virtual time or paced.
+"""A simulated cluster with its components, its cloud and unmoor, in virtual or paced time.
 
-One API server, one clock, one set of dice: everything that happens follows from the seed. The cast
-(kubelets, machines, scheduler, workload controllers) speaks to the server directly; unmoor speaks
-through its own API and cloud ports, which a world's maker may put faults or witnesses in front of.
-
-Must not: import any adapter. The cloud is handed in by whoever makes a world.
+There is one API server and one clock, and a run is determined by its seed. The simulated components
+call the server directly. unmoor uses its own API and cloud ports, which the caller can wrap with
+fault injection or auditing. The caller also supplies the cloud.
 """
 
 from __future__ import annotations
@@ -19,42 +17,42 @@ from typing import Self
 import msgspec
 
 from unmoor.model.instance import InstanceType
-from unmoor.runtime.controller import Controller, Options, Ports
+from unmoor.runtime.controller import Operator, OperatorOptions, OperatorPorts
 from unmoor.runtime.loop import InlineExecutor
 from unmoor.runtime.ports import Api, Cloud, Fencing, Interruptions
 from unmoor.runtime.reconciler import Reconciler
 from unmoor.runtime.reconcilers import RECONCILERS
 from unmoor.runtime.recorder import EventRecorder
 from unmoor.runtime.story import Observer
-from unmoor.sim.actors.actor import Actor, Stage
+from unmoor.sim.actors.actor import ControllerContext, SimController
 from unmoor.sim.actors.attacher import AttacherDelays
-from unmoor.sim.actors.cast import everybody
+from unmoor.sim.actors.cast import all_components
 from unmoor.sim.actors.garbage import GarbageCollector
-from unmoor.sim.actors.hosts import Host
+from unmoor.sim.actors.hosts import SimHost
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays, Machines
-from unmoor.sim.apiserver import EASY, Manners, Server
+from unmoor.sim.actors.machines import InstanceController, InstanceDelays
+from unmoor.sim.apiserver import LENIENT, ApiServer, ServerFeatures
 from unmoor.sim.direct import DirectApi, send_bookmarks
-from unmoor.sim.gate import Gate
+from unmoor.sim.gate import ApiGate
 from unmoor.sim.virtual import EPOCH, VirtualClock
 
 PASS_DELAY_S = (0.0, 0.5)
-"""How long a pass over the cluster takes in a world, drawn anew for each."""
+"""Duration of one pass over the cluster, drawn for each pass."""
 
 
-class Delays(msgspec.Struct, frozen=True, kw_only=True):
-    """How long the cast takes for things."""
+class SimDelays(msgspec.Struct, frozen=True, kw_only=True):
+    """Latencies of the simulated components."""
 
     kubelet: KubeletDelays = KubeletDelays()
-    machine: MachineDelays = MachineDelays()
+    machine: InstanceDelays = InstanceDelays()
     attacher: AttacherDelays = AttacherDelays()
 
 
-class World:
-    """Use as an async context manager on a loop whose time begins with the world.
+class Environment:
+    """A simulated cluster. Use as an async context manager on a loop that starts at time 0.
 
-    ``cloud`` makes a cloud over an API; ``types`` are its instance types by name; ``epoch`` is
-    what its clocks show at time 0 of the loop.
+    ``cloud`` builds a cloud provider on an API, ``types`` are its instance types by name, and
+    ``epoch`` is the wall time at loop time 0.
     """
 
     def __init__(
@@ -63,44 +61,48 @@ class World:
         *,
         cloud: Callable[[Api], Cloud],
         types: Mapping[str, InstanceType],
-        delays: Delays = Delays(),
-        manners: Manners = EASY,
+        delays: SimDelays = SimDelays(),
+        manners: ServerFeatures = LENIENT,
         epoch: datetime = EPOCH,
     ) -> None:
-        """Build the cluster; nothing moves before the context is entered."""
-        self.dice = Random(f"world/{seed}")
+        """Build the cluster; nothing runs until the context is entered."""
+        self.rng = Random(f"world/{seed}")
         self.epoch = epoch
         self.clock = VirtualClock(epoch)
-        self.server = Server(clock=self.clock.wall, seed=seed, manners=manners)
+        self.server = ApiServer(clock=self.clock.wall, seed=seed, features=manners)
         self.api = DirectApi(self.server)
         self.cloud = cloud(self.api)
-        self.stage = Stage(self.api, self.clock, Random(f"cast/{seed}"))
+        self.stage = ControllerContext(self.api, self.clock, Random(f"cast/{seed}"))
         self.kubelets = HollowKubelets(self.stage, types, delays.kubelet)
-        self.machines = Machines(self.stage, delays.machine)
-        self.actors: Sequence[Actor] = ()
-        """The cast, once it plays."""
+        self.machines = InstanceController(self.stage, delays.machine)
+        self.components: Sequence[SimController] = ()
+        """The running components; empty until the context is entered."""
         self._delays = delays
-        self._garbage = GarbageCollector(self.api, self.clock, resources=self.server.kinds)
+        self._garbage_collector = GarbageCollector(
+            self.api, self.clock, resources=self.server.kinds
+        )
         self._tasks: list[asyncio.Task[None]] = []
 
-    def cast(self) -> Sequence[Actor]:
-        """Everybody but unmoor and the garbage collector, in the order of their entrance."""
-        return everybody(self.machines, self.kubelets, self.server.resources, self._delays.attacher)
+    def cast(self) -> Sequence[SimController]:
+        """Return all components except unmoor and the garbage collector, in start order."""
+        return all_components(
+            self.machines, self.kubelets, self.server.resources, self._delays.attacher
+        )
 
-    def host(self, node_name: str) -> Host:
-        """The operating system of a node: to configure graceful shutdown, reboot, and so on."""
+    def host(self, node_name: str) -> SimHost:
+        """Return a node's operating system, to configure graceful shutdown, reboot and so on."""
         return self.kubelets.hosts[node_name]
 
     async def last(self) -> None:
-        """Return never; raise when one of the cast crashes."""
+        """Block forever; raise if a component crashes."""
         await asyncio.gather(*self._tasks)
 
     async def __aenter__(self) -> Self:
-        """Let the cast play."""
-        self.actors = self.cast()
+        """Start the components."""
+        self.components = self.cast()
         self._tasks = [
-            asyncio.create_task(self.stage.run(self.actors), name="cast"),
-            asyncio.create_task(self._garbage.run(), name="garbage collector"),
+            asyncio.create_task(self.stage.run(self.components), name="cast"),
+            asyncio.create_task(self._garbage_collector.run(), name="garbage collector"),
             asyncio.create_task(send_bookmarks(self.server, self.clock), name="bookmarks"),
         ]
         return self
@@ -111,72 +113,72 @@ class World:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """End it; whoever of the cast has crashed is heard now."""
+        """Stop the components and re-raise the first crash, if any."""
         for task in self._tasks:
             if not task.done():
                 task.cancel()
         results = await asyncio.gather(*self._tasks, return_exceptions=True)
-        crashes = [r for r in results if isinstance(r, Exception)]
+        crashes = [result for result in results if isinstance(result, Exception)]
         if crashes and error is None:
             raise crashes[0]
 
 
-class Process:
-    """unmoor in a world: started, stopped, killed, and started again from nothing but the API."""
+class ControllerProcess:
+    """An unmoor process that can be stopped, killed and restarted from API state alone."""
 
     def __init__(
         self,
-        world: World,
-        options: Options,
+        env: Environment,
+        options: OperatorOptions,
         *,
         api: Api | None = None,
         cloud: Cloud | None = None,
         observers: Sequence[Observer] = (),
         reconcilers: Sequence[Reconciler] = RECONCILERS,
     ) -> None:
-        """``api`` and ``cloud`` default to the world's own, without faults."""
-        self._world = world
+        """``api`` and ``cloud`` default to the environment's own, without faults."""
+        self._env = env
         self._options = options
-        self._api = api or world.api
-        self._cloud = cloud or world.cloud
+        self._api = api or env.api
+        self._cloud = cloud or env.cloud
         self._observers = observers
         self._reconcilers = reconcilers
         self._task: asyncio.Task[None] | None = None
-        self._gate = Gate(self._api)
+        self._gate = ApiGate(self._api)
         self.fencing: Fencing | None = None
-        """The plug-in of its next start."""
+        """The fencing plug-in for the next start."""
         self.interruptions: Interruptions | None = None
-        """The queue of its next start. It outlives the process."""
-        self.controller: Controller | None = None
-        self.clock = VirtualClock(world.epoch)
-        """Its own: only its wall clock may be wrong."""
+        """The interruption queue for the next start. It outlives the process."""
+        self.controller: Operator | None = None
+        self.clock = VirtualClock(env.epoch)
+        """The process's own clock; only its wall time can be skewed."""
 
     @property
     def is_running(self) -> bool:
-        """Started, and neither stopped nor killed."""
+        """True if started and neither stopped nor killed."""
         return self._task is not None and not self._task.done()
 
-    def check(self) -> None:
-        """Raise what it has ended with, if it has ended by itself."""
+    def raise_if_crashed(self) -> None:
+        """Re-raise the exception of a process that exited on its own."""
         if self._task is not None and self._task.done():
             self._task.result()
 
     async def start(self) -> None:
-        """Start a new process; whatever the last one remembered is gone."""
+        """Start a new process, with no in-memory state from the previous one."""
         assert not self.is_running, "it is running"
-        gate = self._gate = Gate(self._api)
+        gate = self._gate = ApiGate(self._api)
         recorder = EventRecorder(gate, self.clock, instance=self._options.identity)
-        dice = self._world.dice
-        self.controller = Controller(
-            Ports(
+        rng = self._env.rng
+        self.controller = Operator(
+            OperatorPorts(
                 api=gate,
                 clock=self.clock,
-                executor=InlineExecutor(self._think),
+                executor=InlineExecutor(self._simulate_pass_latency),
                 recorder=recorder,
                 cloud=self._cloud,
                 fencing=self.fencing,
                 interruptions=self.interruptions,
-                jitter=dice.random,
+                jitter=rng.random,
             ),
             self._options,
             observers=self._observers,
@@ -184,19 +186,19 @@ class Process:
         self._task = asyncio.create_task(self._run(self.controller, recorder), name="unmoor")
 
     async def stop(self) -> None:
-        """Ask it to stop, as SIGTERM does."""
-        await self._end()
+        """Stop gracefully, as on SIGTERM."""
+        await self._cancel()
 
     async def kill(self) -> None:
-        """Pull its plug: not another word of it reaches anybody."""
-        self.cut()
-        await self._end()
+        """Kill the process, as on SIGKILL: no further request gets through."""
+        self.disconnect()
+        await self._cancel()
 
-    def cut(self) -> None:
-        """Cut it off from the API server at this very moment; end it by ``kill``."""
-        self._gate.shut()
+    def disconnect(self) -> None:
+        """Cut the process off from the API server immediately; follow with ``kill``."""
+        self._gate.close()
 
-    async def _end(self) -> None:
+    async def _cancel(self) -> None:
         task, self._task = self._task, None
         if task is None:
             return
@@ -205,10 +207,10 @@ class Process:
         if isinstance(result, Exception):
             raise result
 
-    async def _run(self, controller: Controller, recorder: EventRecorder) -> None:
+    async def _run(self, controller: Operator, recorder: EventRecorder) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(recorder.run())
             await controller.run(self._reconcilers)
 
-    async def _think(self) -> None:
-        await self.clock.sleep(self._world.dice.uniform(*PASS_DELAY_S))
+    async def _simulate_pass_latency(self) -> None:
+        await self.clock.sleep(self._env.rng.uniform(*PASS_DELAY_S))

@@ -1,57 +1,64 @@
-"""Small dumps, written as kubectl writes them."""
+"""Builders for small dumps in kubectl's format."""
 
 from __future__ import annotations
 
 import json
 from typing import Any
 
-from unmoor.app.survey import Survey, assemble, documents
-from unmoor.app.survey.inventory import READ, Inventory
-from unmoor.app.survey.offerings import Prices
+from unmoor.app.survey import ClusterSnapshot, assemble, documents
+from unmoor.app.survey.inventory import INPUT_KINDS, Inventory
+from unmoor.app.survey.offerings import PriceSource
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.moment import Moment
 from unmoor.policy import methods
 from unmoor.policy.command import Proposal
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 
-BORN, NOW = "2026-03-02T08:00:00Z", "2026-03-02T10:00:00Z"
-ROOM = {"cpu": "8", "memory": "30Gi", "pods": "50"}
-SHAPE = {
+CREATED_AT, NOW = "2026-03-02T08:00:00Z", "2026-03-02T10:00:00Z"
+CAPACITY = {"cpu": "8", "memory": "30Gi", "pods": "50"}
+NODE_LABELS = {
     names.INSTANCE_TYPE: "m5.2xlarge",
     names.ZONE: "eu-west-1a",
     names.REGION: "eu-west-1",
     names.ARCH: "amd64",
     names.OS: "linux",
 }
-POOLED = SHAPE | {names.NODE_POOL: "main", names.CAPACITY_TYPE: "on-demand"}
+POOL_LABELS = NODE_LABELS | {names.NODE_POOL: "main", names.CAPACITY_TYPE: "on-demand"}
 
 
-def obj(kind: str, name: str, meta: JSON | None = None, **rest: Any) -> JSON:
-    own = {"name": name, "uid": f"{kind}-{name}", "creationTimestamp": BORN}
-    own |= {"namespace": "shop"} if READ[kind].is_namespaced else {}
+def obj(kind: str, name: str, meta: JSON | None = None, **fields: Any) -> JSON:
+    base_meta = {"name": name, "uid": f"{kind}-{name}", "creationTimestamp": CREATED_AT}
+    base_meta |= {"namespace": "shop"} if INPUT_KINDS[kind].is_namespaced else {}
     return {
-        "apiVersion": READ[kind].api_version,
+        "apiVersion": INPUT_KINDS[kind].api_version,
         "kind": kind,
-        "metadata": own | (meta or {}),
-        **rest,
+        "metadata": base_meta | (meta or {}),
+        **fields,
     }
 
 
-def true(*types: str) -> list[JSON]:
-    return [{"type": one, "status": "True", "lastTransitionTime": BORN} for one in types]
+def true_conditions(*types: str) -> list[JSON]:
+    return [
+        {"type": condition_type, "status": "True", "lastTransitionTime": CREATED_AT}
+        for condition_type in types
+    ]
 
 
-def node(name: str, labels: JSON = SHAPE, annotations: JSON | None = None, **spec: Any) -> JSON:
+def node(
+    name: str, labels: JSON = NODE_LABELS, annotations: JSON | None = None, **spec: Any
+) -> JSON:
     meta = {"labels": labels | {names.HOSTNAME: name}, "annotations": annotations}
-    status = {"capacity": ROOM, "allocatable": ROOM, "conditions": true("Ready")}
+    status = {"capacity": CAPACITY, "allocatable": CAPACITY, "conditions": true_conditions("Ready")}
     return obj("Node", name, meta, spec={"providerID": f"aws:///z/{name}", **spec}, status=status)
 
 
-def pod(name: str, on: str, annotations: JSON | None = None, cpu: Any = "1", **spec: Any) -> JSON:
+def pod(
+    name: str, node_name: str, annotations: JSON | None = None, cpu: Any = "1", **spec: Any
+) -> JSON:
     container = {"name": "c", "image": "c", "resources": {"requests": {"cpu": cpu}}}
-    status = {"phase": "Running", "startTime": BORN, "conditions": true("Ready")}
-    spec = {"nodeName": on, "containers": [container], **spec}
+    status = {"phase": "Running", "startTime": CREATED_AT, "conditions": true_conditions("Ready")}
+    spec = {"nodeName": node_name, "containers": [container], **spec}
     owner = {
         "apiVersion": "argoproj.io/v1alpha1",
         "kind": "Workflow",
@@ -68,38 +75,42 @@ def pool(template: JSON | None = None, **disruption: Any) -> JSON:
     return obj("NodePool", "main", spec={"template": {"spec": claim}, "disruption": disruption})
 
 
-def claimed(name: str, *conditions: str, **spec: Any) -> list[JSON]:
-    """A node of the pool and its NodeClaim; the last pod event is the newest time of the dump."""
+def node_with_claim(name: str, *conditions: str, **spec: Any) -> list[JSON]:
+    """Return a pool's Node and NodeClaim; the last pod event is the dump's newest timestamp."""
     status = {
         "providerID": f"aws:///z/{name}",
         "nodeName": name,
         "lastPodEventTime": NOW,
-        "conditions": true("Launched", "Registered", "Initialized", *conditions),
+        "conditions": true_conditions("Launched", "Registered", "Initialized", *conditions),
     }
-    claim = obj("NodeClaim", f"claim-{name}", {"labels": POOLED}, spec=spec, status=status)
-    return [node(name, POOLED | {names.INITIALIZED: "true", names.REGISTERED: "true"}), claim]
+    claim = obj("NodeClaim", f"claim-{name}", {"labels": POOL_LABELS}, spec=spec, status=status)
+    return [node(name, POOL_LABELS | {names.INITIALIZED: "true", names.REGISTERED: "true"}), claim]
 
 
-def listed(*items: Any) -> bytes:
+def encode_list(*items: Any) -> bytes:
     return json.dumps({"apiVersion": "v1", "items": items, "kind": "List"}, indent=4).encode()
 
 
-def inventory(text: bytes) -> Inventory:
-    found = Inventory(keeps_raw=True)
-    documents.read(text, "dump", found)
-    return found
+def read_inventory(text: bytes) -> Inventory:
+    objects = Inventory(keeps_raw=True)
+    documents.read_documents(text, "dump", objects)
+    return objects
 
 
-def surveyed(*items: Any, prices: str = "") -> Survey:
-    return assemble(inventory(listed(*items)), Prices(prices))
+def load_snapshot(*items: Any, prices: str = "") -> ClusterSnapshot:
+    return assemble(read_inventory(encode_list(*items)), PriceSource(prices))
 
 
-def proposed(survey: Survey, after_s: float = 0) -> Proposal:
-    moment = Moment(survey.moment.plus(after_s), survey.moment.after(after_s))
-    return methods.propose(Look(survey.store.freeze(), moment))
+def propose(snapshot: ClusterSnapshot, after_s: float = 0) -> Proposal:
+    moment = Moment(snapshot.moment.plus(after_s), snapshot.moment.after(after_s))
+    return methods.propose(DisruptionContext(snapshot.store.freeze(), moment))
 
 
-def going(survey: Survey, after_s: float = 0) -> str:
+def first_command(snapshot: ClusterSnapshot, after_s: float = 0) -> str:
     """The first command, as in "drift/delete a b"; "" when there is none."""
-    command = proposed(survey, after_s).command
-    return " ".join([command.action, *(one.name for one in command.nodes)]) if command else ""
+    command = propose(snapshot, after_s).command
+    return (
+        " ".join([command.action, *(candidate.name for candidate in command.nodes)])
+        if command
+        else ""
+    )

@@ -1,4 +1,4 @@
-"""What Karpenter v1 and cluster-autoscaler are told, the methods obey."""
+"""The disruption methods honor Karpenter v1 and cluster-autoscaler configuration."""
 
 import json
 from pathlib import Path
@@ -6,20 +6,30 @@ from pathlib import Path
 import pytest
 
 from tests import recorded
-from tests.app.survey.dumps import SHAPE, claimed, going, node, obj, pod, pool, proposed, surveyed
+from tests.app.survey.dumps import (
+    NODE_LABELS,
+    first_command,
+    load_snapshot,
+    node,
+    node_with_claim,
+    obj,
+    pod,
+    pool,
+    propose,
+)
 from unmoor.app.cli.command import Failure
-from unmoor.app.survey import Controller, Options, Survey, from_files
+from unmoor.app.survey import ClusterSnapshot, NodeAutoscaler, SnapshotOptions, from_files
 from unmoor.lifecycle import disruption_conditions
 from unmoor.model import kinds, names, node_template
 from unmoor.model.base import JSON
 from unmoor.model.moment import Moment
 from unmoor.model.settings import NAMESPACE
 from unmoor.policy import methods
-from unmoor.policy.look import Look
-from unmoor.policy.simulation import Simulator
-from unmoor.runtime.controller import Options as RunOptions
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.simulation import SimulationCache
+from unmoor.runtime.controller import OperatorOptions as RunOptions
 from unmoor.sim import virtual
-from unmoor.sim.world import Delays, Process
+from unmoor.sim.world import ControllerProcess, SimDelays
 
 ALL = {"nodes": "100%"}
 REPLACED = "consolidation/replace a"
@@ -36,8 +46,8 @@ NODE_CLASS = obj(
 )
 
 
-def offered(survey: Survey) -> tuple[str, ...]:
-    command = proposed(survey).command
+def replacement_types(snapshot: ClusterSnapshot) -> tuple[str, ...]:
+    command = propose(snapshot).command
     assert command is not None
     return command.replacements[0].instance_types
 
@@ -66,41 +76,50 @@ def offered(survey: Survey) -> tuple[str, ...]:
     ],
 )
 def test_disruption_settings(disruption: JSON, after_s: int, expected: str) -> None:
-    assert going(surveyed(pool(**disruption), *claimed("a"), *claimed("b")), after_s) == expected
+    assert (
+        first_command(
+            load_snapshot(pool(**disruption), *node_with_claim("a"), *node_with_claim("b")), after_s
+        )
+        == expected
+    )
 
 
 @pytest.mark.parametrize(
-    ("of_pool", "of_claim", "expires"),
+    ("pool_expiry", "claim_expiry", "expires"),
     [("2h", "2h", True), ("3h", "3h", False), ("Never", "1h", True), ("1h", "Never", False)],
 )
-def test_a_claims_own_lifetime_counts(of_pool: str, of_claim: str, *, expires: bool) -> None:
-    owner = pool({"expireAfter": of_pool}, consolidateAfter="Never")
+def test_node_claim_expire_after_overrides_pool(
+    pool_expiry: str, claim_expiry: str, *, expires: bool
+) -> None:
+    owner = pool({"expireAfter": pool_expiry}, consolidateAfter="Never")
     assert (
-        going(surveyed(owner, *claimed("a", expireAfter=of_claim)))
+        first_command(load_snapshot(owner, *node_with_claim("a", expireAfter=claim_expiry)))
         == "expiration/delete a" * expires
     )
 
 
-def test_v1beta1_beside_a_provisioner_of_the_same_name() -> None:
+def test_v1beta1_pool_coexists_with_provisioner_of_same_name() -> None:
     beta = pool(expireAfter="1h") | {"apiVersion": "karpenter.sh/v1beta1"}
     old = obj("Provisioner", "main", spec={"providerRef": {"name": "x"}})
-    its = node("b", SHAPE | {names.PROVISIONER_NAME: "main", names.INITIALIZED: "true"})
-    survey = surveyed(beta, old, its, *claimed("a"))
-    assert going(survey) == "expiration/delete a"
-    assert [one.provisioner_name for one in survey.store.sorted(kinds.MACHINES)] == [
+    old_node = node("b", NODE_LABELS | {names.PROVISIONER_NAME: "main", names.INITIALIZED: "true"})
+    snapshot = load_snapshot(beta, old, old_node, *node_with_claim("a"))
+    assert first_command(snapshot) == "expiration/delete a"
+    assert [machine.provisioner_name for machine in snapshot.store.sorted(kinds.MACHINES)] == [
         "main",
         "main.nodepool",
     ]
 
 
-def test_karpenters_drift_is_kept() -> None:
-    survey = surveyed(pool(), *claimed("a", "Drifted"))
+def test_karpenter_drift_condition_is_kept() -> None:
+    snapshot = load_snapshot(pool(), *node_with_claim("a", "Drifted"))
     (machine,), (owner,) = (
-        survey.store.sorted(kinds.MACHINES),
-        survey.store.sorted(kinds.PROVISIONERS),
+        snapshot.store.sorted(kinds.MACHINES),
+        snapshot.store.sorted(kinds.PROVISIONERS),
     )
-    assert going(survey) == "drift/delete a"
-    assert disruption_conditions.drift(survey.store, machine, owner, survey.moment).condition
+    assert first_command(snapshot) == "drift/delete a"
+    assert disruption_conditions.check_drift(
+        snapshot.store, machine, owner, snapshot.moment
+    ).condition
 
 
 @pytest.mark.parametrize(
@@ -108,89 +127,107 @@ def test_karpenters_drift_is_kept() -> None:
 )
 @pytest.mark.parametrize("mirror", [{}, {names.MIRROR_POD: "x"}])
 def test_do_not_disrupt_on_a_pod(value: str, expected: str, mirror: JSON) -> None:
-    marked = pod("marked", "a", {names.DO_NOT_DISRUPT: value} | mirror)
-    assert going(surveyed(pool(), *claimed("a"), pod("p", "a"), marked)) == expected
+    protected = pod("marked", "a", {names.DO_NOT_DISRUPT: value} | mirror)
+    assert (
+        first_command(load_snapshot(pool(), *node_with_claim("a"), pod("p", "a"), protected))
+        == expected
+    )
 
 
-def test_a_protection_lapses_although_nothing_changes() -> None:
-    survey = surveyed(pool(), *claimed("a"), pod("p", "a", {names.DO_NOT_DISRUPT: "3h"}))
-    view, now, simulator = survey.store.freeze(), survey.moment, Simulator()
+def test_do_not_disrupt_duration_expires_without_cluster_change() -> None:
+    snapshot = load_snapshot(
+        pool(), *node_with_claim("a"), pod("p", "a", {names.DO_NOT_DISRUPT: "3h"})
+    )
+    view, now, simulator = snapshot.store.freeze(), snapshot.moment, SimulationCache()
     assert (
         "until 2026-03-02T11:00:00Z"
-        in methods.propose(Look(view, now, simulator)).verdicts[-1].message
+        in methods.propose(DisruptionContext(view, now, simulator)).verdicts[-1].message
     )
-    assert methods.propose(Look(view, Moment(now.plus(3600), now.after(3600)), simulator)).command
+    assert methods.propose(
+        DisruptionContext(view, Moment(now.plus(3600), now.after(3600)), simulator)
+    ).command
 
 
-def test_a_node_that_karpenter_disrupts_uses_the_budget() -> None:
-    tainted, claim = claimed("a")
+def test_node_disrupted_by_karpenter_consumes_budget() -> None:
+    tainted, claim = node_with_claim("a")
     tainted["spec"]["taints"] = [{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]
-    assert going(surveyed(pool(), tainted, claim, *claimed("b"))) == ""
+    assert first_command(load_snapshot(pool(), tainted, claim, *node_with_claim("b"))) == ""
 
 
 def test_termination_grace_period_is_the_drain_deadline() -> None:
-    survey = surveyed(pool(), *claimed("a", terminationGracePeriod="5m"))
-    assert survey.store.sorted(kinds.NODES)[0].metadata.annotations[names.DRAIN_DEADLINE] == "5m"
+    snapshot = load_snapshot(pool(), *node_with_claim("a", terminationGracePeriod="5m"))
+    assert snapshot.store.sorted(kinds.NODES)[0].metadata.annotations[names.DRAIN_DEADLINE] == "5m"
 
 
 def test_v1_requirements_narrow_the_replacement() -> None:
-    maker = "karpenter.k8s.aws/instance-cpu-manufacturer"
-    wanted = [
+    manufacturer = "karpenter.k8s.aws/instance-cpu-manufacturer"
+    requirements = [
         {"key": names.INSTANCE_CPU, "operator": "Gte", "values": ["4"]},
         {"key": names.INSTANCE_CPU, "operator": "Lte", "values": ["4"], "minValues": 1},
-        {"key": maker, "operator": "In", "values": ["intel"]},
+        {"key": manufacturer, "operator": "In", "values": ["intel"]},
     ]
-    a, claim = claimed("a")
-    a["metadata"]["labels"][maker] = "intel"
-    survey = surveyed(pool({"requirements": wanted}), a, claim, pod("p", "a"))
-    labels = [kind.labels for kind in survey.types if kind.name in offered(survey)]
-    assert {(found[names.INSTANCE_CPU], found[maker]) for found in labels} == {("4", "intel")}
-    assert "m5.xlarge" in offered(survey)
-    assert "catalogue prices are those of us-east-1, not of eu-west-1" in survey.notes
+    a, claim = node_with_claim("a")
+    a["metadata"]["labels"][manufacturer] = "intel"
+    snapshot = load_snapshot(pool({"requirements": requirements}), a, claim, pod("p", "a"))
+    labels = [
+        instance_type.labels
+        for instance_type in snapshot.types
+        if instance_type.name in replacement_types(snapshot)
+    ]
+    assert {
+        (type_labels[names.INSTANCE_CPU], type_labels[manufacturer]) for type_labels in labels
+    } == {("4", "intel")}
+    assert "m5.xlarge" in replacement_types(snapshot)
+    assert "catalogue prices are those of us-east-1, not of eu-west-1" in snapshot.notes
 
 
 def test_a_node_class_becomes_a_valid_template() -> None:
-    (template,) = surveyed(pool(), NODE_CLASS).store.sorted(kinds.NODE_TEMPLATES)
+    (template,) = load_snapshot(pool(), NODE_CLASS).store.sorted(kinds.NODE_TEMPLATES)
     assert node_template.validate(template) == ()
     assert template.ami_family == "AL2023"
     assert template.spec.subnet_selector == {"aws-ids": "subnet-1,subnet-2"}
 
 
-def test_the_controller_carries_out_the_same_in_the_embedded_cluster() -> None:
+def test_controller_executes_planned_command_in_simulation() -> None:
     pinned = pod("p", "a", nodeSelector={names.NODE_POOL: "main"})
-    survey = surveyed(pool(), NODE_CLASS, *claimed("a"), pinned)
+    snapshot = load_snapshot(pool(), NODE_CLASS, *node_with_claim("a"), pinned)
 
-    async def play() -> list[JSON]:
-        async with await recorded.world_of(survey, {}, Delays()) as world:
-            process = Process(world, RunOptions(namespace=NAMESPACE, lease=None))
+    async def scenario() -> list[JSON]:
+        async with await recorded.restore_env(snapshot, {}, SimDelays()) as env:
+            process = ControllerProcess(env, RunOptions(namespace=NAMESPACE, lease=None))
             await process.start()
             seen: dict[str, JSON] = {}
             for _ in range(20):
-                await world.clock.sleep(survey.store.settings.cadence.deprovisioning_poll_s)
+                await env.clock.sleep(snapshot.store.settings.cadence.deprovisioning_poll_s)
                 seen |= {
-                    one.name: one.metadata.labels
-                    for one in (await world.api.list(kinds.NODES)).items
+                    live_node.name: live_node.metadata.labels
+                    for live_node in (await env.api.list(kinds.NODES)).items
                 }
             await process.stop()
-            assert not world.server.has(kinds.NODES.ref("a"))
+            assert not env.server.has(kinds.NODES.ref("a"))
             return [labels for name, labels in seen.items() if name != "a"]
 
-    (labels,) = virtual.run(play())
+    (labels,) = virtual.run(scenario())
     assert labels[names.NODE_POOL] == "main"
-    assert labels[names.INSTANCE_TYPE] in offered(survey)
+    assert labels[names.INSTANCE_TYPE] in replacement_types(snapshot)
 
 
-def test_the_recorded_cluster() -> None:
-    survey = from_files([recorded.DUMP], Options(prices=str(recorded.TYPES)))
-    simulation = Look(survey.store.freeze(), survey.moment).simulation
+def test_recorded_karpenter_cluster() -> None:
+    snapshot = from_files([recorded.DUMP], SnapshotOptions(prices=str(recorded.TYPES)))
+    simulation = DisruptionContext(snapshot.store.freeze(), snapshot.moment).simulation
     assert simulation is not None
     prices = [
-        simulation.price_at(one.metadata.labels) or 0 for one in survey.store.sorted(kinds.NODES)
+        simulation.get_price(stored_node.metadata.labels) or 0
+        for stored_node in snapshot.store.sorted(kinds.NODES)
     ]
     assert round(sum(prices), 2) == 47.56
-    assert (survey.controller, survey.is_safe, survey.left_out) == (Controller.KARPENTER, True, ())
-    assert going(survey) == ""
-    assert going(recorded.consolidating()).startswith("consolidation/delete")
+    assert (snapshot.controller, snapshot.is_safe, snapshot.left_out) == (
+        NodeAutoscaler.KARPENTER,
+        True,
+        (),
+    )
+    assert first_command(snapshot) == ""
+    assert first_command(recorded.load_with_consolidation()).startswith("consolidation/delete")
 
 
 @pytest.mark.parametrize(
@@ -208,26 +245,31 @@ def test_the_recorded_cluster() -> None:
 )
 def test_node_groups(labels: JSON, groups: list[str]) -> None:
     nodes = [node(name, labels, providerID="") for name in "ab"]
-    survey = surveyed(*nodes, pod("p", "a"), pod("q", "b"))
-    assert [one.name for one in survey.store.sorted(kinds.PROVISIONERS)] == groups
-    assert going(survey) == "consolidation/delete a" * len(groups)
-    assert (survey.controller, survey.prices) == (Controller.NONE, "unknown")
+    snapshot = load_snapshot(*nodes, pod("p", "a"), pod("q", "b"))
+    assert [provisioner.name for provisioner in snapshot.store.sorted(kinds.PROVISIONERS)] == groups
+    assert first_command(snapshot) == "consolidation/delete a" * len(groups)
+    assert (snapshot.controller, snapshot.prices) == (NodeAutoscaler.NONE, "unknown")
 
 
-def test_cluster_autoscalers_annotations() -> None:
-    nodes = [node("a", SHAPE, {names.SCALE_DOWN_DISABLED: "true"}), node("b"), node("c")]
-    survey = surveyed(*nodes, pod("p", "b", {names.SAFE_TO_EVICT: "false"}), pod("q", "c"))
-    assert (survey.controller, going(survey)) == (
-        Controller.CLUSTER_AUTOSCALER,
+def test_cluster_autoscaler_annotations() -> None:
+    nodes = [node("a", NODE_LABELS, {names.SCALE_DOWN_DISABLED: "true"}), node("b"), node("c")]
+    snapshot = load_snapshot(*nodes, pod("p", "b", {names.SAFE_TO_EVICT: "false"}), pod("q", "c"))
+    assert (snapshot.controller, first_command(snapshot)) == (
+        NodeAutoscaler.CLUSTER_AUTOSCALER,
         "consolidation/delete c",
     )
 
 
-def test_a_price_book_prices_a_type_that_only_nodes_describe(tmp_path: Path) -> None:
+def test_price_book_prices_type_known_only_from_nodes(tmp_path: Path) -> None:
     book = tmp_path / "prices.json"
     book.write_text(json.dumps({"e2-standard-8": {"*": {"spot": 0.1, "on-demand": 0.3}}}))
-    labels = SHAPE | {names.INSTANCE_TYPE: "e2-standard-8", "cloud.google.com/gke-spot": "true"}
-    command = proposed(surveyed(node("a", labels, providerID="gce://a"), prices=str(book))).command
+    labels = NODE_LABELS | {
+        names.INSTANCE_TYPE: "e2-standard-8",
+        "cloud.google.com/gke-spot": "true",
+    }
+    command = propose(
+        load_snapshot(node("a", labels, providerID="gce://a"), prices=str(book))
+    ).command
     assert command is not None
     assert command.saving_usd_per_h == 0.1
 
@@ -243,8 +285,8 @@ def test_a_price_book_prices_a_type_that_only_nodes_describe(tmp_path: Path) -> 
         ({}, "x is listed twice"),
     ],
 )
-def test_a_bad_list_of_types(tmp_path: Path, change: JSON, message: str) -> None:
+def test_invalid_type_file_is_rejected(tmp_path: Path, change: JSON, message: str) -> None:
     file = tmp_path / "types.json"
     file.write_text(json.dumps([{"name": "x", "resources": {}, "offerings": [], **change}] * 2))
     with pytest.raises(Failure, match=message):
-        surveyed(prices=str(file))
+        load_snapshot(prices=str(file))

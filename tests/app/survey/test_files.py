@@ -1,4 +1,4 @@
-"""Every form of a dump gives the same view, and of a damaged one the rest is used."""
+"""Every dump format gives the same view, and the intact parts of a corrupt dump are used."""
 
 import gzip
 import io
@@ -10,23 +10,31 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.app.survey.dumps import going, inventory, listed, node, obj, pod, surveyed
+from tests.app.survey.dumps import (
+    encode_list,
+    first_command,
+    load_snapshot,
+    node,
+    obj,
+    pod,
+    read_inventory,
+)
 from unmoor.app.cli.command import Failure
-from unmoor.app.survey import Survey, documents, from_files
+from unmoor.app.survey import ClusterSnapshot, documents, from_files
 from unmoor.model import kinds
 from unmoor.model.base import JSON
 
 NODES, PODS = [node("a"), node("b")], [pod("p", "a"), pod("q", "b", cpu=0.5)]
 PODS[-1]["metadata"]["namespace"] = "kube-system"
 ITEMS = [obj("PodDisruptionBudget", "none"), *NODES, *PODS]
-TEXT = listed(*ITEMS)
+TEXT = encode_list(*ITEMS)
 
 
 def as_yaml(text: bytes) -> bytes:
     return yaml.safe_dump(json.loads(text)).encode()
 
 
-def tarred(**files: bytes) -> bytes:
+def make_tar(**files: bytes) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
         for name, content in files.items():
@@ -36,81 +44,86 @@ def tarred(**files: bytes) -> bytes:
     return buffer.getvalue()
 
 
-def typed(kind: str, items: list[JSON]) -> bytes:
-    bare = [{key: one[key] for key in ("metadata", "spec", "status")} for one in items]
+def typed_list(kind: str, items: list[JSON]) -> bytes:
+    bare = [{key: entry[key] for key in ("metadata", "spec", "status")} for entry in items]
     return json.dumps({"kind": f"{kind}List", "items": bare}, indent=4).encode() + b"\n"
 
 
-def read(directory: Path, data: bytes) -> Survey:
+def read(directory: Path, data: bytes) -> ClusterSnapshot:
     (directory / "dump").write_bytes(data)
     return from_files([directory / "dump"])
 
 
-FORMS = {
+FORMATS = {
     "gzip": gzip.compress(TEXT),
-    "tar.gz": gzip.compress(tarred(a=listed(*ITEMS[:2]), b=listed(*ITEMS[2:]))),
+    "tar.gz": gzip.compress(make_tar(a=encode_list(*ITEMS[:2]), b=encode_list(*ITEMS[2:]))),
     "utf-16": TEXT.decode().encode("utf-16"),
     "bom-crlf": TEXT.decode().replace("\n", "\r\n").encode("utf-8-sig"),
     "latin-1": TEXT.replace(b'"image": "c"', b'"image": "\xe9"'),
     "array": json.dumps(ITEMS).encode(),
     "lines": "\n".join(map(json.dumps, ITEMS)).encode(),
-    "appended": listed(*ITEMS[:2]) + listed(*ITEMS[2:]),
+    "appended": encode_list(*ITEMS[:2]) + encode_list(*ITEMS[2:]),
     "warning": b"Warning: v1 Endpoints is deprecated\n" + TEXT,
     "yaml": as_yaml(TEXT),
     "yaml-merge": as_yaml(TEXT).replace(b"nodeName: a", b"<<: [{nodeName: a}, {nodeName: b}]"),
     "yaml-documents": yaml.safe_dump_all(ITEMS).encode(),
-    "yaml-appended": as_yaml(listed(*ITEMS[:2])) + as_yaml(listed(*ITEMS[2:])),
+    "yaml-appended": as_yaml(encode_list(*ITEMS[:2])) + as_yaml(encode_list(*ITEMS[2:])),
 }
 
 
-@pytest.mark.parametrize("form", FORMS)
-def test_every_form_gives_the_same_view(tmp_path: Path, form: str) -> None:
-    survey, expected = read(tmp_path, FORMS[form]), surveyed(*ITEMS)
-    assert (survey.left_out, survey.is_safe, survey.moment) == ((), True, expected.moment)
+@pytest.mark.parametrize("form", FORMATS)
+def test_every_format_gives_same_view(tmp_path: Path, form: str) -> None:
+    snapshot, expected = read(tmp_path, FORMATS[form]), load_snapshot(*ITEMS)
+    assert (snapshot.left_out, snapshot.is_safe, snapshot.moment) == ((), True, expected.moment)
     for kind in kinds.KINDS.values():
-        assert survey.store.sorted(kind) == expected.store.sorted(kind)
+        assert snapshot.store.sorted(kind) == expected.store.sorted(kind)
 
 
 def test_cluster_info_dump_is_never_safe(tmp_path: Path) -> None:
     claim = {"name": "v", "persistentVolumeClaim": {"claimName": "v"}}
-    nodes, pods = typed("Node", NODES), typed("Pod", [*PODS, pod("db", "b", volumes=[claim])])
+    nodes, pods = (
+        typed_list("Node", NODES),
+        typed_list("Pod", [*PODS, pod("db", "b", volumes=[claim])]),
+    )
     logs = b"==== START logs for container c ====\n%b==== END logs for container c ====\n"
-    logs %= listed(node("logged"))
+    logs %= encode_list(node("logged"))
     (tmp_path / "shop").mkdir()
     for name, text in (("nodes.json", nodes), ("shop/pods.json", pods), ("shop/logs.txt", logs)):
         (tmp_path / name).write_bytes(text)
-    for survey in (from_files([tmp_path]), read(tmp_path, nodes + logs + logs + pods)):
-        assert (going(survey), survey.left_out) == ("consolidation/delete a", ())
-        assert {"PodDisruptionBudget", "PersistentVolume"} <= {one.kind for one in survey.unread}
-        assert "no saving can be called safe" in survey.warnings()[0]
+    for snapshot in (from_files([tmp_path]), read(tmp_path, nodes + logs + logs + pods)):
+        assert (first_command(snapshot), snapshot.left_out) == ("consolidation/delete a", ())
+        assert {"PodDisruptionBudget", "PersistentVolume"} <= {
+            entry.kind for entry in snapshot.unread
+        }
+        assert "no saving can be called safe" in snapshot.warnings()[0]
 
 
 @pytest.mark.parametrize("text", [TEXT, as_yaml(TEXT)], ids=["json", "yaml"])
 def test_truncation_is_noticed_anywhere(text: bytes) -> None:
     counts = set()
     for end in range(0, len(text) - 12, 41):
-        found = inventory(text[:end])
-        assert not all(one.is_safe for one in found.left_out), end
-        counts.add(len(found))
+        objects = read_inventory(text[:end])
+        assert not all(entry.is_safe for entry in objects.skipped), end
+        counts.add(len(objects))
     assert counts >= {0, 1, 2, 3, 4}
 
 
 @pytest.mark.parametrize(
-    "data", [gzip.compress(TEXT)[:-30], tarred(a=TEXT)[: len(TEXT)]], ids=["gzip", "tar"]
+    "data", [gzip.compress(TEXT)[:-30], make_tar(a=TEXT)[: len(TEXT)]], ids=["gzip", "tar"]
 )
-def test_a_truncated_archive(tmp_path: Path, data: bytes) -> None:
-    survey = read(tmp_path, data)
-    assert (len(survey.store.all(kinds.NODES)), survey.is_safe) == (2, False)
+def test_truncated_archive_is_partially_read(tmp_path: Path, data: bytes) -> None:
+    snapshot = read(tmp_path, data)
+    assert (len(snapshot.store.all(kinds.NODES)), snapshot.is_safe) == (2, False)
 
 
-def test_damage_loses_one_item() -> None:
-    found = inventory(TEXT.replace(b'"Node-a"', b"oops"))
+def test_syntax_error_loses_only_one_item() -> None:
+    objects = read_inventory(TEXT.replace(b'"Node-a"', b"oops"))
     line = TEXT[: TEXT.index(b"Node-a")].count(b"\n") + 1
-    assert [one.position for one in found.left_out] == [f"line {line}, column 24"]
-    assert len(found) == len(ITEMS) - 1
+    assert [entry.position for entry in objects.skipped] == [f"line {line}, column 24"]
+    assert len(objects) == len(ITEMS) - 1
 
 
-NONSENSE = {
+INVALID_INPUTS = {
     "empty": b"",
     "neither JSON nor": b"\x89PNG\r\n\x1a\n\0\0",
     "not a Kubernetes": b"NAME STATUS\nnode-a Ready\n",
@@ -122,15 +135,15 @@ NONSENSE = {
 }
 
 
-@pytest.mark.parametrize("problem", NONSENSE)
-def test_a_file_that_is_not_kubernetes(tmp_path: Path, problem: str) -> None:
+@pytest.mark.parametrize("problem", INVALID_INPUTS)
+def test_non_kubernetes_file_is_rejected(tmp_path: Path, problem: str) -> None:
     with pytest.raises(Failure, match="dump holds no nodes") as raised:
-        read(tmp_path, NONSENSE[problem])
-    assert problem in raised.value.more[0]
+        read(tmp_path, INVALID_INPUTS[problem])
+    assert problem in raised.value.details[0]
 
 
-def test_large_yaml_is_refused_with_the_remedy() -> None:
-    assert "-o json" in inventory(b"a" * (documents.YAML_BYTES_MAX + 1)).left_out[0].problem
+def test_large_yaml_is_rejected_with_remedy() -> None:
+    assert "-o json" in read_inventory(b"a" * (documents.MAX_YAML_BYTES + 1)).skipped[0].problem
 
 
 @pytest.mark.parametrize(
@@ -151,60 +164,68 @@ def test_large_yaml_is_refused_with_the_remedy() -> None:
         (obj("Node", ""), "node: it has no metadata.name", False),
     ],
 )
-def test_a_bad_item_is_named(item: Any, message: str, *, is_safe: bool) -> None:
-    survey = surveyed(item, node("c"), *ITEMS)
-    assert str(*survey.left_out).startswith(f"dump: items[0]: {message}")
-    assert survey.is_safe is is_safe
-    assert going(survey)
+def test_invalid_item_is_reported(item: Any, message: str, *, is_safe: bool) -> None:
+    snapshot = load_snapshot(item, node("c"), *ITEMS)
+    assert str(*snapshot.left_out).startswith(f"dump: items[0]: {message}")
+    assert snapshot.is_safe is is_safe
+    assert first_command(snapshot)
 
 
-def test_a_selection_of_a_namespace_s_pods_is_not_safe() -> None:
-    survey = surveyed(obj("StatefulSet", "db", status={"readyReplicas": 2}), *ITEMS)
-    assert "statefulset/shop/db: it has ready pods" in str(*survey.left_out)
-    assert not survey.is_safe
+def test_partial_pod_listing_is_unsafe() -> None:
+    snapshot = load_snapshot(obj("StatefulSet", "db", status={"readyReplicas": 2}), *ITEMS)
+    assert "statefulset/shop/db: it has ready pods" in str(*snapshot.left_out)
+    assert not snapshot.is_safe
 
 
-def test_one_namespace_alone_is_not_safe() -> None:
-    alone, whole = surveyed(*ITEMS[:-1]), surveyed(*ITEMS)
-    assert ("without -A" in str(alone.warnings()), alone.is_safe) == (True, False)
-    assert ("without -A" in str(whole.warnings()), whole.is_safe) == (False, True)
+def test_single_namespace_listing_is_unsafe() -> None:
+    single, full = load_snapshot(*ITEMS[:-1]), load_snapshot(*ITEMS)
+    assert ("without -A" in str(single.warnings()), single.is_safe) == (True, False)
+    assert ("without -A" in str(full.warnings()), full.is_safe) == (False, True)
 
 
-@pytest.mark.parametrize("odd", [{"cpu": "1,5"}, {"priority": "high"}])
-def test_an_unreadable_pod_keeps_its_node(odd: JSON) -> None:
-    survey = surveyed(node("a"), node("b"), pod("x", "a", **odd), pod("y", "b", **odd))
-    assert (going(survey), len(survey.left_out)) == ("", 2)
+@pytest.mark.parametrize("unusual", [{"cpu": "1,5"}, {"priority": "high"}])
+def test_undecodable_pod_blocks_its_node(unusual: JSON) -> None:
+    snapshot = load_snapshot(
+        node("a"), node("b"), pod("x", "a", **unusual), pod("y", "b", **unusual)
+    )
+    assert (first_command(snapshot), len(snapshot.left_out)) == ("", 2)
 
 
 @pytest.mark.parametrize("cpu", ["4", 4, 4.0, "4000m", "0.004k", "4e0", "+4.", "4000000u"])
 def test_quantities_in_every_notation(cpu: Any) -> None:
-    assert going(surveyed(*NODES, pod("p", "a", cpu=cpu), pod("q", "b", cpu="4")))
-    assert not going(surveyed(*NODES, pod("p", "a", cpu=cpu), pod("q", "b", cpu="4001m")))
+    assert first_command(load_snapshot(*NODES, pod("p", "a", cpu=cpu), pod("q", "b", cpu="4")))
+    assert not first_command(
+        load_snapshot(*NODES, pod("p", "a", cpu=cpu), pod("q", "b", cpu="4001m"))
+    )
 
 
 @pytest.mark.parametrize("versions", [("9", "10"), ("10", "9")])
 def test_the_newer_duplicate_is_used(versions: tuple[str, str]) -> None:
-    survey = surveyed(*(obj("Pod", "p", {"resourceVersion": one}) for one in versions))
-    assert survey.store.sorted(kinds.PODS)[0].metadata.resource_version == "10"
-    assert [one.position for one in survey.left_out] == [f"items[{versions.index('9')}]"]
+    snapshot = load_snapshot(
+        *(obj("Pod", "p", {"resourceVersion": version}) for version in versions)
+    )
+    assert snapshot.store.sorted(kinds.PODS)[0].metadata.resource_version == "10"
+    assert [skipped.position for skipped in snapshot.left_out] == [f"items[{versions.index('9')}]"]
 
 
-def test_openshifts_namesakes_are_not_ours() -> None:
-    survey = surveyed(obj("Node", "cluster") | {"apiVersion": "config.openshift.io/v1"}, *ITEMS)
-    assert survey.store.node("cluster") is None
-    assert "1 Node.config.openshift.io" in " ".join(survey.notes)
+def test_same_kind_in_other_api_group_is_ignored() -> None:
+    snapshot = load_snapshot(
+        obj("Node", "cluster") | {"apiVersion": "config.openshift.io/v1"}, *ITEMS
+    )
+    assert snapshot.store.node("cluster") is None
+    assert "1 Node.config.openshift.io" in " ".join(snapshot.notes)
 
 
 def test_a_placeholder_time_does_not_date_the_dump() -> None:
-    odd = obj("Namespace", "x", {"creationTimestamp": "9999-12-31T23:59:59Z"})
-    assert surveyed(odd, *ITEMS).moment == surveyed(*ITEMS).moment
+    unusual = obj("Namespace", "x", {"creationTimestamp": "9999-12-31T23:59:59Z"})
+    assert load_snapshot(unusual, *ITEMS).moment == load_snapshot(*ITEMS).moment
 
 
 def test_an_integer_beyond_64_bits_is_read() -> None:
-    odd = pod("p", "a", tolerations=[{"operator": "Exists", "tolerationSeconds": 2**64}])
-    assert surveyed(node("a"), odd).store.pods_on("a")
+    unusual = pod("p", "a", tolerations=[{"operator": "Exists", "tolerationSeconds": 2**64}])
+    assert load_snapshot(node("a"), unusual).store.pods_on("a")
 
 
-def test_a_running_pod_without_a_node_makes_no_saving_safe() -> None:
-    [lost] = surveyed(node("a"), pod("p", "a") | {"spec": {}}).left_out
-    assert (lost.is_safe, lost.problem) == (False, "it is Running, but has no spec.nodeName")
+def test_running_pod_without_node_is_unsafe() -> None:
+    [skipped] = load_snapshot(node("a"), pod("p", "a") | {"spec": {}}).left_out
+    assert (skipped.is_safe, skipped.problem) == (False, "it is Running, but has no spec.nodeName")

@@ -5,19 +5,19 @@ from pathlib import Path
 
 import pytest
 
-from tests.app.small_dumps import node, pod, surveyed
+from tests.app.small_dumps import load_snapshot, node, pod
 from unmoor.app.replay.world import Restored
 from unmoor.app.survey import assemble, live
 from unmoor.app.survey.inventory import Inventory
-from unmoor.app.survey.offerings import Prices
-from unmoor.runtime.around import Call
+from unmoor.app.survey.offerings import PriceSource
+from unmoor.runtime.around import ApiCall
 from unmoor.runtime.ports import ApiError, PortError, Unreachable
 from unmoor.sim import virtual
-from unmoor.sim.gate import Gate
+from unmoor.sim.gate import ApiGate
 
-PODS = live.RETRIES + 2
+PODS = live.MAX_RETRIES + 2
 EXPIRED, THROTTLED, DOWN = (ApiError(code, "", "no") for code in (410, 429, 503))
-ANSWERS: dict[str, tuple[list[PortError | None], bool]] = {
+RESPONSES: dict[str, tuple[list[PortError | None], bool]] = {
     "every page throttled once": ([THROTTLED, None], True),
     "every connection lost once": ([Unreachable("reset"), None], True),
     "expired once": ([None, EXPIRED, *[None] * (PODS + 1)], True),
@@ -26,20 +26,22 @@ ANSWERS: dict[str, tuple[list[PortError | None], bool]] = {
 }
 
 
-@pytest.mark.parametrize("case", ANSWERS)
-def test_a_kind_is_read_whole_or_reported(tmp_path: Path, case: str) -> None:
-    errors, is_read = ANSWERS[case]
-    answers, found = cycle(errors), Inventory()
+@pytest.mark.parametrize("case", RESPONSES)
+def test_kind_is_read_completely_or_reported(tmp_path: Path, case: str) -> None:
+    errors, is_read = RESPONSES[case]
+    responses, inventory = cycle(errors), Inventory()
 
-    def answer(call: Call) -> None:
-        if call.ref.kind == "Pod" and (error := next(answers)):
+    def respond(call: ApiCall) -> None:
+        if call.ref.kind == "Pod" and (error := next(responses)):
             raise error
 
     async def main() -> None:
         pods = (pod(f"web-{number}", "a") for number in range(PODS))
-        async with Restored(surveyed(tmp_path, node("a"), *pods)) as world:
-            await live.read(Gate(world.api, before=answer), world.clock, found, page_objects=1)
+        async with Restored(load_snapshot(tmp_path, node("a"), *pods)) as env:
+            await live.read_cluster(
+                ApiGate(env.api, before=respond), env.clock, inventory, page_size=1
+            )
 
     virtual.run(main())
-    assert (len(found.objects["Pod"]), found.left_out) == (PODS if is_read else 0, [])
-    assert assemble(found, Prices()).is_safe is is_read
+    assert (len(inventory.objects["Pod"]), inventory.skipped) == (PODS if is_read else 0, [])
+    assert assemble(inventory, PriceSource()).is_safe is is_read

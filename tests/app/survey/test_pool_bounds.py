@@ -3,20 +3,20 @@
 import pytest
 
 from tests.app.survey.dumps import (
-    SHAPE,
-    claimed,
-    going,
-    inventory,
-    listed,
+    NODE_LABELS,
+    encode_list,
+    first_command,
+    load_snapshot,
     node,
+    node_with_claim,
     obj,
     pod,
     pool,
-    surveyed,
+    read_inventory,
 )
-from unmoor.app.survey import Survey, assemble, dumping
-from unmoor.app.survey.offerings import Prices
-from unmoor.lifecycle.planning.report import plan_of
+from unmoor.app.survey import ClusterSnapshot, assemble, dumping
+from unmoor.app.survey.offerings import PriceSource
+from unmoor.lifecycle.planning.report import build_plan
 from unmoor.model import names
 
 TYPES = {
@@ -30,14 +30,16 @@ YAML = "nodeGroups:\n- name: {}\n  health:\n    minSize: 2\n    maxSize: 7"
 UUID = "0ac5d9a1-1b2c-3d4e-5f60-0123456789ab"
 
 
-def remedies(survey: Survey) -> list[str]:
+def remedies(snapshot: ClusterSnapshot) -> list[str]:
     return [
-        one.remedy for one in plan_of(survey.store, survey.moment).blockers if one.saving_per_hour
+        blocker.remedy
+        for blocker in build_plan(snapshot.store, snapshot.moment).blockers
+        if blocker.saving_per_hour
     ]
 
 
 @pytest.mark.parametrize(
-    ("least", "condition", "expected"),
+    ("min_values", "condition", "expected"),
     [
         (2, "Ready", "consolidation/replace a"),
         (3, "Ready", ""),
@@ -45,29 +47,35 @@ def remedies(survey: Survey) -> list[str]:
         (4, "Drifted", ""),
     ],
 )
-def test_min_values(least: int, condition: str, expected: str) -> None:
-    flexible = pool({"requirements": [TYPES | {"minValues": least}, ON_DEMAND]})
-    survey = surveyed(flexible, *claimed("a", condition), pod("p", "a"))
-    assert going(survey) == expected
-    assert remedies(survey) == ([] if expected else ["relax its minValues"])
+def test_min_values(min_values: int, condition: str, expected: str) -> None:
+    flexible = pool({"requirements": [TYPES | {"minValues": min_values}, ON_DEMAND]})
+    snapshot = load_snapshot(flexible, *node_with_claim("a", condition), pod("p", "a"))
+    assert first_command(snapshot) == expected
+    assert remedies(snapshot) == ([] if expected else ["relax its minValues"])
 
 
 def test_min_values_of_an_unknown_label_is_reported() -> None:
-    wanted = {"key": "acme.io/rack", "operator": "Exists", "minValues": 2}
-    assert "minValues of acme.io/rack" in str(surveyed(pool({"requirements": [wanted]})).left_out)
-
-
-@pytest.mark.parametrize(("most", "goes"), [("2", True), ("1k", True), (1, False), ("some", False)])
-def test_a_limit_on_nodes(most: object, *, goes: bool) -> None:
-    limited = pool({"requirements": [TYPES]})
-    limited["spec"]["limits"] = {"nodes": most}
-    pods = pod("p", "a"), pod("q", "b", cpu="7500m")
-    survey = surveyed(limited, *claimed("a", "Drifted"), *claimed("b"), *pods)
-    assert going(survey) == ("drift/replace a" if goes else "")
+    requirement = {"key": "acme.io/rack", "operator": "Exists", "minValues": 2}
+    assert "minValues of acme.io/rack" in str(
+        load_snapshot(pool({"requirements": [requirement]})).left_out
+    )
 
 
 @pytest.mark.parametrize(
-    ("status", "left"),
+    ("limit", "is_replaced"), [("2", True), ("1k", True), (1, False), ("some", False)]
+)
+def test_node_count_limit(limit: object, *, is_replaced: bool) -> None:
+    limited = pool({"requirements": [TYPES]})
+    limited["spec"]["limits"] = {"nodes": limit}
+    pods = pod("p", "a"), pod("q", "b", cpu="7500m")
+    snapshot = load_snapshot(
+        limited, *node_with_claim("a", "Drifted"), *node_with_claim("b"), *pods
+    )
+    assert first_command(snapshot) == ("drift/replace a" if is_replaced else "")
+
+
+@pytest.mark.parametrize(
+    ("status", "remaining"),
     [
         (TEXT.format("web"), 2),
         (TEXT.format("web.k8s.example.com"), 2),
@@ -79,12 +87,17 @@ def test_a_limit_on_nodes(most: object, *, goes: bool) -> None:
         ("name: web", 0),
     ],
 )
-def test_a_group_keeps_its_minimum_size_under_pseudonyms_too(status: str, left: int) -> None:
-    nodes = (node(f"gke-prod-w-12ab-{one}", SHAPE | {"agentpool": "web"}) for one in "abcd")
-    found = inventory(
-        listed(*nodes, obj("ConfigMap", "cluster-autoscaler-status", data={"status": status}))
+def test_group_minimum_size_is_kept_and_survives_anonymization(status: str, remaining: int) -> None:
+    nodes = (
+        node(f"gke-prod-w-12ab-{suffix}", NODE_LABELS | {"agentpool": "web"}) for suffix in "abcd"
     )
-    for one in (found, inventory(dumping.text_of(found, dumping.anonymiser_for(found)))):
-        survey = assemble(one, Prices())
-        assert plan_of(survey.store, survey.moment).after.nodes == left
-        assert ("no minimum size is known" in str(survey.notes)) == (not left)
+    original = read_inventory(
+        encode_list(*nodes, obj("ConfigMap", "cluster-autoscaler-status", data={"status": status}))
+    )
+    for objects in (
+        original,
+        read_inventory(dumping.encode_dump(original, dumping.build_anonymizer(original))),
+    ):
+        snapshot = assemble(objects, PriceSource())
+        assert build_plan(snapshot.store, snapshot.moment).after.nodes == remaining
+        assert ("no minimum size is known" in str(snapshot.notes)) == (not remaining)

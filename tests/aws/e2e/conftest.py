@@ -10,10 +10,10 @@ import pytest
 from tests.aws.account import SELECTOR, Account
 from tests.aws.e2e.kubelets import Kubelets
 from tests.controlplane import ControlPlane, binaries_or_skip
-from tests.e2e.deployed import DEPLOY, UNMOOR, kubeconfig_of_service_account
+from tests.e2e.deployed import DEPLOY, UNMOOR, service_account_kubeconfig
 from tests.scenarios import objects
 from tests.scenarios.settings import SETTINGS
-from tests.scenarios.stage import Stage
+from tests.scenarios.stage import ScenarioCluster
 from unmoor.kube import config
 from unmoor.kube.client import KubeApi
 from unmoor.model import kinds
@@ -71,8 +71,8 @@ class ControllerProcess:
             await self._process.wait()
 
 
-class Cluster(Stage):
-    """The scenarios' stage, with an AWS account in place of the simulated cloud."""
+class Cluster(ScenarioCluster):
+    """The scenario harness, with an AWS account in place of the simulated cloud."""
 
     def __init__(self, api, account, controller):
         super().__init__(api, SystemClock(), None, controller, None)
@@ -86,7 +86,9 @@ class Cluster(Stage):
         await self.apply(
             objects._object(kinds.NODE_TEMPLATES, name, spec=fields | (template or {}))
         )
-        await self.field(name, providerRef={"name": name}, labels={objects.FIELD: name}, **spec)
+        await self.create_pool(
+            name, providerRef={"name": name}, labels={objects.POOL_LABEL: name}, **spec
+        )
 
     def send(self, body):
         self.aws.boto("sqs").send_message(QueueUrl=self._queue_url, MessageBody=body)
@@ -98,36 +100,38 @@ class Cluster(Stage):
         )
         return sum(map(int, response["Attributes"].values()))
 
-    async def until_instances(self, what, condition, within_s=90):
+    async def until_instances(self, description, condition, within_s=90):
         """Wait until the live instances meet a condition, and return them by id."""
 
         async def probe():
             instances = await asyncio.to_thread(self.account.live_instances)
             return [instances] if condition(list(instances.values())) else []
 
-        return (await self.eventually(what, probe, within_s))[0]
+        return (await self.eventually(description, probe, within_s))[0]
 
     async def delete_pools(self):
         for resource in (kinds.PROVISIONERS, kinds.NODE_TEMPLATES):
-            for item in await self.listed(resource):
+            for item in await self.list_objects(resource):
                 await self.delete(resource.ref(item.name))
         await self.until_instances("all instances are terminated", lambda live: not live)
         for resource in (kinds.MACHINES, kinds.NODES):
-            await self.gone(*(resource.ref(item.name) for item in await self.listed(resource)))
+            await self.wait_until_gone(
+                *(resource.ref(item.name) for item in await self.list_objects(resource))
+            )
 
 
 @pytest.fixture
 async def cluster(aws, plane, tmp_path):
     """After each test: no instance is left, nothing crashed, and no secret was written."""
-    controller = ControllerProcess(kubeconfig_of_service_account(plane), tmp_path / "unmoor.log")
+    controller = ControllerProcess(service_account_kubeconfig(plane), tmp_path / "unmoor.log")
     access = config.load(path=str(plane.kubeconfig))
     async with KubeApi(access, clock=SystemClock(), random=Random(0)) as api:
-        stage = Cluster(api, Account(aws, objects.CLUSTER), controller)
-        kubelets = asyncio.create_task(Kubelets(api, stage.clock, stage.account).run())
+        harness = Cluster(api, Account(aws, objects.CLUSTER), controller)
+        kubelets = asyncio.create_task(Kubelets(api, harness.clock, harness.account).run())
         await controller.start()
         try:
-            yield stage
-            await stage.delete_pools()
+            yield harness
+            await harness.delete_pools()
             await controller.stop()
         finally:
             await controller.kill()
@@ -135,8 +139,8 @@ async def cluster(aws, plane, tmp_path):
             if not kubelets.cancel():
                 kubelets.result()
             await asyncio.wait([kubelets])
-        for deployment in await stage.listed(kinds.DEPLOYMENTS):
-            await stage.delete(kinds.DEPLOYMENTS.ref(deployment.name, deployment.namespace))
+        for deployment in await harness.list_objects(kinds.DEPLOYMENTS):
+            await harness.delete(kinds.DEPLOYMENTS.ref(deployment.name, deployment.namespace))
     written = (
         controller.log.read_text() + plane.kubectl("get", "events,disruptions", "-Aojson").stdout
     )

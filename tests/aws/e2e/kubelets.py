@@ -6,13 +6,13 @@ from random import Random
 
 from tests.aws import joining
 from tests.aws.fake import REGION
-from tests.scenarios.virtual import QUICK
+from tests.scenarios.virtual import FAST_DELAYS
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.actors import actor, hollow
-from unmoor.sim.actors.kubelet import HOLLOW, HollowKubelets
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL, HollowKubelets
 
 POLL_S = 0.2
 MIB = 2**20
@@ -27,9 +27,9 @@ class Kubelets:
         self._running = set()
 
     async def run(self):
-        stage = actor.Stage(self._api, self._clock, Random(1), at_once=16)
+        ctx = actor.ControllerContext(self._api, self._clock, Random(1), workers=16)
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(stage.run([HollowKubelets(stage, {}, QUICK.kubelet)]))
+            tasks.create_task(ctx.run([HollowKubelets(ctx, {}, FAST_DELAYS.kubelet)]))
             while True:
                 await self._sync()
                 await self._clock.sleep(POLL_S)
@@ -44,7 +44,7 @@ class Kubelets:
             self._running.remove(instance_id)
             with suppress(ApiError):  # The Node may be gone already.
                 await self._api.patch(
-                    NODES.ref(instance_id), {"metadata": {"labels": {HOLLOW: None}}}
+                    NODES.ref(instance_id), {"metadata": {"labels": {HOLLOW_LABEL: None}}}
                 )
 
     def _node(self, launch):
@@ -58,11 +58,11 @@ class Kubelets:
             eks["certificateAuthority"]["data"],
         ), "this node would not find its cluster"
         name, zone = launch.override["InstanceType"], launch.override["AvailabilityZone"]
-        shape = INSTANCE_TYPES[name]
-        arch = ARCHITECTURES[shape["ProcessorInfo"]["SupportedArchitectures"][-1]]
+        type_info = INSTANCE_TYPES[name]
+        arch = ARCHITECTURES[type_info["ProcessorInfo"]["SupportedArchitectures"][-1]]
         cpu, memory = (
-            shape["VCpuInfo"]["DefaultVCpus"] * 1000,
-            shape["MemoryInfo"]["SizeInMiB"] * MIB,
+            type_info["VCpuInfo"]["DefaultVCpus"] * 1000,
+            type_info["MemoryInfo"]["SizeInMiB"] * MIB,
         )
         capacity = {"cpu": cpu, "memory": memory, "pods": bootstrap.max_pods}
         capacity["ephemeral-storage"] = 20 * 1024 * MIB
@@ -76,7 +76,7 @@ class Kubelets:
             names.INSTANCE_TYPE: name,
             names.ZONE: zone,
             names.REGION: REGION,
-            HOLLOW: "true",
+            HOLLOW_LABEL: "true",
         }
         taints = [
             {"key": taint.key, "value": taint.value, "effect": taint.effect}
@@ -87,5 +87,5 @@ class Kubelets:
             "kind": "Node",
             "metadata": {"name": launch.instance_id, "labels": labels},
             "spec": {"providerID": f"aws:///{zone}/{launch.instance_id}", "taints": taints},
-            **hollow.first_status(launch.instance_id, hardware, self._clock.now().wall),
+            **hollow.initial_node_status(launch.instance_id, hardware, self._clock.now().wall),
         }

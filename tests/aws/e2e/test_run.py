@@ -1,4 +1,4 @@
-"""The whole job on AWS: `make e2e-aws`."""
+"""End-to-end tests of the controller on a fake AWS account: `make e2e-aws`."""
 
 import asyncio
 import threading
@@ -43,24 +43,24 @@ async def test_pending_pods_get_instances_that_join_from_their_user_data(cluster
 
     await deploy(cluster, pool, 4, "100m", tolerations=[taint])
 
-    await cluster.ready(pool, "web", 4)
-    machines = await cluster.listed(kinds.MACHINES)
-    nodes = [await cluster.node(await cluster.node_of(machine.name)) for machine in machines]
+    await cluster.wait_for_pods(pool, "web", 4)
+    machines = await cluster.list_objects(kinds.MACHINES)
+    nodes = [await cluster.node(await cluster.wait_for_node(machine.name)) for machine in machines]
     assert sorted(node.name for node in nodes) == sorted(cluster.account.live_instances())
     assert all(names.NODE_TEMPLATE_HASH in item.metadata.annotations for item in machines)  # T415
     assert [node.status.capacity["pods"] for node in nodes] == ["2", "2"]
     assert all("dedicated" in {taint.key for taint in node.spec.taints} for node in nodes)
     assert all(names.INSTANCE_FAMILY in node.metadata.labels for node in nodes)
-    (template,) = await cluster.listed(kinds.NODE_TEMPLATES)
+    (template,) = await cluster.list_objects(kinds.NODE_TEMPLATES)
     assert {subnet.id for subnet in template.status.subnets} == {*cluster.account.subnets.values()}
     assert [group.id for group in template.status.security_groups] == [cluster.account.group]
     assert template.status.amis
 
 
-async def test_new_image_rolls_the_fleet_and_a_discovery_error_does_not(cluster):
+async def test_new_image_replaces_nodes_and_a_discovery_error_does_not(cluster):
     await cluster.pool("roll", requirements=[types("m5.large")])
     await deploy(cluster, "roll", 2)
-    await cluster.ready("roll", "web", 2)
+    await cluster.wait_for_pods("roll", "web", 2)
     before = cluster.account.live_instances().keys()
 
     cluster.aws.fail("ssm:GetParameter", "AccessDeniedException", times=10**6)
@@ -68,10 +68,10 @@ async def test_new_image_rolls_the_fleet_and_a_discovery_error_does_not(cluster)
 
     async def is_not_drifted():
         return not any(
-            machine.has(MACHINE_DRIFTED) for machine in await cluster.listed(kinds.MACHINES)
+            machine.has(MACHINE_DRIFTED) for machine in await cluster.list_objects(kinds.MACHINES)
         )
 
-    await cluster.always("no Machine drifts while discovery fails", is_not_drifted, for_s=6)
+    await cluster.consistently("no Machine drifts while discovery fails", is_not_drifted, for_s=6)
     cluster.aws.fail("ssm:GetParameter", "", times=0)
 
     image = cluster.account.images[IMAGE_PARAMETERS["x86_64"][1]]
@@ -80,14 +80,14 @@ async def test_new_image_rolls_the_fleet_and_a_discovery_error_does_not(cluster)
         lambda live: [instance["ImageId"] for instance in live] == [image, image],
     )
     assert not before & after.keys()
-    assert {pod.node_name for pod in await cluster.ready("roll", "web", 2)} == after.keys()
+    assert {pod.node_name for pod in await cluster.wait_for_pods("roll", "web", 2)} == after.keys()
 
 
 async def test_consolidation_replaces_a_node_with_a_cheaper_one(cluster):
     requirements = [types("m5.large", "m5.2xlarge")]
     await cluster.pool("shrink", requirements=requirements, consolidation={"enabled": True})
     await deploy(cluster, "shrink", 6)
-    await cluster.ready("shrink", "web", 6)
+    await cluster.wait_for_pods("shrink", "web", 6)
     assert [item["InstanceType"] for item in cluster.account.live_instances().values()] == [
         "m5.2xlarge"
     ]
@@ -97,10 +97,10 @@ async def test_consolidation_replaces_a_node_with_a_cheaper_one(cluster):
     after = await cluster.until_instances(
         "one m5.large is left", lambda live: [item["InstanceType"] for item in live] == ["m5.large"]
     )
-    assert (await cluster.ready("shrink", "web", 1))[0].node_name in after
+    assert (await cluster.wait_for_pods("shrink", "web", 1))[0].node_name in after
 
 
-async def test_stock_out_falls_back_to_another_type_and_capacity_type(cluster):
+async def test_insufficient_capacity_falls_back_to_another_type_and_capacity_type(cluster):
     cluster.aws.fleets.sell_out(capacity_type=names.SPOT)
     cluster.aws.fleets.sell_out("m5.large")
     capacity_types = requirement(names.CAPACITY_TYPE, names.SPOT, names.ON_DEMAND)
@@ -108,7 +108,7 @@ async def test_stock_out_falls_back_to_another_type_and_capacity_type(cluster):
 
     await deploy(cluster, "fallback", 1)
 
-    await cluster.ready("fallback", "web", 1)
+    await cluster.wait_for_pods("fallback", "web", 1)
     (launch,) = cluster.aws.fleets.launches.values()
     assert (launch.override["InstanceType"], launch.capacity_type) == ("m5.xlarge", names.ON_DEMAND)
 
@@ -116,16 +116,16 @@ async def test_stock_out_falls_back_to_another_type_and_capacity_type(cluster):
 async def test_spot_warning_empties_the_node_within_two_minutes(cluster):
     await cluster.pool("spot", requirements=[requirement(names.CAPACITY_TYPE, names.SPOT)])
     await deploy(cluster, "spot", 2, "500m", annotations={names.DO_NOT_EVICT: "true"})
-    await cluster.ready("spot", "web", 2)
+    await cluster.wait_for_pods("spot", "web", 2)
     (warned,) = cluster.aws.fleets.launches.values()
 
     cluster.send("not JSON")
     cluster.send(events.spot_warning("i-0123456789abcdef0"))
     cluster.send(events.spot_warning(warned.instance_id))
 
-    await cluster.gone(kinds.NODES.ref(warned.instance_id), within_s=SPOT_NOTICE_S)
+    await cluster.wait_until_gone(kinds.NODES.ref(warned.instance_id), within_s=SPOT_NOTICE_S)
     (replacement,) = cluster.account.live_instances()
-    assert {pod.node_name for pod in await cluster.ready("spot", "web", 2)} == {replacement}
+    assert {pod.node_name for pod in await cluster.wait_for_pods("spot", "web", 2)} == {replacement}
     assert cluster.aws.fleets.launches[replacement].override != warned.override
     assert await cluster.events("SpotInterrupted", warned.instance_id)
     assert cluster.queued_messages() == 0
@@ -157,9 +157,9 @@ async def test_controller_killed_during_a_launch_leaves_one_instance(cluster):
     await cluster.unmoor.start()
 
     try:
-        (machine,) = await cluster.listed(kinds.MACHINES)
-        assert [await cluster.node_of(machine.name)] == list(cluster.aws.fleets.launches)
-        await cluster.ready("restart", "web", 1)
+        (machine,) = await cluster.list_objects(kinds.MACHINES)
+        assert [await cluster.wait_for_node(machine.name)] == list(cluster.aws.fleets.launches)
+        await cluster.wait_for_pods("restart", "web", 1)
         assert len(cluster.aws.fleets.launches) == 1
     finally:
         await cluster.api.patch(
@@ -173,7 +173,7 @@ async def test_broken_pool_is_reported_and_deleting_a_provisioner_terminates_eve
     await cluster.pool("doomed", requirements=[types("m5.large")])
     await deploy(cluster, "broken", 1)
     await deploy(cluster, "doomed", 3)
-    await cluster.ready("doomed", "web", 3)
+    await cluster.wait_for_pods("doomed", "web", 3)
     assert len(cluster.account.live_instances()) == 3
     messages = await cluster.events("NothingSelected", "broken")
     assert "spec.subnetSelector" in messages[0]
@@ -192,11 +192,11 @@ async def test_t419_inline_provider_launches_and_deleting_the_node_terminates(cl
         "subnetSelector": {"aws-ids": subnet},
         "securityGroupSelector": {"aws-ids": group},
     }
-    await cluster.field(
-        "inline", providerRef=None, provider=provider, labels={objects.FIELD: "inline"}
+    await cluster.create_pool(
+        "inline", providerRef=None, provider=provider, labels={objects.POOL_LABEL: "inline"}
     )
     await cluster.apply(objects.pod("bare", namespace="inline"))
-    await cluster.ready("inline", "bare", 1)
+    await cluster.wait_for_pods("inline", "bare", 1)
     (launch,) = cluster.aws.fleets.launches.values()
     assert launch.override["SubnetId"] == subnet
     assert launch.template["NetworkInterfaces"][0]["Groups"] == [group]

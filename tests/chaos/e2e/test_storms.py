@@ -1,4 +1,4 @@
-"""The same storms on the way to a real API server, and more of them than the daily ones."""
+"""The network fault scenarios against a real API server, and with more seeds."""
 
 from __future__ import annotations
 
@@ -13,9 +13,14 @@ import pytest
 
 from tests import controlplane
 from tests.chaos import hands, storms
-from tests.chaos.far import Way, nothing_left
-from tests.chaos.test_storms import ALONE, at_once
-from tests.chaos.troubles import BEFORE_A_LINE, IN_A_LINE, WIRE, Trouble
+from tests.chaos.far import Endpoint, assert_no_leaks
+from tests.chaos.test_storms import SINGLE_FAULTS, run_concurrently
+from tests.chaos.troubles import (
+    BETWEEN_LINE_FAULT_NAMES,
+    CONNECTION_FAULT_NAMES,
+    LINE_FAULT_NAMES,
+    Fault,
+)
 from tests.controlplane import ControlPlane
 from unmoor.kube import config
 from unmoor.kube.client import KubeApi
@@ -25,9 +30,9 @@ from unmoor.runtime.ports import Api
 
 pytestmark = pytest.mark.timeout(300)
 
-BATCHES = [range(at, at + 12) for at in range(100, 160, 12)]
-LEFT_MOST_BYTES = 2**20
-"""What a dozen storms may leave in memory: caches that have grown, and nothing of any storm."""
+BATCHES = [range(start, start + 12) for start in range(100, 160, 12)]
+MAX_RETAINED_BYTES = 2**20
+"""Memory that a dozen runs may retain, to allow for cache growth."""
 
 
 @pytest.fixture(scope="module")
@@ -37,83 +42,91 @@ def plane() -> Iterator[ControlPlane]:
 
 
 @pytest.fixture
-def way(plane: ControlPlane) -> Way:
+def endpoint(plane: ControlPlane) -> Endpoint:
     port = int(plane.url.rpartition(":")[2])
-    return Way(port, plane.ca_file.read_text(), controlplane.ADMIN_TOKEN)
+    return Endpoint(port, plane.ca_file.read_text(), controlplane.ADMIN_TOKEN)
 
 
 @pytest.fixture
 async def direct(plane: ControlPlane) -> AsyncIterator[Api]:
-    access = config.load(path=str(plane.kubeconfig))
-    async with KubeApi(access, clock=SystemClock(), random=random.Random(1)) as api:
-        await hands.clear(api)
+    rest_config = config.load(path=str(plane.kubeconfig))
+    async with KubeApi(rest_config, clock=SystemClock(), random=random.Random(1)) as api:
+        await hands.delete_all(api)
         yield api
 
 
-# ------------------------------------------------------------------------------- a real API server
+# Real API server
 
 
 @pytest.mark.parametrize("seed", range(1, 13))
-async def test_after_a_storm_the_view_equals_the_server(way: Way, direct: Api, seed: int) -> None:
-    async with nothing_left():
-        await storms.storm(way, direct, seed)
+async def test_cache_converges_after_random_faults(
+    endpoint: Endpoint, direct: Api, seed: int
+) -> None:
+    async with assert_no_leaks():
+        await storms.run_random_faults(endpoint, direct, seed)
 
 
-LATER = {
-    "earlier on the wire": [("wire", Trouble(what, 500)) for what in WIRE],
-    "later in the watch": [("watch", Trouble(what, 1)) for what in (*IN_A_LINE, *BEFORE_A_LINE)],
+OFFSET_FAULTS = {
+    "earlier on the wire": [("wire", Fault(name, 500)) for name in CONNECTION_FAULT_NAMES],
+    "later in the watch": [
+        ("watch", Fault(name, 1)) for name in (*LINE_FAULT_NAMES, *BETWEEN_LINE_FAULT_NAMES)
+    ],
 }
 
 
-@pytest.mark.parametrize("where", ALONE | LATER)
-async def test_no_trouble_alone_has_lasting_consequences(way: Way, direct: Api, where: str) -> None:
-    async with nothing_left():
-        await storms.alone(way, direct, (ALONE | LATER)[where])
+@pytest.mark.parametrize("group", SINGLE_FAULTS | OFFSET_FAULTS)
+async def test_cache_recovers_from_each_single_fault(
+    endpoint: Endpoint, direct: Api, group: str
+) -> None:
+    async with assert_no_leaks():
+        await storms.run_single_faults(endpoint, direct, (SINGLE_FAULTS | OFFSET_FAULTS)[group])
 
 
 @pytest.mark.parametrize("seed", range(1, 5))
-async def test_every_number_is_written_once(way: Way, direct: Api, seed: int) -> None:
-    async with nothing_left():
-        await storms.counted(way, direct, seed)
+async def test_each_increment_is_written_exactly_once(
+    endpoint: Endpoint, direct: Api, seed: int
+) -> None:
+    async with assert_no_leaks():
+        await storms.run_counter(endpoint, direct, seed)
 
 
 @pytest.mark.parametrize("seed", range(1, 4))
-@pytest.mark.parametrize("how", [Delete, Evict])
-async def test_who_comes_after_a_pod_under_its_name_stays(
-    way: Way, direct: Api, seed: int, how: type[Delete | Evict]
+@pytest.mark.parametrize("effect_type", [Delete, Evict])
+async def test_replacement_pod_with_same_name_is_not_removed(
+    endpoint: Endpoint, direct: Api, seed: int, effect_type: type[Delete | Evict]
 ) -> None:
-    async with nothing_left():
-        await storms.sent_away(way, direct, seed, how)
+    async with assert_no_leaks():
+        await storms.run_pod_removal(endpoint, direct, seed, effect_type)
 
 
-async def test_a_server_that_restarts_in_the_storm(
-    plane: ControlPlane, way: Way, direct: Api
+async def test_cache_converges_after_api_server_restart(
+    plane: ControlPlane, endpoint: Endpoint, direct: Api
 ) -> None:
     async def restart() -> None:
         await asyncio.to_thread(plane.restart_apiserver)
 
-    async with nothing_left():
-        await storms.storm(way, direct, 99, in_the_middle=restart)
+    async with assert_no_leaks():
+        await storms.run_random_faults(endpoint, direct, 99, after_first_round=restart)
 
 
-# ------------------------------------------------------------------------------------ many of them
+# More seeds
 
 
 @pytest.mark.parametrize("seeds", BATCHES, ids=lambda seeds: f"{seeds[0]}-{seeds[-1]}")
-async def test_more_storms(seeds: range) -> None:
-    await at_once(partial(storms.storm, seed=seed) for seed in seeds)
+async def test_cache_converges_with_more_seeds(seeds: range) -> None:
+    await run_concurrently(partial(storms.run_random_faults, seed=seed) for seed in seeds)
 
 
-async def test_storms_leave_nothing_in_memory() -> None:
-    await at_once(partial(storms.storm, seed=seed) for seed in BATCHES[0])
+async def test_faults_leak_no_memory() -> None:
+    await run_concurrently(partial(storms.run_random_faults, seed=seed) for seed in BATCHES[0])
     tracemalloc.start()
     try:
         sizes = []
         for seeds in BATCHES[1:3]:
-            await at_once(partial(storms.storm, seed=seed) for seed in seeds)
+            await run_concurrently(partial(storms.run_random_faults, seed=seed) for seed in seeds)
             gc.collect()
             sizes.append(tracemalloc.get_traced_memory()[0])
     finally:
         tracemalloc.stop()
 
-    assert sizes[1] - sizes[0] < LEFT_MOST_BYTES
+    assert sizes[1] - sizes[0] < MAX_RETAINED_BYTES

@@ -1,4 +1,4 @@
-"""What people ask with kubectl: what kinds there are, what they look like, what one may do."""
+"""kubectl scripts for discovery, schemas and authorization."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from tests import ports
 from tests.e2e.kubectl import Kubectl
 
 FIELDS = r"^(GROUP|KIND|VERSION|FIELD|FIELDS):|^ *enum: |^ {2,}\w+\t<"
-"""The lines of ``kubectl explain`` that say what there is, and not what it is for."""
+"""Matches the structural lines of ``kubectl explain``, not the descriptions."""
 
 
 async def explain(k: Kubectl) -> None:
-    """The fields of every kind we serve, with their types, but for the descriptions."""
+    """The fields and types of every served kind."""
     for name in EXPLAINED:
         await k(f"explain {name} --recursive", only=FIELDS)
     await k(
@@ -77,15 +77,15 @@ EXPLAINED = (
 
 
 async def api_resources(k: Kubectl) -> None:
-    """The rows of all kinds that we serve are among those of a real cluster."""
-    await k("api-resources -o=wide", is_part=True, but="sim.unmoor.dev")
-    await k("api-resources -o=name", is_part=True, but="sim.unmoor.dev")
+    """Every served kind is also served by a real cluster."""
+    await k("api-resources -o=wide", is_subset=True, exclude="sim.unmoor.dev")
+    await k("api-resources -o=name", is_subset=True, exclude="sim.unmoor.dev")
     await k(
         "api-resources --namespaced=false --verbs=list,watch --no-headers",
-        is_part=True,
-        but="sim.unmoor.dev",
+        is_subset=True,
+        exclude="sim.unmoor.dev",
     )
-    await k("api-resources --categories=all --sort-by=kind", is_part=True)
+    await k("api-resources --categories=all --sort-by=kind", is_subset=True)
     await k(
         """
         api-resources --api-group=policy
@@ -96,12 +96,12 @@ async def api_resources(k: Kubectl) -> None:
 
 
 async def api_versions(k: Kubectl) -> None:
-    """Those of all kinds that we serve."""
-    await k("api-versions", is_part=True, but="sim.unmoor.dev")
+    """Every served API version is also served by a real cluster."""
+    await k("api-versions", is_subset=True, exclude="sim.unmoor.dev")
 
 
-async def asking(k: Kubectl) -> None:
-    """Who am I, what may I do, and whom am I talking to?"""
+async def cluster_queries(k: Kubectl) -> None:
+    """auth, version, cluster-info and top."""
     await k(
         """
         auth can-i create pods
@@ -117,19 +117,19 @@ async def asking(k: Kubectl) -> None:
         top pods
         """
     )
-    await k("auth can-i --list", is_part=True, shuffled=True)
+    await k("auth can-i --list", is_subset=True, unordered=True)
     await k("version -o=json", only='"(major|minor|gitVersion|gitTreeState)"')
     for kind in ("pod", "nodes", "deploy", "machine", "disrupt", "pdb", "events"):
         await k(f"get {kind} nobody --ignore-not-found")
 
 
 async def proxy(k: Kubectl) -> None:
-    """Another way to the same server."""
+    """A request through ``kubectl proxy``."""
     port = ports.free()
-    await k.quietly("create configmap behind")
+    await k.run("create configmap behind")
 
-    async def through() -> None:
-        found = await k.quietly(f"get cm behind -o=name --server=http://127.0.0.1:{port}")
-        assert found.out == "configmap/behind\n", found
+    async def get_via_proxy() -> None:
+        result = await k.run(f"get cm behind -o=name --server=http://127.0.0.1:{port}")
+        assert result.out == "configmap/behind\n", result
 
-    await k.follow(f"proxy --port={port}", lines=1, after=1, then=through)
+    await k.follow(f"proxy --port={port}", lines=1, after=1, action=get_via_proxy)

@@ -1,4 +1,4 @@
-"""What people make with kubectl beside workloads, and nobody acts on in the embedded cluster."""
+"""kubectl scripts for kinds that the simulated cluster stores but does not act on."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ PORTS = "-o=jsonpath={.items[*].spec.ports[*].port}"
 
 
 async def expose(k: Kubectl) -> None:
-    """Services of a workload, and of a Service."""
+    """Expose a workload and a Service."""
     await k(
         f"""
         create deployment web --image=img:1 --replicas=0
@@ -26,7 +26,7 @@ async def expose(k: Kubectl) -> None:
 
 
 async def create_stored(k: Kubectl) -> None:
-    """Every generator of what is only stored."""
+    """Every ``kubectl create`` generator for a passive kind."""
     await k(
         """
         create secret generic one --from-literal=a=b

@@ -1,4 +1,4 @@
-"""What scripts create: manifests as plain JSON, and nodes that are ready for pods."""
+"""Manifest builders and wait helpers for the kubectl scripts."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from tests.e2e.kubectl import Kubectl
 
 HOLLOW = {"sim.unmoor.dev/hollow": "true", "node.kubernetes.io/instance-type": "m5.large"}
 READY = '{.status.conditions[?(@.type=="Ready")].status}'
-QUICK = {"terminationGracePeriodSeconds": 1, "automountServiceAccountToken": False}
-"""Pods that stop soon; the embedded cluster has no accounts whose tokens could be mounted."""
+FAST_POD_SPEC = {"terminationGracePeriodSeconds": 1, "automountServiceAccountToken": False}
+"""A short grace period, and no token mount, since the simulated cluster has no accounts."""
 
 
 def manifest(kind: str, name: str, version: str = "v1", **parts: Any) -> dict[str, Any]:
@@ -18,15 +18,15 @@ def manifest(kind: str, name: str, version: str = "v1", **parts: Any) -> dict[st
     return {"apiVersion": version, "kind": kind, "metadata": meta, **parts}
 
 
-def text(*manifests: dict[str, Any]) -> str:
-    return "\n---\n".join(json.dumps(one) for one in manifests)
+def to_documents(*manifests: dict[str, Any]) -> str:
+    return "\n---\n".join(json.dumps(item) for item in manifests)
 
 
-def listed(*manifests: dict[str, Any]) -> str:
+def to_list(*manifests: dict[str, Any]) -> str:
     return json.dumps({"apiVersion": "v1", "kind": "List", "items": list(manifests)})
 
 
-def config(name: str, **data: str) -> dict[str, Any]:
+def config_map(name: str, **data: str) -> dict[str, Any]:
     return manifest("ConfigMap", name, metadata={"labels": {"tier": "web"}}, data=data)
 
 
@@ -37,36 +37,44 @@ def node(name: str, **meta: Any) -> dict[str, Any]:
 def pod(name: str, **spec: Any) -> dict[str, Any]:
     containers = [{"name": "main", "image": "img:1"}]
     meta = {"labels": {"app": "one"}}
-    return manifest("Pod", name, metadata=meta, spec={"containers": containers, **QUICK, **spec})
+    return manifest(
+        "Pod", name, metadata=meta, spec={"containers": containers, **FAST_POD_SPEC, **spec}
+    )
 
 
 def workload(kind: str, name: str, **spec: Any) -> dict[str, Any]:
     labels = {"app": name}
-    inner = {"containers": [{"name": "main", "image": "img:1"}], **QUICK}
-    template = {"metadata": {"labels": labels}, "spec": inner}
-    wanted = {"selector": {"matchLabels": labels}, "template": template, **spec}
-    return manifest(kind, name, "apps/v1", metadata={"labels": labels}, spec=wanted)
+    pod_spec = {"containers": [{"name": "main", "image": "img:1"}], **FAST_POD_SPEC}
+    template = {"metadata": {"labels": labels}, "spec": pod_spec}
+    full_spec = {"selector": {"matchLabels": labels}, "template": template, **spec}
+    return manifest(kind, name, "apps/v1", metadata={"labels": labels}, spec=full_spec)
 
 
-def budget(name: str, **spec: Any) -> dict[str, Any]:
+def pdb(name: str, **spec: Any) -> dict[str, Any]:
     selector = {"matchLabels": {"app": name}}
     return manifest("PodDisruptionBudget", name, "policy/v1", spec={"selector": selector, **spec})
 
 
 def job(name: str, run_s: float) -> dict[str, Any]:
-    inner = {"containers": [{"name": "main", "image": "img:1"}], "restartPolicy": "Never", **QUICK}
-    ends = {"annotations": {"sim.unmoor.dev/run-seconds": str(run_s)}}
-    return manifest("Job", name, "batch/v1", spec={"template": {"metadata": ends, "spec": inner}})
+    pod_spec = {
+        "containers": [{"name": "main", "image": "img:1"}],
+        "restartPolicy": "Never",
+        **FAST_POD_SPEC,
+    }
+    template_meta = {"annotations": {"sim.unmoor.dev/run-seconds": str(run_s)}}
+    return manifest(
+        "Job", name, "batch/v1", spec={"template": {"metadata": template_meta, "spec": pod_spec}}
+    )
 
 
 def machine(name: str, **spec: Any) -> dict[str, Any]:
-    wanted = {
+    full_spec = {
         "requirements": [{"key": "a", "operator": "In", "values": ["b"]}],
         "machineTemplateRef": {"name": "t"},
         **spec,
     }
     meta = {"labels": {"topology.kubernetes.io/zone": "z1"}}
-    return manifest("Machine", name, "karpenter.sh/v1alpha5", metadata=meta, spec=wanted)
+    return manifest("Machine", name, "karpenter.sh/v1alpha5", metadata=meta, spec=full_spec)
 
 
 def provisioner(name: str) -> dict[str, Any]:
@@ -75,19 +83,19 @@ def provisioner(name: str) -> dict[str, Any]:
 
 
 def disruption(name: str) -> dict[str, Any]:
-    nodes = [{"name": one, "uid": one} for one in ("x", "y")]
+    nodes = [{"name": item, "uid": item} for item in ("x", "y")]
     spec = {"method": "emptiness", "nodes": nodes}
     return manifest("Disruption", name, "unmoor.dev/v1alpha1", spec=spec)
 
 
-async def fleet(k: Kubectl, *names: str) -> None:
-    """Nodes that are ready. Each script has names of its own: pods may outlive their script."""
-    await k.quietly("create -f -", given=text(*(node(name) for name in names)))
+async def create_ready_nodes(k: Kubectl, *names: str) -> None:
+    """Create nodes and wait until ready. Names differ per script, as pods may outlive one."""
+    await k.run("create -f -", stdin=to_documents(*(node(name) for name in names)))
     for name in names:
-        await k.until("True", f"get node {name} -o=jsonpath='{READY}'")
-        await k.until("[]", f"get node {name} -o=jsonpath=[{{.spec.taints}}]")
+        await k.wait_for_output("True", f"get node {name} -o=jsonpath='{READY}'")
+        await k.wait_for_output("[]", f"get node {name} -o=jsonpath=[{{.spec.taints}}]")
 
 
-async def counted(k: Kubectl, what: str, field: str, count: int) -> None:
+async def wait_for_count(k: Kubectl, resource: str, field: str, count: int) -> None:
     """Wait for a number in an object's status."""
-    await k.until(f"[{count}]", f"get {what} -o=jsonpath=[{{.status.{field}}}]")
+    await k.wait_for_output(f"[{count}]", f"get {resource} -o=jsonpath=[{{.status.{field}}}]")

@@ -1,21 +1,21 @@
-"""What people look at with kubectl."""
+"""kubectl scripts that read objects."""
 
 from __future__ import annotations
 
 from tests.e2e.kubectl import Kubectl
 from tests.e2e.verbs import objects
-from tests.e2e.verbs.objects import config, manifest, text
+from tests.e2e.verbs.objects import config_map, manifest, to_documents
 
-OURS = "--field-selector=metadata.name!=kube-root-ca.crt"
+WITHOUT_ROOT_CA = "--field-selector=metadata.name!=kube-root-ca.crt"
 
 
 async def get(k: Kubectl) -> None:
-    """In every form, selected in every way."""
+    """Every output format and selector."""
     k.write("value.jsonpath", "{.data.k}")
     k.write("value.template", "{{.data.k}}")
     k.write("columns.txt", "NAME          K\nmetadata.name data.k")
     await k("create configmap a --from-literal=k=v --from-literal=l=w")
-    await k("create -f -", given=text(config("b", k="1"), config("c", k="2")))
+    await k("create -f -", stdin=to_documents(config_map("b", k="1"), config_map("c", k="2")))
     await k(
         """
         get configmap a b
@@ -59,45 +59,45 @@ async def get(k: Kubectl) -> None:
         get services
         """
     )
-    await k("get -f -", given=text(config("a"), config("b")))
+    await k("get -f -", stdin=to_documents(config_map("a"), config_map("b")))
 
 
 async def get_watch(k: Kubectl) -> None:
-    """Changes, as a table and as JSON, of all and of one."""
+    """Watch a collection and a single object, as a table and as JSON."""
     await k("create configmap a --from-literal=k=v")
 
     async def change() -> None:
-        await k.quietly("label cm a seen=yes")
-        await k.quietly("create configmap b --from-literal=k=v")
-        await k.quietly("delete cm a")
+        await k.run("label cm a seen=yes")
+        await k.run("create configmap b --from-literal=k=v")
+        await k.run("delete cm a")
 
-    await k.follow(f"get cm {OURS} -w --output-watch-events", lines=5, then=change)
-    await k.quietly("create configmap a")
-    await k.follow("get cm a -w --show-labels", lines=4, then=change)
+    await k.follow(f"get cm {WITHOUT_ROOT_CA} -w --output-watch-events", lines=5, action=change)
+    await k.run("create configmap a")
+    await k.follow("get cm a -w --show-labels", lines=4, action=change)
 
     async def touch() -> None:
-        await k.quietly("label cm b seen=again")
+        await k.run("label cm b seen=again")
 
     seen = """-o=jsonpath='{.metadata.name} {.metadata.labels.seen}{"\\n"}'"""
-    await k.follow(f"get cm b -w {seen}", lines=2, after=1, then=touch)
+    await k.follow(f"get cm b -w {seen}", lines=2, after=1, action=touch)
 
 
-async def get_fleet(k: Kubectl) -> None:
-    """Nodes, workloads and pods, whole: what the controllers and the server make of them."""
-    await objects.fleet(k, "node-whole")
+async def get_workloads(k: Kubectl) -> None:
+    """Full nodes, workloads and pods, as the server and controllers complete them."""
+    await objects.create_ready_nodes(k, "node-whole")
     await k("annotate node node-whole a.example/first=yes")
-    made = (
+    manifests = (
         objects.pod("one"),
         objects.workload("Deployment", "web", replicas=1),
         objects.workload("StatefulSet", "db", replicas=1, serviceName="db"),
         objects.workload("DaemonSet", "agent"),
-        objects.budget("web", minAvailable=1),
+        objects.pdb("web", minAvailable=1),
         objects.job("sum", 0.1),
     )
-    await k("create -f -", given=text(*made))
-    await _settled(k, web=1)
-    for one in ("node node-whole", "pod one", "deployment web", "rs", "sts db", "ds agent"):
-        await k(f"get {one} -o=yaml")
+    await k("create -f -", stdin=to_documents(*manifests))
+    await _wait_for_workloads(k, web=1)
+    for resource in ("node node-whole", "pod one", "deployment web", "rs", "sts db", "ds agent"):
+        await k(f"get {resource} -o=yaml")
     await k(
         """
         get pdb web -o=yaml
@@ -121,18 +121,18 @@ async def get_fleet(k: Kubectl) -> None:
 _PROGRESS = "get deployment web -o=jsonpath='{range .status.conditions[*]}{.type}={.reason} {end}'"
 
 
-async def _settled(k: Kubectl, web: int) -> None:
-    """Wait until all that was made is up, ``web`` pods of the Deployment among it."""
-    await objects.counted(k, "deployment web", "availableReplicas", web)
-    await objects.counted(k, "sts db", "availableReplicas", 1)
-    await objects.counted(k, "ds agent", "numberAvailable", 1)
-    await objects.counted(k, "pdb web", "currentHealthy", web)
+async def _wait_for_workloads(k: Kubectl, web: int) -> None:
+    """Wait until all workloads are up, with ``web`` pods in the Deployment."""
+    await objects.wait_for_count(k, "deployment web", "availableReplicas", web)
+    await objects.wait_for_count(k, "sts db", "availableReplicas", 1)
+    await objects.wait_for_count(k, "ds agent", "numberAvailable", 1)
+    await objects.wait_for_count(k, "pdb web", "currentHealthy", web)
     await k("wait pod/one --for=condition=Ready --timeout=20s")
     await k("wait job/sum --for=condition=Complete --timeout=20s")
-    await k.until("Progressing=NewReplicaSetAvailable", _PROGRESS)
+    await k.wait_for_output("Progressing=NewReplicaSetAvailable", _PROGRESS)
 
 
-async def _something_of_each(k: Kubectl) -> None:
+async def _create_sample_objects(k: Kubectl) -> None:
     limits = {"requests": {"cpu": "100m", "memory": "64Mi"}, "limits": {"memory": "128Mi"}}
     container = {
         "name": "main",
@@ -141,39 +141,39 @@ async def _something_of_each(k: Kubectl) -> None:
         "ports": [{"containerPort": 80}],
         "env": [{"name": "A", "value": "b"}],
     }
-    made = (
+    manifests = (
         objects.pod("one", containers=[container]),
         objects.workload("Deployment", "web", replicas=2),
         objects.workload("StatefulSet", "db", replicas=1, serviceName="db"),
         objects.workload("DaemonSet", "agent"),
-        objects.budget("web", maxUnavailable="50%"),
+        objects.pdb("web", maxUnavailable="50%"),
         objects.job("sum", 0.1),
         objects.machine("one"),
         objects.provisioner("shown"),
         objects.disruption("two"),
-        config("a", k="v"),
+        config_map("a", k="v"),
     )
-    await k("create -f -", given=text(*made))
-    await _settled(k, web=2)
+    await k("create -f -", stdin=to_documents(*manifests))
+    await _wait_for_workloads(k, web=2)
 
 
 async def describe(k: Kubectl) -> None:
-    """What a drain is about, and our own kinds."""
-    await objects.fleet(k, "node-shown")
+    """The kinds that a drain involves, and unmoor's CRDs."""
+    await objects.create_ready_nodes(k, "node-shown")
     await k("annotate node node-shown a.example/first=yes")
-    await _something_of_each(k)
-    uid = await k.quietly("get machine one -o=jsonpath={.metadata.uid}")
-    about = {
+    await _create_sample_objects(k)
+    uid = await k.run("get machine one -o=jsonpath={.metadata.uid}")
+    involved = {
         "kind": "Machine",
         "name": "one",
         "uid": uid.out,
         "apiVersion": "karpenter.sh/v1alpha5",
     }
-    told = manifest(
+    event = manifest(
         "Event",
         "told",
         metadata={"namespace": "default"},
-        involvedObject=about,
+        involvedObject=involved,
         reason="Launched",
         message="it was launched",
         source={"component": "unmoor"},
@@ -182,7 +182,7 @@ async def describe(k: Kubectl) -> None:
         count=1,
         type="Normal",
     )
-    await k("create -f - --namespace=default", given=text(told))
+    await k("create -f - --namespace=default", stdin=to_documents(event))
     await k(
         """
         describe node node-shown --show-events=false
@@ -202,7 +202,7 @@ async def describe(k: Kubectl) -> None:
         describe pdb/web cm/a
         """
     )
-    await k.quietly("delete event told --namespace=default")
+    await k.run("delete event told --namespace=default")
 
 
 async def events(k: Kubectl) -> None:
@@ -233,7 +233,7 @@ async def events(k: Kubectl) -> None:
         type="Warning",
     )
     late = {**old, "metadata": {"name": "late"}}
-    await k("create -f -", given=text(old, new))
+    await k("create -f -", stdin=to_documents(old, new))
     await k(
         """
         get events --sort-by=.metadata.name -o=wide
@@ -251,16 +251,19 @@ async def events(k: Kubectl) -> None:
         """
     )
 
-    async def more() -> None:
-        await k.quietly("create -f -", given=text(late))
+    async def create_late_event() -> None:
+        await k.run("create -f -", stdin=to_documents(late))
 
-    await k.follow("events --watch", lines=4, then=more)
+    await k.follow("events --watch", lines=4, action=create_late_event)
 
 
 async def wait(k: Kubectl) -> None:
     """For conditions, values, creation and deletion."""
     status = '{"status":{"conditions":[{"type":"Ready","status":"True"}],"nodeName":"n"}}'
-    await k("create -f -", given=text(objects.machine("awaited"), config("a", k="v"), config("b")))
+    await k(
+        "create -f -",
+        stdin=to_documents(objects.machine("awaited"), config_map("a", k="v"), config_map("b")),
+    )
     await k(f"patch machine awaited --subresource=status --type=merge -p '{status}'")
     await k(
         """
@@ -279,15 +282,15 @@ async def wait(k: Kubectl) -> None:
         wait --for=nonsense cm/a
         """
     )
-    await k.during(
+    await k.record_while(
         "wait --for=create cm/late --timeout=20s",
         "/configmaps/late",
         "create configmap late --from-literal=k=v",
     )
-    await k.quietly("delete cm late --wait=false")
-    await k.quietly('patch cm a --type=merge -p \'{"metadata":{"finalizers":["a.example/b"]}}\'')
-    await k.quietly("delete cm a --wait=false")
-    await k.during(
+    await k.run("delete cm late --wait=false")
+    await k.run('patch cm a --type=merge -p \'{"metadata":{"finalizers":["a.example/b"]}}\'')
+    await k.run("delete cm a --wait=false")
+    await k.record_while(
         "wait --for=delete cm/a --timeout=20s",
         "watch=true",
         'patch cm a --type=merge -p \'{"metadata":{"finalizers":null}}\'',

@@ -1,17 +1,17 @@
-"""What people do with kubectl to nodes and workloads."""
+"""kubectl scripts that operate on nodes and workloads."""
 
 from __future__ import annotations
 
 from tests.e2e.kubectl import Kubectl
 from tests.e2e.verbs import objects
-from tests.e2e.verbs.objects import fleet, text, workload
+from tests.e2e.verbs.objects import create_ready_nodes, to_documents, workload
 
 IMAGES = "-o=jsonpath={.spec.template.spec.containers[*].image}"
 
 
 async def taint(k: Kubectl) -> None:
-    """Put on, replaced, taken off; of one and of some."""
-    await fleet(k, "node-taint", "node-other")
+    """Add, replace and remove taints, on one node and on several."""
+    await create_ready_nodes(k, "node-taint", "node-other")
     await k(
         """
         taint node node-taint team=a:NoSchedule
@@ -33,8 +33,8 @@ async def taint(k: Kubectl) -> None:
 
 
 async def cordon(k: Kubectl) -> None:
-    """Cordoned, twice, and back again."""
-    await fleet(k, "node-cordon", "node-other")
+    """Cordon and uncordon, including repeats."""
+    await create_ready_nodes(k, "node-cordon", "node-other")
     await k(
         """
         cordon node-cordon --dry-run=server
@@ -58,10 +58,10 @@ async def cordon(k: Kubectl) -> None:
 
 
 async def drain(k: Kubectl) -> None:
-    """What is refused, what is said beforehand, and what is left."""
-    await fleet(k, "node-drain", "node-other")
+    """Drain errors, dry runs and the pods that remain."""
+    await create_ready_nodes(k, "node-drain", "node-other")
     scratch = {"volumes": [{"name": "scratch", "emptyDir": {}}]}
-    made = (
+    manifests = (
         workload("DaemonSet", "agent"),
         workload("Deployment", "web", replicas=2),
         objects.pod("lonely"),
@@ -69,49 +69,49 @@ async def drain(k: Kubectl) -> None:
         objects.pod("other"),
     )
     await k("cordon node-other")
-    await k("create -f -", given=text(*made))
-    await objects.counted(k, "deployment web", "availableReplicas", 2)
-    await objects.counted(k, "ds agent", "numberReady", 2)
+    await k("create -f -", stdin=to_documents(*manifests))
+    await objects.wait_for_count(k, "deployment web", "availableReplicas", 2)
+    await objects.wait_for_count(k, "ds agent", "numberReady", 2)
     await k("wait pod/lonely pod/writer pod/other --for=condition=Ready --timeout=20s")
     await k("label pod other app=other --overwrite")
     await k("uncordon node-other")
     await k("drain nobody")
-    await k("drain node-drain", shuffled=True)
+    await k("drain node-drain", unordered=True)
     await k("uncordon node-drain")
-    await k("drain node-drain --ignore-daemonsets", shuffled=True)
-    await k("drain node-drain --ignore-daemonsets --force", shuffled=True)
-    every = "drain node-drain --ignore-daemonsets --force --delete-emptydir-data"
-    await k(f"{every} --dry-run=server", shuffled=True)
-    await k(f"{every} --dry-run=client", shuffled=True)
-    await k("get pods --field-selector=spec.nodeName=node-drain -o=name", shuffled=True)
-    await k("drain node-drain --ignore-daemonsets --force --pod-selector=app=other", shuffled=True)
+    await k("drain node-drain --ignore-daemonsets", unordered=True)
+    await k("drain node-drain --ignore-daemonsets --force", unordered=True)
+    drain_all = "drain node-drain --ignore-daemonsets --force --delete-emptydir-data"
+    await k(f"{drain_all} --dry-run=server", unordered=True)
+    await k(f"{drain_all} --dry-run=client", unordered=True)
+    await k("get pods --field-selector=spec.nodeName=node-drain -o=name", unordered=True)
+    await k("drain node-drain --ignore-daemonsets --force --pod-selector=app=other", unordered=True)
     await k("create pdb web --selector=app=web --min-available=2")
-    await objects.counted(k, "pdb web", "currentHealthy", 2)
-    await k(f"{every} --pod-selector=app=web --timeout=2s", shuffled=True)
+    await objects.wait_for_count(k, "pdb web", "currentHealthy", 2)
+    await k(f"{drain_all} --pod-selector=app=web --timeout=2s", unordered=True)
     await k("delete pdb web")
-    await k(every, shuffled=True)
+    await k(drain_all, unordered=True)
     await k("get pods --field-selector=spec.nodeName=node-drain -o=wide")
-    await k(every, shuffled=True)
-    await objects.counted(k, "deployment web", "availableReplicas", 2)
+    await k(drain_all, unordered=True)
+    await objects.wait_for_count(k, "deployment web", "availableReplicas", 2)
     await k("create pdb web --selector=app=web --min-available=2")
-    await objects.counted(k, "pdb web", "currentHealthy", 2)
+    await objects.wait_for_count(k, "pdb web", "currentHealthy", 2)
     await k("uncordon node-drain")
     await k(
-        "drain node-other --ignore-daemonsets --disable-eviction --grace-period=1", shuffled=True
+        "drain node-other --ignore-daemonsets --disable-eviction --grace-period=1", unordered=True
     )
     await k("get nodes")
 
 
 async def scale(k: Kubectl) -> None:
-    """Up, down, only if, all of them; and what cannot be scaled."""
-    made = (
+    """Scale up, down, conditionally and in bulk, and kinds that cannot be scaled."""
+    manifests = (
         workload("Deployment", "web", replicas=0),
         workload("StatefulSet", "db", replicas=0, serviceName="db"),
         workload("ReplicaSet", "set", replicas=0),
         workload("DaemonSet", "agent"),
     )
-    await fleet(k, "node-scale")
-    await k("create -f -", given=text(*made))
+    await create_ready_nodes(k, "node-scale")
+    await k("create -f -", stdin=to_documents(*manifests))
     await k(
         """
         scale deployment web --replicas=2
@@ -127,19 +127,19 @@ async def scale(k: Kubectl) -> None:
         scale node node-scale --replicas=1
         """
     )
-    await objects.counted(k, "deployment web", "availableReplicas", 1)
-    await objects.counted(k, "sts db", "availableReplicas", 1)
+    await objects.wait_for_count(k, "deployment web", "availableReplicas", 1)
+    await objects.wait_for_count(k, "sts db", "availableReplicas", 1)
     await k("get deployment,rs,sts")
     await k("scale sts db --replicas=0")
-    await k.quietly("wait --for=delete pod/db-0 --timeout=20s")
+    await k.run("wait --for=delete pod/db-0 --timeout=20s")
     await k("get pods -l app=db")
 
 
 async def rollout(k: Kubectl) -> None:
-    """A Deployment's history: new templates, the one before, one that it never had."""
-    await fleet(k, "node-rollout")
-    await k("create -f -", given=text(workload("Deployment", "web", replicas=2)))
-    await _rolled_out(k, "deployment/web")
+    """A Deployment's history: new revisions, undo and an unknown revision."""
+    await create_ready_nodes(k, "node-rollout")
+    await k("create -f -", stdin=to_documents(workload("Deployment", "web", replicas=2)))
+    await _wait_for_rollout(k, "deployment/web")
     await k(
         """
         get deployment web -o=wide
@@ -150,9 +150,9 @@ async def rollout(k: Kubectl) -> None:
         set image deployment/web main=img:2
         """
     )
-    await _rolled_out(k, "deployment/web")
+    await _wait_for_rollout(k, "deployment/web")
     await k("annotate deployment web kubernetes.io/change-cause='the second image'")
-    await k.until("the second image", "rollout history deployment/web")
+    await k.wait_for_output("the second image", "rollout history deployment/web")
     await k(
         """
         rollout history deployment/web
@@ -162,7 +162,7 @@ async def rollout(k: Kubectl) -> None:
         rollout undo deployment/web
         """
     )
-    await _rolled_out(k, "deployment/web")
+    await _wait_for_rollout(k, "deployment/web")
     await k(
         f"""
         get deployment web {IMAGES}
@@ -171,7 +171,7 @@ async def rollout(k: Kubectl) -> None:
         rollout undo deployment/web --to-revision=2
         """
     )
-    await _rolled_out(k, "deployment/web")
+    await _wait_for_rollout(k, "deployment/web")
     await k(
         f"""
         get deployment web {IMAGES}
@@ -179,19 +179,19 @@ async def rollout(k: Kubectl) -> None:
         rollout restart deployment/web
         """
     )
-    await _rolled_out(k, "deployment/web")
+    await _wait_for_rollout(k, "deployment/web")
     await k("rollout status deployment/nobody")
     await k("create configmap a")
     await k("rollout history cm/a")
 
 
 async def rollout_pause(k: Kubectl) -> None:
-    """No new template for a while."""
-    await fleet(k, "node-pause")
-    await k("create -f -", given=text(workload("Deployment", "web", replicas=2)))
-    await _rolled_out(k, "deployment/web")
+    """Pause and resume a rollout."""
+    await create_ready_nodes(k, "node-pause")
+    await k("create -f -", stdin=to_documents(workload("Deployment", "web", replicas=2)))
+    await _wait_for_rollout(k, "deployment/web")
     await k("set image deployment/web main=img:2")
-    await _rolled_out(k, "deployment/web")
+    await _wait_for_rollout(k, "deployment/web")
     await k(
         """
         wait --for=condition=Available deployment/web --timeout=20s
@@ -206,65 +206,65 @@ async def rollout_pause(k: Kubectl) -> None:
         rollout resume deployment/web
         """
     )
-    await _rolled_out(k, "deployment/web")
+    await _wait_for_rollout(k, "deployment/web")
     await k("get pods -l app=web -o=jsonpath={.items[*].spec.containers[*].image}")
 
 
 async def rollout_of_sets(k: Kubectl) -> None:
-    """The same of StatefulSets and DaemonSets, which keep their history in revisions."""
-    await fleet(k, "node-sets")
-    made = (
+    """Rollouts of StatefulSets and DaemonSets, which use ControllerRevisions."""
+    await create_ready_nodes(k, "node-sets")
+    manifests = (
         workload("StatefulSet", "db", replicas=2, serviceName="db"),
         workload("DaemonSet", "agent"),
     )
-    await k("create -f -", given=text(*made))
-    for one in ("statefulset/db", "daemonset/agent"):
-        await _rolled_out(k, one)
-        await k(f"rollout history {one}")
-        await k(f"set image {one} main=img:2")
-        await _rolled_out(k, one)
+    await k("create -f -", stdin=to_documents(*manifests))
+    for resource in ("statefulset/db", "daemonset/agent"):
+        await _wait_for_rollout(k, resource)
+        await k(f"rollout history {resource}")
+        await k(f"set image {resource} main=img:2")
+        await _wait_for_rollout(k, resource)
         await k(
             f"""
-            rollout status {one}
-            get {one} {IMAGES}
-            rollout history {one}
-            rollout history {one} --revision=2
-            rollout undo {one} --dry-run=server
-            rollout undo {one}
+            rollout status {resource}
+            get {resource} {IMAGES}
+            rollout history {resource}
+            rollout history {resource} --revision=2
+            rollout undo {resource} --dry-run=server
+            rollout undo {resource}
             """
         )
-        await _rolled_out(k, one)
+        await _wait_for_rollout(k, resource)
         await k(
             f"""
-            get {one} {IMAGES}
-            rollout history {one}
-            rollout undo {one}
+            get {resource} {IMAGES}
+            rollout history {resource}
+            rollout undo {resource}
             """
         )
-        await _rolled_out(k, one)
+        await _wait_for_rollout(k, resource)
         await k(
             f"""
-            rollout undo {one} --to-revision=77
-            rollout undo {one} --to-revision=4
-            rollout pause {one}
-            rollout restart {one}
+            rollout undo {resource} --to-revision=77
+            rollout undo {resource} --to-revision=4
+            rollout pause {resource}
+            rollout restart {resource}
             """
         )
-        await _rolled_out(k, one)
-        await k(f"rollout history {one}")
+        await _wait_for_rollout(k, resource)
+        await k(f"rollout history {resource}")
     await k("get pods -o=jsonpath={.items[*].spec.containers[*].image}")
     await k("get controllerrevisions -l app=db --sort-by=.revision", only="^NAME|^db")
 
 
 async def set_(k: Kubectl) -> None:
-    """Images, resources and variables, of all that has a template."""
-    made = (
+    """Set images, resources and environment variables on every kind with a pod template."""
+    manifests = (
         workload("Deployment", "web", replicas=0),
         workload("StatefulSet", "db", replicas=0, serviceName="db"),
         workload("DaemonSet", "agent"),
     )
     spec = "-o=jsonpath={.spec.template.spec.containers}"
-    await k("create -f -", given=text(*made))
+    await k("create -f -", stdin=to_documents(*manifests))
     await k("create configmap settings --from-literal=k=v")
     await k(
         f"""
@@ -287,8 +287,8 @@ async def set_(k: Kubectl) -> None:
     )
 
 
-async def _rolled_out(k: Kubectl, what: str) -> None:
-    """Until every pod is of the newest template, and those of others are gone."""
-    found = await k.quietly(f"rollout status {what} --timeout=25s")
-    assert found.code == 0, found
-    await k.until("[]", "get pods -o=jsonpath=[{.items[*].metadata.deletionTimestamp}]")
+async def _wait_for_rollout(k: Kubectl, resource: str) -> None:
+    """Wait until the rollout is complete and the old pods are gone."""
+    result = await k.run(f"rollout status {resource} --timeout=25s")
+    assert result.code == 0, result
+    await k.wait_for_output("[]", "get pods -o=jsonpath=[{.items[*].metadata.deletionTimestamp}]")

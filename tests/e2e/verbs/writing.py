@@ -1,4 +1,4 @@
-"""What people write with kubectl: objects made, changed and deleted."""
+"""kubectl scripts that create, change and delete objects."""
 
 from __future__ import annotations
 
@@ -6,18 +6,18 @@ import json
 
 from tests.e2e.kubectl import Kubectl
 from tests.e2e.verbs import objects
-from tests.e2e.verbs.objects import config, listed, manifest, text, workload
+from tests.e2e.verbs.objects import config_map, manifest, to_documents, to_list, workload
 
 
 async def create(k: Kubectl) -> None:
-    """From manifests and from every generator that there is a kind for."""
+    """Create from manifests and with every generator for a served kind."""
     k.write("one.txt", "first line\nsecond line\n")
     k.write("some.env", "A=1\nB=2\n")
-    k.write("a.json", text(config("a", k="v")))
-    wrong = json.dumps(manifest("ConfigMap", "c", dat={"k": "v"}, data={"a": "b"}))
-    bad = json.dumps(workload("Deployment", "bad", replicas="many"))
-    twice = '{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"d","name":"e"}}'
-    stranger = json.dumps(manifest("Gadget", "a", "nobody.example/v1"))
+    k.write("a.json", to_documents(config_map("a", k="v")))
+    unknown_field = json.dumps(manifest("ConfigMap", "c", dat={"k": "v"}, data={"a": "b"}))
+    wrong_type = json.dumps(workload("Deployment", "bad", replicas="many"))
+    duplicate_key = '{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"d","name":"e"}}'
+    unserved = json.dumps(manifest("Gadget", "a", "nobody.example/v1"))
     await k(
         """
         create -f a.json
@@ -49,26 +49,26 @@ async def create(k: Kubectl) -> None:
         create --raw /api/v1/namespaces/create/configmaps -f a.json
         """
     )
-    await k("create -f -", given=text(config("x", k="v"), config("y", k="w")))
-    await k("create -f - -o=name", given=listed(config("v", k="v"), config("w", k="w")))
-    await k("create -f -", given=wrong)
-    await k("create -f - --validate=warn", given=wrong.replace('"c"', '"warned"'))
-    await k("create -f -", given=bad)
-    await k("create -f -", given=twice)
-    await k("create -f -", given=stranger)
-    await k("create -f -", given=json.dumps(manifest("Pod", "Bad_Name", spec={})))
-    await k("create -f -", given="{not json")
+    await k("create -f -", stdin=to_documents(config_map("x", k="v"), config_map("y", k="w")))
+    await k("create -f - -o=name", stdin=to_list(config_map("v", k="v"), config_map("w", k="w")))
+    await k("create -f -", stdin=unknown_field)
+    await k("create -f - --validate=warn", stdin=unknown_field.replace('"c"', '"warned"'))
+    await k("create -f -", stdin=wrong_type)
+    await k("create -f -", stdin=duplicate_key)
+    await k("create -f -", stdin=unserved)
+    await k("create -f -", stdin=json.dumps(manifest("Pod", "Bad_Name", spec={})))
+    await k("create -f -", stdin="{not json")
     await k(
         "create -f -",
-        given=text(config("z")).replace('"name": "z"', '"generateName": "made-"'),
+        stdin=to_documents(config_map("z")).replace('"name": "z"', '"generateName": "made-"'),
     )
     await k("delete pc low")
 
 
 async def create_storage(k: Kubectl) -> None:
-    """The kinds that only hold something."""
+    """Storage kinds, PriorityClasses and Leases."""
     source = {"persistentVolumeName": "p"}
-    made = (
+    manifests = (
         manifest("StorageClass", "fast", "storage.k8s.io/v1", provisioner="ebs.csi.aws.com"),
         manifest("CSINode", "node-nine", "storage.k8s.io/v1", spec={"drivers": []}),
         manifest(
@@ -80,18 +80,18 @@ async def create_storage(k: Kubectl) -> None:
         manifest("PriorityClass", "high", "scheduling.k8s.io/v1", value=1000),
         manifest("Lease", "lock", "coordination.k8s.io/v1", spec={"holderIdentity": "me"}),
     )
-    await k("create -f -", given=text(*made))
+    await k("create -f -", stdin=to_documents(*manifests))
     for kind in ("sc", "csinode/node-nine", "volumeattachment", "pc/high", "lease/lock"):
         await k(f"get {kind}")
     await k("delete sc/fast csinode/node-nine volumeattachment/va pc/high")
 
 
 async def create_custom(k: Kubectl) -> None:
-    """Our own kinds, by their definitions."""
+    """unmoor's custom resources."""
     machine = objects.machine("one")
-    wrong = json.dumps({**machine, "spec": {"requirement": [], "taints": [{"value": "x"}]}})
+    unknown_field = json.dumps({**machine, "spec": {"requirement": [], "taints": [{"value": "x"}]}})
     status = '{"status":{"conditions":[{"type":"Ready","status":"True"}],"nodeName":"n"}}'
-    await k("create -f -", given=text(machine, objects.disruption("two")))
+    await k("create -f -", stdin=to_documents(machine, objects.disruption("two")))
     await k(
         f"""
         get machines -o=wide
@@ -104,14 +104,14 @@ async def create_custom(k: Kubectl) -> None:
         scale machine one --replicas=2
         """
     )
-    await k("apply -f -", given=wrong)
-    await k("apply -f - --validate=false", given=wrong)
+    await k("apply -f -", stdin=unknown_field)
+    await k("apply -f - --validate=false", stdin=unknown_field)
     await k("delete machine,disrupt --all")
 
 
 async def run(k: Kubectl) -> None:
     """Single pods."""
-    await objects.fleet(k, "node-run")
+    await objects.create_ready_nodes(k, "node-run")
     await k(
         """
         run one --image=img:1 --labels=app=one --env=A=b --port=80
@@ -128,82 +128,101 @@ async def run(k: Kubectl) -> None:
 
 
 async def apply(k: Kubectl) -> None:
-    """By the client: what it created, changes, leaves alone and takes away."""
-    one = workload("Deployment", "web", replicas=0)
-    both = workload("Deployment", "web", replicas=0)
-    both["spec"]["template"]["spec"]["containers"].append({"name": "beside", "image": "img:2"})
-    headless = workload("Deployment", "bad")
-    del headless["spec"]["selector"]
-    wrong = json.dumps(manifest("ConfigMap", "c", dat={"k": "v"}, data={"a": "b"}))
-    stranger = json.dumps(manifest("Gadget", "a", "nobody.example/v1"))
-    await k("apply -f -", given=text(one, config("a", k="1", l="2")))
-    await k("apply -f -", given=text(one, config("a", k="1", l="2")))
-    await k("apply -f -", given=listed(both, config("a", k="2")))
+    """Client-side apply: created, configured, unchanged and pruned fields."""
+    deployment = workload("Deployment", "web", replicas=0)
+    with_sidecar = workload("Deployment", "web", replicas=0)
+    with_sidecar["spec"]["template"]["spec"]["containers"].append(
+        {"name": "beside", "image": "img:2"}
+    )
+    no_selector = workload("Deployment", "bad")
+    del no_selector["spec"]["selector"]
+    unknown_field = json.dumps(manifest("ConfigMap", "c", dat={"k": "v"}, data={"a": "b"}))
+    unserved = json.dumps(manifest("Gadget", "a", "nobody.example/v1"))
+    await k("apply -f -", stdin=to_documents(deployment, config_map("a", k="1", l="2")))
+    await k("apply -f -", stdin=to_documents(deployment, config_map("a", k="1", l="2")))
+    await k("apply -f -", stdin=to_list(with_sidecar, config_map("a", k="2")))
     await k("get cm a -o=jsonpath={.data}")
     await k("get deployment web -o=jsonpath={.spec.template.spec.containers[*].name}")
-    await k("apply -f -", given=text(one))
+    await k("apply -f -", stdin=to_documents(deployment))
     await k("get deployment web -o=jsonpath={.spec.template.spec.containers[*].name}")
-    await k("apply -f - --dry-run=server", given=text(config("a", k="3")))
-    await k("apply -f - --dry-run=client", given=text(config("a", k="3"), config("new", k="1")))
-    await k("apply -f - -o=yaml", given=text(config("a", k="3")))
+    await k("apply -f - --dry-run=server", stdin=to_documents(config_map("a", k="3")))
+    await k(
+        "apply -f - --dry-run=client",
+        stdin=to_documents(config_map("a", k="3"), config_map("new", k="1")),
+    )
+    await k("apply -f - -o=yaml", stdin=to_documents(config_map("a", k="3")))
     await k("apply view-last-applied cm a")
     await k("create configmap bare --from-literal=k=v")
     await k("apply view-last-applied cm bare")
-    await k("apply -f -", given=text(config("bare", l="w")))
+    await k("apply -f -", stdin=to_documents(config_map("bare", l="w")))
     await k("get cm bare -o=jsonpath={.data}")
-    await k("apply set-last-applied -f -", given=text(config("bare", k="v", l="w")))
-    await k("apply -f -", given=text(config("bare", l="w")))
+    await k("apply set-last-applied -f -", stdin=to_documents(config_map("bare", k="v", l="w")))
+    await k("apply -f -", stdin=to_documents(config_map("bare", l="w")))
     await k("get cm bare -o=jsonpath={.data}")
-    await k("apply -f - --validate=ignore", given=wrong)
-    await k("apply -f -", given=json.dumps(headless))
-    await k("apply -f -", given=stranger)
-    await k("apply -f -", given=text(objects.machine("applied")))
-    await k("apply -f -", given=text(objects.machine("applied", taints=[])))
+    await k("apply -f - --validate=ignore", stdin=unknown_field)
+    await k("apply -f -", stdin=json.dumps(no_selector))
+    await k("apply -f -", stdin=unserved)
+    await k("apply -f -", stdin=to_documents(objects.machine("applied")))
+    await k("apply -f -", stdin=to_documents(objects.machine("applied", taints=[])))
     await k("get machine applied -o=jsonpath={.spec}")
     await k("delete deployment,cm -l tier=web")
 
 
 async def apply_server_side(k: Kubectl) -> None:
-    """By the server: owners, conflicts, and what the client has applied before."""
-    await k("apply --server-side -f -", given=text(config("b", k="1")))
-    await k("apply --server-side -f -", given=text(config("b", k="1")))
-    taken = text(config("b", k="2"))
-    await k("apply --server-side --field-manager=other -f -", given=taken)
-    await k("apply --server-side --field-manager=other --force-conflicts -f -", given=taken)
+    """Server-side apply: field managers, conflicts and upgrade from client-side apply."""
+    await k("apply --server-side -f -", stdin=to_documents(config_map("b", k="1")))
+    await k("apply --server-side -f -", stdin=to_documents(config_map("b", k="1")))
+    conflicting = to_documents(config_map("b", k="2"))
+    await k("apply --server-side --field-manager=other -f -", stdin=conflicting)
+    await k("apply --server-side --field-manager=other --force-conflicts -f -", stdin=conflicting)
     await k("get cm b -o=yaml --show-managed-fields")
-    await k("apply --server-side -f - --dry-run=server", given=text(config("b", k="3")))
-    await k("apply -f -", given=text(config("a", k="1", l="2")))
-    await k("apply --server-side -f -", given=text(config("a", k="3")))
+    await k("apply --server-side -f - --dry-run=server", stdin=to_documents(config_map("b", k="3")))
+    await k("apply -f -", stdin=to_documents(config_map("a", k="1", l="2")))
+    await k("apply --server-side -f -", stdin=to_documents(config_map("a", k="3")))
     await k("get cm a -o=yaml --show-managed-fields")
-    await k("apply --server-side -f -", given=text(workload("Deployment", "web", replicas=0)))
+    await k(
+        "apply --server-side -f -", stdin=to_documents(workload("Deployment", "web", replicas=0))
+    )
     await k("scale deployment web --replicas=1")
-    await k("apply --server-side -f -", given=text(workload("Deployment", "web", replicas=0)))
-    await k("apply --server-side -f -", given=text(objects.machine("applied")))
+    await k(
+        "apply --server-side -f -", stdin=to_documents(workload("Deployment", "web", replicas=0))
+    )
+    await k("apply --server-side -f -", stdin=to_documents(objects.machine("applied")))
     machine = objects.machine("applied", machineTemplateRef={"name": "u"})
-    await k("apply --server-side --field-manager=other -f -", given=text(machine))
+    await k("apply --server-side --field-manager=other -f -", stdin=to_documents(machine))
 
 
 async def diff(k: Kubectl) -> None:
-    """What would change, and nothing when nothing would."""
-    one = workload("Deployment", "web", replicas=0)
-    more = workload("Deployment", "web", replicas=1)
-    await k("apply -f -", given=text(one, config("a", k="1")))
-    await k("diff -f -", given=text(one, config("a", k="1")))
-    await k("diff -f -", given=text(more, config("a", k="2"), config("new", k="1")))
-    await k("diff -f - --server-side --force-conflicts", given=text(config("a", k="2")))
+    """Diffs with and without changes."""
+    deployment = workload("Deployment", "web", replicas=0)
+    scaled = workload("Deployment", "web", replicas=1)
+    await k("apply -f -", stdin=to_documents(deployment, config_map("a", k="1")))
+    await k("diff -f -", stdin=to_documents(deployment, config_map("a", k="1")))
+    await k(
+        "diff -f -", stdin=to_documents(scaled, config_map("a", k="2"), config_map("new", k="1"))
+    )
+    await k("diff -f - --server-side --force-conflicts", stdin=to_documents(config_map("a", k="2")))
     await k("get cm a -o=jsonpath={.data}")
 
 
 async def patch(k: Kubectl) -> None:
-    """Of three kinds, at three doors, and bad ones."""
+    """All three patch types, subresources and invalid patches."""
     k.write("patch.yaml", "data: {from: file}")
     await k(
         "create -f -",
-        given=text(config("a", k="1", l="2"), workload("Deployment", "web", replicas=0)),
+        stdin=to_documents(
+            config_map("a", k="1", l="2"), workload("Deployment", "web", replicas=0)
+        ),
     )
-    more = '{"spec":{"template":{"spec":{"containers":[{"name":"beside","image":"img:2"}]}}}}'
-    less = '{"spec":{"template":{"spec":{"containers":[{"name":"beside","$patch":"delete"}]}}}}'
-    last = '{"spec":{"template":{"spec":{"containers":[{"name":"last","image":"img:3"}]}}}}'
+    add_container = (
+        '{"spec":{"template":{"spec":{"containers":[{"name":"beside","image":"img:2"}]}}}}'
+    )
+    remove_container = (
+        '{"spec":{"template":{"spec":{"containers":[{"name":"beside","$patch":"delete"}]}}}}'
+    )
+    replace_containers = (
+        '{"spec":{"template":{"spec":{"containers":[{"name":"last","image":"img:3"}]}}}}'
+    )
     names = "get deployment web -o=jsonpath={.spec.template.spec.containers[*].name}"
     await k(
         f"""
@@ -220,11 +239,11 @@ async def patch(k: Kubectl) -> None:
         patch cm a --patch-file=patch.yaml
         patch cm a --dry-run=server -o=jsonpath={{.data.k}} -p '{{"data":{{"k":"4"}}}}'
         get cm a -o=jsonpath={{.data}}
-        patch deployment web -p '{more}'
+        patch deployment web -p '{add_container}'
         {names}
-        patch deployment web -p '{less}'
+        patch deployment web -p '{remove_container}'
         {names}
-        patch deployment web --type=merge -p '{last}'
+        patch deployment web --type=merge -p '{replace_containers}'
         {names}
         patch deployment web --subresource=scale --type=merge -p '{{"spec":{{"replicas":1}}}}'
         patch deployment web --subresource=nothing --type=merge -p '{{}}'
@@ -234,30 +253,31 @@ async def patch(k: Kubectl) -> None:
 
 
 async def replace(k: Kubectl) -> None:
-    """In place of what is there, at a version, by force."""
-    await k("create -f -", given=text(config("a", k="1", l="2")))
-    before = (await k.quietly("get cm a -o=jsonpath={.metadata.uid}")).out
-    await k("replace -f -", given=text(config("a", new="1")))
-    await k("replace -f -", given=text(config("nobody", new="1")))
+    """Replace, with a stale resourceVersion and with --force."""
+    await k("create -f -", stdin=to_documents(config_map("a", k="1", l="2")))
+    before = (await k.run("get cm a -o=jsonpath={.metadata.uid}")).out
+    await k("replace -f -", stdin=to_documents(config_map("a", new="1")))
+    await k("replace -f -", stdin=to_documents(config_map("nobody", new="1")))
     await k("get cm a -o=jsonpath={.data}")
     stale = manifest("ConfigMap", "a", metadata={"resourceVersion": "1"})
-    await k("replace -f -", given=json.dumps(stale))
-    kept = (await k.quietly("get cm a -o=jsonpath={.metadata.uid}")).out
-    await k("replace --force -f -", given=text(config("a", k="3")))
-    await k("replace --force -f -", given=text(config("fresh", k="4")))
+    await k("replace -f -", stdin=json.dumps(stale))
+    kept = (await k.run("get cm a -o=jsonpath={.metadata.uid}")).out
+    await k("replace --force -f -", stdin=to_documents(config_map("a", k="3")))
+    await k("replace --force -f -", stdin=to_documents(config_map("fresh", k="4")))
     await k("get cm a fresh -o=jsonpath={.items[*].data}")
-    after = (await k.quietly("get cm a -o=jsonpath={.metadata.uid}")).out
+    after = (await k.run("get cm a -o=jsonpath={.metadata.uid}")).out
     assert before == kept != after
 
 
 async def edit(k: Kubectl) -> None:
-    """With an editor: a change, none, one that cannot be, our own kinds, a door."""
+    """Edits that change something, change nothing or are invalid, also on custom resources."""
     await k(
         "create -f -",
-        given=text(config("a", k="before"), workload("Deployment", "web", replicas=0)),
+        stdin=to_documents(config_map("a", k="before"), workload("Deployment", "web", replicas=0)),
     )
     await k(
-        "create -f -", given=text(objects.machine("edited", machineTemplateRef={"name": "before"}))
+        "create -f -",
+        stdin=to_documents(objects.machine("edited", machineTemplateRef={"name": "before"})),
     )
     await k(
         """
@@ -269,18 +289,18 @@ async def edit(k: Kubectl) -> None:
         edit deployment web --output-patch
         """
     )
-    await k.edited("edit cm a", "sed -i s/^data:/dat:/")
-    await k.edited("edit cm a -o=json", "sed -i s/after/again/")
-    await k.edited("edit cm/a deployment/web", "sed -i s/tier:.web/tier:\\ db/")
-    await k.edited("edit cm a", "false")
+    await k.record_edit("edit cm a", "sed -i s/^data:/dat:/")
+    await k.record_edit("edit cm a -o=json", "sed -i s/after/again/")
+    await k.record_edit("edit cm/a deployment/web", "sed -i s/tier:.web/tier:\\ db/")
+    await k.record_edit("edit cm a", "false")
     await k("get cm a -o=jsonpath={.data}")
     await k("get machine edited -o=jsonpath={.spec.machineTemplateRef.name}")
     await k("get deployment web -o=jsonpath={.metadata.annotations.note}")
 
 
 async def label(k: Kubectl) -> None:
-    """Add, replace, take away, list; of one, of some, of all."""
-    await k("create -f -", given=text(config("a"), config("b")))
+    """Add, overwrite, remove and list labels, on one, several and all objects."""
+    await k("create -f -", stdin=to_documents(config_map("a"), config_map("b")))
     await k(
         """
         label cm a tier=db
@@ -299,12 +319,12 @@ async def label(k: Kubectl) -> None:
         get cm a b --show-labels
         """
     )
-    await k("label cm a --list", shuffled=True)
+    await k("label cm a --list", unordered=True)
 
 
 async def annotate(k: Kubectl) -> None:
-    """Add, replace, take away, list."""
-    await k("create -f -", given=text(config("a"), config("b")))
+    """Add, overwrite, remove and list annotations."""
+    await k("create -f -", stdin=to_documents(config_map("a"), config_map("b")))
     await k(
         """
         annotate cm a note='some words'
@@ -317,17 +337,17 @@ async def annotate(k: Kubectl) -> None:
         annotate cm nobody a=b
         """
     )
-    await k("annotate cm a --list", shuffled=True)
+    await k("annotate cm a --list", unordered=True)
     await k("get cm a b -o=yaml")
 
 
 async def delete(k: Kubectl) -> None:
-    """One, some, all; dry, twice, from a file."""
+    """Delete one, several and all objects; dry runs, repeats and files."""
     names = "abcdefgh"
-    await k("create -f -", given=text(*(config(name, k="v") for name in names)))
-    k.write("b.json", text(config("b")))
-    held = '{"metadata":{"finalizers":["a.example/b"]}}'
-    free = '{"metadata":{"finalizers":null}}'
+    await k("create -f -", stdin=to_documents(*(config_map(name, k="v") for name in names)))
+    k.write("b.json", to_documents(config_map("b")))
+    add_finalizer = '{"metadata":{"finalizers":["a.example/b"]}}'
+    remove_finalizer = '{"metadata":{"finalizers":null}}'
     await k(
         f"""
         delete cm a --dry-run=server
@@ -339,10 +359,10 @@ async def delete(k: Kubectl) -> None:
         delete cm/c cm/d
         delete cm c nobody
         delete cm --field-selector=metadata.name=e
-        patch cm f --type=merge -p '{held}'
+        patch cm f --type=merge -p '{add_finalizer}'
         delete cm f --timeout=1s
         get cm f -o=jsonpath={{.metadata.finalizers}}
-        patch cm f --type=merge -p '{free}'
+        patch cm f --type=merge -p '{remove_finalizer}'
         delete --raw /api/v1/namespaces/delete/configmaps/g
         delete cm h --grace-period=0 --force
         delete cm -l tier=web --wait=false
@@ -355,9 +375,9 @@ async def delete(k: Kubectl) -> None:
 
 async def delete_pods(k: Kubectl) -> None:
     """Gracefully, by force, now, and without waiting."""
-    await objects.fleet(k, "node-delete")
+    await objects.create_ready_nodes(k, "node-delete")
     pods = ("a", "b", "c", "d")
-    await k("create -f -", given=text(*(objects.pod(name) for name in pods)))
+    await k("create -f -", stdin=to_documents(*(objects.pod(name) for name in pods)))
     await k(
         """
         wait pod/a pod/b pod/c pod/d --for=condition=Ready --timeout=20s
@@ -368,32 +388,35 @@ async def delete_pods(k: Kubectl) -> None:
         delete pod d --wait=false --grace-period=2
         """
     )
-    await k.quietly("wait --for=delete pod/d --timeout=20s")
+    await k.run("wait --for=delete pod/d --timeout=20s")
     await k("get pods")
 
 
 async def delete_cascade(k: Kubectl) -> None:
-    """What becomes of dependents: they go after their owner, before it, or stay."""
-    await objects.fleet(k, "node-cascade")
-    kept = ("background", "foreground", "orphan")
-    await k("create -f -", given=text(*(workload("ReplicaSet", one, replicas=1) for one in kept)))
-    for one in kept:
-        await objects.counted(k, f"rs {one}", "availableReplicas", 1)
-    for one in kept:
-        await k(f"delete rs {one} --cascade={one}")
+    """Background, foreground and orphan deletion of dependents."""
+    await objects.create_ready_nodes(k, "node-cascade")
+    policies = ("background", "foreground", "orphan")
+    await k(
+        "create -f -",
+        stdin=to_documents(*(workload("ReplicaSet", policy, replicas=1) for policy in policies)),
+    )
+    for policy in policies:
+        await objects.wait_for_count(k, f"rs {policy}", "availableReplicas", 1)
+    for policy in policies:
+        await k(f"delete rs {policy} --cascade={policy}")
     await k("get pods -l app=foreground")
-    await k.quietly("wait --for=delete pods -l app=background --timeout=20s")
+    await k.run("wait --for=delete pods -l app=background --timeout=20s")
     await k("get rs,pods -o=jsonpath={.items[*].metadata.labels}")
     await k("get pods -l app=orphan -o=jsonpath={.items[*].metadata.ownerReferences}")
     await k("delete rs orphan --cascade=nonsense")
-    await k("delete pods -l app=orphan", shuffled=True)
+    await k("delete pods -l app=orphan", unordered=True)
     others = (
         workload("StatefulSet", "db", replicas=1, serviceName="db"),
         workload("DaemonSet", "agent"),
         objects.job("sum", 60),
-        objects.budget("db", minAvailable=1),
+        objects.pdb("db", minAvailable=1),
     )
-    await k("create -f -", given=text(*others))
-    await objects.counted(k, "sts db", "availableReplicas", 1)
-    await k("delete sts,ds,job,pdb --all --cascade=foreground", shuffled=True)
+    await k("create -f -", stdin=to_documents(*others))
+    await objects.wait_for_count(k, "sts db", "availableReplicas", 1)
+    await k("delete sts,ds,job,pdb --all --cascade=foreground", unordered=True)
     await k("get sts,ds,job,pdb,pods")

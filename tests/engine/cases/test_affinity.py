@@ -1,4 +1,4 @@
-"""Pods that want to be near others, or apart from them (T348-T363)."""
+"""Pod affinity and anti-affinity (T348-T363)."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from tests.engine.scenes import (
     WEB,
     ZONES,
     as_object,
-    place,
+    make_pods,
+    make_state_node,
     pod,
     preferred,
     required,
-    some,
     spread,
     template,
     term,
 )
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.model import names
 from unmoor.model.cluster import Namespace
 from unmoor.model.pod import Pod
@@ -35,11 +35,11 @@ SMALL: dict[str, Any] = {"cpu": "1"}
 """Larger pods are placed first."""
 
 
-def near(key: str = HOST, labels: dict[str, str] = WEB, **more: Any) -> Any:
-    return {"podAffinity": required(term(key, labels, **more))}
+def affinity_to(key: str = HOST, labels: dict[str, str] = WEB, **extra: Any) -> Any:
+    return {"podAffinity": required(term(key, labels, **extra))}
 
 
-def apart(key: str = HOST, labels: dict[str, str] = WEB) -> Any:
+def anti_affinity_to(key: str = HOST, labels: dict[str, str] = WEB) -> Any:
     return {"podAntiAffinity": required(term(key, labels))}
 
 
@@ -49,300 +49,311 @@ def in_zone(*zones: str) -> Any:
     return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}
 
 
-def placed(plan: Plan) -> set[str]:
+def placed(plan: SchedulingResult) -> set[str]:
     return {name for _, name in plan.placements}
 
 
-def where(plan: Plan, pods: list[Pod]) -> set[str]:
-    return {plan.placements[one.key] for one in pods}
+def destinations(plan: SchedulingResult, pods: list[Pod]) -> set[str]:
+    return {plan.placements[member.key] for member in pods}
 
 
-def each_in_its_zone(**about: Any) -> list[Pod]:
-    return [pod(f"pinned-{zone}", nodeSelector={ZONE: zone}, **about) for zone in ZONES]
+def one_per_zone(**attrs: Any) -> list[Pod]:
+    return [pod(f"pinned-{zone}", nodeSelector={ZONE: zone}, **attrs) for zone in ZONES]
 
 
 @pytest.mark.parametrize("affinity", [{"podAffinity": {}}, {"podAntiAffinity": {}}])
-def test_t348_affinity_that_says_nothing_asks_nothing(affinity: Any) -> None:
-    assert placed(Rounds(template()).play(pod("p", affinity=affinity))) == {"p"}
+def test_t348_empty_affinity_has_no_effect(affinity: Any) -> None:
+    assert placed(Rounds(template()).schedule(pod("p", affinity=affinity))) == {"p"}
 
 
-def test_t349_a_follower_finds_its_target_among_others() -> None:
-    others = some(10, "other", labels=OTHER, topologySpreadConstraints=[spread(HOST, labels=OTHER)])
-    target, follower = pod("target", labels=WEB), pod("follower", affinity=near())
+def test_t349_affinity_finds_target_among_other_pods() -> None:
+    others = make_pods(
+        10, "other", labels=OTHER, topologySpreadConstraints=[spread(HOST, labels=OTHER)]
+    )
+    target, follower = pod("target", labels=WEB), pod("follower", affinity=affinity_to())
 
-    plan = Rounds(template()).play(*others, target, follower)
+    plan = Rounds(template()).schedule(*others, target, follower)
 
-    assert not plan.refused
-    assert len(where(plan, others)) == 10
+    assert not plan.unschedulable
+    assert len(destinations(plan, others)) == 10
     assert plan.placements[follower.key] == plan.placements[target.key]
 
 
-def test_t350_near_may_mean_of_the_same_architecture() -> None:
+def test_t350_affinity_on_architecture() -> None:
     on_arm: dict[str, Any] = {"nodeSelector": {ARCH: "arm64"}}
     hosts = [spread(HOST)]
     target = pod("target", labels=WEB, topologySpreadConstraints=hosts, **LARGE, **on_arm)
     follower = pod(
-        "follower", labels=WEB, topologySpreadConstraints=hosts, affinity=near(ARCH), **SMALL
+        "follower", labels=WEB, topologySpreadConstraints=hosts, affinity=affinity_to(ARCH), **SMALL
     )
-    played = Rounds(template())
+    sim = Rounds(template())
 
-    played.play(target, follower)
+    sim.schedule(target, follower)
 
-    assert played.by_domain(ARCH) == {"arm64": 2}
-    assert played.counts(HOST) == [1, 1]
-
-
-def test_t351_those_that_want_to_be_together_on_one_host_are() -> None:
-    played = Rounds(template())
-
-    plan = played.add(3, labels=WEB, affinity=near())
-
-    assert not plan.refused
-    assert played.counts(HOST) == [3]
+    assert sim.by_domain(ARCH) == {"arm64": 2}
+    assert sim.counts(HOST) == [1, 1]
 
 
-def test_t351_when_it_is_full_the_rest_waits() -> None:
-    played = Rounds(template())
-    first = played.add(10, labels=WEB, affinity=near())
-    second = played.add(10, labels=WEB, affinity=near())
+def test_t351_self_affinity_on_hostname_uses_one_node() -> None:
+    sim = Rounds(template())
 
-    assert (len(first.placements), len(first.refused)) == (5, 5)
-    assert (len(second.placements), len(second.refused)) == (0, 10)
+    plan = sim.add(3, labels=WEB, affinity=affinity_to())
+
+    assert not plan.unschedulable
+    assert sim.counts(HOST) == [3]
 
 
-def test_t351_who_cannot_follow_into_the_zone_of_the_first_waits() -> None:
-    played = Rounds(template())
-    played.play(pod("first", labels=WEB, nodeSelector={ZONE: ONE}))
+def test_t351_self_affinity_overflow_is_unschedulable() -> None:
+    sim = Rounds(template())
+    first = sim.add(10, labels=WEB, affinity=affinity_to())
+    second = sim.add(10, labels=WEB, affinity=affinity_to())
 
-    plan = played.play(*some(3, "later", labels=WEB, affinity={**near(), **in_zone(TWO, THREE)}))
+    assert (len(first.placements), len(first.unschedulable)) == (5, 5)
+    assert (len(second.placements), len(second.unschedulable)) == (0, 10)
 
-    assert len(plan.refused) == 3
+
+def test_t351_affinity_conflicting_with_zone_is_unschedulable() -> None:
+    sim = Rounds(template())
+    sim.schedule(pod("first", labels=WEB, nodeSelector={ZONE: ONE}))
+
+    plan = sim.schedule(
+        *make_pods(3, "later", labels=WEB, affinity={**affinity_to(), **in_zone(TWO, THREE)})
+    )
+
+    assert len(plan.unschedulable) == 3
 
 
 @pytest.mark.parametrize(
-    ("more", "expected"),
+    ("extra", "expected"),
     [
         pytest.param({}, None, id="T352"),  # T352
         pytest.param(in_zone(THREE), THREE, id="T352 in a zone that is named"),
     ],
 )
-def test_those_that_want_to_be_together_in_one_zone_are(more: Any, expected: str | None) -> None:
-    played = Rounds(template())
-    constrained: dict[str, Any] = {"labels": WEB, "affinity": {**near(ZONE), **more}}
+def test_self_affinity_on_zone_uses_one_zone(extra: Any, expected: str | None) -> None:
+    sim = Rounds(template())
+    constrained: dict[str, Any] = {"labels": WEB, "affinity": {**affinity_to(ZONE), **extra}}
 
-    plan = played.add(3, **constrained, topologySpreadConstraints=[spread(HOST)])
+    plan = sim.add(3, **constrained, topologySpreadConstraints=[spread(HOST)])
 
-    assert not plan.refused
-    assert played.counts(HOST) == [1, 1, 1]
-    ((zone, count),) = played.by_domain(ZONE).items()
+    assert not plan.unschedulable
+    assert sim.counts(HOST) == [1, 1, 1]
+    ((zone, count),) = sim.by_domain(ZONE).items()
     assert (expected or zone, count) == (zone, 3)
 
 
-def test_t353_a_wish_to_be_near_nobody_is_given_up() -> None:
+def test_t353_unsatisfiable_preferred_affinity_is_relaxed() -> None:
     lonely = pod("lonely", affinity={"podAffinity": preferred(term(HOST, OTHER))})
 
-    plan = Rounds(template()).play(pod("p", labels=WEB), lonely)
+    plan = Rounds(template()).schedule(pod("p", labels=WEB), lonely)
 
     assert placed(plan) == {"p", "lonely"}
-    assert list(plan.given_up) == [lonely.key]
+    assert list(plan.relaxed) == [lonely.key]
 
 
-def test_t353_a_wish_to_be_apart_is_given_up() -> None:
+def test_t353_unsatisfiable_preferred_anti_affinity_is_relaxed() -> None:
     """On one label that all nodes share."""
-    wish = {"podAntiAffinity": preferred(term(names.OS))}
-    played = Rounds(template())
+    preference = {"podAntiAffinity": preferred(term(names.OS))}
+    sim = Rounds(template())
 
-    plan = played.add(4, labels=WEB, affinity=wish)
+    plan = sim.add(4, labels=WEB, affinity=preference)
 
-    assert not plan.refused
-    assert len(plan.given_up) == 3
+    assert not plan.unschedulable
+    assert len(plan.relaxed) == 3
 
 
-def test_t354_two_that_must_be_apart_are_ten_times_over() -> None:
+def test_t354_anti_affinity_on_hostname_separates_pods() -> None:
     for _ in range(10):
-        played = Rounds(template())
-        played.add(2, labels=WEB, affinity=apart())
+        sim = Rounds(template())
+        sim.add(2, labels=WEB, affinity=anti_affinity_to())
 
-        assert played.counts(HOST) == [1, 1]
-
-
-def test_t355_where_they_may_be_everywhere_the_averse_one_waits() -> None:
-    averse = pod("averse", affinity=apart(ZONE), **SMALL)
-
-    plan = Rounds(template()).play(*each_in_its_zone(labels=WEB, **LARGE), averse)
-
-    assert list(plan.refused) == [averse.key]
+        assert sim.counts(HOST) == [1, 1]
 
 
-def test_t355_where_one_may_be_anywhere_the_averse_one_waits() -> None:
-    averse = pod("averse", affinity=apart(ZONE), **SMALL)
+def test_t355_anti_affinity_fails_when_every_zone_has_a_match() -> None:
+    anti_affine = pod("averse", affinity=anti_affinity_to(ZONE), **SMALL)
 
-    plan = Rounds(template()).play(pod("somewhere", labels=WEB, **LARGE), averse)
+    plan = Rounds(template()).schedule(*one_per_zone(labels=WEB, **LARGE), anti_affine)
 
-    assert list(plan.refused) == [averse.key]
-
-
-def test_t355_an_averse_one_that_may_be_anywhere_keeps_others_away_until_it_is_known_where() -> (
-    None
-):
-    averse, other = pod("averse", affinity=apart(ZONE), **LARGE), pod("other", labels=WEB, **SMALL)
-    played = Rounds(template())
-
-    first = played.play(averse, other)
-    second = played.play(other)
-
-    assert list(first.refused) == [other.key]
-    assert not second.refused
-    assert played.counts(ZONE, {}) == [1, 1]
+    assert list(plan.unschedulable) == [anti_affine.key]
 
 
-def test_t355_averse_ones_everywhere_keep_others_away() -> None:
+def test_t355_anti_affinity_fails_when_match_may_be_in_any_zone() -> None:
+    anti_affine = pod("averse", affinity=anti_affinity_to(ZONE), **SMALL)
+
+    plan = Rounds(template()).schedule(pod("somewhere", labels=WEB, **LARGE), anti_affine)
+
+    assert list(plan.unschedulable) == [anti_affine.key]
+
+
+def test_t355_anti_affine_pod_with_open_zone_blocks_others_until_launched() -> None:
+    anti_affine, other = (
+        pod("averse", affinity=anti_affinity_to(ZONE), **LARGE),
+        pod("other", labels=WEB, **SMALL),
+    )
+    sim = Rounds(template())
+
+    first = sim.schedule(anti_affine, other)
+    second = sim.schedule(other)
+
+    assert list(first.unschedulable) == [other.key]
+    assert not second.unschedulable
+    assert sim.counts(ZONE, {}) == [1, 1]
+
+
+def test_t355_anti_affine_pods_in_every_zone_block_others() -> None:
     other = pod("other", labels=WEB, **SMALL)
 
-    plan = Rounds(template()).play(*each_in_its_zone(affinity=apart(ZONE), **LARGE), other)
-
-    assert list(plan.refused) == [other.key]
-
-
-def test_t356_apart_may_mean_of_another_architecture() -> None:
-    played = Rounds(template())
-    hosts: dict[str, Any] = {"labels": WEB, "topologySpreadConstraints": [spread(HOST)]}
-
-    played.play(
-        pod("target", nodeSelector={ARCH: "arm64"}, **hosts, **LARGE),
-        pod("averse", affinity=apart(ARCH), **hosts, **SMALL),
+    plan = Rounds(template()).schedule(
+        *one_per_zone(affinity=anti_affinity_to(ZONE), **LARGE), other
     )
 
-    assert played.by_domain(ARCH) == {"arm64": 1, "amd64": 1}
+    assert list(plan.unschedulable) == [other.key]
 
 
-WOULD_RATHER = {"podAntiAffinity": preferred(term(ZONE))}
+def test_t356_anti_affinity_on_architecture() -> None:
+    sim = Rounds(template())
+    hosts: dict[str, Any] = {"labels": WEB, "topologySpreadConstraints": [spread(HOST)]}
+
+    sim.schedule(
+        pod("target", nodeSelector={ARCH: "arm64"}, **hosts, **LARGE),
+        pod("averse", affinity=anti_affinity_to(ARCH), **hosts, **SMALL),
+    )
+
+    assert sim.by_domain(ARCH) == {"arm64": 1, "amd64": 1}
+
+
+PREFERRED_ANTI_AFFINITY = {"podAntiAffinity": preferred(term(ZONE))}
 
 
 @pytest.mark.parametrize(
-    ("affinity", "is_kept_away"),
+    ("affinity", "is_blocked"),
     [
-        pytest.param(apart(ZONE), True, id="T357 a must"),
-        pytest.param(WOULD_RATHER, False, id="T357 a wish"),
+        pytest.param(anti_affinity_to(ZONE), True, id="T357 a must"),
+        pytest.param(PREFERRED_ANTI_AFFINITY, False, id="T357 a wish"),
     ],
 )
 @pytest.mark.parametrize("rounds", [1, 2])
-def test_t357_aversion_works_both_ways(affinity: Any, rounds: int, *, is_kept_away: bool) -> None:
-    played = Rounds(template())
-    averse, other = each_in_its_zone(affinity=affinity, **LARGE), pod("other", labels=WEB, **SMALL)
+def test_t357_only_required_anti_affinity_is_symmetric(
+    affinity: Any, rounds: int, *, is_blocked: bool
+) -> None:
+    sim = Rounds(template())
+    anti_affine, other = one_per_zone(affinity=affinity, **LARGE), pod("other", labels=WEB, **SMALL)
     if rounds == 2:
-        played.play(*averse)
-        averse = []
+        sim.schedule(*anti_affine)
+        anti_affine = []
 
-    plan = played.play(*averse, other)
+    plan = sim.schedule(*anti_affine, other)
 
-    assert list(plan.refused) == ([other.key] if is_kept_away else [])
-
-
-def test_t358_spreading_wins_over_a_wish_to_be_near() -> None:
-    wish = {"podAffinity": preferred(term(HOST))}
-    played = Rounds(template())
-
-    played.add(3, labels=WEB, affinity=wish, topologySpreadConstraints=[spread(HOST)])
-
-    assert played.counts(HOST) == [1, 1, 1]
+    assert list(plan.unschedulable) == ([other.key] if is_blocked else [])
 
 
-def test_t359_zones_fill_one_in_each_round() -> None:
-    played = Rounds(template())
-    found = []
+def test_t358_spread_wins_over_preferred_affinity() -> None:
+    preference = {"podAffinity": preferred(term(HOST))}
+    sim = Rounds(template())
+
+    sim.add(3, labels=WEB, affinity=preference, topologySpreadConstraints=[spread(HOST)])
+
+    assert sim.counts(HOST) == [1, 1, 1]
+
+
+def test_t359_zonal_anti_affinity_fills_one_zone_per_round() -> None:
+    sim = Rounds(template())
+    result = []
     for number in range(4):
-        played.play(*some(3, f"round-{number}", labels=WEB, affinity=apart(ZONE)))
-        found.append(played.counts(ZONE))
+        sim.schedule(*make_pods(3, f"round-{number}", labels=WEB, affinity=anti_affinity_to(ZONE)))
+        result.append(sim.counts(ZONE))
 
-    assert found == [[1], [1, 1], [1, 1, 1], [1, 1, 1]]
-
-
-def test_t360_who_is_to_be_near_nobody_waits() -> None:
-    plan = Rounds(template()).add(10, affinity=near(ZONE))
-
-    assert len(plan.refused) == 10
+    assert result == [[1], [1, 1], [1, 1, 1], [1, 1, 1]]
 
 
-def test_t361_a_target_that_may_be_anywhere_is_joined_when_it_is_known_where() -> None:
+def test_t360_affinity_without_target_is_unschedulable() -> None:
+    plan = Rounds(template()).add(10, affinity=affinity_to(ZONE))
+
+    assert len(plan.unschedulable) == 10
+
+
+def test_t361_affinity_waits_until_target_zone_is_known() -> None:
     target = pod("target", labels=WEB, **LARGE)
-    followers = some(10, "follower", affinity=near(ZONE))
-    played = Rounds(template())
+    followers = make_pods(10, "follower", affinity=affinity_to(ZONE))
+    sim = Rounds(template())
 
-    first = played.play(target, *followers)
-    second = played.play(*followers)
+    first = sim.schedule(target, *followers)
+    second = sim.schedule(*followers)
 
     assert placed(first) == {"target"}
-    assert not second.refused
-    assert played.counts(ZONE, {}) == [11]
+    assert not second.unschedulable
+    assert sim.counts(ZONE, {}) == [11]
 
 
-def test_t361_a_target_in_a_known_zone_is_joined_at_once() -> None:
+def test_t361_affinity_to_pinned_target_is_placed_at_once() -> None:
     target = pod("target", labels=WEB, nodeSelector={ZONE: ONE}, **LARGE)
-    played = Rounds(template())
+    sim = Rounds(template())
 
-    plan = played.play(target, *some(10, "follower", affinity=near(ZONE)))
+    plan = sim.schedule(target, *make_pods(10, "follower", affinity=affinity_to(ZONE)))
 
-    assert not plan.refused
-    assert played.by_domain(ZONE, {}) == {ONE: 11}
+    assert not plan.unschedulable
+    assert sim.by_domain(ZONE, {}) == {ONE: 11}
 
 
 CHAIN = [("db", ""), ("web", "db"), ("cache", "web"), ("ui", "cache")]
 
 
-def chain(*, of: list[tuple[str, str]], key: str = HOST) -> list[Pod]:
+def chain(*, links: list[tuple[str, str]], key: str = HOST) -> list[Pod]:
     return [
         pod(
             name,
             labels={"app": name},
-            **({"affinity": near(key, {"app": target})} if target else {}),
+            **({"affinity": affinity_to(key, {"app": target})} if target else {}),
         )
-        for name, target in of
+        for name, target in links
     ]
 
 
 @pytest.mark.parametrize("seed", range(50))
-def test_t362_a_chain_is_resolved_in_whatever_order(seed: int) -> None:
-    pods = chain(of=CHAIN)
+def test_t362_affinity_chain_resolves_in_any_order(seed: int) -> None:
+    pods = chain(links=CHAIN)
     random.Random(seed).shuffle(pods)
-    named = [as_created(one, at) for at, one in enumerate(pods)]
+    named = [with_ordered_uid(member, index) for index, member in enumerate(pods)]
 
-    plan = Rounds(template()).play(*named)
+    plan = Rounds(template()).schedule(*named)
 
-    assert not plan.refused
-    assert len(where(plan, named)) == 1
+    assert not plan.unschedulable
+    assert len(destinations(plan, named)) == 1
 
 
-def as_created(one: Pod, at: int) -> Pod:
+def with_ordered_uid(member: Pod, index: int) -> Pod:
     """Equal pods are tried in the order of their uids."""
-    metadata = msgspec.structs.replace(one.metadata, uid=f"uid-{at:02}")
-    return msgspec.structs.replace(one, metadata=metadata)
+    metadata = msgspec.structs.replace(member.metadata, uid=f"uid-{index:02}")
+    return msgspec.structs.replace(member, metadata=metadata)
 
 
-def test_t362_a_chain_without_an_end_waits() -> None:
-    plan = Rounds(template()).play(*chain(of=[("db", "nobody"), *CHAIN[1:]]))
+def test_t362_affinity_chain_without_root_is_unschedulable() -> None:
+    plan = Rounds(template()).schedule(*chain(links=[("db", "nobody"), *CHAIN[1:]]))
 
-    assert len(plan.refused) == 4
+    assert len(plan.unschedulable) == 4
 
 
 @pytest.mark.parametrize(
-    ("more", "is_found"),
+    ("extra", "is_found"),
     [
         pytest.param({}, False, id="T363 in its own namespace there is none"),
         pytest.param({"namespaces": ["other"]}, True, id="T363 named"),
         pytest.param({"namespaceSelector": {}}, True, id="T363 all"),
     ],
 )
-def test_t363_namespaces(more: dict[str, Any], *, is_found: bool) -> None:
+def test_t363_namespaces(extra: dict[str, Any], *, is_found: bool) -> None:
     namespaces = [
         as_object(Namespace, {"metadata": {"name": name}}) for name in ("default", "other")
     ]
     target = pod("target", labels=WEB, namespace="other")
-    follower = pod("follower", affinity=near(**more))
-    played = Rounds(template(), place("apart", ONE, room="0"), objects=namespaces)
+    follower = pod("follower", affinity=affinity_to(**extra))
+    sim = Rounds(template(), make_state_node("apart", ONE, room="0"), objects=namespaces)
 
-    plan = played.play(
-        *some(3, "filler", labels=OTHER, topologySpreadConstraints=[spread(HOST, labels=OTHER)]),
+    plan = sim.schedule(
+        *make_pods(
+            3, "filler", labels=OTHER, topologySpreadConstraints=[spread(HOST, labels=OTHER)]
+        ),
         target,
         follower,
     )

@@ -1,4 +1,4 @@
-"""Nodes that others are to drain: for the scheduler their pods are there all the while."""
+"""Pods on a deleting node that something else drains still count for topology."""
 
 from __future__ import annotations
 
@@ -7,41 +7,45 @@ from typing import Any
 import pytest
 
 from tests.builders import NOW, machine, node, provisioner
-from tests.engine.pieces import instance_type, view_of
+from tests.engine.pieces import instance_type, make_view
 from tests.engine.scenes import WEB, pod, required, solve, spread, term
-from unmoor.engine.scene import Doubts, Scene
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.scene import ClusterState, Exclusions
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model import names
 
-HERE, THERE = "z1", "z2"
+NODE_ZONE, OTHER_ZONE = "z1", "z2"
 SPREAD: dict[str, Any] = {"topologySpreadConstraints": [spread(names.ZONE)]}
-APART: dict[str, Any] = {"affinity": {"podAntiAffinity": required(term(names.ZONE))}}
-NEAR: dict[str, Any] = {"affinity": {"podAffinity": required(term(names.ZONE))}}
-NOBODY_COMES, NEW_THERE, STAYS = "nobody comes", "a new machine there", "the node that stays"
+ANTI_AFFINITY: dict[str, Any] = {"affinity": {"podAntiAffinity": required(term(names.ZONE))}}
+AFFINITY: dict[str, Any] = {"affinity": {"podAffinity": required(term(names.ZONE))}}
+UNSCHEDULABLE, NEW_IN_OTHER_ZONE, REMAINING_NODE = (
+    "nobody comes",
+    "a new machine there",
+    "the node that stays",
+)
 
 
-def world(*objects: Any, lingering: str) -> Scene:
-    """Two nodes of one zone, one of which goes, with a pod; machines could come in two zones."""
-    there = (
-        node("goes", labels={names.ZONE: HERE}, deleted_at=None if objects else NOW),
-        node("stays", labels={names.ZONE: HERE}),
-        pod("old", labels=WEB, node="goes", **APART),
+def build_state(*objects: Any, drained: str) -> ClusterState:
+    """Two nodes in one zone, one of them deleting with a pod; machines can launch in two zones."""
+    existing = (
+        node("goes", labels={names.ZONE: NODE_ZONE}, deleted_at=None if objects else NOW),
+        node("stays", labels={names.ZONE: NODE_ZONE}),
+        pod("old", labels=WEB, node="goes", **ANTI_AFFINITY),
         provisioner(),
         *objects,
     )
-    doubts = Doubts(lingering=frozenset(filter(None, (lingering,))))
-    return scene_of(view_of(*there), (instance_type(),), doubts=doubts)
+    exclusions = Exclusions(externally_drained=frozenset(filter(None, (drained,))))
+    return build_cluster_state(make_view(*existing), (instance_type(),), exclusions=exclusions)
 
 
-def outcome(scene: Scene, about: dict[str, Any]) -> str:
-    plan = solve(scene, [pod("new", labels=WEB, **about)])
+def outcome(state: ClusterState, attrs: dict[str, Any]) -> str:
+    plan = solve(state, [pod("new", labels=WEB, **attrs)])
     if not plan.placements:
-        return NOBODY_COMES
+        return UNSCHEDULABLE
     if not plan.machines:
-        return {"stays": STAYS}[plan.placements["default", "new"]]
+        return {"stays": REMAINING_NODE}[plan.placements["default", "new"]]
     [only] = plan.machines
-    assert only.requirements.get(names.ZONE).only_value == THERE
-    return NEW_THERE
+    assert only.requirements.get(names.ZONE).only_value == OTHER_ZONE
+    return NEW_IN_OTHER_ZONE
 
 
 @pytest.mark.parametrize(
@@ -54,33 +58,35 @@ def outcome(scene: Scene, about: dict[str, Any]) -> str:
     ],
 )
 @pytest.mark.parametrize(
-    ("about", "lingering", "expected"),
+    ("attrs", "drained", "expected"),
     [
-        pytest.param({}, "goes", NEW_THERE, id="whom it keeps away"),
-        pytest.param(SPREAD, "goes", NEW_THERE, id="who is spread"),
-        pytest.param(APART, "goes", NEW_THERE, id="who keeps away"),
-        pytest.param(NEAR, "goes", NOBODY_COMES, id="who wants to be near, and is kept away"),
-        pytest.param({}, "", STAYS, id="its pods are on their way out"),
-        pytest.param(SPREAD, "", STAYS, id="the same, who is spread"),
-        pytest.param(APART, "", STAYS, id="the same, who keeps away"),
+        pytest.param({}, "goes", NEW_IN_OTHER_ZONE, id="whom it keeps away"),
+        pytest.param(SPREAD, "goes", NEW_IN_OTHER_ZONE, id="who is spread"),
+        pytest.param(ANTI_AFFINITY, "goes", NEW_IN_OTHER_ZONE, id="who keeps away"),
+        pytest.param(AFFINITY, "goes", UNSCHEDULABLE, id="who wants to be near, and is kept away"),
+        pytest.param({}, "", REMAINING_NODE, id="its pods are on their way out"),
+        pytest.param(SPREAD, "", REMAINING_NODE, id="the same, who is spread"),
+        pytest.param(ANTI_AFFINITY, "", REMAINING_NODE, id="the same, who keeps away"),
     ],
 )
-def test_who_is_on_a_node_that_lingers_counts_there(
-    objects: tuple[Any, ...], about: dict[str, Any], lingering: str, expected: str
+def test_pods_on_externally_drained_node_count_for_topology(
+    objects: tuple[Any, ...], attrs: dict[str, Any], drained: str, expected: str
 ) -> None:
-    assert outcome(world(*objects, lingering=lingering), about) == expected
+    assert outcome(build_state(*objects, drained=drained), attrs) == expected
 
 
-def test_nobody_is_sent_to_a_node_that_lingers_and_it_counts_against_no_limit() -> None:
-    scene = world(lingering="goes")
-    plan = solve(scene, [pod("new", nodeSelector={names.HOSTNAME: "goes"})])
-    [there] = [one for one in scene.places if one.name == "goes"]
+def test_externally_drained_node_takes_no_pods_and_uses_no_limit() -> None:
+    state = build_state(drained="goes")
+    plan = solve(state, [pod("new", nodeSelector={names.HOSTNAME: "goes"})])
+    [existing] = [state_node for state_node in state.nodes if state_node.name == "goes"]
 
-    assert plan.refused
-    assert (there.is_open, there.capacity) == (False, {})
+    assert plan.unschedulable
+    assert (existing.is_schedulable, existing.capacity) == (False, {})
 
 
-def test_a_node_that_is_said_to_linger_and_does_not_go_is_a_node() -> None:
-    scene = scene_of(view_of(node("stays")), (), doubts=Doubts(lingering=frozenset({"stays"})))
+def test_exclusion_has_no_effect_on_node_that_is_not_deleting() -> None:
+    state = build_cluster_state(
+        make_view(node("stays")), (), exclusions=Exclusions(externally_drained=frozenset({"stays"}))
+    )
 
-    assert [one.is_open for one in scene.places] == [True]
+    assert [state_node.is_schedulable for state_node in state.nodes] == [True]

@@ -1,4 +1,4 @@
-"""What DaemonSets, init containers and limits add to what a machine must have (T223-T234)."""
+"""How DaemonSets, init containers and limits affect machine size (T223-T234)."""
 
 from __future__ import annotations
 
@@ -12,32 +12,32 @@ from tests.engine.pieces import (
     daemon_pod,
     daemon_set,
     instance_type,
-    spec_of,
-    view_of,
-    wants,
+    make_pod_spec,
+    make_requirement,
+    make_view,
     with_spec,
 )
 from tests.engine.scenes import as_object, pod, reasons, solve
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scenery import scene_of
+from unmoor.engine.scenery import build_cluster_state
 from unmoor.model.pod import Pod, PodSpec
 from unmoor.model.taint import Taint
 from unmoor.model.workload import DaemonSet
 
 TYPES = tuple(instance_type(f"cpu-{cpu}", cpu=cpu) for cpu in (1, 2, 4, 8, 16))
-"""Each keeps 100m for itself and has twice as many GiB as cpu."""
+"""Each has 100m reserved, and twice as many GiB as cpu."""
 STARTUP = Taint(key="example.org/agent", effect="NoSchedule")
 DEDICATED = Taint(key="dedicated", value="db", effect="NoSchedule")
 
 
-def planned(pending: Pod, *objects: Any, **spec: Any) -> Plan:
+def planned(pending: Pod, *objects: Any, **spec: Any) -> SchedulingResult:
     offered = with_spec(provisioner(), **spec)
-    return solve(scene_of(view_of(offered, *objects), TYPES), [pending])
+    return solve(build_cluster_state(make_view(offered, *objects), TYPES), [pending])
 
 
-def smallest(plan: Plan) -> str:
-    """The cheapest type that the machine may be, "" where there is no machine."""
+def smallest(plan: SchedulingResult) -> str:
+    """Return the machine's cheapest type, or "" if there is no machine."""
     return plan.machines[0].instance_types[0] if plan.machines else ""
 
 
@@ -50,34 +50,34 @@ def limited(**limits: str) -> PodSpec:
 
 
 ONE_OF_EACH: dict[str, Any] = {"cpu": "1", "memory": "1Gi"}
-AGENT = daemon_set(spec=spec_of(ONE_OF_EACH))
-UNREADABLE = spec_of(
+AGENT = daemon_set(spec=make_pod_spec(ONE_OF_EACH))
+INVALID_AFFINITY = make_pod_spec(
     {"cpu": "1"},
-    affinity=affinity((wants("team", "Sounds", "good"),)),
+    affinity=affinity((make_requirement("team", "Sounds", "good"),)),
 )
-TIED = spec_of({"cpu": "1"}, affinity=affinity((wants("team", "NotIn", "a"),)))
+TIED = make_pod_spec({"cpu": "1"}, affinity=affinity((make_requirement("team", "NotIn", "a"),)))
 ROWS: list[tuple[str, tuple[DaemonSet | Pod, ...], dict[str, Any], str]] = [
     ("T223", (AGENT,), {}, "cpu-4"),  # T223
     ("T223 without it", (), {}, "cpu-2"),
     ("T224", (AGENT,), {"startup_taints": (STARTUP,)}, "cpu-4"),  # T224
-    ("T225", (daemon_set(spec=spec_of({"cpu": "10000"})),), {}, ""),  # T225
+    ("T225", (daemon_set(spec=make_pod_spec({"cpu": "10000"})),), {}, ""),  # T225
     (
         "T226",  # T226
-        (daemon_set(spec=spec_of({"cpu": "4"})), daemon_pod("agent-1", cpu="1")),
+        (daemon_set(spec=make_pod_spec({"cpu": "4"})), daemon_pod("agent-1", cpu="1")),
         {},
         "cpu-4",
     ),
     ("T227", (daemon_set(spec=limited(cpu="10000")),), {}, ""),  # T227
     ("T232", (AGENT,), {"taints": (DEDICATED,)}, "cpu-2"),  # T232
-    ("T233", (daemon_set(spec=UNREADABLE),), {}, "cpu-2"),  # T233
+    ("T233", (daemon_set(spec=INVALID_AFFINITY),), {}, "cpu-2"),  # T233
     ("T234", (daemon_set(spec=TIED),), {}, "cpu-4"),  # T234
 ]
 
 
 @pytest.mark.parametrize(
-    ("daemons", "spec", "expected"), [pytest.param(*rest, id=name) for name, *rest in ROWS]
+    ("daemons", "spec", "expected"), [pytest.param(*fields, id=name) for name, *fields in ROWS]
 )
-def test_a_pod_of_one_cpu_and_what_daemon_sets_add(
+def test_daemon_overhead_decides_the_type(
     daemons: tuple[Any, ...], spec: dict[str, Any], expected: str
 ) -> None:
     pending = pod("p", **ONE_OF_EACH, tolerations=[{"key": "dedicated", "operator": "Exists"}])
@@ -89,12 +89,12 @@ def test_a_pod_of_one_cpu_and_what_daemon_sets_add(
 
 
 def container(requests: str = "", limits: str = "") -> dict[str, Any]:
-    found = {
+    result = {
         name: {"cpu": amount}
         for name, amount in (("requests", requests), ("limits", limits))
         if amount
     }
-    return {"name": "main", "resources": found}
+    return {"name": "main", "resources": result}
 
 
 REQUESTS: list[tuple[str, list[Any], list[Any], str]] = [
@@ -116,9 +116,10 @@ REQUESTS: list[tuple[str, list[Any], list[Any], str]] = [
 
 
 @pytest.mark.parametrize(
-    ("containers", "init", "expected"), [pytest.param(*rest, id=name) for name, *rest in REQUESTS]
+    ("containers", "init", "expected"),
+    [pytest.param(*fields, id=name) for name, *fields in REQUESTS],
 )
-def test_what_a_pod_asks_decides_the_type(
+def test_pod_requests_decide_the_type(
     containers: list[Any], init: list[Any], expected: str
 ) -> None:
     plan = planned(pod("p", containers=containers, initContainers=init))

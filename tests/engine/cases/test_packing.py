@@ -1,4 +1,4 @@
-"""Which types are left for pods, and how many nodes they take (T215, T294-T309)."""
+"""Instance type filtering and bin packing (T215, T294-T309)."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tests.engine.rounds import Rounds
-from tests.engine.scenes import TYPES, ZONES, instance_type, pod, reasons, some, template
+from tests.engine.scenes import TYPES, ZONES, instance_type, make_pods, pod, reasons, template
 from unmoor.engine.refusal import Constraint
-from unmoor.engine.scene import Template
+from unmoor.engine.scene import MachineTemplate
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.pod import Pod
@@ -24,33 +24,33 @@ SIZES = [instance_type(f"size-{cpu}", cpu=cpu, memory_gib=2 * cpu, pods=40) for 
 """1 to 5 cpu with twice as many GiB."""
 
 
-def choosing(**labels: Any) -> dict[str, Any]:
+def selecting(**labels: Any) -> dict[str, Any]:
     return {"nodeSelector": labels}
 
 
-def wanting(key: str, *values: str, operator: str = "NotIn") -> dict[str, Any]:
-    one = {"key": key, "operator": operator, "values": list(values)}
-    terms = {"nodeSelectorTerms": [{"matchExpressions": [one]}]}
+def requiring(key: str, *values: str, operator: str = "NotIn") -> dict[str, Any]:
+    expression = {"key": key, "operator": operator, "values": list(values)}
+    terms = {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}
     return {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}}
 
 
-def types_kept(offered: Template, *pods: Pod) -> set[str]:
-    """Which types the one machine may be; none where there is no machine."""
-    plan = Rounds(offered).play(*pods)
+def remaining_types(pool: MachineTemplate, *pods: Pod) -> set[str]:
+    """Return the types of the single new machine; empty if there is none."""
+    plan = Rounds(pool).schedule(*pods)
     assert len(plan.machines) <= 1
-    return {name for one in plan.machines for name in one.instance_types}
+    return {name for machine in plan.machines for name in machine.instance_types}
 
 
-def test_t215_nodes_for_one_pod_each() -> None:
-    played = Rounds(template(types=[instance_type("single", pods=1)]))
+def test_t215_single_pod_type_needs_one_node_per_pod() -> None:
+    sim = Rounds(template(types=[instance_type("single", pods=1)]))
 
-    played.add(3)
+    sim.add(3)
 
-    assert played.nodes == ["single", "single", "single"]
+    assert sim.nodes == ["single", "single", "single"]
 
 
 @pytest.mark.parametrize(
-    "asks",
+    "pod_spec",
     [
         pytest.param({"cpu": "512"}, id="T294"),  # T294
         pytest.param(
@@ -58,26 +58,26 @@ def test_t215_nodes_for_one_pod_each() -> None:
             id="T297",  # T297
         ),
         pytest.param({"memory": "2Ti"}, id="T306"),  # T306
-        pytest.param(choosing(**{NVME: "unknown"}), id="T298 no such value"),
+        pytest.param(selecting(**{NVME: "unknown"}), id="T298 no such value"),
     ],
 )
-def test_what_no_type_has_is_refused(asks: dict[str, Any]) -> None:
-    plan = Rounds(template(types=ALL)).play(pod("p", **asks))
+def test_pod_that_fits_no_type_is_unschedulable(pod_spec: dict[str, Any]) -> None:
+    plan = Rounds(template(types=ALL)).schedule(pod("p", **pod_spec))
 
     assert reasons(plan) == {Constraint.INSTANCE_TYPE}
 
 
 @pytest.mark.parametrize(
-    ("one", "other"),
+    ("first", "second"),
     [
-        pytest.param(choosing(**{ARCH: "amd64"}), choosing(**{ARCH: "arm64"}), id="T295"),  # T295
-        pytest.param(choosing(**{OS: "linux"}), choosing(**{OS: "windows"}), id="T295 system"),
+        pytest.param(selecting(**{ARCH: "amd64"}), selecting(**{ARCH: "arm64"}), id="T295"),  # T295
+        pytest.param(selecting(**{OS: "linux"}), selecting(**{OS: "windows"}), id="T295 system"),
         pytest.param(
-            choosing(**{TYPE: "default-instance-type"}),
-            choosing(**{TYPE: "small-instance-type"}),
+            selecting(**{TYPE: "default-instance-type"}),
+            selecting(**{TYPE: "small-instance-type"}),
             id="T295 type",
         ),
-        pytest.param(choosing(**{ZONE: ZONES[0]}), choosing(**{ZONE: ZONES[1]}), id="T295 zone"),
+        pytest.param(selecting(**{ZONE: ZONES[0]}), selecting(**{ZONE: ZONES[1]}), id="T295 zone"),
         pytest.param(
             {"requests": {"vendor-a.com/gpu": "1"}},
             {"requests": {"vendor-b.com/gpu": "1"}},
@@ -85,31 +85,31 @@ def test_what_no_type_has_is_refused(asks: dict[str, Any]) -> None:
         ),
     ],
 )
-def test_who_needs_different_types_gets_different_nodes(
-    one: dict[str, Any], other: dict[str, Any]
+def test_pods_needing_different_types_get_different_nodes(
+    first: dict[str, Any], second: dict[str, Any]
 ) -> None:
-    played = Rounds(template(types=ALL))
+    sim = Rounds(template(types=ALL))
 
-    plan = played.play(pod("one", **one), pod("other", **other))
+    plan = sim.schedule(pod("one", **first), pod("other", **second))
 
-    assert not plan.refused
-    assert len(played.nodes) == 2
+    assert not plan.unschedulable
+    assert len(sim.nodes) == 2
 
 
-EVERY = {one.name for one in ALL}
-KEPT: list[tuple[str, Template, dict[str, Any], set[str]]] = [
+ALL_NAMES = {kind.name for kind in ALL}
+REMAINING_CASES: list[tuple[str, MachineTemplate, dict[str, Any], set[str]]] = [
     (
         "T296 a type",  # T296
         template(types=ALL),
-        wanting(TYPE, "arm-instance-type"),
-        EVERY - {"arm-instance-type"},
+        requiring(TYPE, "arm-instance-type"),
+        ALL_NAMES - {"arm-instance-type"},
     ),
-    ("T296 a system", template(types=ALL), wanting(OS, "windows"), EVERY - {"windows"}),
+    ("T296 a system", template(types=ALL), requiring(OS, "windows"), ALL_NAMES - {"windows"}),
     (
         "T296 an architecture, by the provisioner",
         template(types=ALL, wants=[(ARCH, "In", "amd64")]),
         {},
-        EVERY - {"arm-instance-type"},
+        ALL_NAMES - {"arm-instance-type"},
     ),
     (
         "T298 labels of the provisioner",  # T298
@@ -121,23 +121,26 @@ KEPT: list[tuple[str, Template, dict[str, Any], set[str]]] = [
     (
         "T298 a label of some types",
         template(types=ALL),
-        wanting(NVME, operator="Exists"),
+        requiring(NVME, operator="Exists"),
         {"fast"},
     ),
     (
         "T298 a label not to have",
         template(types=ALL),
-        wanting(NVME, operator="DoesNotExist"),
-        EVERY - {"fast"},
+        requiring(NVME, operator="DoesNotExist"),
+        ALL_NAMES - {"fast"},
     ),
 ]
 
 
 @pytest.mark.parametrize(
-    ("offered", "asks", "expected"), [pytest.param(*rest, id=name) for name, *rest in KEPT]
+    ("pool", "pod_spec", "expected"),
+    [pytest.param(*fields, id=name) for name, *fields in REMAINING_CASES],
 )
-def test_types_that_are_left(offered: Template, asks: dict[str, Any], expected: set[str]) -> None:
-    assert types_kept(offered, pod("p", **asks)) == expected
+def test_remaining_types(
+    pool: MachineTemplate, pod_spec: dict[str, Any], expected: set[str]
+) -> None:
+    assert remaining_types(pool, pod("p", **pod_spec)) == expected
 
 
 SMALL: list[tuple[str, dict[str, Any], str]] = [
@@ -166,93 +169,97 @@ SMALL: list[tuple[str, dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(
-    ("asks", "expected"), [pytest.param(*rest, id=name) for name, *rest in SMALL]
+    ("pod_spec", "expected"), [pytest.param(*fields, id=name) for name, *fields in SMALL]
 )
-def test_the_smallest_type_with_room(asks: dict[str, Any], expected: str) -> None:
-    played = Rounds(template(types=SIZES))
+def test_smallest_fitting_type(pod_spec: dict[str, Any], expected: str) -> None:
+    sim = Rounds(template(types=SIZES))
 
-    played.play(pod("p", **asks))
+    sim.schedule(pod("p", **pod_spec))
 
-    assert played.nodes == ([expected] if expected else [])
+    assert sim.nodes == ([expected] if expected else [])
 
 
 def test_t301_five_small_pods_share_the_smallest_node() -> None:
-    played = Rounds(template(types=SIZES))
+    sim = Rounds(template(types=SIZES))
 
-    played.add(5, cpu="10m", memory="10M")
+    sim.add(5, cpu="10m", memory="10M")
 
-    assert played.nodes == ["size-1"]
+    assert sim.nodes == ["size-1"]
 
 
 def test_t302_forty_pods_of_half_a_node_take_twenty() -> None:
-    played = Rounds(template())
+    sim = Rounds(template())
 
-    played.add(40, memory="1.8Gi", nodeSelector={ARCH: "amd64"})
+    sim.add(40, memory="1.8Gi", nodeSelector={ARCH: "amd64"})
 
-    assert played.nodes == ["default-instance-type"] * 20
+    assert sim.nodes == ["default-instance-type"] * 20
 
 
-def test_t303_small_ones_fill_what_large_ones_leave() -> None:
-    """A large one is more than half of a node, and two small ones are the rest."""
-    played = Rounds(template())
+def test_t303_small_pods_fill_space_left_by_large_ones() -> None:
+    """A large pod takes over half of a node, and two small ones take the rest."""
+    sim = Rounds(template())
 
-    played.play(
-        *some(40, "small", cpu="900m", nodeSelector={ARCH: "amd64"}),
-        *some(20, "large", cpu="2", nodeSelector={ARCH: "amd64"}),
+    sim.schedule(
+        *make_pods(40, "small", cpu="900m", nodeSelector={ARCH: "amd64"}),
+        *make_pods(20, "large", cpu="2", nodeSelector={ARCH: "amd64"}),
     )
 
-    assert played.nodes == ["default-instance-type"] * 20
+    assert sim.nodes == ["default-instance-type"] * 20
 
 
 def test_t304_each_node_is_as_large_as_its_pod_needs() -> None:
-    played = Rounds(template(types=SIZES))
+    sim = Rounds(template(types=SIZES))
 
-    played.play(pod("large", cpu="4500m"), pod("small", cpu="1"))
+    sim.schedule(pod("large", cpu="4500m"), pod("small", cpu="1"))
 
-    assert played.nodes == ["size-2", "size-5"]
-
-
-def test_t307_a_node_takes_so_many_pods() -> None:
-    played = Rounds(template())
-
-    played.add(25, cpu="1m", nodeSelector={ARCH: "amd64", OS: "linux"})
-
-    assert played.counts(names.HOSTNAME, {}) == [5, 5, 5, 5, 5]
+    assert sim.nodes == ["size-2", "size-5"]
 
 
-def test_t309_all_types_with_room_are_kept_whatever_their_price() -> None:
-    """Medium costs least and large most; which of them is launched is the cloud's to say."""
+def test_t307_max_pods_is_respected() -> None:
+    sim = Rounds(template())
+
+    sim.add(25, cpu="1m", nodeSelector={ARCH: "amd64", OS: "linux"})
+
+    assert sim.counts(names.HOSTNAME, {}) == [5, 5, 5, 5, 5]
+
+
+def test_t309_all_fitting_types_are_kept_regardless_of_price() -> None:
+    """The cloud chooses among them at launch."""
     types = [
         instance_type("small", cpu=1, memory_gib=1, price=1.0),
         instance_type("medium", cpu=2, memory_gib=2, price=0.5),
         instance_type("large", cpu=4, memory_gib=4, price=3.0),
     ]
 
-    assert types_kept(template(types=types), pod("p", cpu="1m")) == {"small", "medium", "large"}
+    assert remaining_types(template(types=types), pod("p", cpu="1m")) == {
+        "small",
+        "medium",
+        "large",
+    }
 
 
 ARM_IN_ZONE_1 = [instance_type("amd"), instance_type("arm", arch="arm64", zones=ZONES[:1])]
 
 
 @pytest.mark.parametrize(
-    ("types", "wants", "asks"),
+    ("types", "requirements", "pod_spec"),
     [
-        pytest.param(ARM_IN_ZONE_1[:1], [], choosing(**{ARCH: "arm64"}), id="T367"),  # T367
+        pytest.param(ARM_IN_ZONE_1[:1], [], selecting(**{ARCH: "arm64"}), id="T367"),  # T367
         pytest.param(
-            ARM_IN_ZONE_1, [], choosing(**{ARCH: "arm64", ZONE: ZONES[1]}), id="T367 with its zone"
+            ARM_IN_ZONE_1, [], selecting(**{ARCH: "arm64", ZONE: ZONES[1]}), id="T367 with its zone"
         ),
         pytest.param(
             ARM_IN_ZONE_1,
             [(ARCH, "In", "arm64")],
-            choosing(**{ZONE: ZONES[1]}),
+            selecting(**{ZONE: ZONES[1]}),
             id="T367 by the provisioner",
         ),
     ],
 )
-def test_what_is_sold_nowhere_is_refused(
-    types: list[InstanceType], wants: Any, asks: dict[str, Any]
+def test_combination_without_offering_is_unschedulable(
+    types: list[InstanceType], requirements: Any, pod_spec: dict[str, Any]
 ) -> None:
-    plan = Rounds(template(types=types, wants=wants)).play(pod("p", **asks))
+    plan = Rounds(template(types=types, wants=requirements)).schedule(pod("p", **pod_spec))
 
     assert not plan.machines
     assert reasons(plan) == {Constraint.INSTANCE_TYPE}

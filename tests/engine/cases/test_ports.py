@@ -1,11 +1,11 @@
-"""Host ports: which of them collide, and that pods that take them are kept apart (T383)."""
+"""Host port conflicts (T383)."""
 
 from __future__ import annotations
 
 import pytest
 
 from tests.engine.rounds import Rounds
-from tests.engine.scenes import place, pod, reasons, template
+from tests.engine.scenes import make_state_node, pod, reasons, template
 from unmoor.engine.ports import HostPort
 from unmoor.engine.refusal import Constraint
 
@@ -13,7 +13,7 @@ PLAIN = HostPort(8080, "TCP", "10.0.0.1")
 
 
 @pytest.mark.parametrize(
-    ("other", "collides"),
+    ("other", "conflicts"),
     [
         pytest.param(PLAIN, True, id="T383 the same"),
         pytest.param(HostPort(8080, "TCP", "10.0.0.2"), False, id="another address"),
@@ -25,8 +25,8 @@ PLAIN = HostPort(8080, "TCP", "10.0.0.1")
         pytest.param(HostPort(8081, "TCP", "::"), False, id="another port, every address"),
     ],
 )
-def test_t383_which_ports_collide(other: HostPort, *, collides: bool) -> None:
-    assert PLAIN.collides(other) == other.collides(PLAIN) == collides
+def test_t383_port_conflicts(other: HostPort, *, conflicts: bool) -> None:
+    assert PLAIN.conflicts_with(other) == other.conflicts_with(PLAIN) == conflicts
 
 
 def test_t383_a_port_as_text() -> None:
@@ -34,19 +34,19 @@ def test_t383_a_port_as_text() -> None:
     assert str(HostPort(53, "UDP")) == "UDP 53"
 
 
-def test_pods_with_one_port_get_a_node_each() -> None:
+def test_pods_with_same_host_port_get_separate_nodes() -> None:
     ports = [{"name": "main", "ports": [{"hostPort": 80}]}]
 
-    played = Rounds(template())
-    played.add(3, containers=ports)
+    sim = Rounds(template())
+    sim.add(3, containers=ports)
 
-    assert len(played.nodes) == 3
+    assert len(sim.nodes) == 3
 
 
-def test_a_node_with_that_port_taken_refuses() -> None:
+def test_node_with_port_in_use_is_rejected() -> None:
     ports = [{"name": "main", "ports": [{"hostPort": 80}]}]
-    there = pod("there", node="a", containers=ports)
+    existing = pod("there", node="a", containers=ports)
 
-    plan = Rounds(place("a", "z", there)).add(1, containers=ports)
+    plan = Rounds(make_state_node("a", "z", existing)).add(1, containers=ports)
 
     assert reasons(plan) == {Constraint.HOST_PORT}

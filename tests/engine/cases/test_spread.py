@@ -1,4 +1,4 @@
-"""Spreading over zones, hosts, capacity types and labels: final counts per domain (T325-T347)."""
+"""Topology spread over zones, hosts, capacity types and custom labels (T325-T347)."""
 
 from __future__ import annotations
 
@@ -8,15 +8,24 @@ from typing import Any, NamedTuple
 import pytest
 
 from tests.engine.rounds import Rounds
-from tests.engine.scenes import WEB, ZONES, instance_type, place, pod, some, spread, template
-from unmoor.engine.scene import Place, Template
+from tests.engine.scenes import (
+    WEB,
+    ZONES,
+    instance_type,
+    make_pods,
+    make_state_node,
+    pod,
+    spread,
+    template,
+)
+from unmoor.engine.scene import MachineTemplate, StateNode
 from unmoor.model import names
 
 ZONE, HOST, KIND, ARCH = names.ZONE, names.HOSTNAME, names.CAPACITY_TYPE, names.ARCH
 ONE, TWO, THREE = ZONES
 SPOT, ON_DEMAND = names.SPOT, names.ON_DEMAND
 BIG = {"cpu": "1100m"}
-"""Two such pods have no room on the small type."""
+"""Two such pods do not fit the small type."""
 
 
 def only(key: str, *values: str) -> Any:
@@ -35,22 +44,22 @@ def within(key: str, *values: str, preferred: bool = False) -> Any:
 
 
 class Round(NamedTuple):
-    """So many pods that are spread, and the counts afterwards. ``about``: of each pod."""
+    """A number of spread pods with their fields, and the expected counts afterwards."""
 
     pods: int
     expected: list[int]
-    about: dict[str, Any] = {}
-    offer: Template | None = None
+    attrs: dict[str, Any] = {}
+    template: MachineTemplate | None = None
 
 
 def pinned(zone: str, expected: list[int]) -> Round:
     return Round(1, expected, {"nodeSelector": {ZONE: zone}, **BIG})
 
 
-def of_kind(
-    kind: str, expected: list[int], *, pods: int = 1, about: Mapping[str, Any] = {}
+def capacity_round(
+    kind: str, expected: list[int], *, pods: int = 1, attrs: Mapping[str, Any] = {}
 ) -> Round:
-    return Round(pods, expected, {**BIG, **about}, only(KIND, kind))
+    return Round(pods, expected, {**BIG, **attrs}, only(KIND, kind))
 
 
 def with_selector(selector: Any, key: str = ZONE) -> dict[str, Any]:
@@ -59,12 +68,12 @@ def with_selector(selector: Any, key: str = ZONE) -> dict[str, Any]:
 
 ANYWAY = {"topologySpreadConstraints": [spread(KIND, whenUnsatisfiable="ScheduleAnyway")]}
 EXPRESSION = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["web"]}]}
-NONSENSE = {"matchExpressions": [{"key": "app", "operator": "Sounds", "values": ["good"]}]}
+INVALID = {"matchExpressions": [{"key": "app", "operator": "Sounds", "values": ["good"]}]}
 OTHERS = {"matchLabels": {"app": "other"}}
-FULL = place("full", ONE, pod("there", labels=WEB, node="full"), is_cordoned=True)
+FULL = make_state_node("full", ONE, pod("there", labels=WEB, node="full"), is_cordoned=True)
 
-ROWS: list[tuple[str, str, list[Place | Template], list[Round]]] = [
-    ("T326", ZONE, [template()], [Round(2, [2], with_selector(NONSENSE))]),  # T326
+ROWS: list[tuple[str, str, list[StateNode | MachineTemplate], list[Round]]] = [
+    ("T326", ZONE, [template()], [Round(2, [2], with_selector(INVALID))]),  # T326
     ("T327 labels", ZONE, [template()], [Round(4, [1, 1, 2])]),  # T327
     ("T327 expressions", ZONE, [template()], [Round(4, [1, 1, 2], with_selector(EXPRESSION))]),
     ("T327 all three allowed", ZONE, [only(ZONE, *ZONES)], [Round(4, [1, 1, 2])]),
@@ -93,7 +102,7 @@ ROWS: list[tuple[str, str, list[Place | Template], list[Round]]] = [
     (
         "T331",  # T331
         ZONE,
-        [template(), place("a", ONE, *some(3, node="a", labels=WEB))],
+        [template(), make_state_node("a", ONE, *make_pods(3, node="a", labels=WEB))],
         [Round(3, [1, 2, 3])],
     ),
     (
@@ -105,7 +114,7 @@ ROWS: list[tuple[str, str, list[Place | Template], list[Round]]] = [
     (
         "T333",  # T333
         ZONE,
-        [FULL, place("b", TWO), place("c", THREE)],
+        [FULL, make_state_node("b", TWO), make_state_node("c", THREE)],
         [Round(10, [1, 2, 2])],
     ),
     ("T335", ZONE, [template()], [Round(1, [1], with_selector(None))]),  # T335
@@ -136,12 +145,20 @@ ROWS: list[tuple[str, str, list[Place | Template], list[Round]]] = [
     ),
     ("T339 both", KIND, [template()], [Round(4, [2, 2])]),  # T339
     ("T339 both said", KIND, [only(KIND, SPOT, ON_DEMAND)], [Round(4, [2, 2])]),
-    ("T339 must", KIND, [template()], [of_kind(SPOT, [1]), of_kind(ON_DEMAND, [1, 2], pods=5)]),
+    (
+        "T339 must",
+        KIND,
+        [template()],
+        [capacity_round(SPOT, [1]), capacity_round(ON_DEMAND, [1, 2], pods=5)],
+    ),
     (
         "T339 may",
         KIND,
         [template()],
-        [of_kind(SPOT, [1], about=ANYWAY), of_kind(ON_DEMAND, [1, 5], pods=5, about=ANYWAY)],
+        [
+            capacity_round(SPOT, [1], attrs=ANYWAY),
+            capacity_round(ON_DEMAND, [1, 5], pods=5, attrs=ANYWAY),
+        ],
     ),
     ("T339 nil selector", KIND, [template()], [Round(1, [1], with_selector(None, KIND))]),
     (
@@ -218,37 +235,39 @@ ROWS: list[tuple[str, str, list[Place | Template], list[Round]]] = [
     ("key", "parts", "rounds"),
     [pytest.param(key, parts, rounds, id=name) for name, key, parts, rounds in ROWS],
 )
-def test_counts_by_domain(key: str, parts: list[Place | Template], rounds: list[Round]) -> None:
-    played = Rounds(*parts)
-    found = []
-    for pods, _, about, offer in rounds:
-        if offer is not None:
-            played.offer(offer)
-        played.add(pods, **{"labels": WEB, "topologySpreadConstraints": [spread(key)], **about})
-        found.append(played.counts(key))
+def test_counts_by_domain(
+    key: str, parts: list[StateNode | MachineTemplate], rounds: list[Round]
+) -> None:
+    sim = Rounds(*parts)
+    counts = []
+    for pods, _, attrs, pool in rounds:
+        if pool is not None:
+            sim.set_templates(pool)
+        sim.add(pods, **{"labels": WEB, "topologySpreadConstraints": [spread(key)], **attrs})
+        counts.append(sim.counts(key))
 
-    assert found == [one.expected for one in rounds]
+    assert counts == [entry.expected for entry in rounds]
 
 
-def test_t325_an_unknown_label_to_spread_over_stops_nobody_else() -> None:
-    played = Rounds(template())
+def test_t325_unknown_topology_key_affects_only_its_pod() -> None:
+    sim = Rounds(template())
 
-    plan = played.play(
+    plan = sim.schedule(
         pod("odd", labels=WEB, topologySpreadConstraints=[spread("unknown")]), pod("plain")
     )
 
-    assert list(plan.refused) == [("default", "odd")]
+    assert list(plan.unschedulable) == [("default", "odd")]
     assert list(plan.placements) == [("default", "plain")]
 
 
 @pytest.mark.parametrize("key", [ZONE, HOST, KIND])
-def test_t336_who_is_not_counted_is_not_spread(key: str) -> None:
+def test_t336_pods_outside_the_selector_are_not_spread(key: str) -> None:
     """T339 has the same for capacity types."""
-    played = Rounds(template())
+    sim = Rounds(template())
 
-    played.add(5, **with_selector(OTHERS, key))
+    sim.add(5, **with_selector(OTHERS, key))
 
-    assert len(played.nodes) == 1
+    assert len(sim.nodes) == 1
 
 
 @pytest.mark.parametrize(
@@ -257,11 +276,11 @@ def test_t336_who_is_not_counted_is_not_spread(key: str) -> None:
     ids=["two deployments share nodes", "of different arch they cannot"],
 )
 def test_t338_two_deployments(arches: tuple[str, str], expected: int) -> None:
-    played = Rounds(template())
+    sim = Rounds(template())
     pods = []
     for app, arch in zip(("a", "b"), arches, strict=True):
         labels = {"app": app}
-        pods += some(
+        pods += make_pods(
             2,
             app,
             labels=labels,
@@ -269,72 +288,72 @@ def test_t338_two_deployments(arches: tuple[str, str], expected: int) -> None:
             topologySpreadConstraints=[spread(HOST, labels=labels)],
         )
 
-    played.play(*pods)
+    sim.schedule(*pods)
 
-    assert len(played.nodes) == expected
+    assert len(sim.nodes) == expected
 
 
 def test_t340_hosts_and_zones_together() -> None:
     both = [spread(ZONE), spread(HOST, 3)]
-    played = Rounds(template())
-    found, fullest = [], []
+    sim = Rounds(template())
+    counts, max_per_host = [], []
     for count in (2, 3, 5, 11):
-        played.add(count, labels=WEB, topologySpreadConstraints=both)
-        found.append(played.counts(ZONE))
-        fullest.append(max(played.counts(HOST)))
+        sim.add(count, labels=WEB, topologySpreadConstraints=both)
+        counts.append(sim.counts(ZONE))
+        max_per_host.append(max(sim.counts(HOST)))
 
-    assert found == [[1, 1], [1, 2, 2], [3, 3, 4], [7, 7, 7]]
-    assert max(fullest) <= 3
+    assert counts == [[1, 1], [1, 2, 2], [3, 3, 4], [7, 7, 7]]
+    assert max(max_per_host) <= 3
 
 
 def test_t341_over_a_label_that_provisioners_define() -> None:
     key = "share"
     spot = template("spot", wants=[(KIND, "In", SPOT), (key, "In", "2", "3", "4", "5")])
     on_demand = template("on-demand", wants=[(KIND, "In", ON_DEMAND), (key, "In", "1")])
-    played = Rounds(spot, on_demand)
+    sim = Rounds(spot, on_demand)
 
-    played.add(20, labels=WEB, topologySpreadConstraints=[spread(key)])
+    sim.add(20, labels=WEB, topologySpreadConstraints=[spread(key)])
 
-    assert played.counts(key) == [4, 4, 4, 4, 4]
-    assert played.counts(KIND) == [4, 16]
+    assert sim.counts(key) == [4, 4, 4, 4, 4]
+    assert sim.counts(KIND) == [4, 16]
 
 
-def test_t342_a_zone_that_only_a_provisioner_without_means_has_stays_empty() -> None:
-    poor = template("poor", wants=[(ZONE, "In", THREE)], remaining={"cpu": 0})
-    rich = template("rich", wants=[(ZONE, "In", ONE, TWO)])
+def test_t342_zone_of_provisioner_at_its_limit_stays_empty() -> None:
+    exhausted = template("poor", wants=[(ZONE, "In", THREE)], remaining={"cpu": 0})
+    available = template("rich", wants=[(ZONE, "In", ONE, TWO)])
     both = [spread(ZONE), spread(HOST, whenUnsatisfiable="ScheduleAnyway")]
-    played = Rounds(poor, rich)
+    sim = Rounds(exhausted, available)
 
-    plan = played.add(10, labels=WEB, topologySpreadConstraints=both)
+    plan = sim.add(10, labels=WEB, topologySpreadConstraints=both)
 
-    assert played.counts(ZONE) == played.counts(HOST) == [1, 1]
-    assert len(plan.refused) == 8
+    assert sim.counts(ZONE) == sim.counts(HOST) == [1, 1]
+    assert len(plan.unschedulable) == 8
 
 
 def test_t343_hosts_and_capacity_types_together() -> None:
     both = [spread(KIND), spread(HOST, 3)]
-    played = Rounds(template())
-    found, fullest = [], []
+    sim = Rounds(template())
+    counts, max_per_host = [], []
     for count in (2, 3, 5, 11):
-        played.add(count, labels=WEB, topologySpreadConstraints=both)
-        found.append(played.counts(KIND))
-        fullest.append(max(played.counts(HOST)))
+        sim.add(count, labels=WEB, topologySpreadConstraints=both)
+        counts.append(sim.counts(KIND))
+        max_per_host.append(max(sim.counts(HOST)))
 
-    assert found == [[1, 1], [2, 3], [5, 5], [10, 11]]
-    assert max(fullest) <= 3
+    assert counts == [[1, 1], [2, 3], [5, 5], [10, 11]]
+    assert max(max_per_host) <= 3
 
 
 def test_t344_zones_and_capacity_types_together() -> None:
     both = [spread(KIND), spread(ZONE)]
-    played = Rounds(template())
-    most = []
+    sim = Rounds(template())
+    maxima = []
     for count in (2, 3, 5, 11):
-        played.add(count, labels=WEB, topologySpreadConstraints=both)
-        most.append((max(played.counts(KIND)), max(played.counts(ZONE))))
+        sim.add(count, labels=WEB, topologySpreadConstraints=both)
+        maxima.append((max(sim.counts(KIND)), max(sim.counts(ZONE))))
 
-    for found, allowed in zip(most, [(1, 1), (3, 2), (5, 4), (11, 7)], strict=True):
-        assert found <= allowed
-        assert found[1] <= allowed[1]
+    for counts, allowed in zip(maxima, [(1, 1), (3, 2), (5, 4), (11, 7)], strict=True):
+        assert counts <= allowed
+        assert counts[1] <= allowed[1]
 
 
 EVERYWHERE = [
@@ -348,15 +367,15 @@ EVERYWHERE = [
 @pytest.mark.parametrize(("zones_skew", "kinds_skew"), [(1, 2), (2, 1)])
 def test_t345_all_three_together_for_1_to_14_pods(zones_skew: int, kinds_skew: int) -> None:
     every = [spread(KIND, kinds_skew), spread(ZONE, zones_skew), spread(HOST, 3)]
-    played = Rounds(template(types=EVERYWHERE))
+    sim = Rounds(template(types=EVERYWHERE))
     for count in range(1, 15):
-        plan = played.add(count, labels=WEB, topologySpreadConstraints=every)
-        kinds, zones = played.counts(KIND), played.counts(ZONE)
+        plan = sim.add(count, labels=WEB, topologySpreadConstraints=every)
+        kinds, zones = sim.counts(KIND), sim.counts(ZONE)
 
-        assert not plan.refused
+        assert not plan.unschedulable
         assert max(kinds) - (min(kinds) if len(kinds) == 2 else 0) <= kinds_skew
         assert max(zones) - (min(zones) if len(zones) == 3 else 0) <= zones_skew
-        assert max(played.counts(HOST)) <= 3
+        assert max(sim.counts(HOST)) <= 3
 
 
 @pytest.mark.parametrize(
@@ -369,13 +388,13 @@ def test_t345_all_three_together_for_1_to_14_pods(zones_skew: int, kinds_skew: i
 def test_a_node_selector_restricts_the_domains(
     key: str, sizes: dict[str, int], expected: list[int]
 ) -> None:
-    played = Rounds(template())
+    sim = Rounds(template())
 
-    played.play(
+    sim.schedule(
         *(
-            one
+            member
             for value, count in sizes.items()
-            for one in some(
+            for member in make_pods(
                 count,
                 value,
                 labels=WEB,
@@ -385,4 +404,4 @@ def test_a_node_selector_restricts_the_domains(
         )
     )
 
-    assert played.counts(key) == expected
+    assert sim.counts(key) == expected

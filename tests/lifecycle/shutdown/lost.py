@@ -1,4 +1,4 @@
-"""A node ``a`` that has fallen silent, its Lease, and a pod with a volume on it."""
+"""An unresponsive node ``a``, its Lease, and a pod with a volume on it."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from tests import builders
-from tests.builders import at, changed, condition
-from tests.lifecycle.driver import World
+from tests.builders import at, condition, replace_fields
+from tests.lifecycle.driver import FakeEnvironment
 from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.cluster import Lease
@@ -18,29 +18,29 @@ from unmoor.model.pod import Pod
 from unmoor.model.scheduling import Volume
 from unmoor.model.settings import Settings
 from unmoor.model.storage import PersistentVolume, PersistentVolumeClaim, VolumeAttachment
-from unmoor.policy.shutdown.taint_record import taints_of
+from unmoor.policy.shutdown.taint_record import get_out_of_service_taints
 
 ON = Settings(out_of_service=True)
 
 
-def node(ready: str = "Unknown", **given: Any) -> Node:
-    return changed(
-        builders.node(**given),
+def node(ready: str = "Unknown", **overrides: Any) -> Node:
+    return replace_fields(
+        builders.node(**overrides),
         status__conditions=(condition("Ready", ready, since=at(-10)),),
         status__volumes_in_use=("kubernetes.io/csi/disks^vol-1",),
     )
 
 
-def _made(kind: type[Object], name: str, namespace: str, **parts: Any) -> Object:
+def _build(kind: type[Object], name: str, namespace: str, **parts: Any) -> Object:
     meta = {"name": name, "namespace": namespace, "uid": f"uid-{name}"}
     return msgspec.convert({"metadata": meta, **parts}, kind)
 
 
 def lease(renewed_s: float) -> Object:
-    return _made(Lease, "a", names.NODE_LEASES, spec={"renewTime": at(renewed_s)})
+    return _build(Lease, "a", names.NODE_LEASES, spec={"renewTime": at(renewed_s)})
 
 
-ATTACHMENT = _made(
+ATTACHMENT = _build(
     VolumeAttachment,
     "va",
     "",
@@ -49,8 +49,8 @@ ATTACHMENT = _made(
 )
 VOLUME = (
     ATTACHMENT,
-    _made(PersistentVolume, "pv", "", spec={"csi": {"driver": "disks", "volumeHandle": "vol-1"}}),
-    _made(
+    _build(PersistentVolume, "pv", "", spec={"csi": {"driver": "disks", "volumeHandle": "vol-1"}}),
+    _build(
         PersistentVolumeClaim,
         "data",
         "shop",
@@ -59,33 +59,33 @@ VOLUME = (
 )
 
 
-def db(**given: Any) -> Pod:
+def db(**overrides: Any) -> Pod:
     volume = msgspec.convert({"name": "d", "persistentVolumeClaim": {"claimName": "data"}}, Volume)
     return builders.pod(
-        "db-0", volumes=(volume,), owners=(builders.owner("StatefulSet", "db"),), **given
+        "db-0", volumes=(volume,), owners=(builders.owner("StatefulSet", "db"),), **overrides
     )
 
 
-def world(*objects: Object, state: str | None = "stopped", **given: Any) -> World:
-    """``objects`` replace the node and the Lease. ``state`` None: the cloud finds no machine."""
+def make_env(*objects: Object, state: str | None = "stopped", **overrides: Any) -> FakeEnvironment:
+    """``objects`` replace the node and the Lease. With ``state=None`` the instance is missing."""
     instances = [builders.instance(state=InstanceState(state))] if state else []
-    made = World(node(), lease(-60), instances=instances, **{"settings": ON, **given})
-    for one in objects:
-        made.put(one)
-    return made
+    env = FakeEnvironment(node(), lease(-60), instances=instances, **{"settings": ON, **overrides})
+    for obj in objects:
+        env.put(obj)
+    return env
 
 
-def node_in(where: World) -> Node:
-    found = where.view.node("a")
-    assert found is not None
-    return found
+def get_node(env: FakeEnvironment) -> Node:
+    current = env.view.node("a")
+    assert current is not None
+    return current
 
 
-def is_tainted(where: World) -> bool:
-    return bool(taints_of(node_in(where)))
+def is_tainted(env: FakeEnvironment) -> bool:
+    return bool(get_out_of_service_taints(get_node(env)))
 
 
-def report(where: World, ready: str) -> None:
+def set_ready(env: FakeEnvironment, ready: str) -> None:
     """Change the node's Ready condition."""
-    now = condition("Ready", ready, since=where.moment.wall)
-    where.change(node_in(where), status__conditions=(now,))
+    now = condition("Ready", ready, since=env.moment.wall)
+    env.change(get_node(env), status__conditions=(now,))

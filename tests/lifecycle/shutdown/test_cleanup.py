@@ -1,11 +1,11 @@
-"""Which finished pods the clean-up deletes."""
+"""The cleanup of pods that a node shutdown terminated."""
 
 from typing import Any
 
 import pytest
 
-from tests.builders import REPLICA_SET, at, changed, condition, pod
-from tests.lifecycle.driver import Row, World
+from tests.builders import REPLICA_SET, at, condition, pod, replace_fields
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
 from unmoor.lifecycle.effects import Delete
 from unmoor.lifecycle.shutdown import cleanup
 from unmoor.model.base import Object, ObjectMeta
@@ -14,15 +14,15 @@ from unmoor.model.settings import METHODS, Settings
 from unmoor.model.workload import Job, JobSpec, JobStatus, ReplicaSet, WorkloadSpec
 from unmoor.policy.shutdown.status import REJECTED_STATUS_MESSAGE, TERMINATED_MESSAGE
 
-ROW = Row("shutdown-cleanup", cleanup.advance, lambda _: [REPLICA_SET.uid])
+RECONCILER = FakeReconciler("shutdown-cleanup", cleanup.reconcile, lambda _: [REPLICA_SET.uid])
 NEW = pod("new", created_at=at(0))
 
 
-def ended(
+def terminated_pod(
     name: str, age_s: int = 9, message: str = TERMINATED_MESSAGE, phase: str = "Failed"
 ) -> Pod:
-    made = pod(name, phase=phase, is_ready=False, created_at=at(-age_s))
-    return changed(made, status__reason="Terminated", status__message=message)
+    base = pod(name, phase=phase, is_ready=False, created_at=at(-age_s))
+    return replace_fields(base, status__reason="Terminated", status__message=message)
 
 
 def web(replicas: int | None) -> ReplicaSet:
@@ -30,41 +30,51 @@ def web(replicas: int | None) -> ReplicaSet:
     return ReplicaSet(metadata=meta, spec=WorkloadSpec(replicas=replicas))
 
 
-def deleted(*objects: Object, **settings: Any) -> str:
-    world = World(*objects, settings=Settings(**settings))
-    world.settle(ROW)
-    return "".join(one.ref.name for one in world.done(Delete))
-
-
-@pytest.mark.parametrize(("keep", "gone"), [(None, ""), (0, "cba"), (1, "cb"), (3, ""), (4, "")])
-def test_s08_only_pods_ended_by_shutdown_are_deleted(keep: int | None, gone: str) -> None:
-    pods = (ended("a", 1), ended("b", 2, REJECTED_STATUS_MESSAGE), ended("c", 3, phase="Succeeded"))
-    others = (ended("x", 9, "out of memory"), ended("y", 9, ""), ended("z", 9, "", "Succeeded"))
-
-    assert deleted(*pods, *others, NEW, kept_shutdown_pods=keep) == gone
+def deleted_names(*objects: Object, **settings: Any) -> str:
+    env = FakeEnvironment(*objects, settings=Settings(**settings))
+    env.settle(RECONCILER)
+    return "".join(effect.ref.name for effect in env.effects_by_type(Delete))
 
 
 @pytest.mark.parametrize(
-    ("objects", "gone"),
+    ("keep", "expected"), [(None, ""), (0, "cba"), (1, "cb"), (3, ""), (4, "")]
+)
+def test_s08_only_pods_ended_by_shutdown_are_deleted(keep: int | None, expected: str) -> None:
+    pods = (
+        terminated_pod("a", 1),
+        terminated_pod("b", 2, REJECTED_STATUS_MESSAGE),
+        terminated_pod("c", 3, phase="Succeeded"),
+    )
+    others = (
+        terminated_pod("x", 9, "out of memory"),
+        terminated_pod("y", 9, ""),
+        terminated_pod("z", 9, "", "Succeeded"),
+    )
+
+    assert deleted_names(*pods, *others, NEW, kept_shutdown_pods=keep) == expected
+
+
+@pytest.mark.parametrize(
+    ("objects", "expected"),
     [
-        ((ended("a"), NEW, web(1)), "a"),
-        ((ended("a"), web(0)), "a"),
-        ((ended("a"), web(None)), ""),
-        ((ended("a"), NEW, web(2)), ""),
-        ((ended("a"), pod("older")), ""),
-        ((ended("a", phase="Running"), NEW), ""),
-        ((changed(ended("a"), metadata__finalizers=("job-tracking",)), NEW), ""),
+        ((terminated_pod("a"), NEW, web(1)), "a"),
+        ((terminated_pod("a"), web(0)), "a"),
+        ((terminated_pod("a"), web(None)), ""),
+        ((terminated_pod("a"), NEW, web(2)), ""),
+        ((terminated_pod("a"), pod("older")), ""),
+        ((terminated_pod("a", phase="Running"), NEW), ""),
+        ((replace_fields(terminated_pod("a"), metadata__finalizers=("job-tracking",)), NEW), ""),
     ],
 )
 def test_a_pod_stays_until_it_is_finished_counted_and_replaced(
-    objects: tuple[Object, ...], gone: str
+    objects: tuple[Object, ...], expected: str
 ) -> None:
-    assert deleted(*objects, kept_shutdown_pods=0) == gone
+    assert deleted_names(*objects, kept_shutdown_pods=0) == expected
 
 
 def test_a_paused_or_observed_cluster_is_not_cleaned_up() -> None:
-    assert not deleted(ended("a"), NEW, kept_shutdown_pods=0, paused="true")
-    assert not deleted(ended("a"), NEW, kept_shutdown_pods=0, observe=METHODS)
+    assert not deleted_names(terminated_pod("a"), NEW, kept_shutdown_pods=0, paused="true")
+    assert not deleted_names(terminated_pod("a"), NEW, kept_shutdown_pods=0, observe=METHODS)
 
 
 def job(outcome: str = "", succeeded: int = 0, **spec: int) -> Job:
@@ -74,24 +84,27 @@ def job(outcome: str = "", succeeded: int = 0, **spec: int) -> Job:
 
 
 @pytest.mark.parametrize(
-    ("kind", "other", "owners", "gone"),
+    ("kind", "other", "owners", "expected"),
     [
         ("DaemonSet", NEW, (), "a"),
-        ("DaemonSet", changed(NEW, spec__node_name="elsewhere"), (), ""),
+        ("DaemonSet", replace_fields(NEW, spec__node_name="elsewhere"), (), ""),
         ("StatefulSet", NEW, (), ""),
         ("Job", NEW, (), ""),
         ("Job", NEW, (job(),), "a"),
         ("Job", NEW, (job(parallelism=2),), ""),
         ("Job", NEW, (job(succeeded=2, parallelism=2, completions=3),), "a"),
         ("Job", NEW, (job("Failed"),), ""),
-        ("Job", ended("done", 1, "", "Succeeded"), (job(succeeded=1, completions=2),), ""),
-        ("Job", ended("done", 1, "", "Succeeded"), (job("Complete"),), "a"),
+        ("Job", terminated_pod("done", 1, "", "Succeeded"), (job(succeeded=1, completions=2),), ""),
+        ("Job", terminated_pod("done", 1, "", "Succeeded"), (job("Complete"),), "a"),
     ],
 )
 def test_not_every_newer_pod_is_a_replacement(
-    kind: str, other: Pod, owners: tuple[Job, ...], gone: str
+    kind: str, other: Pod, owners: tuple[Job, ...], expected: str
 ) -> None:
-    references = (changed(REPLICA_SET, kind=kind),)
-    pods = [changed(one, metadata__owner_references=references) for one in (ended("a"), other)]
+    references = (replace_fields(REPLICA_SET, kind=kind),)
+    pods = [
+        replace_fields(base, metadata__owner_references=references)
+        for base in (terminated_pod("a"), other)
+    ]
 
-    assert deleted(*pods, *owners, kept_shutdown_pods=0) == gone
+    assert deleted_names(*pods, *owners, kept_shutdown_pods=0) == expected

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from tests import builders
-from tests.builders import IDENTITY, NOW, changed, moment
-from tests.lifecycle.driver import Row, World
+from tests.builders import IDENTITY, NOW, moment, replace_fields
+from tests.lifecycle.driver import FakeEnvironment, FakeReconciler
 from tests.lifecycle.shutdown import lost
-from tests.lifecycle.shutdown.lost import ON, is_tainted, node_in
+from tests.lifecycle.shutdown.lost import ON, get_node, is_tainted
 from unmoor.lifecycle import termination
 from unmoor.lifecycle.effects import Observe, Patch
 from unmoor.lifecycle.shutdown import forced_detach, out_of_service
@@ -16,40 +16,40 @@ from unmoor.model import names
 from unmoor.model.base import Object
 from unmoor.model.fencing import PowerState
 from unmoor.model.instance import InstanceState
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.settings import METHODS, Settings
 from unmoor.model.taint import Taint, Toleration
-from unmoor.policy.shutdown.attach_detach import Attachable
+from unmoor.policy.shutdown.attach_detach import AttachableVolume
 from unmoor.policy.shutdown.taint_record import TAINT
 from unmoor.policy.verdict import Reason
 
-ROW = Row("out-of-service", out_of_service.advance, lambda _: ["a"])
-TERMINATION = Row("termination", termination.advance, lambda _: ["a"])
-FORCED = Row("forced-detach", forced_detach.advance, lambda _: ["a"])
+RECONCILER = FakeReconciler("out-of-service", out_of_service.reconcile, lambda _: ["a"])
+TERMINATION = FakeReconciler("termination", termination.reconcile, lambda _: ["a"])
+FORCED = FakeReconciler("forced-detach", forced_detach.reconcile, lambda _: ["a"])
 STOPPED = builders.instance(state=InstanceState.STOPPED)
 
 
-def reasons(world: World, row: Row = ROW) -> list[Reason]:
-    return [one.reason for one in world.step(row, "a").verdicts]
+def verdict_reasons(env: FakeEnvironment, reconciler: FakeReconciler = RECONCILER) -> list[Reason]:
+    return [verdict.reason for verdict in env.step(reconciler, "a").verdicts]
 
 
-def tainted(*objects: Object) -> World:
-    world = lost.world(*objects)
-    world.settle(ROW)
-    assert is_tainted(world)
-    return world
+def tainted_env(*objects: Object) -> FakeEnvironment:
+    env = lost.make_env(*objects)
+    env.settle(RECONCILER)
+    assert is_tainted(env)
+    return env
 
 
 @pytest.mark.parametrize("state", [*InstanceState, None])
 def test_only_stopped_and_terminated_are_proof(state: str | None) -> None:
-    world = lost.world(state=state)
-    world.run(ROW, for_s=30)
+    env = lost.make_env(state=state)
+    env.run(RECONCILER, for_s=30)
 
     is_off = state in {"stopped", "terminated"}
-    assert is_tainted(world) == is_off
-    assert reasons(world) == [Reason.OUT_OF_SERVICE if is_off else Reason.NOT_PROVEN_OFF]
-    assert world.counted("out_of_service_taints_added_total") == is_off
-    assert len(world.events()) == 1
+    assert is_tainted(env) == is_off
+    assert verdict_reasons(env) == [Reason.OUT_OF_SERVICE if is_off else Reason.NOT_PROVEN_OFF]
+    assert env.metric_total("out_of_service_taints_added_total") == is_off
+    assert len(env.events()) == 1
 
 
 @pytest.mark.parametrize(
@@ -60,80 +60,84 @@ def test_only_stopped_and_terminated_are_proof(state: str | None) -> None:
         pytest.param(lost.node(is_ours=False), ON, id="not ours"),
         pytest.param(lost.node(provider_id="gce://a"), ON, id="another cloud"),
         pytest.param(lost.node(provider_id=""), ON, id="no provider id"),
-        pytest.param(lost.node(taints=(changed(TAINT, effect="NoSchedule"),)), ON, id="by hand"),
+        pytest.param(
+            lost.node(taints=(replace_fields(TAINT, effect="NoSchedule"),)), ON, id="by hand"
+        ),
     ],
 )
-def test_nothing_is_asked_or_written(node: Object, settings: Settings) -> None:
-    world = lost.world(node, settings=settings)
-    world.run(ROW, for_s=60)
+def test_no_queries_or_writes(node: Object, settings: Settings) -> None:
+    env = lost.make_env(node, settings=settings)
+    env.run(RECONCILER, for_s=60)
 
-    assert world.effects == world.events()
+    assert env.effects == env.events()
 
 
-def test_errors_lists_and_earlier_answers_are_no_proof() -> None:
-    world = lost.world()
-    world.view._answers[Asked.INSTANCES][IDENTITY.cluster] = Answer(moment(), (STOPPED,))
-    world.view._answers[Asked.INSTANCE]["sim:///a"] = Answer(moment(-1), STOPPED)
-    world.fails = lambda effect: isinstance(effect, Observe)
-    world.run(ROW, for_s=30)
+def test_errors_lists_and_stale_results_are_no_proof() -> None:
+    env = lost.make_env()
+    env.view._observations[QueryKind.INSTANCES][IDENTITY.cluster] = Observation(
+        moment(), (STOPPED,)
+    )
+    env.view._observations[QueryKind.INSTANCE]["sim:///a"] = Observation(moment(-1), STOPPED)
+    env.fails = lambda effect: isinstance(effect, Observe)
+    env.run(RECONCILER, for_s=30)
 
-    assert not is_tainted(world)
-    assert len(world.done(Observe)) == 4
+    assert not is_tainted(env)
+    assert len(env.effects_by_type(Observe)) == 4
 
 
 @pytest.mark.parametrize(("took_s", "is_proof"), [(15, True), (16, False)])
-def test_proof_is_as_old_as_its_question(took_s: float, *, is_proof: bool) -> None:
-    world = lost.world()
-    world.step(ROW, "a")
-    world.wait(took_s)
-    slow = Answer(world.moment, STOPPED, began_at=moment().mono)
-    world.view._answers[Asked.INSTANCE]["sim:///a"] = slow
-    world.settle(ROW)
+def test_proof_age_counts_from_its_request(took_s: float, *, is_proof: bool) -> None:
+    env = lost.make_env()
+    env.step(RECONCILER, "a")
+    env.wait(took_s)
+    slow = Observation(env.moment, STOPPED, started_at=moment().mono)
+    env.view._observations[QueryKind.INSTANCE]["sim:///a"] = slow
+    env.settle(RECONCILER)
 
-    assert is_tainted(world) == is_proof
+    assert is_tainted(env) == is_proof
 
 
 @pytest.mark.parametrize(
-    "news",
+    "update",
     [
         pytest.param(lost.lease(1), id="lease renewed"),
         pytest.param(lost.lease(-3600), id="lease renewed by a slow clock"),
         pytest.param(lost.node("True"), id="ready"),
-        pytest.param(changed(lost.node(), metadata__uid="another"), id="namesake"),
+        pytest.param(replace_fields(lost.node(), metadata__uid="another"), id="namesake"),
     ],
 )
-def test_news_after_the_proof_voids_it(news: Object) -> None:
-    world = lost.world()
-    world.step(ROW, "a")
-    world.wait(1)
-    world.cloud["sim:///a"] = builders.instance()
-    world.put(news)
-    world.run(ROW, for_s=60)
+def test_node_activity_invalidates_proof(update: Object) -> None:
+    env = lost.make_env()
+    env.step(RECONCILER, "a")
+    env.wait(1)
+    env.cloud["sim:///a"] = builders.instance()
+    env.put(update)
+    env.run(RECONCILER, for_s=60)
 
-    assert not world.done(Patch)
+    assert not env.effects_by_type(Patch)
 
 
 def test_a_kubelet_that_reports_before_the_patch_arrives_makes_it_fail() -> None:
-    world = lost.world()
-    memory = world.step(ROW, "a").memory
-    (patch,) = out_of_service.advance(world.view, "a", memory, world.moment).effects
-    lost.report(world, "True")
-    world.act(patch)
+    env = lost.make_env()
+    memory = env.step(RECONCILER, "a").memory
+    (patch,) = out_of_service.reconcile(env.view, "a", memory, env.moment).effects
+    lost.set_ready(env, "True")
+    env.apply(patch)
 
     assert isinstance(patch, Patch)
-    assert not is_tainted(world)
+    assert not is_tainted(env)
 
 
 @pytest.mark.parametrize("skew_s", [0, 3600])
-def test_a_new_machine_under_the_old_name_is_safe_while_it_renews(skew_s: int) -> None:
-    world = lost.world(lost.node("False"), state="terminated")
+def test_new_instance_with_old_name_is_not_tainted_while_lease_renews(skew_s: int) -> None:
+    env = lost.make_env(lost.node("False"), state="terminated")
     for second in range(0, 100, 10):
-        world.put(lost.lease(second + skew_s))
-        world.run(ROW, for_s=10)
-    assert not world.effects
+        env.put(lost.lease(second + skew_s))
+        env.run(RECONCILER, for_s=10)
+    assert not env.effects
 
-    world.run(ROW, for_s=30)
-    assert is_tainted(world)
+    env.run(RECONCILER, for_s=30)
+    assert is_tainted(env)
 
 
 @pytest.mark.parametrize(
@@ -149,127 +153,129 @@ def test_a_new_machine_under_the_old_name_is_safe_while_it_renews(skew_s: int) -
 def test_either_source_proves_and_either_vetoes(
     cloud: str | None, fencing: str, *, is_proof: bool
 ) -> None:
-    world = lost.world(state=cloud, identity=changed(IDENTITY, has_fencing=True))
-    world.view._answers[Asked.POWER]["uid-node-a"] = Answer(moment(), PowerState(fencing))
-    world.settle(ROW)
+    env = lost.make_env(state=cloud, identity=replace_fields(IDENTITY, has_fencing=True))
+    env.view._observations[QueryKind.POWER]["uid-node-a"] = Observation(
+        moment(), PowerState(fencing)
+    )
+    env.settle(RECONCILER)
 
-    assert is_tainted(world) == is_proof
+    assert is_tainted(env) == is_proof
 
 
 @pytest.mark.parametrize(
-    ("obj", "given"),
+    ("obj", "overrides"),
     [
         (lost.node(annotations={names.PAUSED: "true"}), {}),
         (builders.provisioner(annotations={names.PAUSED: "true"}), {}),
         (builders.provisioner(annotations={names.OBSERVE: "true"}), {}),
-        (lost.node(), {"settings": changed(ON, paused="true")}),
-        (lost.node(), {"settings": changed(ON, observe=METHODS)}),
-        (lost.node(), {"identity": changed(IDENTITY, is_observing=True)}),
+        (lost.node(), {"settings": replace_fields(ON, paused="true")}),
+        (lost.node(), {"settings": replace_fields(ON, observe=METHODS)}),
+        (lost.node(), {"identity": replace_fields(IDENTITY, is_observing=True)}),
     ],
 )
-def test_paused_or_observing_it_only_says_so(obj: Object, given: dict[str, Any]) -> None:
-    world = lost.world(obj, **given)
-    world.settle(ROW)
+def test_paused_or_observing_only_reports(obj: Object, overrides: dict[str, Any]) -> None:
+    env = lost.make_env(obj, **overrides)
+    env.settle(RECONCILER)
 
-    assert not world.done(Patch)
-    assert reasons(world) == [Reason.OUT_OF_SERVICE_HELD]
+    assert not env.effects_by_type(Patch)
+    assert verdict_reasons(env) == [Reason.OUT_OF_SERVICE_HELD]
 
 
-@pytest.mark.parametrize("settings", [ON, Settings(), changed(ON, paused="true")])
-def test_f05_our_taint_goes_when_the_node_is_back_and_clean(settings: Settings) -> None:
+@pytest.mark.parametrize("settings", [ON, Settings(), replace_fields(ON, paused="true")])
+def test_f05_own_taint_is_removed_when_node_is_ready_and_clean(settings: Settings) -> None:
     other = Taint(key="team", effect="NoSchedule")
     stale = builders.pod(tolerations=(Toleration(operator="Exists"),))
-    world = tainted(lost.node(taints=(other,)), stale, lost.db(), *lost.VOLUME)
-    world.view.settings = settings
-    world.restart()
-    lost.report(world, "True")
-    for left in (lost.db(), lost.ATTACHMENT):
-        assert reasons(world) == [Reason.READY_BUT_OUT_OF_SERVICE]
-        world.drop(left)
-    world.step(ROW, "a")
+    env = tainted_env(lost.node(taints=(other,)), stale, lost.db(), *lost.VOLUME)
+    env.view.settings = settings
+    env.restart()
+    lost.set_ready(env, "True")
+    for remaining in (lost.db(), lost.ATTACHMENT):
+        assert verdict_reasons(env) == [Reason.READY_BUT_OUT_OF_SERVICE]
+        env.drop(remaining)
+    env.step(RECONCILER, "a")
 
-    assert reasons(world) == [Reason.BACK_IN_SERVICE]
-    assert node_in(world).spec.taints == (other,)
-    assert names.OUT_OF_SERVICE_RECORD not in node_in(world).metadata.annotations
+    assert verdict_reasons(env) == [Reason.BACK_IN_SERVICE]
+    assert get_node(env).spec.taints == (other,)
+    assert names.OUT_OF_SERVICE_RECORD not in get_node(env).metadata.annotations
 
 
-def test_our_taint_expires_on_a_ready_node_that_never_gets_clean() -> None:
-    world = tainted(*lost.VOLUME)
-    lost.report(world, "True")
-    world.run(ROW, for_s=350, tick_s=10)
-    assert is_tainted(world)
+def test_own_taint_expires_on_ready_node_that_stays_unclean() -> None:
+    env = tainted_env(*lost.VOLUME)
+    lost.set_ready(env, "True")
+    env.run(RECONCILER, for_s=350, tick_s=10)
+    assert is_tainted(env)
 
-    world.run(ROW, for_s=10)
-    assert not is_tainted(world)
+    env.run(RECONCILER, for_s=10)
+    assert not is_tainted(env)
 
 
 @pytest.mark.parametrize("state", InstanceState)
-def test_the_taint_is_withdrawn_when_the_machine_starts_too_early(state: InstanceState) -> None:
-    world = tainted(lost.db())
-    world.cloud["sim:///a"] = builders.instance(state=state)
-    world.run(ROW, for_s=10)
+def test_taint_is_removed_when_instance_restarts_early(state: InstanceState) -> None:
+    env = tainted_env(lost.db())
+    env.cloud["sim:///a"] = builders.instance(state=state)
+    env.run(RECONCILER, for_s=10)
 
-    assert is_tainted(world) == (state in {"stopped", "shutting-down", "terminated"})
+    assert is_tainted(env) == (state in {"stopped", "shutting-down", "terminated"})
 
 
 @pytest.mark.parametrize("ready", ["False", "Unknown"])
-@pytest.mark.parametrize("left", [(), lost.VOLUME], ids=["clean", "volume left"])
-def test_our_taint_does_not_keep_a_returned_kubelet_from_becoming_ready(
-    ready: str, left: tuple[Object, ...]
+@pytest.mark.parametrize("remaining", [(), lost.VOLUME], ids=["clean", "volume left"])
+def test_own_taint_does_not_keep_returned_kubelet_from_becoming_ready(
+    ready: str, remaining: tuple[Object, ...]
 ) -> None:
-    world = tainted(*left)
-    lost.report(world, ready)
-    world.put(lost.lease(0))
-    world.settle(ROW)
+    env = tainted_env(*remaining)
+    lost.set_ready(env, ready)
+    env.put(lost.lease(0))
+    env.settle(RECONCILER)
 
-    assert not is_tainted(world)
-    assert [one.is_warning for one in world.events("BackInService")] == [bool(left)]
+    assert not is_tainted(env)
+    assert [event.is_warning for event in env.events("BackInService")] == [bool(remaining)]
 
 
 @pytest.mark.parametrize("cluster", ["another", ""])
 def test_the_taint_of_another_installation_stays(cluster: str) -> None:
-    world = lost.world(node_in(tainted()), identity=changed(IDENTITY, cluster=cluster))
-    lost.report(world, "True")
-    world.settle(ROW)
+    env = lost.make_env(get_node(tainted_env()), identity=replace_fields(IDENTITY, cluster=cluster))
+    lost.set_ready(env, "True")
+    env.settle(RECONCILER)
 
-    assert not world.done(Patch)
-    assert "--remove-taint" in world.events("ReadyButOutOfService")[0].message
+    assert not env.effects_by_type(Patch)
+    assert "--remove-taint" in env.events("ReadyButOutOfService")[0].message
 
 
 def test_proof_that_waited_in_a_queue_is_used_and_its_patch_expires_with_it() -> None:
-    world = lost.world()
-    world.step(ROW, "a")
-    world.wait(12)
-    (patch,) = world.step(ROW, "a").effects
+    env = lost.make_env()
+    env.step(RECONCILER, "a")
+    env.wait(12)
+    (patch,) = env.step(RECONCILER, "a").effects
 
     assert isinstance(patch, Patch)
     assert patch.expires_at == moment(15).mono
 
 
 @pytest.mark.parametrize("record", [None, "{", "[]", '{"by": 1}'])
-def test_a_persons_taint_in_place_of_ours_stays_and_is_warned_of(record: str | None) -> None:
-    world = tainted()
-    world.view.settings = Settings()
-    world.change(node_in(world), spec__taints=(TAINT,))
+def test_user_taint_is_kept_and_warned_about(record: str | None) -> None:
+    env = tainted_env()
+    env.view.settings = Settings()
+    env.change(get_node(env), spec__taints=(TAINT,))
     if record:
-        world.change(node_in(world), metadata__annotations={names.OUT_OF_SERVICE_RECORD: record})
-    lost.report(world, "True")
-    world.run(ROW, for_s=600, tick_s=60)
+        env.change(get_node(env), metadata__annotations={names.OUT_OF_SERVICE_RECORD: record})
+    lost.set_ready(env, "True")
+    env.run(RECONCILER, for_s=600, tick_s=60)
 
-    assert is_tainted(world)
-    assert world.events("ReadyButOutOfService")[0].is_warning
+    assert is_tainted(env)
+    assert env.events("ReadyButOutOfService")[0].is_warning
 
 
-def test_a_taint_that_a_person_removed_returns_only_in_the_next_outage() -> None:
-    world = tainted()
-    world.change(node_in(world), spec__taints=())
-    for then in ("True", "Unknown"):
-        world.run(ROW, for_s=30)
-        assert not is_tainted(world)
-        lost.report(world, then)
-    world.settle(ROW)
+def test_taint_removed_by_user_returns_only_in_next_outage() -> None:
+    env = tainted_env()
+    env.change(get_node(env), spec__taints=())
+    for status in ("True", "Unknown"):
+        env.run(RECONCILER, for_s=30)
+        assert not is_tainted(env)
+        lost.set_ready(env, status)
+    env.settle(RECONCILER)
 
-    assert is_tainted(world)
+    assert is_tainted(env)
 
 
 @pytest.mark.parametrize(
@@ -278,53 +284,53 @@ def test_a_taint_that_a_person_removed_returns_only_in_the_next_outage() -> None
         ("terminated", ON, lost.VOLUME, True),
         ("terminated", ON, (), False),
         ("terminated", Settings(), lost.VOLUME, False),
-        ("terminated", changed(ON, paused="true"), lost.VOLUME, False),
+        ("terminated", replace_fields(ON, paused="true"), lost.VOLUME, False),
         (None, ON, lost.VOLUME, False),
     ],
 )
 def test_r20_a_node_outlives_its_machine_for_a_bounded_time_to_free_volumes(
     state: str | None, settings: Settings, volume: tuple[Object, ...], *, is_held: bool
 ) -> None:
-    world = lost.world(lost.node(deleted_at=NOW), *volume, state=state, settings=settings)
-    world.settle(TERMINATION, ROW)
-    assert bool(world.names("Node")) == is_held
-    world.run(TERMINATION, ROW, for_s=350, tick_s=10)
-    assert not is_held or is_tainted(world)
+    env = lost.make_env(lost.node(deleted_at=NOW), *volume, state=state, settings=settings)
+    env.settle(TERMINATION, RECONCILER)
+    assert bool(env.names("Node")) == is_held
+    env.run(TERMINATION, RECONCILER, for_s=350, tick_s=10)
+    assert not is_held or is_tainted(env)
 
-    world.run(TERMINATION, ROW, for_s=10)
-    assert not world.names("Node")
+    env.run(TERMINATION, RECONCILER, for_s=10)
+    assert not env.names("Node")
 
 
 @pytest.mark.parametrize("state", ["stopped", "terminated", None])
-def test_r20_a_persons_taint_frees_the_volumes_before_the_node_goes(state: str | None) -> None:
+def test_r20_user_taint_frees_volumes_before_node_is_removed(state: str | None) -> None:
     node = lost.node(deleted_at=NOW, taints=(TAINT,))
-    world = lost.world(node, *lost.VOLUME, state=state, settings=Settings())
-    world.run(TERMINATION, for_s=30)
-    assert world.names("Node")
+    env = lost.make_env(node, *lost.VOLUME, state=state, settings=Settings())
+    env.run(TERMINATION, for_s=30)
+    assert env.names("Node")
 
-    world.drop(lost.ATTACHMENT)
-    world.run(TERMINATION, for_s=10)
-    assert not world.names("Node")
+    env.drop(lost.ATTACHMENT)
+    env.run(TERMINATION, for_s=10)
+    assert not env.names("Node")
 
 
 @pytest.mark.parametrize("state", ["stopped", "running"])
-def test_a_stopped_machine_is_not_waited_for_to_unmount(state: str) -> None:
-    world = lost.world(lost.node(deleted_at=NOW), *lost.VOLUME, state=state, settings=Settings())
-    world.run(TERMINATION, for_s=30)
+def test_stopped_instance_is_not_awaited_to_unmount(state: str) -> None:
+    env = lost.make_env(lost.node(deleted_at=NOW), *lost.VOLUME, state=state, settings=Settings())
+    env.run(TERMINATION, for_s=30)
 
-    assert bool(world.names("Node")) == (state == "running")
+    assert bool(env.names("Node")) == (state == "running")
 
 
 def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
-    world = lost.world(*lost.VOLUME, settings=Settings())
-    world.step(FORCED, "a")
-    world.wait(30)
-    assert reasons(world, FORCED) == [Reason.FORCED_DETACH_PENDING]
+    env = lost.make_env(*lost.VOLUME, settings=Settings())
+    env.step(FORCED, "a")
+    env.wait(30)
+    assert verdict_reasons(env, FORCED) == [Reason.FORCED_DETACH_PENDING]
 
-    world.change(lost.ATTACHMENT, metadata__deletion_timestamp=NOW)
-    assert reasons(world, FORCED) == [Reason.FORCE_DETACHED]
-    assert reasons(world, FORCED) == []
-    for event in world.events():
+    env.change(lost.ATTACHMENT, metadata__deletion_timestamp=NOW)
+    assert verdict_reasons(env, FORCED) == [Reason.FORCE_DETACHED]
+    assert verdict_reasons(env, FORCED) == []
+    for event in env.events():
         assert event.is_warning
         assert all(part in event.message for part in ("volume pv", "node a", "corruption"))
 
@@ -334,40 +340,40 @@ def test_r26_a_forced_detach_is_warned_of_before_and_after() -> None:
     [
         lost.node("True"),
         lost.node(taints=(TAINT,)),
-        changed(lost.node(), status__volumes_in_use=("another",)),
+        replace_fields(lost.node(), status__volumes_in_use=("another",)),
     ],
     ids=["ready", "out of service", "unmounted"],
 )
 def test_other_detaches_are_not_warned_of(node: Object) -> None:
-    world = lost.world(*lost.VOLUME)
-    world.step(FORCED, "a")
-    world.wait(30)
-    world.put(node)
-    world.drop(lost.ATTACHMENT)
+    env = lost.make_env(*lost.VOLUME)
+    env.step(FORCED, "a")
+    env.wait(30)
+    env.put(node)
+    env.drop(lost.ATTACHMENT)
 
-    assert reasons(world, FORCED) == []
+    assert verdict_reasons(env, FORCED) == []
 
 
 @pytest.mark.parametrize("is_unmounted", [True, False])
 def test_an_unmount_may_be_seen_after_its_detach(*, is_unmounted: bool) -> None:
-    world = lost.world(lost.node("False"), *lost.VOLUME)
-    world.run(FORCED, for_s=12)
-    world.drop(lost.ATTACHMENT)
-    world.run(FORCED, for_s=2)
+    env = lost.make_env(lost.node("False"), *lost.VOLUME)
+    env.run(FORCED, for_s=12)
+    env.drop(lost.ATTACHMENT)
+    env.run(FORCED, for_s=2)
     if is_unmounted:
-        world.change(node_in(world), status__volumes_in_use=("another",))
-    world.run(FORCED, for_s=60)
+        env.change(get_node(env), status__volumes_in_use=("another",))
+    env.run(FORCED, for_s=60)
 
-    assert [one.reason for one in world.events()] == ([] if is_unmounted else ["ForceDetached"])
+    assert [event.reason for event in env.events()] == ([] if is_unmounted else ["ForceDetached"])
 
 
 @pytest.mark.parametrize("handle", ["vol-1", "vol-2"])
-def test_a_volume_without_a_csi_source_is_known_by_its_attachment(handle: str) -> None:
-    name = Attachable("pv", "disks", handle).attachment_name("a")
-    attachment = changed(lost.ATTACHMENT, metadata__name=name)
-    world = lost.world(attachment)
-    world.step(FORCED, "a")
-    world.drop(attachment)
-    world.run(FORCED, for_s=60)
+def test_volume_without_csi_source_is_identified_by_attachment(handle: str) -> None:
+    name = AttachableVolume("pv", "disks", handle).get_attachment_name("a")
+    attachment = replace_fields(lost.ATTACHMENT, metadata__name=name)
+    env = lost.make_env(attachment)
+    env.step(FORCED, "a")
+    env.drop(attachment)
+    env.run(FORCED, for_s=60)
 
-    assert len(world.events("ForceDetached")) == (handle == "vol-1")
+    assert len(env.events("ForceDetached")) == (handle == "vol-1")

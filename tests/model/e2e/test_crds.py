@@ -1,4 +1,4 @@
-"""A real API server takes our definitions, keeps our fields, and refuses the wrong types."""
+"""A real API server accepts the CRDs, preserves their fields and rejects wrong types."""
 
 import functools
 import json
@@ -38,17 +38,17 @@ def make(kind: dict[str, str], name: str, **parts: Any) -> dict[str, Any]:
     return {**kind, "metadata": {"name": name}, **parts}
 
 
-def test_no_schema_is_found_wanting(plane: ControlPlane) -> None:
+def test_every_crd_is_established(plane: ControlPlane) -> None:
     for crd in crds.all_crds():
-        found = plane.get("crd", crd["metadata"]["name"])["status"]["conditions"]
+        conditions = plane.get("crd", crd["metadata"]["name"])["status"]["conditions"]
 
-        assert {c["type"]: c["status"] for c in found} == {
+        assert {c["type"]: c["status"] for c in conditions} == {
             "NamesAccepted": "True",
             "Established": "True",
         }
 
 
-def test_an_object_comes_back_as_it_was_written(plane: ControlPlane) -> None:
+def test_object_round_trips(plane: ControlPlane) -> None:
     spec = {
         "limits": {"resources": {"cpu": 1000, "memory": "1Ti"}},
         "requirements": [{"key": "a", "operator": "In", "values": ["x"]}],
@@ -80,7 +80,7 @@ def test_an_object_comes_back_as_it_was_written(plane: ControlPlane) -> None:
     ],
     ids=json.dumps,
 )
-def test_wrong_types_are_refused(plane: ControlPlane, spec: dict[str, Any]) -> None:
+def test_wrong_types_are_rejected(plane: ControlPlane, spec: dict[str, Any]) -> None:
     with pytest.raises(ControlPlaneError, match=r"invalid|missing required"):
         plane.create(make(PROVISIONER, "refused", spec={"providerRef": {"name": "a"}, **spec}))
 
@@ -132,7 +132,7 @@ def test_columns_are_readable(plane: ControlPlane) -> None:
     assert msgspec.convert(plane.get("machine", "m1"), Machine, strict=False).node_name == "n1"
 
 
-def test_a_simulated_instance_may_say_anything(plane: ControlPlane) -> None:
+def test_simulated_instance_preserves_unknown_fields(plane: ControlPlane) -> None:
     spec = {"instanceType": "m5.large", "more": {"to": ["come"]}}
     plane.create(
         {

@@ -7,8 +7,8 @@ import sys
 from argparse import ArgumentParser
 from pathlib import Path
 
-from tests.plans.referee.inputs import catalogue, read
-from tests.plans.referee.review import review
+from tests.plans.referee.inputs import load_catalog, read_json
+from tests.plans.referee.review import validate_plan
 
 
 def main() -> int:
@@ -16,13 +16,15 @@ def main() -> int:
     parser.add_argument("dump", type=Path, help="one JSON List, also as .gz")
     parser.add_argument("plan", type=Path, help="the output of unmoor plan -o json")
     parser.add_argument("--prices", type=Path, help="a list of types in place of the catalogue")
-    given = parser.parse_args()
-    plan, types = read(given.plan), read(given.prices) if given.prices else catalogue()
-    found = review(read(given.dump)["items"], plan, types)
-    moves = sum(len(one["moves"]) for one in plan["commands"])
-    sys.stdout.writelines(f"{': '.join(one)}\n" for one in found)
-    sys.stdout.write(f"commands: {len(plan['commands'])}, moves: {moves}, findings: {len(found)}\n")
-    return 1 if found else 0
+    args = parser.parse_args()
+    plan, types = read_json(args.plan), read_json(args.prices) if args.prices else load_catalog()
+    findings = validate_plan(read_json(args.dump)["items"], plan, types)
+    moves = sum(len(command["moves"]) for command in plan["commands"])
+    sys.stdout.writelines(f"{': '.join(finding)}\n" for finding in findings)
+    sys.stdout.write(
+        f"commands: {len(plan['commands'])}, moves: {moves}, findings: {len(findings)}\n"
+    )
+    return 1 if findings else 0
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Files as raw JSON, and the catalogue: the only data that the referee takes from unmoor."""
+"""Loads raw JSON files and the instance catalog, the only data taken from unmoor."""
 
 from __future__ import annotations
 
@@ -12,24 +12,27 @@ from tests.plans.referee.objects import JSON
 from unmoor.cloud.catalogue import all_ec2_types
 
 
-def read(file: Path) -> Any:
+def read_json(file: Path) -> Any:
     data = file.read_bytes()
     return json.loads(gzip.decompress(data) if file.suffix == ".gz" else data)
 
 
 @cache
-def catalogue() -> list[JSON]:
+def load_catalog() -> list[JSON]:
     """In the form of a ``--prices`` list."""
     return [
         {
-            "name": one.name,
-            "architecture": one.arch,
-            "labels": dict(one.labels),
-            "resources": {**one.allocatable, "cpu": f"{one.allocatable['cpu']}m"},
+            "name": instance_type.name,
+            "architecture": instance_type.arch,
+            "labels": dict(instance_type.labels),
+            "resources": {
+                **instance_type.allocatable,
+                "cpu": f"{instance_type.allocatable['cpu']}m",
+            },
             "offerings": [
                 {"zone": o.zone, "capacityType": o.capacity_type, "price": o.price_usd_per_h}
-                for o in one.offerings
+                for o in instance_type.offerings
             ],
         }
-        for one in all_ec2_types()
+        for instance_type in all_ec2_types()
     ]

@@ -18,9 +18,9 @@ TYPE = "node.kubernetes.io/instance-type"
 CAPACITY_TYPE = "karpenter.sh/capacity-type"
 POOL_LABELS = {"Provisioner": "karpenter.sh/provisioner-name", "NodePool": "karpenter.sh/nodepool"}
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-_SUFFIXES = {one.strip(): Decimal(1000) ** at for at, one in enumerate("num kMGTPE", -3)} | {
-    f"{one}i": Decimal(1024) ** at for at, one in enumerate("KMGTPE", 1)
-}
+_SUFFIXES = {
+    suffix.strip(): Decimal(1000) ** power for power, suffix in enumerate("num kMGTPE", -3)
+} | {f"{suffix}i": Decimal(1024) ** power for power, suffix in enumerate("KMGTPE", 1)}
 
 
 def dig(obj: Any, path: str) -> Any:
@@ -31,7 +31,7 @@ def dig(obj: Any, path: str) -> Any:
     return obj
 
 
-def key_of(obj: JSON) -> str:
+def get_key(obj: JSON) -> str:
     return f"{obj['metadata'].get('namespace', '')}/{obj['metadata']['name']}".lstrip("/")
 
 
@@ -45,21 +45,24 @@ def _thousandths(quantity: str) -> int:
     return ceil(Decimal(number) * _SUFFIXES[quantity[len(number) :]] * 1000)
 
 
-def amounts(resources: JSON) -> Counter[str]:
+def parse_amounts(resources: JSON) -> Counter[str]:
     """In thousandths of each resource's unit."""
-    return Counter({name: _thousandths(str(one)) for name, one in resources.items()})
+    return Counter({name: _thousandths(str(quantity)) for name, quantity in resources.items()})
 
 
-def seconds(duration: str) -> float:
+def parse_seconds(duration: str) -> float:
     units = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
     return sum(float(n) * units[unit] for n, unit in re.findall(r"([\d.]+)(ms|[hms])", duration))
 
 
 def satisfies(labels: Mapping[str, str], expressions: Iterable[JSON]) -> bool:
-    return all(_holds(labels.get(e["key"]), e["operator"], dig(e, "values")) for e in expressions)
+    return all(
+        _matches_operator(labels.get(e["key"]), e["operator"], dig(e, "values"))
+        for e in expressions
+    )
 
 
-def _holds(value: str | None, operator: str, values: list[str]) -> bool:
+def _matches_operator(value: str | None, operator: str, values: list[str]) -> bool:
     if operator in {"In", "NotIn"}:
         return (value in values) == (operator == "In")
     if operator in {"Exists", "DoesNotExist"}:
@@ -96,8 +99,8 @@ class Node:
 
     @property
     def is_up(self) -> bool:
-        is_going = dig(self.raw, "metadata.deletionTimestamp")
-        return not self.raw or (is_ready(self.raw) and not is_going)
+        is_deleting = dig(self.raw, "metadata.deletionTimestamp")
+        return not self.raw or (is_ready(self.raw) and not is_deleting)
 
     def matches(self, node_selector: JSON) -> bool:
         return not node_selector or any(
@@ -109,14 +112,16 @@ class Node:
 
 
 class Pod:
-    """``node``: where it is now, None while it has no place."""
+    """A pod. ``node`` is None while it is unbound."""
 
     def __init__(self, raw: JSON) -> None:
         meta = raw["metadata"]
-        self.raw, self.key, self.spec = raw, key_of(raw), raw["spec"]
+        self.raw, self.key, self.spec = raw, get_key(raw), raw["spec"]
         self.namespace, self.labels = meta["namespace"], dig(meta, "labels")
         self.annotations = dig(meta, "annotations")
-        owners = (one["kind"] for one in dig(meta, "ownerReferences") if one.get("controller"))
+        owners = (
+            owner["kind"] for owner in dig(meta, "ownerReferences") if owner.get("controller")
+        )
         self.owner = next(owners, "")
         is_static = "kubernetes.io/config.mirror" in self.annotations
         self.is_fixed = is_static or self.owner in {"DaemonSet", "Node"}
@@ -127,20 +132,26 @@ class Pod:
     def requests(self) -> Counter[str]:
         """The peak over its init phase and its life, with its overhead and one pod slot."""
         running, peak = Counter[str](), Counter[str]()
-        for one in dig(self.spec, "initContainers"):
-            peak |= running + _requested(one)
-            if one.get("restartPolicy") == "Always":
-                running += _requested(one)
-        peak |= sum(map(_requested, self.spec["containers"]), running)
-        limits, own = (amounts(dig(self.spec, f"resources.{k}")) for k in ("limits", "requests"))
-        return Counter({**limits, **peak, **own}) + amounts(
+        for container in dig(self.spec, "initContainers"):
+            peak |= running + _get_requests(container)
+            if container.get("restartPolicy") == "Always":
+                running += _get_requests(container)
+        peak |= sum(map(_get_requests, self.spec["containers"]), running)
+        limits, own = (
+            parse_amounts(dig(self.spec, f"resources.{k}")) for k in ("limits", "requests")
+        )
+        return Counter({**limits, **peak, **own}) + parse_amounts(
             {**dig(self.spec, "overhead"), "pods": 1}
         )
 
     @cached_property
     def ports(self) -> list[tuple[int, str, str]]:
         """Port, protocol and address ("" for all) of each host port."""
-        sidecars = (one for one in dig(self.spec, "initContainers") if one.get("restartPolicy"))
+        sidecars = (
+            container
+            for container in dig(self.spec, "initContainers")
+            if container.get("restartPolicy")
+        )
         number = "containerPort" if self.spec.get("hostNetwork") else "hostPort"
         return [
             (
@@ -148,30 +159,33 @@ class Pod:
                 port.get("protocol", "TCP"),
                 re.sub(r"^[0.]+$", "", port.get("hostIP", "")),
             )
-            for one in (*self.spec["containers"], *sidecars)
-            for port in dig(one, "ports")
+            for container in (*self.spec["containers"], *sidecars)
+            for port in dig(container, "ports")
             if port.get(number)
         ]
 
-    def wants(self, node: Node) -> bool:
-        """Its nodeSelector and its required node affinity hold."""
+    def matches_node(self, node: Node) -> bool:
+        """Return whether its nodeSelector and required node affinity match the node."""
         is_selected = dig(self.spec, "nodeSelector").items() <= node.labels.items()
         return is_selected and node.matches(dig(self.spec, f"affinity.nodeAffinity.{REQUIRED}"))
 
     def tolerates(self, taints: list[JSON]) -> bool:
         return all(
-            any(_tolerates(one, taint) for one in dig(self.spec, "tolerations"))
+            any(_tolerates(toleration, taint) for toleration in dig(self.spec, "tolerations"))
             for taint in taints
             if taint["effect"] != "PreferNoSchedule"
         )
 
 
-def _requested(container: JSON) -> Counter[str]:
-    return amounts(dig(container, "resources.limits") | dig(container, "resources.requests"))
+def _get_requests(container: JSON) -> Counter[str]:
+    return parse_amounts(dig(container, "resources.limits") | dig(container, "resources.requests"))
 
 
 def _tolerates(toleration: JSON, taint: JSON) -> bool:
-    if any(toleration.get(one) not in {None, "", taint[one]} for one in ("key", "effect")):
+    if any(
+        toleration.get(field_name) not in {None, "", taint[field_name]}
+        for field_name in ("key", "effect")
+    ):
         return False
     is_equal: bool = toleration.get("value", "") == taint.get("value", "")
     return is_equal or toleration.get("operator") == "Exists"

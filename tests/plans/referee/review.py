@@ -1,4 +1,4 @@
-"""Plays a plan on its dump, command by command, and lists every rule that it breaks."""
+"""Replays a plan on its dump and lists every rule that it violates."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from tests.plans.referee.cluster import Cluster
 from tests.plans.referee.objects import JSON, Node, Pod, dig, satisfies
-from tests.plans.referee.permission import Faults, Permission
-from tests.plans.referee.placement import Placement, fits
+from tests.plans.referee.permission import DisruptionRules, Violations
+from tests.plans.referee.placement import SchedulingRules, fits
 
 HOURS_PER_MONTH = 730
-_LATER = ("schedulable", "taints", "spread", "pod-affinity")
-"""Not asked of reserved room: its node may be starting, and the pod's peers are not bound yet."""
+_SKIPPED_FOR_RESERVATIONS = ("schedulable", "taints", "spread", "pod-affinity")
+"""Not checked for reservations: the node may be starting, and peers are not bound yet."""
 
 
 class Finding(NamedTuple):
@@ -22,88 +22,110 @@ class Finding(NamedTuple):
     message: str
 
 
-def review(items: Iterable[JSON], plan: JSON, types: Iterable[JSON]) -> list[Finding]:
+def validate_plan(items: Iterable[JSON], plan: JSON, types: Iterable[JSON]) -> list[Finding]:
     """``items``: the dump's objects. ``types``: as in a ``--prices`` list. Nothing is changed."""
     cluster = Cluster(items, types, plan["whatIf"])
-    permission = Permission(cluster)
-    found = [Finding("before", *one) for one in _totals(cluster, plan["before"])]
-    for number, command in enumerate(plan["commands"]):
+    rules = DisruptionRules(cluster)
+    findings = [
+        Finding("before", *violation) for violation in _check_totals(cluster, plan["before"])
+    ]
+    for index, command in enumerate(plan["commands"]):
         now = datetime.fromisoformat(plan["at"]) + timedelta(seconds=command["startSeconds"])
-        found += _arrivals(cluster, plan, number)
-        faults = _command(cluster, permission, command, now)
-        found += [Finding(f"commands[{number}]", *one) for one in faults]
-    found += _arrivals(cluster, plan, len(plan["commands"]))
-    return found + [Finding("after", *one) for one in _totals(cluster, plan["after"])]
+        findings += _check_arrivals(cluster, plan, index)
+        violations = _check_command(cluster, rules, command, now)
+        findings += [Finding(f"commands[{index}]", *violation) for violation in violations]
+    findings += _check_arrivals(cluster, plan, len(plan["commands"]))
+    return findings + [
+        Finding("after", *violation) for violation in _check_totals(cluster, plan["after"])
+    ]
 
 
-def _arrivals(cluster: Cluster, plan: JSON, before_command: int) -> Iterable[Finding]:
+def _check_arrivals(cluster: Cluster, plan: JSON, before_command: int) -> Iterable[Finding]:
     for number, arrival in enumerate(plan["arrivals"]):
         if arrival["beforeCommand"] == before_command:
-            yield from (Finding(f"arrivals[{number}]", *one) for one in _arrival(cluster, arrival))
+            yield from (
+                Finding(f"arrivals[{number}]", *violation)
+                for violation in _check_arrival(cluster, arrival)
+            )
 
 
-def _arrival(cluster: Cluster, arrival: JSON) -> Faults:
+def _check_arrival(cluster: Cluster, arrival: JSON) -> Violations:
     for new in arrival["launched"]:
-        # A machine that is starting may have drifted from its Provisioner.
-        yield from (one for one in _launch(cluster, new, []) if "does not allow" not in one[1])
+        # An in-flight machine may have drifted from its Provisioner.
+        yield from (
+            violation
+            for violation in _check_launch(cluster, new, [])
+            if "does not allow" not in violation[1]
+        )
     for name in arrival["started"]:
         cluster.start(cluster.nodes[name])
-    yield from _bindings(cluster, arrival["bound"])
+    yield from _check_bindings(cluster, arrival["bound"])
 
 
-def _bindings(cluster: Cluster, bindings: list[JSON], unchecked: Container[str] = ()) -> Faults:
-    placement = Placement(cluster)
-    for one in bindings:
-        pod, node = cluster.pods[one["pod"]], cluster.nodes[one["to"]]
-        words = f"waiting pod {pod.key} to {node.name}"
+def _check_bindings(
+    cluster: Cluster, bindings: list[JSON], unchecked: Container[str] = ()
+) -> Violations:
+    scheduling = SchedulingRules(cluster)
+    for binding in bindings:
+        pod, node = cluster.pods[binding["pod"]], cluster.nodes[binding["to"]]
+        message = f"waiting pod {pod.key} to {node.name}"
         if pod.node and not dig(pod.node.raw, "metadata.deletionTimestamp"):
-            yield "not-waiting", words
+            yield "not-waiting", message
         cluster.bind(pod, None)
-        yield from ((rule, words) for rule in placement.broken(pod, node) if rule not in unchecked)
+        yield from (
+            (rule, message)
+            for rule in scheduling.find_violations(pod, node)
+            if rule not in unchecked
+        )
         cluster.bind(pod, node)
 
 
-def _command(cluster: Cluster, permission: Permission, command: JSON, now: datetime) -> Faults:
+def _check_command(
+    cluster: Cluster, rules: DisruptionRules, command: JSON, now: datetime
+) -> Violations:
     method, names = command["method"], dict.fromkeys(command["nodes"])
     yield from (("unknown-node", name) for name in names if name not in cluster.nodes)
-    going = [cluster.nodes[name] for name in names if name in cluster.nodes]
-    there = (pod for node in going for pod in node.pods.values())
-    evicted = [pod for pod in there if not (pod.is_fixed or pod.is_terminating)]
+    removed = [cluster.nodes[name] for name in names if name in cluster.nodes]
+    node_pods = (pod for node in removed for pod in node.pods.values())
+    evicted = [pod for pod in node_pods if not (pod.is_fixed or pod.is_terminating)]
     if method == "termination":
         yield from (("not-deleted", name) for name in names if name not in cluster.deleted)
     else:
-        for node in going:
-            yield from permission.protections(method, node, now)
-        yield from permission.node_budgets(method, going, now)
+        for node in removed:
+            yield from rules.check_protections(method, node, now)
+        yield from rules.check_node_budgets(method, removed, now)
     if method == "emptiness" and evicted:
         yield "not-empty", evicted[0].key
-    yield from permission.pod_budgets(command, evicted)
-    targets = {one["pod"]: one["to"] for one in command["moves"]}
+    yield from rules.check_pdbs(command, evicted)
+    targets = {entry["pod"]: entry["to"] for entry in command["moves"]}
     for new in command["replacements"]:
-        guests = [pod for pod in evicted if targets.get(pod.key) == new["name"]]
-        yield from _launch(cluster, new, guests)
-    yield from _moves(cluster, command, going, evicted)
-    come = filter(None, (cluster.nodes.get(new["name"]) for new in command["replacements"]))
-    prices = [*(one.price for one in going), *(one.price and -one.price for one in come)]
+        incoming = [pod for pod in evicted if targets.get(pod.key) == new["name"]]
+        yield from _check_launch(cluster, new, incoming)
+    yield from _check_moves(cluster, command, removed, evicted)
+    launched = filter(None, (cluster.nodes.get(new["name"]) for new in command["replacements"]))
+    prices = [
+        *(entry.price for entry in removed),
+        *(entry.price and -entry.price for entry in launched),
+    ]
     saving = sum(filter(None, prices)) if all(prices) else None
-    yield from _money("saving", command, saving)
+    yield from _check_amount("saving", command, saving)
     if method == "consolidation" and command["replacements"] and (saving or 0) <= 0:
         yield "no-gain", f"the replacement saves {saving}"
 
 
-def _launch(cluster: Cluster, new: JSON, guests: list[Pod]) -> Faults:
-    """The cloud may pick any of the types, so each must do; the plan goes on with the first."""
+def _check_launch(cluster: Cluster, new: JSON, incoming: list[Pod]) -> Violations:
+    """The cloud may pick any of the types, so each must fit. The plan assumes the first."""
     name, types = new["name"], new["instanceTypes"]
     template = cluster.template(new["provisioner"])
     if template is None or name in cluster.nodes or not set() < set(types) <= cluster.types.keys():
         yield "replacement", f"{name}: its provisioner or a type is unknown, or its name is taken"
         return
-    nodes = {kind: cluster.node_for(new, kind) for kind in types}
+    nodes = {kind: cluster.build_node(new, kind) for kind in types}
     for kind, node in nodes.items():
-        known = (one for one in dig(template, "requirements") if one["key"] in node.labels)
-        if not satisfies(node.labels, known):
+        requirements = (req for req in dig(template, "requirements") if req["key"] in node.labels)
+        if not satisfies(node.labels, requirements):
             yield "replacement", f"{new['provisioner']} does not allow {name} as {kind}"
-        if not (fits(guests, node) and all(pod.wants(node) for pod in guests)):
+        if not (fits(incoming, node) and all(pod.matches_node(node) for pod in incoming)):
             yield "instance-type", f"{name} as {kind} does not take its pods"
     first = nodes[types[0]]
     if _differs(new["pricePerHour"], first.price, 1e-6):
@@ -111,46 +133,54 @@ def _launch(cluster: Cluster, new: JSON, guests: list[Pod]) -> Faults:
     cluster.launch(first)
 
 
-def _moves(cluster: Cluster, command: JSON, going: list[Node], evicted: list[Pod]) -> Faults:
-    left = {(pod.key, pod.node.name): pod for pod in evicted if pod.node}
-    for gone in going:
-        cluster.remove(gone)
-    guests = [cluster.pods[one["pod"]] for one in command["reserved"]]
-    homes = [pod.node for pod in guests]
-    yield from _bindings(cluster, command["reserved"], _LATER)
-    placement = Placement(cluster)
+def _check_moves(
+    cluster: Cluster, command: JSON, removed: list[Node], evicted: list[Pod]
+) -> Violations:
+    unmoved = {(pod.key, pod.node.name): pod for pod in evicted if pod.node}
+    for removed_node in removed:
+        cluster.remove(removed_node)
+    reserved = [cluster.pods[entry["pod"]] for entry in command["reserved"]]
+    original_nodes = [pod.node for pod in reserved]
+    yield from _check_bindings(cluster, command["reserved"], _SKIPPED_FOR_RESERVATIONS)
+    scheduling = SchedulingRules(cluster)
     for move in command["moves"]:
-        pod, node = left.pop((move["pod"], move["from"]), None), cluster.nodes.get(move["to"])
-        words = f"{move['pod']} from {move['from']} to {move['to']}"
+        pod, node = unmoved.pop((move["pod"], move["from"]), None), cluster.nodes.get(move["to"])
+        message = f"{move['pod']} from {move['from']} to {move['to']}"
         if pod is None or not pod.owner:
-            yield "no-successor", words
+            yield "no-successor", message
         elif node is None:
-            yield "unknown-node", words
+            yield "unknown-node", message
         else:
-            yield from ((rule, words) for rule in placement.broken(pod, node))
+            yield from ((rule, message) for rule in scheduling.find_violations(pod, node))
             cluster.bind(pod, node)
-    for guest, home in zip(guests, homes, strict=True):
-        cluster.bind(guest, home)
-    risks = {(one["pod"], one["kind"]) for one in command["risks"]}
-    for pod in left.values():
+    for reserved_pod, original in zip(reserved, original_nodes, strict=True):
+        cluster.bind(reserved_pod, original)
+    risks = {(entry["pod"], entry["kind"]) for entry in command["risks"]}
+    for pod in unmoved.values():
         may_be_lost = not pod.owner or command["method"] == "termination"
         if not (may_be_lost and (pod.key, "no-place" if pod.owner else "naked-pod") in risks):
             yield "forgotten-pod", pod.key
 
 
-def _totals(cluster: Cluster, said: JSON) -> Faults:
-    prices = [one.price for one in cluster.nodes.values()]
-    if (said["nodes"], said["unpricedNodes"]) != (len(prices), prices.count(None)):
+def _check_totals(cluster: Cluster, reported: JSON) -> Violations:
+    prices = [node.price for node in cluster.nodes.values()]
+    if (reported["nodes"], reported["unpricedNodes"]) != (len(prices), prices.count(None)):
         yield "node-count", f"there are {len(prices)} nodes, {prices.count(None)} without a price"
-    yield from _money("price", said, None if set(prices) == {None} else sum(filter(None, prices)))
+    yield from _check_amount(
+        "price", reported, None if set(prices) == {None} else sum(filter(None, prices))
+    )
 
 
-def _money(what: str, said: JSON, usd_per_h: float | None) -> Faults:
+def _check_amount(rule: str, reported: JSON, usd_per_h: float | None) -> Violations:
     for period, hours, rounding in (("Hour", 1, 1e-6), ("Month", HOURS_PER_MONTH, 0.01)):
-        field, found = f"{what}Per{period}", usd_per_h and usd_per_h * hours
-        if _differs(said[field], found, rounding):
-            yield what, f"{field} is {found}, not {said[field]}"
+        field, actual = f"{rule}Per{period}", usd_per_h and usd_per_h * hours
+        if _differs(reported[field], actual, rounding):
+            yield rule, f"{field} is {actual}, not {reported[field]}"
 
 
-def _differs(said: float | None, found: float | None, rounding: float) -> bool:
-    return said != found if said is None or found is None else abs(said - found) > rounding
+def _differs(reported: float | None, actual: float | None, rounding: float) -> bool:
+    return (
+        reported != actual
+        if reported is None or actual is None
+        else abs(reported - actual) > rounding
+    )

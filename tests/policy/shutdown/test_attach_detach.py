@@ -1,4 +1,4 @@
-"""Attach-detach bookkeeping and texts, and the non-graceful decisions on arbitrary states."""
+"""Tests attach-detach state and messages, and non-graceful decisions on arbitrary states."""
 
 from __future__ import annotations
 
@@ -8,16 +8,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from unmoor.model import names
-from unmoor.model.base import Condition, ObjectMeta, key_of
+from unmoor.model.base import Condition, ObjectMeta, parse_key
 from unmoor.model.node import Node, NodeSpec, NodeStatus
 from unmoor.model.pod import Pod, PodSpec, PodStatus
 from unmoor.model.taint import Taint
 from unmoor.policy.shutdown import attach_detach, pod_gc
-from unmoor.policy.shutdown.attach_detach import Attachable, Attached, Detach, decide
+from unmoor.policy.shutdown.attach_detach import (
+    AttachableVolume,
+    AttachmentState,
+    DetachDecision,
+    decide_detach,
+)
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.sim.virtual import EPOCH
 
-VOLUME = Attachable("v", "driver", "handle")
+VOLUME = AttachableVolume("v", "driver", "handle")
 
 
 @pytest.mark.parametrize(
@@ -33,24 +38,29 @@ VOLUME = Attachable("v", "driver", "handle")
         ("unmount mount", (True, None)),
     ],
 )
-def test_bookkeeping(steps: str, expected: tuple[bool, float | None]) -> None:
-    one = Attached(VOLUME)
+def test_attachment_state_transitions(steps: str, expected: tuple[bool, float | None]) -> None:
+    attachment = AttachmentState(VOLUME)
     for now, step in enumerate(steps.split(), start=1):
-        one = {
-            "mount": one.seen_on(Node(status=NodeStatus(volumes_in_use=(VOLUME.unique_name,)))),
-            "unmount": one.seen_on(Node()),
-            "request": one.undesired(now),
-            "unreport": one.unreported(),
-            "desire": one.desired(is_attached=True),
+        attachment = {
+            "mount": attachment.with_node_status(
+                Node(status=NodeStatus(volumes_in_use=(VOLUME.unique_name,)))
+            ),
+            "unmount": attachment.with_node_status(Node()),
+            "request": attachment.mark_undesired(now),
+            "unreport": attachment.mark_unreported(),
+            "desire": attachment.mark_desired(is_attached=True),
         }[step]
 
-    assert (one.is_mounted, one.detach_requested_at) == expected
+    assert (attachment.is_mounted, attachment.detach_requested_at) == expected
 
 
-def test_ad_15_exactly_six_minutes_are_not_a_timeout() -> None:
-    one, options = Attached(VOLUME).undesired(0), ControllerManagerOptions()
+def test_ad_15_timeout_needs_more_than_six_minutes() -> None:
+    attachment, options = AttachmentState(VOLUME).mark_undesired(0), ControllerManagerOptions()
 
-    assert [decide(one, None, at, options) for at in (360, 360.001)] == ["wait", "timeout"]
+    assert [decide_detach(attachment, None, at, options) for at in (360, 360.001)] == [
+        "wait",
+        "timeout",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -63,17 +73,19 @@ def test_ad_15_exactly_six_minutes_are_not_a_timeout() -> None:
     ],
 )
 def test_multi_attach_messages(users: str, text: str) -> None:
-    said = attach_detach.multi_attach_message("volume-name", "ns1", [*map(key_of, users.split())])
+    message = attach_detach.format_multi_attach_error(
+        "volume-name", "ns1", [*map(parse_key, users.split())]
+    )
 
-    assert said == f'Multi-Attach error for volume "volume-name" Volume is already {text}'
+    assert message == f'Multi-Attach error for volume "volume-name" Volume is already {text}'
 
 
 @pytest.mark.parametrize("field", ["containerStatuses", "initContainerStatuses"])
 @pytest.mark.parametrize("state", ["running", "waiting", "terminated"])
-def test_a_terminating_pod_wants_its_volumes_while_a_container_runs(field: str, state: str) -> None:
+def test_terminating_pod_needs_volumes_while_container_runs(field: str, state: str) -> None:
     body = {"metadata": {"deletionTimestamp": EPOCH}, "status": {field: [{"state": {state: {}}}]}}
 
-    assert attach_detach.wants_volumes(msgspec.convert(body, Pod)) is (state == "running")
+    assert attach_detach.needs_volumes(msgspec.convert(body, Pod)) is (state == "running")
 
 
 TAINTS = st.builds(Taint, key=st.just(names.OUT_OF_SERVICE), effect=st.text(max_size=2))
@@ -103,31 +115,35 @@ OPTIONS = st.builds(
 
 
 @given(NODES, st.floats(), OPTIONS)
-def test_a_mounted_volume_goes_only_by_taint_or_timeout(
+def test_mounted_volume_detaches_only_by_taint_or_timeout(
     node: Node | None, now: float, options: ControllerManagerOptions
 ) -> None:
     is_tainted = node and node.spec.taints and options.node_out_of_service_volume_detach
-    if decide(Attached(VOLUME).undesired(0), node, now, options) != Detach.WAIT and not is_tainted:
+    if (
+        decide_detach(AttachmentState(VOLUME).mark_undesired(0), node, now, options)
+        != DetachDecision.WAIT
+        and not is_tainted
+    ):
         assert now > 360
         assert not options.disable_force_detach_on_timeout
         assert node is None or not node.is_ready
 
 
 @given(st.lists(PODS, max_size=5), NODES, st.integers(-1, 3), OPTIONS)
-def test_the_pod_gc_spares_live_pods(
+def test_pod_gc_never_deletes_live_pods(
     pods: list[Pod], node: Node | None, threshold: int, options: ControllerManagerOptions
 ) -> None:
-    chosen = pod_gc.over_threshold(pods, threshold)
+    chosen = pod_gc.select_over_threshold(pods, threshold)
 
     assert all(pod.is_terminal for pod in chosen)
     assert not chosen or sum(pod.is_terminal for pod in pods) - len(chosen) >= threshold > 0
     for pod in pods:
-        if node and pod_gc.reason_for(pod, node, options):
+        if node and pod_gc.get_gc_reason(pod, node, options):
             assert (pod.is_deleting, node.is_ready, len(node.spec.taints)) == (True, False, 1)
 
 
 @given(st.sampled_from(["", "kubernetes.io/csi/"]), st.text("a^/"))
-def test_any_volume_name_is_read_back_or_left_alone(prefix: str, rest: str) -> None:
-    found = attach_detach.from_unique_name(prefix + rest)
+def test_unique_volume_name_round_trips_or_is_ignored(prefix: str, suffix: str) -> None:
+    volume = attach_detach.from_unique_name(prefix + suffix)
 
-    assert found is None or found.unique_name == prefix + rest
+    assert volume is None or volume.unique_name == prefix + suffix

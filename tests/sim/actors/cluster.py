@@ -1,4 +1,4 @@
-"""An embedded cluster in virtual time with just the actors that a test names."""
+"""An embedded cluster in virtual time that runs only the controllers a test names."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.runtime.ports import Api, ApiError, DeleteOptions, Query
 from unmoor.sim import virtual
-from unmoor.sim.actors.actor import Actor, Stage
-from unmoor.sim.actors.kubelet import HOLLOW
-from unmoor.sim.apiserver import EASY, Manners, Server
+from unmoor.sim.actors.actor import ControllerContext, SimController
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL
+from unmoor.sim.apiserver import LENIENT, ApiServer, ServerFeatures
 from unmoor.sim.direct import DirectApi
 
 P = ParamSpec("P")
-TYPES_BY_NAME = {one.name: one for one in ec2_types()}
-PATIENCE_S = 3600.0
-LOOK_AGAIN_S = 0.25
+TYPES_BY_NAME = {instance_type.name: instance_type for instance_type in ec2_types()}
+DEFAULT_TIMEOUT_S = 3600.0
+POLL_INTERVAL_S = 0.25
 
 
 def in_virtual_time(test: Callable[P, Awaitable[None]]) -> Callable[P, None]:
-    """Run a test's coroutine on the loop that jumps."""
+    """Run an async test in virtual time."""
 
     @functools.wraps(test)
     def run(*args: P.args, **kwargs: P.kwargs) -> None:
@@ -43,27 +43,27 @@ def in_virtual_time(test: Callable[P, Awaitable[None]]) -> Callable[P, None]:
 
 
 class Cluster:
-    """What a test does to the cluster, and what it sees."""
+    """Actions and queries for a controller test."""
 
     def __init__(
         self,
         seed: int = 0,
         wrap: Callable[[Api, virtual.VirtualClock], Api] | None = None,
         *,
-        at_once: int = 1,
-        manners: Manners = EASY,
+        workers: int = 1,
+        features: ServerFeatures = LENIENT,
     ) -> None:
         self.clock = virtual.VirtualClock()
-        self.server = Server(clock=self.clock.wall, seed=seed, manners=manners)
+        self.server = ApiServer(clock=self.clock.wall, seed=seed, features=features)
         self.api: Api = DirectApi(self.server)
-        over = wrap(self.api, self.clock) if wrap else self.api
-        self.stage = Stage(over, self.clock, Random(seed), at_once=at_once)
+        wrapped = wrap(self.api, self.clock) if wrap else self.api
+        self.ctx = ControllerContext(wrapped, self.clock, Random(seed), workers=workers)
         self.cloud = SimulatedCloud(self.api)
 
     @asynccontextmanager
-    async def playing(self, *actors: Actor) -> AsyncIterator[None]:
-        """With these actors on stage. What they crashed of is heard at the end."""
-        task = asyncio.create_task(self.stage.run(actors))
+    async def run_controllers(self, *controllers: SimController) -> AsyncIterator[None]:
+        """Run these controllers; a crash is re-raised on exit."""
+        task = asyncio.create_task(self.ctx.run(controllers))
         try:
             yield
         finally:
@@ -80,13 +80,13 @@ class Cluster:
         """Let virtual time pass."""
         await self.clock.sleep(seconds)
 
-    async def until(self, probe: Callable[[], Any], within_s: float = PATIENCE_S) -> Any:
-        """Wait until ``probe`` is true-ish; return what it said."""
+    async def until(self, probe: Callable[[], Any], within_s: float = DEFAULT_TIMEOUT_S) -> Any:
+        """Wait until ``probe`` is truthy, and return its value."""
         deadline = self.now_s + within_s
-        while not (answer := probe()):
-            assert self.now_s < deadline, f"still {answer!r} after {within_s} s"
-            await self.wait(LOOK_AGAIN_S)
-        return answer
+        while not (value := probe()):
+            assert self.now_s < deadline, f"still {value!r} after {within_s} s"
+            await self.wait(POLL_INTERVAL_S)
+        return value
 
     async def create(self, resource: Resource[Any], name: str, spec: JSON, **metadata: Any) -> JSON:
         namespace = "default" if resource.is_namespaced else ""
@@ -95,22 +95,22 @@ class Cluster:
         return await self.api.create(resource.ref(name, namespace), {**body, "spec": spec})
 
     async def add_node(self, name: str, cpu: str = "4", **labels: str) -> None:
-        """A node that the hollow kubelets play, ready from the start."""
-        room = {"cpu": cpu, "memory": "16Gi", "pods": "20"}
+        """Create a ready hollow node."""
+        capacity = {"cpu": cpu, "memory": "16Gi", "pods": "20"}
         await self.api.create(
             kinds.NODES.ref(name),
             {
                 "apiVersion": "v1",
                 "kind": "Node",
-                "metadata": {"name": name, "labels": {HOLLOW: "true", **labels}},
+                "metadata": {"name": name, "labels": {HOLLOW_LABEL: "true", **labels}},
                 "status": {
-                    "capacity": room,
-                    "allocatable": room,
+                    "capacity": capacity,
+                    "allocatable": capacity,
                     "conditions": [{"type": "Ready", "status": "True"}],
                 },
             },
         )
-        # The server marks every new node not ready; this one is past that.
+        # The server adds the not-ready taint to every new node.
         await self.patch(kinds.NODES.ref(name), {"spec": {"taints": None}})
 
     async def add_pod(self, name: str, node: str = "", app: str = "", **options: Any) -> None:
@@ -132,26 +132,26 @@ class Cluster:
 
     def status(self, resource: Resource[Any], name: str) -> JSON:
         namespace = "default" if resource.is_namespaced else ""
-        found: JSON = (self.find(resource.ref(name, namespace)) or {}).get("status") or {}
-        return found
+        status: JSON = (self.find(resource.ref(name, namespace)) or {}).get("status") or {}
+        return status
 
     def node(self, name: str) -> Node | None:
-        return self.stage.store.node(name)
+        return self.ctx.store.node(name)
 
     def pod(self, name: str) -> Pod | None:
-        return self.stage.store.get(kinds.PODS, name, "default")
+        return self.ctx.store.get(kinds.PODS, name, "default")
 
     def pods(self, app: str = "") -> Sequence[Pod]:
         return [
             pod
-            for pod in self.stage.store.sorted(kinds.PODS)
+            for pod in self.ctx.store.sorted(kinds.PODS)
             if not app or pod.metadata.labels.get("app") == app
         ]
 
     def running(self, app: str) -> list[str]:
         return [pod.name for pod in self.pods(app) if pod.is_ready and not pod.is_deleting]
 
-    async def listed(self, resource: Resource[Any], labels: str = "") -> Sequence[Any]:
+    async def list_objects(self, resource: Resource[Any], labels: str = "") -> Sequence[Any]:
         return (await self.api.list(resource, Query(labels=labels))).items
 
 

@@ -1,6 +1,6 @@
-"""Nodes with attachable volumes and the out-of-service taint, on any API server.
+"""Setup for attachable volumes and the out-of-service taint, on any API server.
 
-Also an API that records and fails requests, for the actors that deal with them.
+Also an API that records requests and can fail them.
 """
 
 from __future__ import annotations
@@ -17,25 +17,29 @@ from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.ports import Api, ApiError
 from unmoor.sim import manifests
 from unmoor.sim.actors.actor import CONFLICT
-from unmoor.sim.actors.kubelet import HOLLOW
-from unmoor.sim.apiserver import Server
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL
+from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.direct import DirectApi
 
 FOREVER_S = 1e7
 
 
 class RecordingApi(DirectApi):
-    """``failing``: status codes by (verb, kind). ``stalled``: kinds whose changes never arrive."""
+    """``failing``: status codes by (verb, kind). ``stalled``: kinds whose watches hang."""
 
-    def __init__(self, server: Server) -> None:
+    def __init__(self, server: ApiServer) -> None:
         super().__init__(server)
         self.requests: list[tuple[str, Ref]] = []
         self.failing: dict[tuple[str, str], int] = {}
         self.stalled: set[str] = set()
 
     def names(self, verb: str, kind: str) -> list[str]:
-        """The objects of the requests that were let through, in order."""
-        return [ref.name for said, ref in self.requests if (said, ref.kind) == (verb, kind)]
+        """Return the object names of the successful requests, in order."""
+        return [
+            ref.name
+            for request_verb, ref in self.requests
+            if (request_verb, ref.kind) == (verb, kind)
+        ]
 
     def _record(self, verb: str, ref: Ref) -> Ref:
         if code := self.failing.get((verb, ref.kind)):
@@ -46,40 +50,47 @@ class RecordingApi(DirectApi):
     async def get(self, ref: Ref) -> JSON:
         return await super().get(self._record("get", ref))
 
-    async def create(self, ref: Ref, body: JSON, **more: Any) -> JSON:
-        return await super().create(self._record("create", ref), body, **more)
+    async def create(self, ref: Ref, body: JSON, **options: Any) -> JSON:
+        return await super().create(self._record("create", ref), body, **options)
 
-    async def patch(self, ref: Ref, body: Any, **more: Any) -> JSON:
-        return await super().patch(self._record("patch", ref), body, **more)
+    async def patch(self, ref: Ref, body: Any, **options: Any) -> JSON:
+        return await super().patch(self._record("patch", ref), body, **options)
 
-    async def delete(self, ref: Ref, *args: Any, **more: Any) -> JSON:
-        return await super().delete(self._record("delete", ref), *args, **more)
+    async def delete(self, ref: Ref, *args: Any, **options: Any) -> JSON:
+        return await super().delete(self._record("delete", ref), *args, **options)
 
-    async def watch(self, resource: Any, *args: Any, **more: Any) -> AsyncIterator[Any]:
-        async for event in super().watch(resource, *args, **more):
+    async def watch(self, resource: Any, *args: Any, **options: Any) -> AsyncIterator[Any]:
+        async for event in super().watch(resource, *args, **options):
             if resource.kind in self.stalled:
                 await asyncio.Event().wait()
             yield event
 
 
 class RecordedCluster(Cluster):
-    """``options`` are the controller manager's; ``sent`` and ``events`` are what actors did."""
+    """Records the controllers' requests (``sent``) and events. ``options`` are their flags."""
 
     def __init__(self, **options: Any) -> None:
         super().__init__(wrap=lambda *_: RecordingApi(self.server))
-        assert isinstance(self.stage.api, RecordingApi)
-        self.sent = self.stage.api
+        assert isinstance(self.ctx.api, RecordingApi)
+        self.sent = self.ctx.api
         self.events: list[Publish] = []
-        self.stage.tell = self.events.append
-        self.stage.options = ControllerManagerOptions(**options)
+        self.ctx.record_event = self.events.append
+        self.ctx.options = ControllerManagerOptions(**options)
 
-    def counted(self, metric: str) -> dict[str, int]:
-        """A counter by its last label, which is ``reason``."""
-        return {k.split('"')[-2]: n for k, n in self.stage.metrics.items() if k.startswith(metric)}
+    def counts_by_reason(self, metric: str) -> dict[str, int]:
+        """Return a counter's values by its last label, ``reason``."""
+        return {
+            series.split('"')[-2]: count
+            for series, count in self.ctx.metrics.items()
+            if series.startswith(metric)
+        }
 
     def attached_to(self) -> list[str]:
         """The node of each VolumeAttachment."""
-        return sorted(one["spec"]["nodeName"] for one in self.server.list(kinds.ATTACHMENTS).items)
+        return sorted(
+            attachment["spec"]["nodeName"]
+            for attachment in self.server.list(kinds.ATTACHMENTS).items
+        )
 
     async def set_ready(self, node: str, status: str | None) -> None:
         conditions = [{"type": "Ready", "status": status}] if status else None
@@ -89,36 +100,42 @@ class RecordedCluster(Cluster):
 async def add_node(api: Api, name: str, **labels: str) -> None:
     """A ready hollow node with the CSI driver, whose volumes the controller manages."""
     managed = {names.CONTROLLER_MANAGED_ATTACH: "true"}
-    ref, body = manifests.make(
-        kinds.NODES, name, labels={HOLLOW: "true", **labels}, annotations=managed
+    ref, body = manifests.manifest(
+        kinds.NODES, name, labels={HOLLOW_LABEL: "true", **labels}, annotations=managed
     )
-    room = {"cpu": "4", "memory": "16Gi", "pods": "20"}
+    capacity = {"cpu": "4", "memory": "16Gi", "pods": "20"}
     ready = [{"type": "Ready", "status": "True"}]
     await api.create(
-        ref, body | {"status": {"capacity": room, "allocatable": room, "conditions": ready}}
+        ref, body | {"status": {"capacity": capacity, "allocatable": capacity, "conditions": ready}}
     )
     drivers = [{"name": manifests.CSI_DRIVER, "nodeID": name}]
-    await api.create(*manifests.make(kinds.CSI_NODES, name, {"drivers": drivers}))
+    await api.create(*manifests.manifest(kinds.CSI_NODES, name, {"drivers": drivers}))
 
 
 async def add_volume(api: Api, name: str, claim: str, mode: str = "ReadWriteOnce") -> None:
     """A CSI volume, and a claim in ``default`` that names it."""
-    size, both = {"storage": "1Gi"}, {"accessModes": [mode], "storageClassName": ""}
+    size, common = {"storage": "1Gi"}, {"accessModes": [mode], "storageClassName": ""}
     csi = {"driver": manifests.CSI_DRIVER, "volumeHandle": f"vol-{name}"}
-    await api.create(*manifests.make(kinds.VOLUMES, name, {**both, "capacity": size, "csi": csi}))
-    spec = {**both, "volumeName": name, "resources": {"requests": size}}
-    await api.create(*manifests.make(kinds.CLAIMS, claim, spec, "default"))
+    await api.create(
+        *manifests.manifest(kinds.VOLUMES, name, {**common, "capacity": size, "csi": csi})
+    )
+    spec = {**common, "volumeName": name, "resources": {"requests": size}}
+    await api.create(*manifests.manifest(kinds.CLAIMS, claim, spec, "default"))
 
 
 async def set_taint(api: Api, name: str, effect: str | None, value: str = "nodeshutdown") -> None:
     """Add the out-of-service taint with an effect, or remove it."""
     node = await api.get(kinds.NODES.ref(name))
-    taints = [one for one in node["spec"].get("taints", ()) if one["key"] != names.OUT_OF_SERVICE]
+    taints = [
+        taint for taint in node["spec"].get("taints", ()) if taint["key"] != names.OUT_OF_SERVICE
+    ]
     if effect:
         taints.append({"key": names.OUT_OF_SERVICE, "value": value, "effect": effect})
-    seen = {"resourceVersion": node["metadata"]["resourceVersion"]}
+    precondition = {"resourceVersion": node["metadata"]["resourceVersion"]}
     try:
-        await api.patch(kinds.NODES.ref(name), {"metadata": seen, "spec": {"taints": taints}})
+        await api.patch(
+            kinds.NODES.ref(name), {"metadata": precondition, "spec": {"taints": taints}}
+        )
     except ApiError as error:
         if error.code != CONFLICT:
             raise

@@ -2,35 +2,35 @@ import pytest
 
 from tests.sim.actors.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
 from unmoor.model.base import JSON
-from unmoor.model.kinds import BUDGETS, DEPLOYMENTS, PODS
+from unmoor.model.kinds import DEPLOYMENTS, PDBS, PODS
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.actors.actor import Actor
-from unmoor.sim.actors.budgets import Budgets
-from unmoor.sim.actors.deployments import Deployments, ReplicaSets
+from unmoor.sim.actors.actor import SimController
+from unmoor.sim.actors.budgets import PdbController
+from unmoor.sim.actors.deployments import DeploymentController, ReplicaSetController
 from unmoor.sim.actors.kubelet import READY, STOP_SECONDS, HollowKubelets
-from unmoor.sim.actors.scheduler import Scheduler
+from unmoor.sim.actors.scheduler import SimScheduler
 
 
-def cast(cluster: Cluster) -> tuple[Actor, ...]:
-    stage = cluster.stage
+def components(cluster: Cluster) -> tuple[SimController, ...]:
+    ctx = cluster.ctx
     return (
-        HollowKubelets(stage, TYPES_BY_NAME),
-        Scheduler(stage),
-        Deployments(stage),
-        ReplicaSets(stage),
-        Budgets(stage),
+        HollowKubelets(ctx, TYPES_BY_NAME),
+        SimScheduler(ctx),
+        DeploymentController(ctx),
+        ReplicaSetController(ctx),
+        PdbController(ctx),
     )
 
 
 def counts(cluster: Cluster) -> tuple[int, ...]:
     """(expected, healthy, desired, allowed)."""
-    status = cluster.status(BUDGETS, "web")
+    status = cluster.status(PDBS, "web")
     fields = ("expectedPods", "currentHealthy", "desiredHealthy", "disruptionsAllowed")
     return tuple(status.get(field, -1) for field in fields)
 
 
 async def evict(cluster: Cluster, name: str) -> int:
-    """The code that the server answers with."""
+    """Evict a pod and return the status code."""
     ref = PODS.ref(name, "default")
     body = {
         "apiVersion": "policy/v1",
@@ -44,7 +44,7 @@ async def evict(cluster: Cluster, name: str) -> int:
     return 201
 
 
-def budget(**spec: object) -> JSON:
+def pdb_spec(**spec: object) -> JSON:
     return {"selector": {"matchLabels": {"app": "web"}}, **spec}
 
 
@@ -61,11 +61,11 @@ def budget(**spec: object) -> JSON:
     ],
 )
 @in_virtual_time
-async def test_what_a_budget_counts(spec: JSON, expected: tuple[int, ...]) -> None:
+async def test_pdb_status_counts(spec: JSON, expected: tuple[int, ...]) -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
-        await cluster.create(BUDGETS, "web", budget(**spec))
+        await cluster.create(PDBS, "web", pdb_spec(**spec))
         await cluster.create(DEPLOYMENTS, "web", workload("web", 5))
         await cluster.until(lambda: len(cluster.running("web")) == 5)
         await cluster.wait(1)
@@ -74,23 +74,23 @@ async def test_what_a_budget_counts(spec: JSON, expected: tuple[int, ...]) -> No
 
 
 @in_virtual_time
-async def test_a_budget_without_pods_allows_nothing() -> None:
+async def test_pdb_without_pods_allows_no_disruptions() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        await cluster.create(BUDGETS, "web", budget(maxUnavailable=3))
+    async with cluster.run_controllers(*components(cluster)):
+        await cluster.create(PDBS, "web", pdb_spec(maxUnavailable=3))
         await cluster.wait(1)
 
         assert counts(cluster) == (0, 0, 0, 0)
-        assert cluster.status(BUDGETS, "web")["observedGeneration"] == 1
+        assert cluster.status(PDBS, "web")["observedGeneration"] == 1
 
 
 @in_virtual_time
 async def test_a_pod_without_an_owner_is_not_expected() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.add_pod("web", "a")
-        await cluster.create(BUDGETS, "web", budget(maxUnavailable=0))
+        await cluster.create(PDBS, "web", pdb_spec(maxUnavailable=0))
         await cluster.until(lambda: cluster.running("web"))
         await cluster.wait(1)
 
@@ -100,24 +100,26 @@ async def test_a_pod_without_an_owner_is_not_expected() -> None:
 @in_virtual_time
 async def test_a_pod_that_is_not_ready_is_not_healthy() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DEPLOYMENTS, "web", workload("web", 2, annotations={READY: "false"}))
-        await cluster.create(BUDGETS, "web", budget(maxUnavailable=1))
+        await cluster.create(PDBS, "web", pdb_spec(maxUnavailable=1))
         await cluster.wait(60)
 
         assert counts(cluster) == (2, 0, 1, 0)
 
 
 @in_virtual_time
-async def test_evictions_use_a_budget_up_and_replacements_fill_it_again() -> None:
+async def test_evictions_consume_the_pdb_and_replacement_pods_restore_it() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         slow = workload("web", 3, annotations={STOP_SECONDS: "25"})
         await cluster.create(DEPLOYMENTS, "web", slow)
-        await cluster.create(BUDGETS, "web", budget(maxUnavailable=1))
-        first, second, _ = await cluster.until(lambda: len(r := cluster.running("web")) == 3 and r)
+        await cluster.create(PDBS, "web", pdb_spec(maxUnavailable=1))
+        first, second, _ = await cluster.until(
+            lambda: len(running := cluster.running("web")) == 3 and running
+        )
         await cluster.wait(1)
 
         assert await evict(cluster, first) == 201
@@ -127,23 +129,25 @@ async def test_evictions_use_a_budget_up_and_replacements_fill_it_again() -> Non
         await cluster.until(lambda: counts(cluster) == (3, 3, 2, 1))
         assert await evict(cluster, second) == 201
         await cluster.until(lambda: len(cluster.pods("web")) == 3)
-        assert cluster.status(BUDGETS, "web").get("disruptedPods", {}) == {}
+        assert cluster.status(PDBS, "web").get("disruptedPods", {}) == {}
 
 
 @in_virtual_time
-async def test_an_admitted_eviction_that_nobody_carries_out_expires() -> None:
+async def test_disrupted_pods_entry_expires_if_the_pod_is_not_deleted() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DEPLOYMENTS, "web", workload("web", 2))
-        await cluster.create(BUDGETS, "web", budget(maxUnavailable=1))
-        (name, _) = await cluster.until(lambda: len(r := cluster.running("web")) == 2 and r)
+        await cluster.create(PDBS, "web", pdb_spec(maxUnavailable=1))
+        (name, _) = await cluster.until(
+            lambda: len(running := cluster.running("web")) == 2 and running
+        )
         await cluster.wait(1)
         admitted = {"disruptedPods": {name: "2026-01-05T08:00:10Z"}, "disruptionsAllowed": 0}
-        await cluster.patch(BUDGETS.ref("web", "default"), {"status": admitted}, "status")
+        await cluster.patch(PDBS.ref("web", "default"), {"status": admitted}, "status")
         await cluster.wait(1)
         assert counts(cluster) == (2, 1, 1, 0)
 
         await cluster.wait(150)
         assert counts(cluster) == (2, 2, 1, 1)
-        assert cluster.status(BUDGETS, "web").get("disruptedPods", {}) == {}
+        assert cluster.status(PDBS, "web").get("disruptedPods", {}) == {}

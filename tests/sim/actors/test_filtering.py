@@ -1,52 +1,63 @@
-"""Asking once per class of nodes gives what asking the oracle about every node gives."""
+"""Filtering once per class of nodes matches the reference filters on every node."""
 
 import pytest
 
-from tests.sim.clusters.worlds import decoded, generate
+from tests.sim.clusters.worlds import decode_objects, generate
 from unmoor.engine import oracle
-from unmoor.engine.company import company_of
-from unmoor.engine.scheduler.filtering import refusals_at, refusals_of, takers
-from unmoor.engine.scheduler.floor import Floor, Usage
-from unmoor.engine.scheduler.placing import musts_of
-from unmoor.engine.wish import levels_of, wish_of
+from unmoor.engine.company import build_topology
+from unmoor.engine.scheduler.filtering import feasible_nodes, filter_all_nodes, filter_one_node
+from unmoor.engine.scheduler.floor import Cache, SchedulerPodCache
+from unmoor.engine.scheduler.placing import build_required_pod_info
+from unmoor.engine.wish import build_pod_info, max_relaxation
 from unmoor.model import kinds
 from unmoor.model.snapshot import View
-from unmoor.sim.clusters.mix import Mix, hard
+from unmoor.sim.clusters.mix import ClusterProfile, hard_profile
 
 
-def view_of(mix: Mix) -> View:
-    objects = generate(mix)
-    known = sorted({ref.kind for ref, _ in objects} & kinds.KINDS.keys())
-    return View.of(*(one for kind in known for one in decoded(objects, kinds.KINDS[kind])))
+def build_view(profile: ClusterProfile) -> View:
+    objects = generate(profile)
+    present = sorted({ref.kind for ref, _ in objects} & kinds.KINDS.keys())
+    return View.from_objects(
+        *(obj for kind in present for obj in decode_objects(objects, kinds.KINDS[kind]))
+    )
 
 
-def test_a_wish_is_kept_for_one_view_only() -> None:
-    view, usage = view_of(Mix(seed=1, nodes=20)), Usage()
-    pods, without_claims = view.sorted(kinds.PODS), View.of()
-    assert any(musts_of(pod, view) != musts_of(pod, without_claims) for pod in pods)
+def test_pod_info_is_cached_per_view() -> None:
+    view, usage = build_view(ClusterProfile(seed=1, nodes=20)), SchedulerPodCache()
+    pods, without_claims = view.sorted(kinds.PODS), View.from_objects()
+    assert any(
+        build_required_pod_info(pod, view) != build_required_pod_info(pod, without_claims)
+        for pod in pods
+    )
 
-    for seen in (view, view, without_claims):
+    for current in (view, view, without_claims):
         for pod in pods:
-            assert usage.wish_of(pod, seen) == musts_of(pod, seen)
-            assert usage.wish_of(pod, seen, 0) == wish_of(pod, seen, 0, has_soft_taints=True)
+            assert usage.get_pod_info(pod, current) == build_required_pod_info(pod, current)
+            assert usage.get_pod_info(pod, current, 0) == build_pod_info(
+                pod, current, 0, has_soft_taints=True
+            )
 
 
-@pytest.mark.parametrize("mix", [*map(hard, range(12)), Mix(seed=1, nodes=20)])
-def test_every_node_refuses_as_the_oracle_says(mix: Mix) -> None:
-    view = view_of(mix)
-    floor = Floor(view)
+@pytest.mark.parametrize(
+    "profile", [*map(hard_profile, range(12)), ClusterProfile(seed=1, nodes=20)]
+)
+def test_filter_results_match_the_reference(profile: ClusterProfile) -> None:
+    view = build_view(profile)
+    cache = Cache(view)
     for pod in view.sorted(kinds.PODS):
-        floor.forget(pod.node_name)
-        floor.refresh(())
-        sites = list(floor.sites.values())
-        for level in range(levels_of(pod) + 1):
-            wish = wish_of(pod, view, level)
-            company = company_of(wish, view, sites, {})
-            expected = {one: oracle.standing_refusals(wish, company, one) for one in sites}
+        cache.invalidate(pod.node_name)
+        cache.refresh(())
+        nodes = list(cache.nodes.values())
+        for relaxation in range(max_relaxation(pod) + 1):
+            pod_info = build_pod_info(pod, view, relaxation)
+            topology = build_topology(pod_info, view, nodes, {})
+            expected = {
+                node: oracle.filter_existing_node(pod_info, topology, node) for node in nodes
+            }
 
-            for site, found in zip(sites, refusals_of(wish, floor), strict=True):
-                assert [one.constraint for one in found] == [
-                    one.constraint for one in expected[site]
+            for node, failures in zip(nodes, filter_all_nodes(pod_info, cache), strict=True):
+                assert [failure.constraint for failure in failures] == [
+                    failure.constraint for failure in expected[node]
                 ]
-            assert takers(wish, floor) == [one for one in sites if not expected[one]]
-            assert refusals_at(wish, floor, sites[-1].name) == expected[sites[-1]]
+            assert feasible_nodes(pod_info, cache) == [node for node in nodes if not expected[node]]
+            assert filter_one_node(pod_info, cache, nodes[-1].name) == expected[nodes[-1]]

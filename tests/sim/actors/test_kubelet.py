@@ -15,28 +15,28 @@ from unmoor.sim.actors.kubelet import (
     HollowKubelets,
     KubeletDelays,
 )
-from unmoor.sim.actors.machines import MachineDelays, Machines
+from unmoor.sim.actors.machines import InstanceController, InstanceDelays
 from unmoor.sim.faults import ApiFaults, FaultyApi
 
 FIXED = KubeletDelays(boot_s=(30, 30), ready_s=(10, 10), start_s=(3, 3), stop_s=(2, 2))
-AT_ONCE = MachineDelays(launch_s=(0, 0), shut_down_s=(5, 5))
+INSTANT_LAUNCH = InstanceDelays(launch_s=(0, 0), shut_down_s=(5, 5))
 
 
 def kubelets(cluster: Cluster, delays: KubeletDelays = FIXED) -> HollowKubelets:
-    return HollowKubelets(cluster.stage, TYPES_BY_NAME, delays)
+    return HollowKubelets(cluster.ctx, TYPES_BY_NAME, delays)
 
 
 async def boot(cluster: Cluster) -> str:
-    made = await cluster.cloud.create(
+    instance = await cluster.cloud.create(
         LaunchRequest(token="t", cluster="c", machine="m", labels={"team": "shop"})
     )
-    return made.provider_id.rpartition("/")[2]
+    return instance.provider_id.rpartition("/")[2]
 
 
 def renewed_at(cluster: Cluster, name: str) -> datetime:
-    found = cluster.find(LEASES.ref(name, names.NODE_LEASES))
-    assert found is not None
-    return datetime.fromisoformat(found["spec"]["renewTime"])
+    lease = cluster.find(LEASES.ref(name, names.NODE_LEASES))
+    assert lease is not None
+    return datetime.fromisoformat(lease["spec"]["renewTime"])
 
 
 def age_s(cluster: Cluster, name: str) -> float:
@@ -46,7 +46,9 @@ def age_s(cluster: Cluster, name: str) -> float:
 @in_virtual_time
 async def test_a_booted_machine_becomes_a_ready_node() -> None:
     cluster = Cluster()
-    async with cluster.playing(Machines(cluster.stage, AT_ONCE), kubelets(cluster)):
+    async with cluster.run_controllers(
+        InstanceController(cluster.ctx, INSTANT_LAUNCH), kubelets(cluster)
+    ):
         name = await boot(cluster)
         await cluster.wait(29)
         assert cluster.node(name) is None
@@ -55,7 +57,9 @@ async def test_a_booted_machine_becomes_a_ready_node() -> None:
         node = cluster.node(name)
         assert node is not None
         assert not node.is_ready
-        assert [one.identity_text for one in node.spec.taints] == [f"{names.NOT_READY}:NoSchedule"]
+        assert [taint.identity_text for taint in node.spec.taints] == [
+            f"{names.NOT_READY}:NoSchedule"
+        ]
 
         await cluster.wait(10)
         node = cluster.node(name)
@@ -69,10 +73,10 @@ async def test_a_booted_machine_becomes_a_ready_node() -> None:
 
 
 @in_virtual_time
-async def test_a_kubelet_is_silent_without_power_and_returns_with_a_new_boot_id() -> None:
+async def test_kubelet_stops_without_power_and_returns_with_a_new_boot_id() -> None:
     cluster = Cluster()
-    machines = Machines(cluster.stage, AT_ONCE)
-    async with cluster.playing(machines, kubelets(cluster)):
+    machines = InstanceController(cluster.ctx, INSTANT_LAUNCH)
+    async with cluster.run_controllers(machines, kubelets(cluster)):
         name = await boot(cluster)
         await cluster.wait(60)
         boot_ids = set()
@@ -89,9 +93,9 @@ async def test_a_kubelet_is_silent_without_power_and_returns_with_a_new_boot_id(
 
 
 @in_virtual_time
-async def test_a_lease_is_renewed_every_ten_seconds_and_goes_with_its_node() -> None:
+async def test_lease_is_renewed_every_ten_seconds_and_owned_by_its_node() -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         await cluster.wait(600)
 
@@ -103,11 +107,9 @@ async def test_a_lease_is_renewed_every_ten_seconds_and_goes_with_its_node() -> 
 
 
 @in_virtual_time
-async def test_a_quiet_node_costs_a_lease_every_ten_seconds_and_a_status_every_five_minutes() -> (
-    None
-):
+async def test_idle_node_writes_only_lease_renewals_and_periodic_status() -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         await cluster.wait(60)
         before = int(cluster.server.version)
@@ -119,7 +121,7 @@ async def test_a_quiet_node_costs_a_lease_every_ten_seconds_and_a_status_every_f
 @in_virtual_time
 async def test_a_pod_starts_and_is_ready() -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         await cluster.add_pod("web", "a")
         await cluster.add_pod("sick", "a", annotations={READY: "false"})
@@ -135,7 +137,7 @@ async def test_a_pod_starts_and_is_ready() -> None:
 
 
 @pytest.mark.parametrize(
-    ("stop_s", "grace_s", "asked_grace_s", "gone_after_s"),
+    ("stop_s", "grace_s", "delete_grace_s", "gone_after_s"),
     [
         pytest.param("10", 60, None, 10, id="as long as it takes"),
         pytest.param("100", 20, None, 20, id="but not longer than its grace"),
@@ -146,10 +148,10 @@ async def test_a_pod_starts_and_is_ready() -> None:
 )
 @in_virtual_time
 async def test_a_deleted_pod_stops(
-    stop_s: str, grace_s: int, asked_grace_s: int | None, gone_after_s: float
+    stop_s: str, grace_s: int, delete_grace_s: int | None, gone_after_s: float
 ) -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         await cluster.add_pod(
             "web",
@@ -158,18 +160,18 @@ async def test_a_deleted_pod_stops(
             terminationGracePeriodSeconds=grace_s,
         )
         await cluster.until(lambda: cluster.running("web"))
-        await cluster.delete(PODS.ref("web", "default"), asked_grace_s)
-        began_s = cluster.now_s
+        await cluster.delete(PODS.ref("web", "default"), delete_grace_s)
+        start_s = cluster.now_s
         await cluster.until(lambda: cluster.pod("web") is None)
 
-        assert cluster.now_s - began_s == pytest.approx(gone_after_s, abs=1.0)
+        assert cluster.now_s - start_s == pytest.approx(gone_after_s, abs=1.0)
         assert cluster.find(PODS.ref("web", "default")) is None
 
 
 @in_virtual_time
-async def test_a_grace_that_shrinks_later_is_obeyed() -> None:
+async def test_shortened_grace_period_is_honoured() -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         stubborn = {STOP_SECONDS: "1000"}
         await cluster.add_pod("web", "a", annotations=stubborn, terminationGracePeriodSeconds=600)
@@ -184,9 +186,9 @@ async def test_a_grace_that_shrinks_later_is_obeyed() -> None:
 
 
 @in_virtual_time
-async def test_a_pod_that_never_started_goes_at_once() -> None:
+async def test_unstarted_pod_is_deleted_immediately() -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         await cluster.add_pod("web", "a")
         await cluster.delete(PODS.ref("web", "default"))
@@ -197,9 +199,9 @@ async def test_a_pod_that_never_started_goes_at_once() -> None:
 
 @pytest.mark.parametrize(("code", "phase"), [("0", "Succeeded"), ("3", "Failed")])
 @in_virtual_time
-async def test_a_pod_that_has_done_its_work_ends(code: str, phase: str) -> None:
+async def test_pod_exits_after_its_run_seconds(code: str, phase: str) -> None:
     cluster = Cluster()
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         task = {RUN_SECONDS: "60", EXIT_CODE: code}
         await cluster.add_pod("sum", "a", annotations=task, restartPolicy="Never")
@@ -211,9 +213,11 @@ async def test_a_pod_that_has_done_its_work_ends(code: str, phase: str) -> None:
 
 
 @in_virtual_time
-async def test_when_the_machine_dies_there_is_silence() -> None:
+async def test_dead_instance_stops_all_kubelet_updates() -> None:
     cluster = Cluster()
-    async with cluster.playing(Machines(cluster.stage, AT_ONCE), kubelets(cluster)):
+    async with cluster.run_controllers(
+        InstanceController(cluster.ctx, INSTANT_LAUNCH), kubelets(cluster)
+    ):
         name = await boot(cluster)
         await cluster.wait(60)
         await cluster.add_pod("web", name)
@@ -230,13 +234,13 @@ async def test_when_the_machine_dies_there_is_silence() -> None:
 
 
 @in_virtual_time
-async def test_a_crashed_kubelet_is_silent_for_a_while() -> None:
+async def test_crashed_kubelet_resumes_after_its_downtime() -> None:
     cluster = Cluster()
-    played = kubelets(cluster)
-    async with cluster.playing(played):
+    all_kubelets = kubelets(cluster)
+    async with cluster.run_controllers(all_kubelets):
         await cluster.add_node("a")
         await cluster.wait(60)
-        played.crash("a", for_s=200)
+        all_kubelets.crash("a", for_s=200)
         await cluster.add_pod("web", "a")
         await cluster.wait(150)
         assert age_s(cluster, "a") > 140
@@ -248,10 +252,10 @@ async def test_a_crashed_kubelet_is_silent_for_a_while() -> None:
 
 
 @in_virtual_time
-async def test_kubelets_crash_by_themselves_where_they_may() -> None:
+async def test_kubelets_crash_at_random_if_configured() -> None:
     cluster = Cluster()
     delays = KubeletDelays(mean_h_between_crashes=0.5, crash_s=(60, 60))
-    async with cluster.playing(kubelets(cluster, delays)):
+    async with cluster.run_controllers(kubelets(cluster, delays)):
         await cluster.add_node("a")
         ages = []
         for _ in range(1000):
@@ -263,14 +267,14 @@ async def test_kubelets_crash_by_themselves_where_they_may() -> None:
 
 
 @in_virtual_time
-async def test_slow_answers_do_not_hold_up_the_leases() -> None:
+async def test_slow_responses_do_not_delay_lease_renewals() -> None:
     cluster = Cluster(
         wrap=lambda api, clock: FaultyApi(
             api, Random(0), clock, ApiFaults(slow=(1, 4), slow_s=(25, 25))
         ),
-        at_once=16,
+        workers=16,
     )
-    async with cluster.playing(kubelets(cluster)):
+    async with cluster.run_controllers(kubelets(cluster)):
         await cluster.add_node("a")
         for number in range(20):
             await cluster.add_pod(f"web-{number}", "a")
@@ -285,9 +289,11 @@ async def test_slow_answers_do_not_hold_up_the_leases() -> None:
 
 
 @in_virtual_time
-async def test_a_node_that_is_deleted_does_not_come_back_by_itself() -> None:
+async def test_deleted_node_is_not_registered_again() -> None:
     cluster = Cluster()
-    async with cluster.playing(Machines(cluster.stage, AT_ONCE), kubelets(cluster)):
+    async with cluster.run_controllers(
+        InstanceController(cluster.ctx, INSTANT_LAUNCH), kubelets(cluster)
+    ):
         name = await boot(cluster)
         await cluster.until(lambda: cluster.node(name))
         await cluster.delete(NODES.ref(name))

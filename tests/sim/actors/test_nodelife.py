@@ -6,41 +6,41 @@ import pytest
 
 from tests.sim.actors.cluster import TYPES_BY_NAME, Cluster, in_virtual_time
 from unmoor.model import names
-from unmoor.model.base import JSON, condition_of
+from unmoor.model.base import JSON, find_condition
 from unmoor.model.kinds import NODES, PODS
 from unmoor.sim.actors.kubelet import HollowKubelets, KubeletDelays
-from unmoor.sim.actors.nodelife import NodeLife
-from unmoor.sim.actors.pod_gc import PodGC
+from unmoor.sim.actors.nodelife import NodeLifecycleController
+from unmoor.sim.actors.pod_gc import PodGCController
 
 QUICK = KubeletDelays(start_s=(0, 0), stop_s=(0, 0))
-FOR_EVER = [{"operator": "Exists"}]
+TOLERATE_ALL = [{"operator": "Exists"}]
 
 
-def tainted(cluster: Cluster, name: str = "a") -> list[str]:
+def node_taints(cluster: Cluster, name: str = "a") -> list[str]:
     node = cluster.node(name)
     assert node is not None
-    return sorted(one.identity_text for one in node.spec.taints)
+    return sorted(taint.identity_text for taint in node.spec.taints)
 
 
-def ready(cluster: Cluster) -> str:
+def ready_status(cluster: Cluster) -> str:
     node = cluster.node("a")
     assert node is not None
-    condition = condition_of(node.status.conditions, "Ready")
+    condition = find_condition(node.status.conditions, "Ready")
     return condition.status if condition else ""
 
 
-def cast(cluster: Cluster) -> tuple[HollowKubelets, NodeLife]:
-    return HollowKubelets(cluster.stage, TYPES_BY_NAME, QUICK), NodeLife(cluster.stage)
+def components(cluster: Cluster) -> tuple[HollowKubelets, NodeLifecycleController]:
+    return HollowKubelets(cluster.ctx, TYPES_BY_NAME, QUICK), NodeLifecycleController(cluster.ctx)
 
 
 @asynccontextmanager
-async def served(**of_the_pod: Any) -> AsyncIterator[tuple[Cluster, HollowKubelets]]:
+async def cluster_with_pod(**pod_options: Any) -> AsyncIterator[tuple[Cluster, HollowKubelets]]:
     """A cluster with the node a, on which the pod web runs."""
     cluster = Cluster()
-    kubelets, nodelife = cast(cluster)
-    async with cluster.playing(kubelets, nodelife, PodGC(cluster.stage)):
+    kubelets, node_lifecycle = components(cluster)
+    async with cluster.run_controllers(kubelets, node_lifecycle, PodGCController(cluster.ctx)):
         await cluster.add_node("a")
-        await cluster.add_pod("web", "a", **of_the_pod)
+        await cluster.add_pod("web", "a", **pod_options)
         await cluster.until(lambda: cluster.running("web"))
         yield cluster, kubelets
 
@@ -48,48 +48,51 @@ async def served(**of_the_pod: Any) -> AsyncIterator[tuple[Cluster, HollowKubele
 @in_virtual_time
 async def test_a_cordon_gets_its_taint_and_loses_it_again() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
-        mine = {"key": "mine", "effect": "NoSchedule"}
-        await cluster.patch(NODES.ref("a"), {"spec": {"unschedulable": True, "taints": [mine]}})
+        custom = {"key": "mine", "effect": "NoSchedule"}
+        await cluster.patch(NODES.ref("a"), {"spec": {"unschedulable": True, "taints": [custom]}})
         await cluster.wait(1)
-        assert tainted(cluster) == ["mine:NoSchedule", f"{names.UNSCHEDULABLE}:NoSchedule"]
+        assert node_taints(cluster) == ["mine:NoSchedule", f"{names.UNSCHEDULABLE}:NoSchedule"]
 
         await cluster.patch(NODES.ref("a"), {"spec": {"unschedulable": None}})
         await cluster.wait(1)
-        assert tainted(cluster) == ["mine:NoSchedule"]
+        assert node_taints(cluster) == ["mine:NoSchedule"]
 
 
 @in_virtual_time
-async def test_a_node_that_becomes_ready_is_opened() -> None:
+async def test_ready_node_loses_the_not_ready_taints() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         not_ready = {
             "conditions": [{"type": "Ready", "status": "False", "reason": "KubeletNotReady"}]
         }
         await cluster.patch(NODES.ref("a"), {"status": not_ready}, "status")
         await cluster.wait(1)
-        assert tainted(cluster) == [f"{names.NOT_READY}:NoExecute", f"{names.NOT_READY}:NoSchedule"]
+        assert node_taints(cluster) == [
+            f"{names.NOT_READY}:NoExecute",
+            f"{names.NOT_READY}:NoSchedule",
+        ]
 
         is_ready = {"conditions": [{"type": "Ready", "status": "True"}]}
         await cluster.patch(NODES.ref("a"), {"status": is_ready}, "status")
         await cluster.wait(1)
-        assert tainted(cluster) == []
+        assert node_taints(cluster) == []
 
 
 @in_virtual_time
-async def test_a_node_is_unknown_fifty_seconds_after_its_last_word() -> None:
-    async with served() as (cluster, kubelets):
+async def test_node_is_unknown_fifty_seconds_after_its_last_heartbeat() -> None:
+    async with cluster_with_pod() as (cluster, kubelets):
         await cluster.wait(1000 - cluster.now_s)
-        assert ready(cluster) == "True"
+        assert ready_status(cluster) == "True"
 
         kubelets.crash("a", for_s=10_000)
-        began_s = cluster.now_s
-        await cluster.until(lambda: ready(cluster) == "Unknown")
-        assert 39 <= cluster.now_s - began_s <= 51
+        start_s = cluster.now_s
+        await cluster.until(lambda: ready_status(cluster) == "Unknown")
+        assert 39 <= cluster.now_s - start_s <= 51
         await cluster.wait(1)
-        assert tainted(cluster) == [
+        assert node_taints(cluster) == [
             f"{names.UNREACHABLE}:NoExecute",
             f"{names.UNREACHABLE}:NoSchedule",
         ]
@@ -97,17 +100,17 @@ async def test_a_node_is_unknown_fifty_seconds_after_its_last_word() -> None:
 
 
 @in_virtual_time
-async def test_a_kubelet_that_comes_back_opens_its_node_again() -> None:
-    async with served() as (cluster, kubelets):
+async def test_recovered_kubelet_clears_the_taints() -> None:
+    async with cluster_with_pod() as (cluster, kubelets):
         kubelets.crash("a", for_s=120)
-        await cluster.until(lambda: ready(cluster) == "Unknown")
-        await cluster.until(lambda: ready(cluster) == "True", within_s=120)
+        await cluster.until(lambda: ready_status(cluster) == "Unknown")
+        await cluster.until(lambda: ready_status(cluster) == "True", within_s=120)
         await cluster.wait(1)
 
-        assert tainted(cluster) == []
+        assert node_taints(cluster) == []
         assert cluster.running("web") == ["web"]
         await cluster.wait(1000)
-        assert ready(cluster) == "True"
+        assert ready_status(cluster) == "True"
 
 
 @pytest.mark.parametrize(
@@ -125,27 +128,29 @@ async def test_a_kubelet_that_comes_back_opens_its_node_again() -> None:
             60,
             id="the first that matches counts",
         ),
-        pytest.param(FOR_EVER, None, id="for ever"),
+        pytest.param(TOLERATE_ALL, None, id="for ever"),
     ],
 )
 @in_virtual_time
-async def test_taints_send_pods_away(tolerations: list[JSON], stays_s: float | None) -> None:
-    async with served(tolerations=tolerations) as (cluster, _):
+async def test_no_execute_taint_evicts_according_to_tolerations(
+    tolerations: list[JSON], stays_s: float | None
+) -> None:
+    async with cluster_with_pod(tolerations=tolerations) as (cluster, _):
         stamp = cluster.clock.wall().strftime("%Y-%m-%dT%H:%M:%SZ")
         bad = {"key": "bad", "effect": "NoExecute", "timeAdded": stamp}
         await cluster.patch(NODES.ref("a"), {"spec": {"taints": [bad]}})
-        began_s = cluster.now_s
+        start_s = cluster.now_s
         if stays_s is None:
             await cluster.wait(1000)
             assert cluster.running("web") == ["web"]
         else:
             await cluster.until(lambda: cluster.pod("web") is None)
-            assert cluster.now_s - began_s == pytest.approx(stays_s, abs=2)
+            assert cluster.now_s - start_s == pytest.approx(stays_s, abs=2)
 
 
 @in_virtual_time
-async def test_a_pod_that_comes_to_an_old_taint_has_all_of_its_toleration() -> None:
-    async with served() as (cluster, _):
+async def test_pod_newer_than_the_taint_gets_its_full_toleration() -> None:
+    async with cluster_with_pod() as (cluster, _):
         stamp = cluster.clock.wall().strftime("%Y-%m-%dT%H:%M:%SZ")
         bad = {"key": "bad", "effect": "NoExecute", "timeAdded": stamp}
         await cluster.patch(NODES.ref("a"), {"spec": {"taints": [bad]}})
@@ -158,10 +163,10 @@ async def test_a_pod_that_comes_to_an_old_taint_has_all_of_its_toleration() -> N
 
 
 @in_virtual_time
-async def test_pods_leave_an_unreachable_node_after_five_minutes_and_hang() -> None:
-    async with served() as (cluster, kubelets):
+async def test_pods_on_unreachable_node_are_stuck_terminating_after_five_minutes() -> None:
+    async with cluster_with_pod() as (cluster, kubelets):
         kubelets.crash("a", for_s=10**6)
-        await cluster.until(lambda: ready(cluster) == "Unknown")
+        await cluster.until(lambda: ready_status(cluster) == "Unknown")
         await cluster.wait(295)
         pod = cluster.pod("web")
         assert pod is not None
@@ -176,15 +181,19 @@ async def test_pods_leave_an_unreachable_node_after_five_minutes_and_hang() -> N
 
 
 @in_virtual_time
-async def test_the_out_of_service_taint_lets_hanging_pods_go() -> None:
-    async with served() as (cluster, kubelets):
-        await cluster.add_pod("keeps", "a", tolerations=FOR_EVER)
+async def test_out_of_service_taint_removes_stuck_pods() -> None:
+    async with cluster_with_pod() as (cluster, kubelets):
+        await cluster.add_pod("keeps", "a", tolerations=TOLERATE_ALL)
         await cluster.until(lambda: cluster.running("keeps"))
         kubelets.crash("a", for_s=10**6)
         await cluster.until(lambda: (pod := cluster.pod("web")) is not None and pod.is_deleting)
         node = cluster.server.get(NODES.ref("a"))
-        out = {"key": names.OUT_OF_SERVICE, "value": "nodeshutdown", "effect": "NoExecute"}
-        taints = [*node["spec"]["taints"], out]
+        out_of_service = {
+            "key": names.OUT_OF_SERVICE,
+            "value": "nodeshutdown",
+            "effect": "NoExecute",
+        }
+        taints = [*node["spec"]["taints"], out_of_service]
         await cluster.patch(NODES.ref("a"), {"spec": {"taints": taints}})
         await cluster.wait(21)
 
@@ -195,7 +204,7 @@ async def test_the_out_of_service_taint_lets_hanging_pods_go() -> None:
 
 @in_virtual_time
 async def test_pods_of_a_node_that_is_gone_are_removed() -> None:
-    async with served() as (cluster, _):
+    async with cluster_with_pod() as (cluster, _):
         await cluster.delete(NODES.ref("a"))
         await cluster.wait(39)
         assert cluster.pod("web") is not None

@@ -1,4 +1,4 @@
-"""Machines and kubelets on a real control plane: its scheduler and controllers accept them."""
+"""A real scheduler and controller manager work with simulated instances and kubelets."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from unmoor.model.instance import LaunchRequest
 from unmoor.model.kinds import DAEMON_SETS, DEPLOYMENTS, JOBS, LEASES, NODES, PODS
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, Query
-from unmoor.sim.actors.actor import Stage
+from unmoor.sim.actors.actor import ControllerContext
 from unmoor.sim.actors.kubelet import RUN_SECONDS, HollowKubelets, KubeletDelays
-from unmoor.sim.actors.machines import MachineDelays, Machines
+from unmoor.sim.actors.machines import InstanceController, InstanceDelays
 
 pytestmark = pytest.mark.e2e
 
-MACHINES = MachineDelays(launch_s=(0.1, 0.3), shut_down_s=(0.1, 0.3))
+MACHINES = InstanceDelays(launch_s=(0.1, 0.3), shut_down_s=(0.1, 0.3))
 KUBELETS = KubeletDelays(
     boot_s=(0.1, 0.3), ready_s=(0.1, 0.3), start_s=(0.1, 0.3), stop_s=(0.1, 0.3)
 )
-PATIENCE_S = 60.0
-LOOK_AGAIN_S = 0.1
+TIMEOUT_S = 60.0
+POLL_INTERVAL_S = 0.1
 CLOSING_S = 0.1
 
 
@@ -87,17 +87,17 @@ def workloads() -> list[dict[str, Any]]:
 
 async def eventually(probe: Callable[[], Awaitable[bool]]) -> None:
     clock = SystemClock()
-    async with asyncio.timeout(PATIENCE_S):
+    async with asyncio.timeout(TIMEOUT_S):
         while not await probe():
-            await clock.sleep(LOOK_AGAIN_S)
+            await clock.sleep(POLL_INTERVAL_S)
 
 
 async def pods(api: Api, app: str) -> list[Any]:
     return list((await api.list(PODS, Query("default", labels=f"app={app}"))).items)
 
 
-async def play(api: Api, cloud: SimulatedCloud, plane: controlplane.ControlPlane) -> None:
-    made = [
+async def run_scenario(api: Api, cloud: SimulatedCloud, plane: controlplane.ControlPlane) -> None:
+    instances = [
         await cloud.create(LaunchRequest(token=f"t-{n}", cluster="real", machine=f"m-{n}"))
         for n in range(2)
     ]
@@ -106,7 +106,7 @@ async def play(api: Api, cloud: SimulatedCloud, plane: controlplane.ControlPlane
         nodes = (await api.list(NODES)).items
         open_nodes = [node for node in nodes if node.is_ready and not node.spec.taints]
         return sorted(node.provider_id for node in open_nodes) == sorted(
-            one.provider_id for one in made
+            instance.provider_id for instance in instances
         )
 
     await eventually(nodes_are_ready)
@@ -116,34 +116,43 @@ async def play(api: Api, cloud: SimulatedCloud, plane: controlplane.ControlPlane
         web, log = await pods(api, "web"), await pods(api, "log")
         job = await api.get(JOBS.ref("sum", "default"))
         is_done = job.get("status", {}).get("succeeded") == 2
-        return is_done and [p.is_ready for p in (*web, *log)] == [True] * 6
+        return is_done and [pod.is_ready for pod in (*web, *log)] == [True] * 6
 
     await eventually(everything_runs)
-    gone = (await pods(api, "web"))[0]
-    await api.delete(PODS.ref(gone.name, "default"))
+    deleted = (await pods(api, "web"))[0]
+    await api.delete(PODS.ref(deleted.name, "default"))
 
-    async def it_was_replaced() -> bool:
+    async def is_replaced() -> bool:
         web = await pods(api, "web")
-        return gone.uid not in {p.uid for p in web} and [p.is_ready for p in web] == [True] * 4
+        return (
+            deleted.uid not in {pod.uid for pod in web}
+            and [pod.is_ready for pod in web] == [True] * 4
+        )
 
-    await eventually(it_was_replaced)
-    lease = await api.get(LEASES.ref(made[0].provider_id.rpartition("/")[2], "kube-node-lease"))
+    await eventually(is_replaced)
+    lease = await api.get(
+        LEASES.ref(instances[0].provider_id.rpartition("/")[2], "kube-node-lease")
+    )
     assert lease["metadata"]["ownerReferences"][0]["kind"] == "Node"
 
 
-async def test_a_hollow_fleet_serves_a_real_cluster(plane: controlplane.ControlPlane) -> None:
+async def test_hollow_nodes_run_workloads_of_a_real_control_plane(
+    plane: controlplane.ControlPlane,
+) -> None:
     clock = SystemClock()
-    types = {one.name: one for one in ec2_types()}
-    chosen = config.load(path=str(plane.kubeconfig))
-    async with KubeApi(chosen, clock=clock, random=Random(0)) as api:
-        stage = Stage(api, clock, Random(0), at_once=16)
-        cast = [Machines(stage, MACHINES), HollowKubelets(stage, types, KUBELETS)]
-        playing = asyncio.create_task(stage.run(cast))
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
+    kubeconfig = config.load(path=str(plane.kubeconfig))
+    async with KubeApi(kubeconfig, clock=clock, random=Random(0)) as api:
+        ctx = ControllerContext(api, clock, Random(0), workers=16)
+        components = [InstanceController(ctx, MACHINES), HollowKubelets(ctx, types, KUBELETS)]
+        task = asyncio.create_task(ctx.run(components))
         try:
-            await play(api, SimulatedCloud(api), plane)
+            await run_scenario(api, SimulatedCloud(api), plane)
         finally:
-            playing.cancel()
-            await asyncio.gather(playing, return_exceptions=True)
-        assert {key: text for one in cast for key, text in one.problems.items()} == {}
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+        assert {
+            key: text for component in components for key, text in component.errors.items()
+        } == {}
     # A cancelled watch closes its TLS connection in the background; the loop must outlive that.
     await clock.sleep(CLOSING_S)

@@ -15,9 +15,9 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.pod_gc import DELETIONS_METRIC, ERRORS_METRIC, is_blocked_on_finalizers
 from unmoor.sim import manifests
-from unmoor.sim.actors.pod_gc import PodGC
+from unmoor.sim.actors.pod_gc import PodGCController
 
-PHASES = {one[0]: one for one in ("Failed", "Succeeded", "Running", "Pending", "Unknown")}
+PHASES = {phase[0]: phase for phase in ("Failed", "Succeeded", "Running", "Pending", "Unknown")}
 TRAITS: dict[str, tuple[str, JSON]] = {
     "del": ("metadata", {"deletionTimestamp": "2020-02-01T00:00:00Z"}),
     "0": ("metadata", {"deletionGracePeriodSeconds": 0}),
@@ -29,25 +29,25 @@ TRAITS: dict[str, tuple[str, JSON]] = {
 }
 
 
-def body_of(text: str, minute: int = 0) -> JSON:
+def parse_pod(text: str, minute: int = 0) -> JSON:
     word, separator, node = text.replace("fin", "del-0-held").partition("@")
     head, *traits = word.split("-")
     spec = manifests.pod_spec(nodeName=node if separator else "n")
     created = f"2020-01-01T00:{minute:02}:00Z"
-    _, body = manifests.pod(head[:-1], "default", spec, uid=head, creationTimestamp=created)
+    _, body = manifests.bare_pod(head[:-1], "default", spec, uid=head, creationTimestamp=created)
     body["status"] = {"phase": PHASES[head[-1]]} if head[-1] in PHASES else {}
     for section, fields in map(TRAITS.__getitem__, traits):
         body[section].update(fields)
     return body
 
 
-async def cluster_of(pods: str, threshold: int = 0) -> RecordedCluster:
+async def make_cluster(pods: str, threshold: int = 0) -> RecordedCluster:
     """With a ready node ``n``, and ``out``, which is not ready and has the taint."""
     cluster = RecordedCluster(terminated_pod_gc_threshold=threshold)
     await cluster.add_node("n")
     await add_node(cluster, "out", "False", "NoExecute")
     for minute, text in enumerate(pods.split()):
-        body = body_of(text, minute)
+        body = parse_pod(text, minute)
         cluster.server.restore(PODS.ref(body["metadata"]["name"], "default"), body)
     return cluster
 
@@ -63,15 +63,17 @@ def written(cluster: RecordedCluster, verb: str) -> str:
 
 
 async def collect(cluster: RecordedCluster, seconds: float = 21) -> tuple[str, str]:
-    """Who is deleted, and whose status is patched."""
-    async with cluster.playing(PodGC(cluster.stage)):
+    """Return the names of the deleted pods and of those whose status was patched."""
+    async with cluster.run_controllers(PodGCController(cluster.ctx)):
         await cluster.wait(seconds)
     return written(cluster, "delete"), written(cluster, "patch")
 
 
 def assert_counted(cluster: RecordedCluster, reason: str, deleted: str) -> None:
-    assert cluster.counted(DELETIONS_METRIC) == ({reason: len(deleted.split())} if deleted else {})
-    assert cluster.counted(ERRORS_METRIC) == {}
+    assert cluster.counts_by_reason(DELETIONS_METRIC) == (
+        {reason: len(deleted.split())} if deleted else {}
+    )
+    assert cluster.counts_by_reason(ERRORS_METRIC) == {}
 
 
 @pytest.mark.parametrize(
@@ -87,7 +89,7 @@ def assert_counted(cluster: RecordedCluster, reason: str, deleted: str) -> None:
     ],
 )
 def test_blocked_on_finalizers(pod: str, *, is_blocked: bool) -> None:
-    assert is_blocked_on_finalizers(msgspec.convert(body_of(pod), Pod)) is is_blocked
+    assert is_blocked_on_finalizers(msgspec.convert(parse_pod(pod), Pod)) is is_blocked
 
 
 @pytest.mark.parametrize(
@@ -109,7 +111,7 @@ def test_blocked_on_finalizers(pod: str, *, is_blocked: bool) -> None:
 )
 @in_virtual_time
 async def test_terminated_pods(pods: str, threshold: int, deleted: str) -> None:
-    cluster = await cluster_of(pods, threshold)
+    cluster = await make_cluster(pods, threshold)
 
     assert await collect(cluster) == (deleted, "")
     assert_counted(cluster, "terminated", deleted)
@@ -117,8 +119,8 @@ async def test_terminated_pods(pods: str, threshold: int, deleted: str) -> None:
 
 @in_virtual_time
 async def test_gct_12_pods_with_finalizers_are_deleted_once_each() -> None:
-    cluster = await cluster_of("aS-held bS-held cS-held", 1)
-    async with cluster.playing(collector := PodGC(cluster.stage)):
+    cluster = await make_cluster("aS-held bS-held cS-held", 1)
+    async with cluster.run_controllers(collector := PodGCController(cluster.ctx)):
         for deleted in ("a b", "a b c", "a b c"):
             await cluster.wait(21)
             assert written(cluster, "delete") == deleted
@@ -140,14 +142,14 @@ async def test_gct_12_pods_with_finalizers_are_deleted_once_each() -> None:
 )
 @in_virtual_time
 async def test_orphaned_pods(pods: str, seconds: float, deleted: str, patched: str) -> None:
-    cluster = await cluster_of(pods)
+    cluster = await make_cluster(pods)
 
     assert await collect(cluster, seconds) == (deleted, patched)
     assert_counted(cluster, "orphaned", deleted)
 
 
 @pytest.mark.parametrize(
-    ("at_first", "later", "deleted"),
+    ("initially", "later", "deleted"),
     [
         ("api", "api", ""),  # GCO-2
         ("", "api", ""),  # GCO-9
@@ -158,22 +160,22 @@ async def test_orphaned_pods(pods: str, seconds: float, deleted: str, patched: s
 )
 @in_virtual_time
 async def test_the_quarantine_ends_with_a_live_read(
-    at_first: str, later: str, deleted: str
+    initially: str, later: str, deleted: str
 ) -> None:
-    cluster = await cluster_of("aR@x")
+    cluster = await make_cluster("aR@x")
     cluster.sent.stalled.add("Node")
-    ref, cached = manifests.make(NODES, "x", uid="x", resourceVersion="99")
-    async with cluster.playing(PodGC(cluster.stage)):
+    ref, cached = manifests.manifest(NODES, "x", uid="x", resourceVersion="99")
+    async with cluster.run_controllers(PodGCController(cluster.ctx)):
         await cluster.wait(1)
-        for where in (at_first, later):
+        for location in (initially, later):
             if cluster.find(ref):
                 await cluster.delete(ref)
             if cluster.node("x"):
-                cluster.stage.store.forget("Node", ref.key, "x")
-            if where == "api":
+                cluster.ctx.store.forget("Node", ref.key, "x")
+            if location == "api":
                 await cluster.add_node("x")
-            if where == "cache":
-                cluster.stage.store.fold("Node", cached)
+            if location == "cache":
+                cluster.ctx.store.ingest("Node", cached)
             await cluster.wait(30)
 
     assert written(cluster, "delete") == deleted
@@ -181,7 +183,7 @@ async def test_the_quarantine_ends_with_a_live_read(
 
 @in_virtual_time
 async def test_a_node_that_cannot_be_read_is_not_gone() -> None:
-    cluster = await cluster_of("aR@x")
+    cluster = await make_cluster("aR@x")
     cluster.sent.failing["get", "Node"] = 500
 
     assert await collect(cluster, 100) == ("", "")
@@ -200,8 +202,8 @@ ORPHANED = ConditionState(
     ],
 )
 @in_virtual_time
-async def test_the_status_that_is_written(text: str, added: list[ConditionState]) -> None:
-    cluster = await cluster_of(text)
+async def test_force_deleted_pod_gets_failed_status(text: str, added: list[ConditionState]) -> None:
+    cluster = await make_cluster(text)
     await collect(cluster, 80)
 
     (pod,) = cluster.pods()
@@ -224,7 +226,7 @@ async def test_the_status_that_is_written(text: str, added: list[ConditionState]
 )
 @in_virtual_time
 async def test_terminating_pods(pods: str, deleted: str, patched: str) -> None:
-    cluster = await cluster_of(pods)
+    cluster = await make_cluster(pods)
 
     assert await collect(cluster) == (deleted, patched)
     assert_counted(cluster, "out-of-service" if "@out" in pods else "unscheduled", deleted)
@@ -245,7 +247,7 @@ async def test_terminating_pods(pods: str, deleted: str, patched: str) -> None:
 )
 @in_virtual_time
 async def test_which_nodes_are_out_of_service(ready: str | None, effect: str, deleted: str) -> None:
-    cluster = await cluster_of("a_-del-30@w b_@w cP@w dR@w eU@w")
+    cluster = await make_cluster("a_-del-30@w b_@w cP@w dR@w eU@w")
     await add_node(cluster, "w", ready, "")
     await set_taint(cluster.api, "w", effect, "any-value")
 
@@ -261,13 +263,13 @@ async def test_which_nodes_are_out_of_service(ready: str | None, effect: str, de
 )
 @in_virtual_time
 async def test_errors_are_counted(verb: str, code: int, retried: str) -> None:
-    cluster = await cluster_of("aR-del-30@out")
+    cluster = await make_cluster("aR-del-30@out")
     cluster.sent.failing[verb, "Pod"] = code
-    async with cluster.playing(PodGC(cluster.stage)):
+    async with cluster.run_controllers(PodGCController(cluster.ctx)):
         await cluster.wait(39)
         assert written(cluster, "delete") == ""
-        assert cluster.counted(DELETIONS_METRIC) == {"out-of-service": 1}
-        assert cluster.counted(ERRORS_METRIC) == {"out-of-service": 1}
+        assert cluster.counts_by_reason(DELETIONS_METRIC) == {"out-of-service": 1}
+        assert cluster.counts_by_reason(ERRORS_METRIC) == {"out-of-service": 1}
 
         cluster.sent.failing.clear()
         await cluster.wait(2)

@@ -1,4 +1,4 @@
-"""How a Deployment's sets change in size, step by step, as its strategy allows."""
+"""How a Deployment's ReplicaSets are scaled during a rollout."""
 
 from __future__ import annotations
 
@@ -7,11 +7,17 @@ import pytest
 from tests.sim.actors.cluster import TYPES_BY_NAME, Cluster, in_virtual_time, workload
 from unmoor.model.base import JSON
 from unmoor.model.kinds import DEPLOYMENTS
-from unmoor.sim.actors.actor import Actor
-from unmoor.sim.actors.deployments import Deployments, ReplicaSets
+from unmoor.sim.actors.actor import SimController
+from unmoor.sim.actors.deployments import DeploymentController, ReplicaSetController
 from unmoor.sim.actors.kubelet import READY, HollowKubelets
-from unmoor.sim.actors.rollout import Bounds, Standing, bounds, newest_size, old_sizes
-from unmoor.sim.actors.scheduler import Scheduler
+from unmoor.sim.actors.rollout import (
+    ReplicaSetState,
+    RolloutBounds,
+    new_replica_set_size,
+    old_replica_set_sizes,
+    resolve_bounds,
+)
+from unmoor.sim.actors.scheduler import SimScheduler
 
 
 def rolling(surge: int | str, unavailable: int | str) -> JSON:
@@ -19,91 +25,93 @@ def rolling(surge: int | str, unavailable: int | str) -> JSON:
 
 
 @pytest.mark.parametrize(
-    ("strategy", "wanted", "expected"),
+    ("strategy", "desired", "expected"),
     [
-        ({}, 4, Bounds(1, 1)),
-        ({}, 10, Bounds(3, 2)),
-        ({}, 1, Bounds(1, 0)),
-        ({}, 0, Bounds(0, 0)),
-        (rolling("30%", "30%"), 5, Bounds(2, 1)),
-        (rolling("1%", "99%"), 3, Bounds(1, 2)),
-        (rolling(2, 0), 3, Bounds(2, 0)),
-        (rolling(0, 0), 3, Bounds(0, 1)),
-        (rolling(0, "10%"), 3, Bounds(0, 1)),
-        (rolling(0, 7), 3, Bounds(0, 3)),
-        (rolling("100%", "x"), 3, Bounds(3, 0)),
-        ({"type": "Recreate"}, 3, Bounds(0, 3, is_recreate=True)),
+        ({}, 4, RolloutBounds(1, 1)),
+        ({}, 10, RolloutBounds(3, 2)),
+        ({}, 1, RolloutBounds(1, 0)),
+        ({}, 0, RolloutBounds(0, 0)),
+        (rolling("30%", "30%"), 5, RolloutBounds(2, 1)),
+        (rolling("1%", "99%"), 3, RolloutBounds(1, 2)),
+        (rolling(2, 0), 3, RolloutBounds(2, 0)),
+        (rolling(0, 0), 3, RolloutBounds(0, 1)),
+        (rolling(0, "10%"), 3, RolloutBounds(0, 1)),
+        (rolling(0, 7), 3, RolloutBounds(0, 3)),
+        (rolling("100%", "x"), 3, RolloutBounds(3, 0)),
+        ({"type": "Recreate"}, 3, RolloutBounds(0, 3, is_recreate=True)),
     ],
 )
-def test_a_strategy_is_a_number_of_pods(strategy: JSON, wanted: int, expected: Bounds) -> None:
-    assert bounds(strategy, wanted) == expected
-
-
-@pytest.mark.parametrize(
-    ("limits", "size", "olds", "expected"),
-    [
-        (Bounds(1, 0), 0, [], 4),
-        (Bounds(1, 0), 6, [], 4),
-        (Bounds(1, 0), 0, [4], 1),
-        (Bounds(1, 0), 1, [4], 1),
-        (Bounds(1, 0), 1, [2, 1], 2),
-        (Bounds(0, 1), 0, [4], 0),
-        (Bounds(0, 1), 0, [3], 1),
-        (Bounds(9, 0), 0, [4], 4),
-        (Bounds(0, 1), 1, [5], 1),
-    ],
-)
-def test_a_new_set_grows_into_the_room_there_is(
-    limits: Bounds, size: int, olds: list[int], expected: int
+def test_strategy_resolves_to_pod_counts(
+    strategy: JSON, desired: int, expected: RolloutBounds
 ) -> None:
-    standing = [Standing(f"old-{n}", old, old) for n, old in enumerate(olds)]
-    assert newest_size(4, limits, size, standing) == expected
+    assert resolve_bounds(strategy, desired) == expected
 
 
 @pytest.mark.parametrize(
-    ("limits", "newest", "olds", "expected"),
+    ("limits", "size", "old_sets", "expected"),
     [
-        # Nothing may be missed, and the new pod is not available yet; then it is.
-        (Bounds(1, 0), (1, 0), [(4, 4)], {}),
-        (Bounds(1, 0), (1, 1), [(4, 4)], {"old-0": 3}),
-        # One may be missed, and is.
-        (Bounds(0, 1), (0, 0), [(4, 4)], {"old-0": 3}),
-        (Bounds(0, 1), (1, 0), [(3, 3)], {}),
-        (Bounds(0, 1), (1, 1), [(3, 3)], {"old-0": 2}),
-        (Bounds(1, 1), (1, 0), [(4, 4)], {"old-0": 3}),
-        # Pods that are not available anyway go first, whichever set has them; then the oldest.
-        (Bounds(1, 0), (1, 1), [(3, 3), (1, 0)], {"old-1": 0}),
-        (Bounds(0, 2), (0, 0), [(2, 2), (2, 1)], {"old-0": 1, "old-1": 1}),
-        (Bounds(0, 2), (0, 0), [(1, 1), (3, 3)], {"old-0": 0, "old-1": 2}),
-        # An old template of which no pod ever became available holds up nobody.
-        (Bounds(1, 0), (1, 0), [(4, 0)], {}),
-        (Bounds(1, 1), (1, 0), [(4, 0)], {"old-0": 3}),
-        # The last ones, and nothing left to do.
-        (Bounds(1, 0), (4, 4), [(1, 1)], {"old-0": 0}),
-        (Bounds(1, 0), (4, 4), [(0, 0)], {}),
+        (RolloutBounds(1, 0), 0, [], 4),
+        (RolloutBounds(1, 0), 6, [], 4),
+        (RolloutBounds(1, 0), 0, [4], 1),
+        (RolloutBounds(1, 0), 1, [4], 1),
+        (RolloutBounds(1, 0), 1, [2, 1], 2),
+        (RolloutBounds(0, 1), 0, [4], 0),
+        (RolloutBounds(0, 1), 0, [3], 1),
+        (RolloutBounds(9, 0), 0, [4], 4),
+        (RolloutBounds(0, 1), 1, [5], 1),
     ],
 )
-def test_old_sets_shrink_by_what_may_be_missed(
-    limits: Bounds,
+def test_new_replica_set_grows_within_max_surge(
+    limits: RolloutBounds, size: int, old_sets: list[int], expected: int
+) -> None:
+    states = [ReplicaSetState(f"old-{index}", old, old) for index, old in enumerate(old_sets)]
+    assert new_replica_set_size(4, limits, size, states) == expected
+
+
+@pytest.mark.parametrize(
+    ("limits", "newest", "old_sets", "expected"),
+    [
+        # maxUnavailable is 0: the old set shrinks only once the new pod is available.
+        (RolloutBounds(1, 0), (1, 0), [(4, 4)], {}),
+        (RolloutBounds(1, 0), (1, 1), [(4, 4)], {"old-0": 3}),
+        # maxUnavailable is 1.
+        (RolloutBounds(0, 1), (0, 0), [(4, 4)], {"old-0": 3}),
+        (RolloutBounds(0, 1), (1, 0), [(3, 3)], {}),
+        (RolloutBounds(0, 1), (1, 1), [(3, 3)], {"old-0": 2}),
+        (RolloutBounds(1, 1), (1, 0), [(4, 4)], {"old-0": 3}),
+        # Unavailable pods are removed first, from any set; then those of the oldest set.
+        (RolloutBounds(1, 0), (1, 1), [(3, 3), (1, 0)], {"old-1": 0}),
+        (RolloutBounds(0, 2), (0, 0), [(2, 2), (2, 1)], {"old-0": 1, "old-1": 1}),
+        (RolloutBounds(0, 2), (0, 0), [(1, 1), (3, 3)], {"old-0": 0, "old-1": 2}),
+        # An old set with no available pods does not block the rollout.
+        (RolloutBounds(1, 0), (1, 0), [(4, 0)], {}),
+        (RolloutBounds(1, 1), (1, 0), [(4, 0)], {"old-0": 3}),
+        # The last step, and a finished rollout.
+        (RolloutBounds(1, 0), (4, 4), [(1, 1)], {"old-0": 0}),
+        (RolloutBounds(1, 0), (4, 4), [(0, 0)], {}),
+    ],
+)
+def test_old_replica_sets_shrink_within_max_unavailable(
+    limits: RolloutBounds,
     newest: tuple[int, int],
-    olds: list[tuple[int, int]],
+    old_sets: list[tuple[int, int]],
     expected: dict[str, int],
 ) -> None:
-    standing = [Standing(f"old-{n}", *old) for n, old in enumerate(olds)]
-    assert old_sizes(4, limits, Standing("new", *newest), standing) == expected
+    states = [ReplicaSetState(f"old-{index}", *old) for index, old in enumerate(old_sets)]
+    assert old_replica_set_sizes(4, limits, ReplicaSetState("new", *newest), states) == expected
 
 
-def cast(cluster: Cluster) -> tuple[Actor, ...]:
-    stage = cluster.stage
+def components(cluster: Cluster) -> tuple[SimController, ...]:
+    ctx = cluster.ctx
     return (
-        HollowKubelets(stage, TYPES_BY_NAME),
-        Scheduler(stage),
-        Deployments(stage),
-        ReplicaSets(stage),
+        HollowKubelets(ctx, TYPES_BY_NAME),
+        SimScheduler(ctx),
+        DeploymentController(ctx),
+        ReplicaSetController(ctx),
     )
 
 
-async def begin(cluster: Cluster, strategy: JSON, cpu: str = "4") -> set[str]:
+async def deploy(cluster: Cluster, strategy: JSON, cpu: str = "4") -> set[str]:
     """Four pods of one cpu each; return their uids."""
     await cluster.add_node("a", cpu)
     spec = {**workload("db", 4, cpu="1"), "strategy": strategy}
@@ -113,13 +121,13 @@ async def begin(cluster: Cluster, strategy: JSON, cpu: str = "4") -> set[str]:
     return {pod.uid for pod in cluster.pods("db")}
 
 
-async def change(cluster: Cluster, note: str = "new", **notes: str) -> None:
+async def change_template(cluster: Cluster, note: str = "new", **notes: str) -> None:
     template = {"metadata": {"annotations": {"a.example/note": note, **notes}}}
     await cluster.patch(DEPLOYMENTS.ref("db", "default"), {"spec": {"template": template}})
 
 
-async def counts(cluster: Cluster, old: set[str]) -> tuple[int, int]:
-    """Until no old pod is there: the most pods at one time, and the fewest that were ready."""
+async def rollout_extremes(cluster: Cluster, old: set[str]) -> tuple[int, int]:
+    """Wait for the rollout; return the maximum pod count and the minimum ready count."""
     seen: list[tuple[int, int]] = []
 
     def is_done() -> bool:
@@ -129,7 +137,7 @@ async def counts(cluster: Cluster, old: set[str]) -> tuple[int, int]:
         return not old & uids and len(cluster.running("db")) == 4
 
     await cluster.until(is_done)
-    return max(one[0] for one in seen), min(one[1] for one in seen)
+    return max(sample[0] for sample in seen), min(sample[1] for sample in seen)
 
 
 @pytest.mark.parametrize(
@@ -146,24 +154,24 @@ async def test_a_rollout_keeps_its_bounds_and_ends(
     strategy: JSON, cpu: str, expected: tuple[int, int]
 ) -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        old = await begin(cluster, strategy, cpu)
-        await change(cluster)
-        assert await counts(cluster, old) == expected
+    async with cluster.run_controllers(*components(cluster)):
+        old = await deploy(cluster, strategy, cpu)
+        await change_template(cluster)
+        assert await rollout_extremes(cluster, old) == expected
         await cluster.wait(1)
 
         status = cluster.status(DEPLOYMENTS, "db")
         assert (status["replicas"], status["updatedReplicas"]) == (4, 4)
-        reasons = {one["reason"] for one in status["conditions"]}
+        reasons = {condition["reason"] for condition in status["conditions"]}
         assert reasons == {"MinimumReplicasAvailable", "NewReplicaSetAvailable"}
 
 
 @in_virtual_time
-async def test_recreate_makes_no_pod_before_the_last_old_one_is_gone() -> None:
+async def test_recreate_creates_no_pod_until_all_old_pods_are_gone() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        old = await begin(cluster, {"type": "Recreate"}, "9")
-        await change(cluster)
+    async with cluster.run_controllers(*components(cluster)):
+        old = await deploy(cluster, {"type": "Recreate"}, "9")
+        await change_template(cluster)
 
         def is_done() -> bool:
             uids = {pod.uid for pod in cluster.pods("db")}
@@ -174,24 +182,24 @@ async def test_recreate_makes_no_pod_before_the_last_old_one_is_gone() -> None:
 
 
 @in_virtual_time
-async def test_a_template_whose_pods_are_never_ready_stops_and_can_be_taken_back() -> None:
+async def test_rollout_of_unready_template_stalls_and_can_be_fixed() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        old = await begin(cluster, rolling(0, 1))
-        await change(cluster, "broken", **{READY: "false"})
+    async with cluster.run_controllers(*components(cluster)):
+        old = await deploy(cluster, rolling(0, 1))
+        await change_template(cluster, "broken", **{READY: "false"})
         await cluster.wait(600)
         assert len(old & {pod.uid for pod in cluster.pods("db")}) == 3
 
-        await change(cluster, "mended", **{READY: "true"})
-        assert await counts(cluster, old) == (4, 3)
+        await change_template(cluster, "mended", **{READY: "true"})
+        assert await rollout_extremes(cluster, old) == (4, 3)
 
 
 @in_virtual_time
-async def test_a_rollout_that_is_paused_half_way_stays_there_and_follows_its_size() -> None:
+async def test_rollout_paused_halfway_stops_but_still_scales() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        old = await begin(cluster, rolling(1, 0), "9")
-        await change(cluster)
+    async with cluster.run_controllers(*components(cluster)):
+        old = await deploy(cluster, rolling(1, 0), "9")
+        await change_template(cluster)
         await cluster.until(lambda: any(pod.is_deleting for pod in cluster.pods("db")))
         ref = DEPLOYMENTS.ref("db", "default")
         await cluster.patch(ref, {"spec": {"paused": True}})

@@ -8,17 +8,17 @@ import msgspec
 import pytest
 
 from unmoor.engine.scheduler import scoring
-from unmoor.engine.scheduler.scoring import Score
+from unmoor.engine.scheduler.scoring import ScorePlugin
 from unmoor.model.base import JSON
 from unmoor.model.pod import Pod
 from unmoor.model.resources import CPU, MEMORY
 
 GI = 1 << 30
 MI = 1 << 20
-ROOM = {CPU: 4000, MEMORY: 8 * GI}
+ALLOCATABLE = {CPU: 4000, MEMORY: 8 * GI}
 
 
-def test_a_container_that_asks_for_nothing_counts_for_a_little() -> None:
+def test_container_without_requests_gets_default_requests() -> None:
     containers: list[JSON] = [
         {"name": "silent"},
         {"name": "half", "resources": {"requests": {"cpu": "1"}}},
@@ -28,12 +28,12 @@ def test_a_container_that_asks_for_nothing_counts_for_a_little() -> None:
     pod = msgspec.convert({"spec": {"containers": containers}}, Pod)
 
     # 100m + 1 + 500m + 0; 200Mi + 200Mi + 1Gi + 0
-    assert scoring.counted_coming(pod) == {CPU: 1600, MEMORY: 1424 * MI, "pods": 1}
-    assert scoring.counted_there(pod) == scoring.counted_coming(pod)
+    assert scoring.incoming_pod_requests(pod) == {CPU: 1600, MEMORY: 1424 * MI, "pods": 1}
+    assert scoring.bound_pod_requests(pod) == scoring.incoming_pod_requests(pod)
 
 
 @pytest.mark.parametrize(
-    ("spec", "coming", "there"),
+    ("spec", "incoming", "existing"),
     [
         pytest.param(
             {"containers": [{"name": "a"}], "resources": {"requests": {"cpu": "1"}}},
@@ -65,75 +65,77 @@ def test_a_container_that_asks_for_nothing_counts_for_a_little() -> None:
         ),
     ],
 )
-def test_what_a_pod_asks_for_as_a_whole(
-    spec: JSON, coming: tuple[int, int], there: tuple[int, int]
+def test_pod_level_requests_in_scoring(
+    spec: JSON, incoming: tuple[int, int], existing: tuple[int, int]
 ) -> None:
-    """Measured on kube-scheduler 1.36; tests/e2e/test_scores.py asks it again."""
+    """Measured on kube-scheduler 1.36; the e2e score tests check it against a real one."""
     pod = msgspec.convert({"spec": spec}, Pod)
 
     for counted, (cpu, memory) in (
-        (scoring.counted_coming(pod), coming),
-        (scoring.counted_there(pod), there),
+        (scoring.incoming_pod_requests(pod), incoming),
+        (scoring.bound_pod_requests(pod), existing),
     ):
         assert counted == {CPU: cpu, MEMORY: memory * MI, "pods": 1}
 
 
 @pytest.mark.parametrize(
-    ("counted", "room", "score"),
+    ("counted", "allocatable", "score"),
     [
-        pytest.param({}, ROOM, 100, id="empty"),
+        pytest.param({}, ALLOCATABLE, 100, id="empty"),
         # (4000-1000)/4000 = 75; (8-6)/8 = 25
-        pytest.param({CPU: 1000, MEMORY: 6 * GI}, ROOM, 50, id="the mean"),
+        pytest.param({CPU: 1000, MEMORY: 6 * GI}, ALLOCATABLE, 50, id="the mean"),
         # 2999*100/4000 = 74 (rounded down); 100
-        pytest.param({CPU: 1001}, ROOM, 87, id="rounded down twice"),
-        # more than there is: 0; 100
-        pytest.param({CPU: 5000}, ROOM, 50, id="overfull"),
+        pytest.param({CPU: 1001}, ALLOCATABLE, 87, id="rounded down twice"),
+        # over capacity: 0; 100
+        pytest.param({CPU: 5000}, ALLOCATABLE, 50, id="overfull"),
         pytest.param({CPU: 1000}, {CPU: 4000}, 75, id="no memory"),
         pytest.param({CPU: 1000}, {}, 0, id="nothing to have"),
     ],
 )
-def test_least_allocated(counted: dict[str, int], room: dict[str, int], score: int) -> None:
-    assert scoring.least_allocated(counted, room) == score
+def test_least_allocated(counted: dict[str, int], allocatable: dict[str, int], score: int) -> None:
+    assert scoring.least_allocated(counted, allocatable) == score
 
 
 HALF = {CPU: 2000, MEMORY: 4 * GI}
 
 
 @pytest.mark.parametrize(
-    ("requested", "mine", "room", "score"),
+    ("requested", "incoming", "allocatable", "score"),
     [
-        pytest.param({}, HALF, ROOM, 75, id="as even as before"),
+        pytest.param({}, HALF, ALLOCATABLE, 75, id="as even as before"),
         # |0.75 - 0.25| / 2 = 0.25, so 75 instead of 100: 50 + (50 - 25) / 2, rounded down
-        pytest.param({}, {CPU: 3000, MEMORY: 2 * GI}, ROOM, 62, id="a quarter apart"),
-        pytest.param({CPU: 1000}, {MEMORY: 2 * GI}, ROOM, 81, id="more even than before"),
+        pytest.param({}, {CPU: 3000, MEMORY: 2 * GI}, ALLOCATABLE, 62, id="a quarter apart"),
+        pytest.param({CPU: 1000}, {MEMORY: 2 * GI}, ALLOCATABLE, 81, id="more even than before"),
         # |1 - 0| / 2 = 0.5
-        pytest.param({}, {CPU: 4000}, ROOM, 50, id="as uneven as can be"),
-        pytest.param({CPU: 4000}, {MEMORY: 8 * GI}, ROOM, 100, id="as even as can be"),
+        pytest.param({}, {CPU: 4000}, ALLOCATABLE, 50, id="as uneven as can be"),
+        pytest.param({CPU: 4000}, {MEMORY: 8 * GI}, ALLOCATABLE, 100, id="as even as can be"),
         # 2 of 1 counts as 1
-        pytest.param({}, {CPU: 8000, MEMORY: 8 * GI}, ROOM, 75, id="no more than all"),
+        pytest.param({}, {CPU: 8000, MEMORY: 8 * GI}, ALLOCATABLE, 75, id="no more than all"),
         pytest.param({}, {CPU: 1000}, {CPU: 4000}, 75, id="one resource is even"),
-        pytest.param({CPU: 1000}, {"pods": 1}, ROOM, 0, id="who asks for neither is not judged"),
+        pytest.param(
+            {CPU: 1000}, {"pods": 1}, ALLOCATABLE, 0, id="who asks for neither is not judged"
+        ),
     ],
 )
 def test_balanced(
-    requested: dict[str, int], mine: dict[str, int], room: dict[str, int], score: int
+    requested: dict[str, int], incoming: dict[str, int], allocatable: dict[str, int], score: int
 ) -> None:
-    assert scoring.balanced(requested, mine, room) == score
+    assert scoring.balanced_allocation(requested, incoming, allocatable) == score
 
 
-def test_crowding_counts_pods_by_what_one_weighs() -> None:
-    of_three, of_two = scoring.spread_weight(3), scoring.spread_weight(2)
+def test_spread_score_weights_pods_by_domain_count() -> None:
+    three_domains, two_domains = scoring.spread_weight(3), scoring.spread_weight(2)
 
-    assert (of_three, of_two) == (math.log(5), math.log(4))
+    assert (three_domains, two_domains) == (math.log(5), math.log(4))
     # 3 * 1.609 + (3 - 1) + 4 * 1.386 + (5 - 1) = 4.828 + 2 + 5.545 + 4 = 16.37
-    assert scoring.crowding([(3, 3, of_three), (4, 5, of_two)]) == 16
+    assert scoring.raw_spread_score([(3, 3, three_domains), (4, 5, two_domains)]) == 16
     # 1.609 + 0 = 1.609
-    assert scoring.crowding([(1, 1, of_three)]) == 2
-    assert scoring.crowding([]) == 0
+    assert scoring.raw_spread_score([(1, 1, three_domains)]) == 2
+    assert scoring.raw_spread_score([]) == 0
 
 
 @pytest.mark.parametrize(
-    ("crowds", "scores"),
+    ("raw_scores", "scores"),
     [
         # 100 * (6 + 2 - x) / 6: x=2: 100, x=3: 83.3, x=6: 33.3
         pytest.param([2, 3, 6], [100, 83, 33], id="the fewer the better"),
@@ -145,21 +147,21 @@ def test_crowding_counts_pods_by_what_one_weighs() -> None:
         pytest.param([None, None], [0, 0], id="none has the label"),
     ],
 )
-def test_less_is_more(crowds: list[int | None], scores: list[int]) -> None:
-    assert scoring.less_is_more(crowds) == scores
+def test_spread_score_normalization(raw_scores: list[int | None], scores: list[int]) -> None:
+    assert scoring.normalize_spread(raw_scores) == scores
 
 
 @pytest.mark.parametrize(
     ("values", "scores"),
     [
-        # 0 lies a third of the way from the least to the most
+        # 0 is a third of the way from the minimum to the maximum
         pytest.param([-50, 0, 100], [0, 33, 100], id="stretched"),
         pytest.param([7, 7], [0, 0], id="equal"),
         pytest.param([0, -10], [100, 0], id="kept away"),
     ],
 )
-def test_between(values: list[int], scores: list[int]) -> None:
-    assert scoring.between(values) == scores
+def test_min_max_normalization(values: list[int], scores: list[int]) -> None:
+    assert scoring.normalize_min_max(values) == scores
 
 
 @pytest.mark.parametrize(
@@ -170,17 +172,20 @@ def test_between(values: list[int], scores: list[int]) -> None:
         pytest.param([0, 0], [0, 0], [100, 100], id="none"),
     ],
 )
-def test_shares_of_the_most(
+def test_normalization_by_maximum(
     values: list[int], shares: list[int], reversed_shares: list[int]
 ) -> None:
-    assert scoring.of_the_most(values) == shares
-    assert scoring.the_fewer_the_better(values) == reversed_shares
+    assert scoring.normalize(values) == shares
+    assert scoring.normalize_reverse(values) == reversed_shares
 
 
 def test_the_weighted_sum_decides_and_names_break_ties() -> None:
     # a: 100 + 2*50 = 200, b: 0 + 2*100 = 200, c: 100 + 2*49 = 198
-    scores = {Score.FIT: [0, 100, 100], Score.SPREAD: [100, 50, 49]}
-    assert scoring.best_of(["b", "a", "c"], scores) == "a"
+    scores = {ScorePlugin.FIT: [0, 100, 100], ScorePlugin.SPREAD: [100, 50, 49]}
+    assert scoring.select_best(["b", "a", "c"], scores) == "a"
 
-    # Taints weigh three: 3*10 beats 1*29.
-    assert scoring.best_of(["a", "b"], {Score.FIT: [29, 0], Score.TAINTS: [0, 10]}) == "b"
+    # Taints have weight 3: 3*10 beats 1*29.
+    assert (
+        scoring.select_best(["a", "b"], {ScorePlugin.FIT: [29, 0], ScorePlugin.TAINTS: [0, 10]})
+        == "b"
+    )

@@ -1,4 +1,4 @@
-"""What becomes of a set's pods when it has another template: replaced, counted, brought back."""
+"""Template changes and rollbacks of StatefulSets and DaemonSets."""
 
 from __future__ import annotations
 
@@ -13,53 +13,53 @@ from unmoor.model.kinds import (
     REVISIONS,
     STATEFUL_SETS,
     Resource,
-    ref_of,
+    object_ref,
 )
-from unmoor.sim.actors.actor import Actor
-from unmoor.sim.actors.daemonsets import DaemonSets
+from unmoor.sim.actors.actor import SimController
+from unmoor.sim.actors.daemonsets import DaemonSetController
 from unmoor.sim.actors.kubelet import READY, HollowKubelets
-from unmoor.sim.actors.owners import reference
-from unmoor.sim.actors.revisions import MARK
-from unmoor.sim.actors.scheduler import Scheduler
-from unmoor.sim.actors.statefulsets import StatefulSets
+from unmoor.sim.actors.owners import controller_reference
+from unmoor.sim.actors.revisions import REVISION_HASH_LABEL
+from unmoor.sim.actors.scheduler import SimScheduler
+from unmoor.sim.actors.statefulsets import StatefulSetController
 
 NOTE = "a.example/note"
-SETS = [pytest.param(one, id=one.plural) for one in (STATEFUL_SETS, DAEMON_SETS)]
+SETS = [pytest.param(resource, id=resource.plural) for resource in (STATEFUL_SETS, DAEMON_SETS)]
 
 
-def cast(cluster: Cluster) -> tuple[Actor, ...]:
-    stage = cluster.stage
+def components(cluster: Cluster) -> tuple[SimController, ...]:
+    ctx = cluster.ctx
     return (
-        HollowKubelets(stage, TYPES_BY_NAME),
-        Scheduler(stage),
-        StatefulSets(stage),
-        DaemonSets(stage),
+        HollowKubelets(ctx, TYPES_BY_NAME),
+        SimScheduler(ctx),
+        StatefulSetController(ctx),
+        DaemonSetController(ctx),
     )
 
 
-def spec_of(kind: Resource[Any], **spec: Any) -> JSON:
-    """Two pods: one on each node, or just two."""
+def build_spec(kind: Resource[Any], **spec: Any) -> JSON:
+    """Return a spec that yields two pods on two nodes."""
     if kind is STATEFUL_SETS:
         return {**workload("db", 2), "serviceName": "db", **spec}
     return {**workload("db"), **spec}
 
 
-async def begin(cluster: Cluster, kind: Resource[Any], **spec: Any) -> None:
+async def deploy(cluster: Cluster, kind: Resource[Any], **spec: Any) -> None:
     for name in ("a", "b"):
         await cluster.add_node(name)
-    await cluster.create(kind, "db", spec_of(kind, **spec))
+    await cluster.create(kind, "db", build_spec(kind, **spec))
     await cluster.until(lambda: len(cluster.running("db")) == 2)
     await cluster.wait(1)
 
 
-async def change(cluster: Cluster, kind: Resource[Any], note: str | None = "new") -> None:
-    """Another template, or with None the first one again."""
+async def change_template(cluster: Cluster, kind: Resource[Any], note: str | None = "new") -> None:
+    """Change the template; None restores the original."""
     spec = {"template": {"metadata": {"annotations": {NOTE: note}}}}
     await cluster.patch(kind.ref("db", "default"), {"spec": spec})
 
 
-async def numbers(cluster: Cluster) -> list[int]:
-    return sorted(one.revision for one in await cluster.listed(REVISIONS))
+async def revision_numbers(cluster: Cluster) -> list[int]:
+    return sorted(revision.revision for revision in await cluster.list_objects(REVISIONS))
 
 
 def uids(cluster: Cluster) -> set[str]:
@@ -73,10 +73,10 @@ def uids(cluster: Cluster) -> set[str]:
 @in_virtual_time
 async def test_a_new_template_replaces_the_pods_one_by_one(kind: Resource[Any]) -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        await begin(cluster, kind)
+    async with cluster.run_controllers(*components(cluster)):
+        await deploy(cluster, kind)
         old = uids(cluster)
-        await change(cluster, kind)
+        await change_template(cluster, kind)
 
         def is_done() -> bool:
             assert len(cluster.running("db")) >= 1
@@ -85,10 +85,12 @@ async def test_a_new_template_replaces_the_pods_one_by_one(kind: Resource[Any]) 
         await cluster.until(is_done)
         await cluster.wait(1)
 
-        assert await numbers(cluster) == [1, 2]
-        marks = {pod.metadata.labels[MARK] for pod in cluster.pods("db")}
-        (newest,) = [one for one in await cluster.listed(REVISIONS) if one.revision == 2]
-        assert marks == {newest.metadata.labels[MARK]}
+        assert await revision_numbers(cluster) == [1, 2]
+        hashes = {pod.metadata.labels[REVISION_HASH_LABEL] for pod in cluster.pods("db")}
+        (newest,) = [
+            revision for revision in await cluster.list_objects(REVISIONS) if revision.revision == 2
+        ]
+        assert hashes == {newest.metadata.labels[REVISION_HASH_LABEL]}
         status = cluster.status(kind, "db")
         if kind is STATEFUL_SETS:
             assert status["currentRevision"] == status["updateRevision"] == newest.name
@@ -99,21 +101,23 @@ async def test_a_new_template_replaces_the_pods_one_by_one(kind: Resource[Any]) 
 
 @pytest.mark.parametrize("kind", SETS)
 @in_virtual_time
-async def test_a_template_that_comes_back_is_the_newest_again(kind: Resource[Any]) -> None:
+async def test_reused_template_becomes_the_newest_revision(kind: Resource[Any]) -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        await begin(cluster, kind)
-        (first,) = await cluster.listed(REVISIONS)
-        await change(cluster, kind)
+    async with cluster.run_controllers(*components(cluster)):
+        await deploy(cluster, kind)
+        (first,) = await cluster.list_objects(REVISIONS)
+        await change_template(cluster, kind)
         await cluster.wait(120)
-        await change(cluster, kind, None)
+        await change_template(cluster, kind, None)
         await cluster.wait(120)
 
-        found = {one.name: one.revision for one in await cluster.listed(REVISIONS)}
-        assert sorted(found.values()) == [2, 3]
-        assert found[first.name] == 3
-        assert {pod.metadata.labels[MARK] for pod in cluster.pods("db")} == {
-            first.metadata.labels[MARK]
+        numbers = {
+            revision.name: revision.revision for revision in await cluster.list_objects(REVISIONS)
+        }
+        assert sorted(numbers.values()) == [2, 3]
+        assert numbers[first.name] == 3
+        assert {pod.metadata.labels[REVISION_HASH_LABEL] for pod in cluster.pods("db")} == {
+            first.metadata.labels[REVISION_HASH_LABEL]
         }
 
 
@@ -121,10 +125,10 @@ async def test_a_template_that_comes_back_is_the_newest_again(kind: Resource[Any
 @in_virtual_time
 async def test_on_delete_leaves_the_pods(kind: Resource[Any]) -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        await begin(cluster, kind, updateStrategy={"type": "OnDelete"})
+    async with cluster.run_controllers(*components(cluster)):
+        await deploy(cluster, kind, updateStrategy={"type": "OnDelete"})
         old = uids(cluster)
-        await change(cluster, kind)
+        await change_template(cluster, kind)
         await cluster.wait(120)
 
         assert uids(cluster) == old
@@ -136,11 +140,11 @@ async def test_on_delete_leaves_the_pods(kind: Resource[Any]) -> None:
 @in_virtual_time
 async def test_a_partition_keeps_the_first_pods() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         strategy = {"type": "RollingUpdate", "rollingUpdate": {"partition": 1}}
-        await begin(cluster, STATEFUL_SETS, updateStrategy=strategy)
+        await deploy(cluster, STATEFUL_SETS, updateStrategy=strategy)
         old = {pod.name: pod.uid for pod in cluster.pods("db")}
-        await change(cluster, STATEFUL_SETS)
+        await change_template(cluster, STATEFUL_SETS)
         await cluster.wait(120)
 
         now = {pod.name: pod.uid for pod in cluster.pods("db")}
@@ -152,17 +156,17 @@ async def test_a_partition_keeps_the_first_pods() -> None:
 
 
 @in_virtual_time
-async def test_daemons_that_are_not_ready_do_not_hold_up_others() -> None:
+async def test_unready_daemon_pods_do_not_block_the_update() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         for name in ("a", "b"):
             await cluster.add_node(name)
         await cluster.create(DAEMON_SETS, "db", workload("db", annotations={READY: "false"}))
         await cluster.until(lambda: len(cluster.pods("db")) == 2)
         await cluster.wait(60)
         assert not cluster.running("db")
-        mended = {"template": {"metadata": {"annotations": {READY: None}}}}
-        await cluster.patch(DAEMON_SETS.ref("db", "default"), {"spec": mended})
+        fixed = {"template": {"metadata": {"annotations": {READY: None}}}}
+        await cluster.patch(DAEMON_SETS.ref("db", "default"), {"spec": fixed})
         await cluster.until(lambda: len(cluster.running("db")) == 2)
 
 
@@ -172,30 +176,30 @@ async def test_pods_of_a_cluster_that_was_loaded_without_revisions_stay(
     kind: Resource[Any],
 ) -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
-        await begin(cluster, kind)
+    async with cluster.run_controllers(*components(cluster)):
+        await deploy(cluster, kind)
         for pod in cluster.pods("db"):
-            labels = {MARK: "made-elsewhere"}
-            await cluster.patch(ref_of(pod), {"metadata": {"labels": labels}})
+            labels = {REVISION_HASH_LABEL: "made-elsewhere"}
+            await cluster.patch(object_ref(pod), {"metadata": {"labels": labels}})
         old = uids(cluster)
         await cluster.wait(120)
         assert uids(cluster) == old
 
-        await change(cluster, kind)
+        await change_template(cluster, kind)
         await cluster.until(lambda: not old & uids(cluster))
 
 
 @in_virtual_time
-async def test_a_revision_that_another_controller_has_made_is_known_by_its_template() -> None:
+async def test_existing_revision_is_matched_by_its_template() -> None:
     cluster = Cluster()
-    await cluster.create(STATEFUL_SETS, "db", spec_of(STATEFUL_SETS))
-    (owner,) = await cluster.listed(STATEFUL_SETS)
+    await cluster.create(STATEFUL_SETS, "db", build_spec(STATEFUL_SETS))
+    (owner,) = await cluster.list_objects(STATEFUL_SETS)
     stored: Any = cluster.find(STATEFUL_SETS.ref("db", "default"))
     template = {**stored["spec"]["template"], "$patch": "replace"}
     meta = {
         "name": "db-b769d9974",
         "namespace": "default",
-        "ownerReferences": [reference(STATEFUL_SETS, owner)],
+        "ownerReferences": [controller_reference(STATEFUL_SETS, owner)],
     }
     body = {
         "apiVersion": "apps/v1",
@@ -205,9 +209,11 @@ async def test_a_revision_that_another_controller_has_made_is_known_by_its_templ
         "revision": 4,
     }
     await cluster.api.create(REVISIONS.ref("db-b769d9974", "default"), body)
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.until(lambda: len(cluster.running("db")) == 2)
 
-        assert await numbers(cluster) == [4]
-        assert {pod.metadata.labels[MARK] for pod in cluster.pods("db")} == {"db-b769d9974"}
+        assert await revision_numbers(cluster) == [4]
+        assert {pod.metadata.labels[REVISION_HASH_LABEL] for pod in cluster.pods("db")} == {
+            "db-b769d9974"
+        }

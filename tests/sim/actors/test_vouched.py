@@ -1,7 +1,7 @@
-"""The cast does what the real controllers do: the same facts, asked of both.
+"""The simulated controllers behave like the real ones.
 
-Each case plays in virtual time with our actors and, as an end-to-end test, in real time against the
-real controller manager and scheduler, with nothing of ours but machines and kubelets.
+Each case runs in virtual time against the simulated controllers and, as an end-to-end test, against
+a real controller manager and scheduler with only the kubelets simulated.
 """
 
 from __future__ import annotations
@@ -25,28 +25,28 @@ from unmoor.model.kinds import Resource
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, Clock, Query
 from unmoor.sim import virtual
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.budgets import Budgets
-from unmoor.sim.actors.daemonsets import DaemonSets
-from unmoor.sim.actors.deployments import Deployments, ReplicaSets
-from unmoor.sim.actors.jobs import Jobs
-from unmoor.sim.actors.kubelet import HOLLOW, RUN_SECONDS, HollowKubelets, KubeletDelays
-from unmoor.sim.actors.nodelife import NodeLife
-from unmoor.sim.actors.pod_gc import PodGC
-from unmoor.sim.actors.scheduler import Scheduler
-from unmoor.sim.actors.statefulsets import StatefulSets
-from unmoor.sim.apiserver import Server
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.budgets import PdbController
+from unmoor.sim.actors.daemonsets import DaemonSetController
+from unmoor.sim.actors.deployments import DeploymentController, ReplicaSetController
+from unmoor.sim.actors.jobs import JobController
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL, RUN_SECONDS, HollowKubelets, KubeletDelays
+from unmoor.sim.actors.nodelife import NodeLifecycleController
+from unmoor.sim.actors.pod_gc import PodGCController
+from unmoor.sim.actors.scheduler import SimScheduler
+from unmoor.sim.actors.statefulsets import StatefulSetController
+from unmoor.sim.apiserver import ApiServer
 from unmoor.sim.direct import DirectApi
 
 QUICK = KubeletDelays(start_s=(0.1, 0.2), stop_s=(0.1, 0.2), lease_every_s=1.0)
 GRACE_S = 8.0
-PATIENCE_S = 100.0
-LOOK_AGAIN_S = 0.2
+TIMEOUT_S = 100.0
+POLL_INTERVAL_S = 0.2
 CLOSING_S = 0.1
 
 
-class Ground:
-    """A cluster with hollow nodes, in a namespace of the case's own."""
+class Harness:
+    """A cluster with hollow nodes, and a namespace for one case."""
 
     def __init__(self, api: Api, clock: Clock, kubelets: HollowKubelets, namespace: str) -> None:
         self.api = api
@@ -55,10 +55,10 @@ class Ground:
         self.namespace = namespace
 
     async def node(self, name: str) -> None:
-        room = {"cpu": "8", "memory": "16Gi", "pods": "100"}
+        capacity = {"cpu": "8", "memory": "16Gi", "pods": "100"}
         conditions = [{"type": "Ready", "status": "True", "reason": "KubeletReady"}]
-        status = {"capacity": room, "allocatable": room, "conditions": conditions}
-        labels = {HOLLOW: "true", "case": self.namespace}
+        status = {"capacity": capacity, "allocatable": capacity, "conditions": conditions}
+        labels = {HOLLOW_LABEL: "true", "case": self.namespace}
         meta = {"name": name, "labels": labels}
         body = {"apiVersion": "v1", "kind": "Node", "metadata": meta, "status": status}
         await self.api.create(kinds.NODES.ref(name), body)
@@ -70,27 +70,31 @@ class Ground:
         await self.api.create(ref, {**body, "spec": spec})
 
     def workload(self, app: str, replicas: int | None = None, **template: Any) -> JSON:
-        """On the nodes of this case only."""
+        """Return a workload spec restricted to this case's nodes."""
         return workload(app, replicas, nodeSelector={"case": self.namespace}, **template)
 
     async def status(self, resource: Resource[Any], name: str) -> JSON:
-        found: JSON = (await self.api.get(resource.ref(name, self.namespace))).get("status") or {}
-        return found
+        status: JSON = (await self.api.get(resource.ref(name, self.namespace))).get("status") or {}
+        return status
 
-    async def until(self, what: str, probe: Callable[[], Awaitable[Any]], wanted: Any) -> None:
-        deadline = self.clock.now().mono + PATIENCE_S
-        while (answer := await probe()) != wanted:
-            assert self.clock.now().mono < deadline, f"{what} is {answer!r}, not {wanted!r}"
-            await self.clock.sleep(LOOK_AGAIN_S)
+    async def until(
+        self, description: str, probe: Callable[[], Awaitable[Any]], expected: Any
+    ) -> None:
+        deadline = self.clock.now().mono + TIMEOUT_S
+        while (actual := await probe()) != expected:
+            assert self.clock.now().mono < deadline, (
+                f"{description} is {actual!r}, not {expected!r}"
+            )
+            await self.clock.sleep(POLL_INTERVAL_S)
 
 
-Case = Callable[[Ground], Awaitable[None]]
+Case = Callable[[Harness], Awaitable[None]]
 CASES: dict[str, Case] = {}
 
 
-def case(play: Case) -> Case:
-    CASES[play.__name__] = play
-    return play
+def case(function: Case) -> Case:
+    CASES[function.__name__] = function
+    return function
 
 
 EXPECTED: dict[str, tuple[JSON, tuple[int, int, int, int]]] = {
@@ -105,130 +109,153 @@ EXPECTED: dict[str, tuple[JSON, tuple[int, int, int, int]]] = {
 
 
 @case
-async def budgets_count_alike(ground: Ground) -> None:
-    await ground.node(f"{ground.namespace}-a")
-    # One for each: of several budgets on a pod, the real controller keeps only one up to date.
+async def pdb_status_counts(harness: Harness) -> None:
+    await harness.node(f"{harness.namespace}-a")
+    # One workload per PDB: with several PDBs on a pod, the real controller updates only one.
     for name, (spec, _) in EXPECTED.items():
-        await ground.create(kinds.DEPLOYMENTS, name, ground.workload(name, 5))
+        await harness.create(kinds.DEPLOYMENTS, name, harness.workload(name, 5))
         selector = {"matchLabels": {"app": name}}
-        await ground.create(kinds.BUDGETS, name, {"selector": selector, **spec})
+        await harness.create(kinds.PDBS, name, {"selector": selector, **spec})
 
     async def counts() -> dict[str, tuple[int, ...]]:
         fields = ("expectedPods", "currentHealthy", "desiredHealthy", "disruptionsAllowed")
-        found = {name: await ground.status(kinds.BUDGETS, name) for name in EXPECTED}
-        return {name: tuple(one.get(field, -1) for field in fields) for name, one in found.items()}
+        statuses = {name: await harness.status(kinds.PDBS, name) for name in EXPECTED}
+        return {
+            name: tuple(status.get(field, -1) for field in fields)
+            for name, status in statuses.items()
+        }
 
-    await ground.until("counts", counts, {name: wanted for name, (_, wanted) in EXPECTED.items()})
+    await harness.until(
+        "counts", counts, {name: expected for name, (_, expected) in EXPECTED.items()}
+    )
 
 
 @case
-async def stateful_pods_get_their_claims(ground: Ground) -> None:
-    """The pod waits for its volume, which nobody provides."""
+async def stateful_pods_get_their_claims(harness: Harness) -> None:
+    """The pod stays pending, because its volume is never provisioned."""
     spec: JSON = {"accessModes": ["ReadWriteOnce"], "storageClassName": "none"}
     spec |= {"resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data", "labels": {"tier": "slow"}}, "spec": spec}
-    scratch: list[JSON] = [{"name": one, "emptyDir": {}} for one in ("data", "tmp")]
-    db = {**ground.workload("db", 2, volumes=scratch), "serviceName": "db"}
-    await ground.create(kinds.STATEFUL_SETS, "db", {**db, "volumeClaimTemplates": [claim]})
+    scratch: list[JSON] = [{"name": name, "emptyDir": {}} for name in ("data", "tmp")]
+    db = {**harness.workload("db", 2, volumes=scratch), "serviceName": "db"}
+    await harness.create(kinds.STATEFUL_SETS, "db", {**db, "volumeClaimTemplates": [claim]})
 
-    async def found() -> tuple[Any, ...]:
+    async def observed() -> tuple[Any, ...]:
         claims, pods = [
-            (await ground.api.list(kind.raw(), Query(ground.namespace))).items
+            (await harness.api.list(kind.raw(), Query(harness.namespace))).items
             for kind in (kinds.CLAIMS, kinds.PODS)
         ]
         volumes = [volume for pod in pods for volume in pod["spec"].get("volumes", ())]
-        named = {volume["name"]: volume.get("persistentVolumeClaim") for volume in volumes}
-        named = {name: one for name, one in named.items() if not name.startswith("kube-api-access")}
-        meta = [one["metadata"] for one in claims]
-        return [(m["name"], m["labels"], m.get("ownerReferences")) for m in meta], named
+        claims_by_volume = {
+            volume["name"]: volume.get("persistentVolumeClaim") for volume in volumes
+        }
+        claims_by_volume = {
+            name: claim_source
+            for name, claim_source in claims_by_volume.items()
+            if not name.startswith("kube-api-access")
+        }
+        meta = [pvc["metadata"] for pvc in claims]
+        return [
+            (claim_meta["name"], claim_meta["labels"], claim_meta.get("ownerReferences"))
+            for claim_meta in meta
+        ], claims_by_volume
 
     labels = {"app": "db", "tier": "slow"}
     expected = {"data": {"claimName": "data-db-0"}, "tmp": None}
-    await ground.until("claims", found, ([("data-db-0", labels, None)], expected))
+    await harness.until("claims", observed, ([("data-db-0", labels, None)], expected))
 
 
 @case
-async def workloads_say_the_same(ground: Ground) -> None:
-    await ground.node(f"{ground.namespace}-a")
-    await ground.node(f"{ground.namespace}-b")
-    await ground.create(kinds.DEPLOYMENTS, "web", ground.workload("web", 3))
-    stateful = {**ground.workload("db", 2), "serviceName": "db"}
-    await ground.create(kinds.STATEFUL_SETS, "db", stateful)
-    await ground.create(kinds.DAEMON_SETS, "log", ground.workload("log"))
-    task = ground.workload("sum", annotations={RUN_SECONDS: "0.5"}, restartPolicy="Never")
-    await ground.create(kinds.JOBS, "sum", {"completions": 2, "template": task["template"]})
+async def workload_statuses(harness: Harness) -> None:
+    await harness.node(f"{harness.namespace}-a")
+    await harness.node(f"{harness.namespace}-b")
+    await harness.create(kinds.DEPLOYMENTS, "web", harness.workload("web", 3))
+    stateful = {**harness.workload("db", 2), "serviceName": "db"}
+    await harness.create(kinds.STATEFUL_SETS, "db", stateful)
+    await harness.create(kinds.DAEMON_SETS, "log", harness.workload("log"))
+    task = harness.workload("sum", annotations={RUN_SECONDS: "0.5"}, restartPolicy="Never")
+    await harness.create(kinds.JOBS, "sum", {"completions": 2, "template": task["template"]})
 
-    async def said() -> tuple[Any, ...]:
-        web = await ground.status(kinds.DEPLOYMENTS, "web")
-        db = await ground.status(kinds.STATEFUL_SETS, "db")
-        log = await ground.status(kinds.DAEMON_SETS, "log")
-        job = await ground.status(kinds.JOBS, "sum")
-        is_done = [one["type"] for one in job.get("conditions", []) if one["status"] == "True"]
+    async def statuses() -> tuple[Any, ...]:
+        web = await harness.status(kinds.DEPLOYMENTS, "web")
+        db = await harness.status(kinds.STATEFUL_SETS, "db")
+        log = await harness.status(kinds.DAEMON_SETS, "log")
+        job = await harness.status(kinds.JOBS, "sum")
+        job_conditions = [
+            condition["type"]
+            for condition in job.get("conditions", [])
+            if condition["status"] == "True"
+        ]
         return (
-            [web.get(f) for f in ("replicas", "updatedReplicas", "readyReplicas")],
-            [db.get(f) for f in ("replicas", "readyReplicas", "availableReplicas")],
-            [log.get(f) for f in ("desiredNumberScheduled", "numberReady", "numberAvailable")],
+            [web.get(key) for key in ("replicas", "updatedReplicas", "readyReplicas")],
+            [db.get(key) for key in ("replicas", "readyReplicas", "availableReplicas")],
+            [log.get(key) for key in ("desiredNumberScheduled", "numberReady", "numberAvailable")],
             job.get("succeeded"),
-            "Complete" in is_done,
+            "Complete" in job_conditions,
         )
 
-    await ground.until("said", said, ([3, 3, 3], [2, 2, 2], [2, 2, 2], 2, True))
+    await harness.until("said", statuses, ([3, 3, 3], [2, 2, 2], [2, 2, 2], 2, True))
 
 
-async def taints(ground: Ground, name: str) -> list[str]:
-    body = await ground.api.get(kinds.NODES.ref(name))
-    return sorted(f"{one['key']}:{one['effect']}" for one in body["spec"].get("taints", []))
+async def taints(harness: Harness, name: str) -> list[str]:
+    body = await harness.api.get(kinds.NODES.ref(name))
+    return sorted(f"{taint['key']}:{taint['effect']}" for taint in body["spec"].get("taints", []))
 
 
 @case
-async def a_cordon_is_a_taint(ground: Ground) -> None:
-    name = f"{ground.namespace}-a"
-    await ground.node(name)
-    await ground.until("taints", lambda: taints(ground, name), [])
-    await ground.api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": True}})
+async def cordon_adds_taint(harness: Harness) -> None:
+    name = f"{harness.namespace}-a"
+    await harness.node(name)
+    await harness.until("taints", lambda: taints(harness, name), [])
+    await harness.api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": True}})
     cordon = ["node.kubernetes.io/unschedulable:NoSchedule"]
-    await ground.until("taints", lambda: taints(ground, name), cordon)
-    await ground.api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": None}})
-    await ground.until("taints", lambda: taints(ground, name), [])
+    await harness.until("taints", lambda: taints(harness, name), cordon)
+    await harness.api.patch(kinds.NODES.ref(name), {"spec": {"unschedulable": None}})
+    await harness.until("taints", lambda: taints(harness, name), [])
 
 
 @case
-async def a_silent_node_is_unreachable_and_its_pods_are_not_ready(ground: Ground) -> None:
-    name = f"{ground.namespace}-a"
-    await ground.node(name)
-    await ground.node(f"{ground.namespace}-b")
-    await ground.create(kinds.DAEMON_SETS, "log", ground.workload("log"))
+async def node_without_heartbeat_is_unreachable(harness: Harness) -> None:
+    name = f"{harness.namespace}-a"
+    await harness.node(name)
+    await harness.node(f"{harness.namespace}-b")
+    await harness.create(kinds.DAEMON_SETS, "log", harness.workload("log"))
 
     async def ready() -> dict[str, bool]:
-        pods = await ground.api.list(kinds.PODS, Query(ground.namespace))
+        pods = await harness.api.list(kinds.PODS, Query(harness.namespace))
         return {pod.node_name[-1:]: pod.is_ready for pod in pods.items}
 
-    await ground.until("ready", ready, {"a": True, "b": True})
-    ground.kubelets.crash(name, for_s=GRACE_S * 2)
-    unreachable = [f"node.kubernetes.io/unreachable:{e}" for e in ("NoExecute", "NoSchedule")]
-    await ground.until("taints", lambda: taints(ground, name), unreachable)
-    await ground.until("ready", ready, {"a": False, "b": True})
-    node = await ground.api.get(kinds.NODES.ref(name))
-    words = {one["type"]: (one["status"], one["reason"]) for one in node["status"]["conditions"]}
-    assert words["Ready"] == ("Unknown", "NodeStatusUnknown")
+    await harness.until("ready", ready, {"a": True, "b": True})
+    harness.kubelets.crash(name, for_s=GRACE_S * 2)
+    unreachable = [
+        f"node.kubernetes.io/unreachable:{effect}" for effect in ("NoExecute", "NoSchedule")
+    ]
+    await harness.until("taints", lambda: taints(harness, name), unreachable)
+    await harness.until("ready", ready, {"a": False, "b": True})
+    node = await harness.api.get(kinds.NODES.ref(name))
+    conditions = {
+        condition["type"]: (condition["status"], condition["reason"])
+        for condition in node["status"]["conditions"]
+    }
+    assert conditions["Ready"] == ("Unknown", "NodeStatusUnknown")
 
-    await ground.until("taints", lambda: taints(ground, name), [])
-    await ground.until("ready", ready, {"a": True, "b": True})
+    await harness.until("taints", lambda: taints(harness, name), [])
+    await harness.until("ready", ready, {"a": True, "b": True})
 
 
 @case
-async def pods_of_a_deleted_node_are_removed(ground: Ground) -> None:
-    name = f"{ground.namespace}-a"
-    await ground.node(name)
-    await ground.create(kinds.DAEMON_SETS, "log", ground.workload("log"))
+async def pods_of_a_deleted_node_are_removed(harness: Harness) -> None:
+    name = f"{harness.namespace}-a"
+    await harness.node(name)
+    await harness.create(kinds.DAEMON_SETS, "log", harness.workload("log"))
 
     async def ready() -> list[bool]:
-        pods = await ground.api.list(kinds.PODS, Query(ground.namespace))
+        pods = await harness.api.list(kinds.PODS, Query(harness.namespace))
         return [pod.is_ready for pod in pods.items]
 
-    await ground.until("ready", ready, [True])
-    await ground.api.delete(kinds.NODES.ref(name))
-    await ground.until("ready", ready, [])
+    await harness.until("ready", ready, [True])
+    await harness.api.delete(kinds.NODES.ref(name))
+    await harness.until("ready", ready, [])
 
 
 async def namespace(api: Api, name: str) -> None:
@@ -238,8 +265,8 @@ async def namespace(api: Api, name: str) -> None:
 
 
 @asynccontextmanager
-async def playing(stage: Stage, *cast: Any) -> AsyncIterator[None]:
-    task = asyncio.create_task(stage.run(cast))
+async def run_controllers(ctx: ControllerContext, *controllers: Any) -> AsyncIterator[None]:
+    task = asyncio.create_task(ctx.run(controllers))
     try:
         yield
     finally:
@@ -250,19 +277,29 @@ async def playing(stage: Stage, *cast: Any) -> AsyncIterator[None]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_our_cast(name: str) -> None:
-    async def play() -> None:
+def test_simulated_controllers(name: str) -> None:
+    async def main() -> None:
         clock = virtual.VirtualClock()
-        api = DirectApi(Server(clock=clock.wall))
-        stage = Stage(api, clock, Random(0))
-        kubelets = HollowKubelets(stage, TYPES_BY_NAME, QUICK)
-        makers = (Scheduler, Deployments, ReplicaSets, StatefulSets, DaemonSets, Jobs, Budgets)
-        cast = [maker(stage) for maker in makers]
-        async with playing(stage, kubelets, NodeLife(stage, GRACE_S), PodGC(stage), *cast):
+        api = DirectApi(ApiServer(clock=clock.wall))
+        ctx = ControllerContext(api, clock, Random(0))
+        kubelets = HollowKubelets(ctx, TYPES_BY_NAME, QUICK)
+        controller_types = (
+            SimScheduler,
+            DeploymentController,
+            ReplicaSetController,
+            StatefulSetController,
+            DaemonSetController,
+            JobController,
+            PdbController,
+        )
+        controllers = [controller_type(ctx) for controller_type in controller_types]
+        async with run_controllers(
+            ctx, kubelets, NodeLifecycleController(ctx, GRACE_S), PodGCController(ctx), *controllers
+        ):
             await namespace(api, "case")
-            await CASES[name](Ground(api, clock, kubelets, "case"))
+            await CASES[name](Harness(api, clock, kubelets, "case"))
 
-    virtual.run(play())
+    virtual.run(main())
 
 
 @pytest.fixture(scope="module")
@@ -276,7 +313,7 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[controlplane.Con
         yield up
 
 
-async def serviced(api: Api, clock: Clock, name: str) -> None:
+async def wait_for_service_account(api: Api, clock: Clock, name: str) -> None:
     """Wait for the service account without which no pod is admitted."""
     while True:
         try:
@@ -287,21 +324,21 @@ async def serviced(api: Api, clock: Clock, name: str) -> None:
         except ApiError as error:
             if error.code != 404:
                 raise
-        await clock.sleep(LOOK_AGAIN_S)
+        await clock.sleep(POLL_INTERVAL_S)
 
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("name", CASES)
-async def test_the_real_controllers(name: str, plane: controlplane.ControlPlane) -> None:
+async def test_real_controllers(name: str, plane: controlplane.ControlPlane) -> None:
     clock = SystemClock()
-    chosen = config.load(path=str(plane.kubeconfig))
-    own = name.replace("_", "-")[:30].strip("-")
-    async with KubeApi(chosen, clock=clock, random=Random(0)) as api:
-        stage = Stage(api, clock, Random(0), at_once=16)
-        kubelets = HollowKubelets(stage, TYPES_BY_NAME, QUICK)
-        async with playing(stage, kubelets):
-            await namespace(api, own)
-            await serviced(api, clock, own)
-            await CASES[name](Ground(api, clock, kubelets, own))
+    kubeconfig = config.load(path=str(plane.kubeconfig))
+    case_namespace = name.replace("_", "-")[:30].strip("-")
+    async with KubeApi(kubeconfig, clock=clock, random=Random(0)) as api:
+        ctx = ControllerContext(api, clock, Random(0), workers=16)
+        kubelets = HollowKubelets(ctx, TYPES_BY_NAME, QUICK)
+        async with run_controllers(ctx, kubelets):
+            await namespace(api, case_namespace)
+            await wait_for_service_account(api, clock, case_namespace)
+            await CASES[name](Harness(api, clock, kubelets, case_namespace))
     # A cancelled watch closes its TLS connection in the background; the loop must outlive that.
     await clock.sleep(CLOSING_S)

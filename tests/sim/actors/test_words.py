@@ -1,13 +1,13 @@
-"""What is said of all that a node has against a pod: what kube-scheduler would say."""
+"""Filter failures are reported with kube-scheduler's messages and precedence."""
 
 from __future__ import annotations
 
 import pytest
 
-from unmoor.engine.refusal import Constraint, Refusal
+from unmoor.engine.refusal import Constraint, FilterFailure
 from unmoor.engine.scheduler import placing
 
-WORDS_OF: dict[str, tuple[set[Constraint], str]] = {
+CASES: dict[str, tuple[set[Constraint], str]] = {
     "a cordon before a taint": ({Constraint.TAINT, Constraint.UNSCHEDULABLE}, "unschedulable"),
     "a taint before a selector": ({Constraint.NODE_SELECTOR, Constraint.TAINT}, "taint"),
     "a selector before a port": ({Constraint.HOST_PORT, Constraint.NODE_SELECTOR}, "selector"),
@@ -28,25 +28,33 @@ WORDS_OF: dict[str, tuple[set[Constraint], str]] = {
 }
 
 
-@pytest.mark.parametrize("name", WORDS_OF)
-def test_a_node_counts_under_the_first_filter_that_refuses(name: str) -> None:
-    constraints, word = WORDS_OF[name]
+@pytest.mark.parametrize("name", CASES)
+def test_node_is_counted_under_the_first_failing_filter(name: str) -> None:
+    constraints, fragment = CASES[name]
     for order in (sorted(constraints), sorted(constraints, reverse=True)):
-        (said,) = placing.said_of([Refusal(one, "x", "") for one in order])
-        assert word in said
+        (message,) = placing.scheduler_messages(
+            [FilterFailure(constraint, "x", "") for constraint in order]
+        )
+        assert fragment in message
 
 
-def test_every_reason_of_a_node_has_its_filter() -> None:
-    of_nodes = {one for one in Constraint if one.said or one is Constraint.RESOURCES}
+def test_every_node_constraint_has_a_filter() -> None:
+    node_constraints = {
+        constraint
+        for constraint in Constraint
+        if constraint.scheduler_message or constraint is Constraint.RESOURCES
+    }
 
-    assert of_nodes == set(placing.FILTERS)
+    assert node_constraints == set(placing.FILTER_ORDER)
 
 
-def test_all_that_there_is_too_little_of_is_said() -> None:
-    short = [Refusal(Constraint.RESOURCES, name, "", 1) for name in ("cpu", "memory", "pods")]
+def test_every_insufficient_resource_is_listed() -> None:
+    failures = [
+        FilterFailure(Constraint.RESOURCES, name, "", 1) for name in ("cpu", "memory", "pods")
+    ]
 
-    said = list(placing.said_of(short))
+    messages = list(placing.scheduler_messages(failures))
 
-    assert said == ["Insufficient cpu", "Insufficient memory", "Too many pods"]
-    counted = str(placing.No(3, {"Insufficient cpu": 2, "Insufficient memory": 1}))
-    assert counted == "0/3 nodes are available: 1 Insufficient memory, 2 Insufficient cpu."
+    assert messages == ["Insufficient cpu", "Insufficient memory", "Too many pods"]
+    summary = str(placing.FitError(3, {"Insufficient cpu": 2, "Insufficient memory": 1}))
+    assert summary == "0/3 nodes are available: 1 Insufficient memory, 2 Insufficient cpu."

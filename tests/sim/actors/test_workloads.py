@@ -12,27 +12,27 @@ from unmoor.model.kinds import (
     STATEFUL_SETS,
     STORAGE_CLASSES,
 )
-from unmoor.sim.actors.actor import Actor
-from unmoor.sim.actors.daemonsets import DaemonSets
-from unmoor.sim.actors.deployments import TEMPLATE_HASH, Deployments, ReplicaSets
-from unmoor.sim.actors.jobs import Jobs
+from unmoor.sim.actors.actor import SimController
+from unmoor.sim.actors.daemonsets import DaemonSetController
+from unmoor.sim.actors.deployments import TEMPLATE_HASH, DeploymentController, ReplicaSetController
+from unmoor.sim.actors.jobs import JobController
 from unmoor.sim.actors.kubelet import RUN_SECONDS, STOP_SECONDS, HollowKubelets
-from unmoor.sim.actors.owners import reference
-from unmoor.sim.actors.scheduler import Scheduler
-from unmoor.sim.actors.statefulsets import StatefulSets
-from unmoor.sim.actors.volumes import Volumes
+from unmoor.sim.actors.owners import controller_reference
+from unmoor.sim.actors.scheduler import SimScheduler
+from unmoor.sim.actors.statefulsets import StatefulSetController
+from unmoor.sim.actors.volumes import VolumeProvisioner
 
 
-def cast(cluster: Cluster) -> tuple[Actor, ...]:
-    stage = cluster.stage
+def components(cluster: Cluster) -> tuple[SimController, ...]:
+    ctx = cluster.ctx
     return (
-        HollowKubelets(stage, TYPES_BY_NAME),
-        Scheduler(stage),
-        Deployments(stage),
-        ReplicaSets(stage),
-        StatefulSets(stage),
-        DaemonSets(stage),
-        Jobs(stage),
+        HollowKubelets(ctx, TYPES_BY_NAME),
+        SimScheduler(ctx),
+        DeploymentController(ctx),
+        ReplicaSetController(ctx),
+        StatefulSetController(ctx),
+        DaemonSetController(ctx),
+        JobController(ctx),
     )
 
 
@@ -40,21 +40,21 @@ def cast(cluster: Cluster) -> tuple[Actor, ...]:
 
 
 @in_virtual_time
-async def test_a_deployment_comes_up_and_says_so() -> None:
+async def test_deployment_becomes_available() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DEPLOYMENTS, "web", workload("web", 3))
         await cluster.until(lambda: len(cluster.running("web")) == 3)
         await cluster.wait(1)
 
-        found = cluster.status(DEPLOYMENTS, "web")
-        said = {one["type"]: one["reason"] for one in found.pop("conditions")}
-        assert said == {
+        status = cluster.status(DEPLOYMENTS, "web")
+        reasons = {condition["type"]: condition["reason"] for condition in status.pop("conditions")}
+        assert reasons == {
             "Available": "MinimumReplicasAvailable",
             "Progressing": "NewReplicaSetAvailable",
         }
-        assert found == {
+        assert status == {
             "replicas": 3,
             "updatedReplicas": 3,
             "readyReplicas": 3,
@@ -63,19 +63,23 @@ async def test_a_deployment_comes_up_and_says_so() -> None:
             "terminatingReplicas": 0,
             "observedGeneration": 1,
         }
-        (replica_set,) = await cluster.listed(REPLICA_SETS)
+        (replica_set,) = await cluster.list_objects(REPLICA_SETS)
         controllers = [pod.metadata.controller for pod in cluster.pods("web")]
-        assert [one and one.uid for one in controllers] == [replica_set.uid] * 3
+        assert [controller and controller.uid for controller in controllers] == [
+            replica_set.uid
+        ] * 3
         assert replica_set.status.ready_replicas == 3
 
 
 @in_virtual_time
 async def test_a_deleted_replica_is_replaced_at_once_under_a_new_name() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DEPLOYMENTS, "web", workload("web", 2))
-        before = await cluster.until(lambda: len(r := cluster.running("web")) == 2 and r)
+        before = await cluster.until(
+            lambda: len(running := cluster.running("web")) == 2 and running
+        )
         for name in before:
             await cluster.delete(PODS.ref(name, "default"))
         await cluster.wait(0.5)
@@ -88,7 +92,7 @@ async def test_a_deleted_replica_is_replaced_at_once_under_a_new_name() -> None:
 @in_virtual_time
 async def test_a_deployment_shrinks_and_grows() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DEPLOYMENTS, "web", workload("web", 4))
         await cluster.until(lambda: len(cluster.running("web")) == 4)
@@ -101,7 +105,7 @@ async def test_a_deployment_shrinks_and_grows() -> None:
 @in_virtual_time
 async def test_a_new_template_replaces_the_old_pods() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DEPLOYMENTS, "web", workload("web", 2))
         await cluster.until(lambda: len(cluster.running("web")) == 2)
@@ -114,22 +118,24 @@ async def test_a_new_template_replaces_the_old_pods() -> None:
 
 
 @in_virtual_time
-async def test_a_set_that_another_controller_has_made_is_kept_under_its_name() -> None:
+async def test_existing_replica_set_with_same_template_is_reused() -> None:
     """As in a dump of a real cluster: the template is the same, the name has another hash."""
     cluster = Cluster()
     await cluster.create(DEPLOYMENTS, "web", workload("web", 2))
-    (deployment,) = await cluster.listed(DEPLOYMENTS)
-    made = workload("web", 2)
-    made["template"]["metadata"]["labels"][TEMPLATE_HASH] = "5ccd8d97b4"
-    owner = reference(DEPLOYMENTS, deployment)
-    await cluster.create(REPLICA_SETS, "web-5ccd8d97b4", made, ownerReferences=[owner])
-    async with cluster.playing(*cast(cluster)):
+    (deployment,) = await cluster.list_objects(DEPLOYMENTS)
+    spec = workload("web", 2)
+    spec["template"]["metadata"]["labels"][TEMPLATE_HASH] = "5ccd8d97b4"
+    owner = controller_reference(DEPLOYMENTS, deployment)
+    await cluster.create(REPLICA_SETS, "web-5ccd8d97b4", spec, ownerReferences=[owner])
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.until(lambda: len(cluster.running("web")) == 2)
         await cluster.patch(DEPLOYMENTS.ref("web", "default"), {"spec": {"replicas": 3}})
         await cluster.until(lambda: len(cluster.running("web")) == 3)
 
-        assert [one.name for one in await cluster.listed(REPLICA_SETS)] == ["web-5ccd8d97b4"]
+        assert [replica_set.name for replica_set in await cluster.list_objects(REPLICA_SETS)] == [
+            "web-5ccd8d97b4"
+        ]
         assert cluster.status(DEPLOYMENTS, "web")["updatedReplicas"] == 3
 
 
@@ -137,9 +143,9 @@ async def test_a_set_that_another_controller_has_made_is_kept_under_its_name() -
 
 
 @in_virtual_time
-async def test_stateful_pods_come_one_after_the_other() -> None:
+async def test_stateful_pods_start_in_order() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(STATEFUL_SETS, "db", {**workload("db", 3), "serviceName": "db"})
         seen: list[int] = []
@@ -158,7 +164,7 @@ async def test_stateful_pods_come_one_after_the_other() -> None:
 @in_virtual_time
 async def test_a_stateful_pod_comes_back_under_its_name_when_the_old_one_is_gone() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         slow = workload("db", 2, annotations={STOP_SECONDS: "20"})
         await cluster.create(STATEFUL_SETS, "db", {**slow, "serviceName": "db"})
@@ -167,9 +173,9 @@ async def test_a_stateful_pod_comes_back_under_its_name_when_the_old_one_is_gone
         assert old is not None
         await cluster.delete(PODS.ref("db-0", "default"))
         await cluster.wait(19)
-        dying = cluster.pod("db-0")
-        assert dying is not None
-        assert dying.uid == old.uid
+        terminating = cluster.pod("db-0")
+        assert terminating is not None
+        assert terminating.uid == old.uid
 
         await cluster.until(lambda: len(cluster.running("db")) == 2)
         new = cluster.pod("db-0")
@@ -180,7 +186,7 @@ async def test_a_stateful_pod_comes_back_under_its_name_when_the_old_one_is_gone
 @in_virtual_time
 async def test_a_stateful_set_shrinks_from_the_end() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(STATEFUL_SETS, "db", {**workload("db", 3), "serviceName": "db"})
         await cluster.until(lambda: len(cluster.running("db")) == 3)
@@ -191,15 +197,15 @@ async def test_a_stateful_set_shrinks_from_the_end() -> None:
 
 
 @in_virtual_time
-async def test_a_stateful_pod_finds_the_volume_that_its_predecessor_had() -> None:
+async def test_recreated_stateful_pod_keeps_its_volume() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster), Volumes(cluster.stage)):
+    async with cluster.run_controllers(*components(cluster), VolumeProvisioner(cluster.ctx)):
         for name in ("a", "b"):
             await cluster.add_node(name, **{names.ZONE: f"zone-{name}"})
         body = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass"}
-        more = {"provisioner": "disks", "volumeBindingMode": "WaitForFirstConsumer"}
+        class_fields = {"provisioner": "disks", "volumeBindingMode": "WaitForFirstConsumer"}
         ref = STORAGE_CLASSES.ref("disk")
-        await cluster.api.create(ref, {**body, "metadata": {"name": "disk"}, **more})
+        await cluster.api.create(ref, {**body, "metadata": {"name": "disk"}, **class_fields})
         spec: JSON = {"accessModes": ["ReadWriteOnce"], "storageClassName": "disk"}
         spec |= {"resources": {"requests": {"storage": "1Gi"}}}
         claims = [{"metadata": {"name": "data"}, "spec": spec}]
@@ -208,7 +214,9 @@ async def test_a_stateful_pod_finds_the_volume_that_its_predecessor_had() -> Non
         await cluster.until(lambda: len(cluster.running("db")) == 2)
         first = cluster.pod("db-0")
         assert first is not None
-        volumes = {one.name: one.spec.volume_name for one in await cluster.listed(CLAIMS)}
+        volumes = {
+            claim.name: claim.spec.volume_name for claim in await cluster.list_objects(CLAIMS)
+        }
         assert list(volumes) == ["data-db-0", "data-db-1"]
 
         await cluster.patch(NODES.ref(first.node_name), {"spec": {"unschedulable": True}})
@@ -218,8 +226,10 @@ async def test_a_stateful_pod_finds_the_volume_that_its_predecessor_had() -> Non
         assert "db-0" not in cluster.running("db"), "its volume is in the zone that is closed"
         await cluster.patch(NODES.ref(first.node_name), {"spec": {"unschedulable": None}})
         await cluster.until(lambda: len(cluster.running("db")) == 2)
-        found = {one.name: one.spec.volume_name for one in await cluster.listed(CLAIMS)}
-        assert found == volumes
+        volumes_after = {
+            claim.name: claim.spec.volume_name for claim in await cluster.list_objects(CLAIMS)
+        }
+        assert volumes_after == volumes
 
 
 # -------------------------------------------------------------------------------------- DaemonSets
@@ -228,7 +238,7 @@ async def test_a_stateful_pod_finds_the_volume_that_its_predecessor_had() -> Non
 @in_virtual_time
 async def test_a_daemon_runs_on_every_node_cordoned_or_full() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.add_node("b", cpu="10m")
         await cluster.patch(NODES.ref("a"), {"spec": {"unschedulable": True}})
@@ -244,9 +254,9 @@ async def test_a_daemon_runs_on_every_node_cordoned_or_full() -> None:
 
 
 @in_virtual_time
-async def test_a_daemon_that_is_deleted_comes_back() -> None:
+async def test_deleted_daemon_pod_is_recreated() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(DAEMON_SETS, "log", workload("log"))
         await cluster.until(lambda: cluster.running("log"))
@@ -257,9 +267,9 @@ async def test_a_daemon_that_is_deleted_comes_back() -> None:
 
 
 @in_virtual_time
-async def test_a_daemon_stays_away_from_nodes_it_does_not_want() -> None:
+async def test_daemon_pods_follow_the_node_selector() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a", disk="ssd")
         await cluster.add_node("b")
         await cluster.create(DAEMON_SETS, "log", workload("log", nodeSelector={"disk": "ssd"}))
@@ -281,21 +291,21 @@ def job(run_s: str = "30", **spec: object) -> dict[str, object]:
 @in_virtual_time
 async def test_a_job_runs_until_enough_have_succeeded() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(JOBS, "sum", job(completions=5, parallelism=2))
         await cluster.until(lambda: cluster.status(JOBS, "sum").get("conditions"))
 
         status = cluster.status(JOBS, "sum")
         assert (status["succeeded"], status["failed"]) == (5, 0)
-        assert [one["type"] for one in status["conditions"]][-1] == "Complete"
+        assert [condition["type"] for condition in status["conditions"]][-1] == "Complete"
         assert len(cluster.pods("sum")) == 5
 
 
 @in_virtual_time
 async def test_a_job_pod_that_is_deleted_has_failed_and_is_tried_again() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         await cluster.create(JOBS, "sum", job("60", completions=1))
         await cluster.until(lambda: cluster.running("sum"))
@@ -307,9 +317,9 @@ async def test_a_job_pod_that_is_deleted_has_failed_and_is_tried_again() -> None
 
 
 @in_virtual_time
-async def test_a_job_gives_up() -> None:
+async def test_job_fails_after_its_backoff_limit() -> None:
     cluster = Cluster()
-    async with cluster.playing(*cast(cluster)):
+    async with cluster.run_controllers(*components(cluster)):
         await cluster.add_node("a")
         spec = job("5", completions=1, backoffLimit=2)
         annotations = {RUN_SECONDS: "5", "sim.unmoor.dev/exit-code": "1"}
@@ -319,4 +329,4 @@ async def test_a_job_gives_up() -> None:
 
         status = cluster.status(JOBS, "sum")
         assert (status.get("succeeded", 0), status["failed"]) == (0, 3)
-        assert [one["type"] for one in status["conditions"]][-1] == "Failed"
+        assert [condition["type"] for condition in status["conditions"]][-1] == "Failed"

@@ -1,17 +1,17 @@
-"""What tests of the embedded API server have in common: its clock, and a few objects."""
+"""A settable clock and object builders for the embedded API server's tests."""
 
 from datetime import UTC, datetime
 from typing import Any
 
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import NODES, PODS
-from unmoor.sim.apiserver import Server
+from unmoor.sim.apiserver import ApiServer
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 CONTAINER: JSON = {"name": "main", "image": "img:1"}
 
 
-class Clock:
+class FakeWallClock:
     """A wall clock that a test sets."""
 
     def __init__(self) -> None:
@@ -21,12 +21,12 @@ class Clock:
         return self.wall
 
 
-def add_node(server: Server, name: str, **parts: Any) -> Ref:
+def add_node(server: ApiServer, name: str, **parts: Any) -> Ref:
     server.create(NODES.ref(name), {"metadata": {"name": name}, **parts})
     return NODES.ref(name)
 
 
-def add_pod(server: Server, name: str, node: str = "") -> Ref:
+def add_pod(server: ApiServer, name: str, node: str = "") -> Ref:
     ref = PODS.ref(name, "default")
     spec: JSON = {"containers": [CONTAINER]}
     if node:
@@ -35,5 +35,5 @@ def add_pod(server: Server, name: str, node: str = "") -> Ref:
     return ref
 
 
-def label(server: Server, ref: Ref, value: str) -> JSON:
+def set_label(server: ApiServer, ref: Ref, value: str) -> JSON:
     return server.patch(ref, {"metadata": {"labels": {"l": value}}})

@@ -1,16 +1,16 @@
-"""A server for each test, on a clock that the test sets."""
+"""A fresh server for each test, on a settable clock."""
 
 import pytest
 
-from tests.sim.apiserver.cast import Clock
-from unmoor.sim.apiserver import Server
+from tests.sim.apiserver.cast import FakeWallClock
+from unmoor.sim.apiserver import ApiServer
 
 
 @pytest.fixture
-def clock() -> Clock:
-    return Clock()
+def clock() -> FakeWallClock:
+    return FakeWallClock()
 
 
 @pytest.fixture
-def server(clock: Clock) -> Server:
-    return Server(clock, seed=1)
+def server(clock: FakeWallClock) -> ApiServer:
+    return ApiServer(clock, seed=1)

@@ -1,18 +1,25 @@
-"""How particular the embedded server is, by what it is told to be; and what that rests on."""
+"""The feature flags of the embedded API server."""
 
 from datetime import UTC, datetime
 
 import pytest
 
 from unmoor.model.base import JSON, Ref
-from unmoor.model.crds import machine
+from unmoor.model.crds import machine_crd
 from unmoor.model.kinds import CONFIG_MAPS, DEPLOYMENTS, KINDS, MACHINES, PODS
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver import BARE, EASY, FAITHFUL, Manners, Server, Terms
-from unmoor.sim.apiserver.definitions import DEFINITIONS
+from unmoor.sim.apiserver import (
+    CONFORMANT,
+    CONFORMANT_NO_CRDS,
+    LENIENT,
+    ApiServer,
+    RequestOptions,
+    ServerFeatures,
+)
+from unmoor.sim.apiserver.definitions import CRD_RESOURCE
 from unmoor.sim.apiserver.fields.shape import ANY
-from unmoor.sim.apiserver.forms import shape_of
-from unmoor.sim.apiserver.rules import CUSTOM
+from unmoor.sim.apiserver.forms import get_type_schema
+from unmoor.sim.apiserver.rules import CUSTOM_STRATEGY
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 LATER = datetime(2026, 2, 1, tzinfo=UTC)
@@ -20,112 +27,120 @@ CONFIG: JSON = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a
 REF = CONFIG_MAPS.ref("a", "default")
 
 
-def server(manners: Manners = EASY) -> Server:
-    return Server(lambda: NOW, seed=1, manners=manners)
+def new_server(features: ServerFeatures = LENIENT) -> ApiServer:
+    return ApiServer(lambda: NOW, seed=1, features=features)
 
 
-def owners(obj: JSON) -> list[str]:
+def manager_names(obj: JSON) -> list[str]:
     return [entry["manager"] for entry in obj["metadata"].get("managedFields", [])]
 
 
-def test_nobody_owns_anything_before_the_first_apply() -> None:
-    ours = server()
-    created = ours.create(REF, {**CONFIG, "data": {"a": "1"}}, terms=Terms(manager="c"))
+def test_fields_are_not_tracked_before_first_apply() -> None:
+    api_server = new_server()
+    created = api_server.create(
+        REF, {**CONFIG, "data": {"a": "1"}}, options=RequestOptions(manager="c")
+    )
     body = {**CONFIG, "data": {"b": "2"}}
-    applied = ours.patch(REF, body, how="apply", terms=Terms(manager="m"))
-    patched = ours.patch(REF, {"data": {"a": "3"}}, terms=Terms(manager="p"))
+    applied = api_server.patch(REF, body, patch_type="apply", options=RequestOptions(manager="m"))
+    patched = api_server.patch(REF, {"data": {"a": "3"}}, options=RequestOptions(manager="p"))
 
-    assert owners(created) == []
-    assert owners(applied) == ["m", "before-first-apply"]
-    assert owners(patched) == ["m", "before-first-apply", "p"]
-
-
-def test_owners_are_kept_from_the_beginning_when_asked_for() -> None:
-    created = server(FAITHFUL).create(REF, CONFIG | {"data": {"a": "1"}}, terms=Terms(manager="c"))
-
-    assert owners(created) == ["c"]
+    assert manager_names(created) == []
+    assert manager_names(applied) == ["m", "before-first-apply"]
+    assert manager_names(patched) == ["m", "before-first-apply", "p"]
 
 
-def test_wrong_types_are_stored_or_refused() -> None:
+def test_conformant_server_tracks_fields_from_creation() -> None:
+    created = new_server(CONFORMANT).create(
+        REF, CONFIG | {"data": {"a": "1"}}, options=RequestOptions(manager="c")
+    )
+
+    assert manager_names(created) == ["c"]
+
+
+def test_wrong_types_are_rejected_only_when_checked() -> None:
     labels = {"app": "a"}
     pod: JSON = {"containers": [{"name": "c", "image": "i"}]}
     template: JSON = {"metadata": {"labels": labels}, "spec": pod}
     spec: JSON = {"replicas": "many", "selector": {"matchLabels": labels}, "template": template}
     body = {"metadata": {"name": "a"}, "spec": spec}
     ref = DEPLOYMENTS.ref("a", "default")
-    stored = server().create(ref, body)
+    stored = new_server().create(ref, body)
     with pytest.raises(ApiError) as caught:
-        server(FAITHFUL).create(ref, body)
+        new_server(CONFORMANT).create(ref, body)
 
     assert stored["spec"]["replicas"] == "many"
     assert caught.value.code == 400
 
 
-def test_definitions_of_ours_are_shown_when_asked_for() -> None:
-    listed = [len(server(one).list(DEFINITIONS).items) for one in (EASY, FAITHFUL, BARE)]
+def test_crds_are_installed_only_when_enabled() -> None:
+    crd_counts = [
+        len(new_server(features).list(CRD_RESOURCE).items)
+        for features in (LENIENT, CONFORMANT, CONFORMANT_NO_CRDS)
+    ]
 
-    assert listed == [0, 5, 0]
+    assert crd_counts == [0, 5, 0]
 
 
-def test_a_bare_server_waits_for_definitions() -> None:
-    ours = server(BARE)
+def test_custom_kinds_can_require_their_crds() -> None:
+    api_server = new_server(CONFORMANT_NO_CRDS)
     ref = MACHINES.ref("m")
     body = {"metadata": {"name": "m"}, "spec": {}}
     with pytest.raises(ApiError) as caught:
-        ours.create(ref, body)
-    ours.create(Ref(DEFINITIONS.kind, ""), machine())
+        api_server.create(ref, body)
+    api_server.create(Ref(CRD_RESOURCE.kind, ""), machine_crd())
 
     assert caught.value.code == 404
-    assert ours.create(ref, body)["kind"] == "Machine"
+    assert api_server.create(ref, body)["kind"] == "Machine"
 
 
-def test_a_definition_of_ours_can_be_created_where_its_kind_is_served_already() -> None:
-    ours = server()
-    ours.create(MACHINES.ref("m"), {"metadata": {"name": "m"}, "spec": {}})
-    ours.create(Ref(DEFINITIONS.kind, ""), machine())
-    found = ours.get(Ref(DEFINITIONS.kind, "machines.karpenter.sh"))
+def test_crd_can_be_created_for_already_served_kind() -> None:
+    api_server = new_server()
+    api_server.create(MACHINES.ref("m"), {"metadata": {"name": "m"}, "spec": {}})
+    api_server.create(Ref(CRD_RESOURCE.kind, ""), machine_crd())
+    fetched = api_server.get(Ref(CRD_RESOURCE.kind, "machines.karpenter.sh"))
 
-    assert {one["type"]: one["status"] for one in found["status"]["conditions"]} == {
+    assert {
+        condition["type"]: condition["status"] for condition in fetched["status"]["conditions"]
+    } == {
         "NamesAccepted": "True",
         "Established": "True",
     }
-    assert ours.has(MACHINES.ref("m"))
+    assert api_server.has(MACHINES.ref("m"))
 
 
 def test_every_kind_has_a_schema() -> None:
-    """If one has not: run hack/openapi_extract.py."""
-    tables = server().store.tables
-    without = [kind for kind in KINDS if shape_of(tables[kind]) is ANY]
+    """If this fails, run hack/openapi_extract.py."""
+    tables = new_server().store.tables
+    missing = [kind for kind in KINDS if get_type_schema(tables[kind]) is ANY]
 
-    assert without == []
-
-
-def test_our_own_kinds_follow_from_their_definitions() -> None:
-    rules = {kind: table.rules for kind, table in server().store.tables.items()}
-
-    assert rules["Machine"] == CUSTOM
+    assert missing == []
 
 
-def test_what_another_server_had_is_put_back_as_it_was() -> None:
-    """Identity, times, owners and status stay; the version is the new server's."""
-    first, second = server(FAITHFUL), Server(lambda: LATER, seed=2, manners=FAITHFUL)
+def test_custom_kind_strategy_comes_from_crd() -> None:
+    strategies = {kind: table.strategy for kind, table in new_server().store.tables.items()}
+
+    assert strategies["Machine"] == CUSTOM_STRATEGY
+
+
+def test_restore_keeps_everything_but_resource_version() -> None:
+    first, second = new_server(CONFORMANT), ApiServer(lambda: LATER, seed=2, features=CONFORMANT)
     ref = PODS.ref("web", "default")
     spec: JSON = {"nodeName": "a", "containers": [{"name": "c", "image": "i"}]}
     first.create(ref, {"metadata": {"name": "web"}, "spec": spec})
-    had = first.patch(ref, {"status": {"phase": "Running"}}, subresource="status")
+    original = first.patch(ref, {"status": {"phase": "Running"}}, subresource="status")
 
-    second.restore(ref, had)
-    found = second.get(ref)
+    second.restore(ref, original)
+    fetched = second.get(ref)
 
-    assert found["status"]["phase"] == "Running"
-    assert found["spec"] == had["spec"]
+    assert fetched["status"]["phase"] == "Running"
+    assert fetched["spec"] == original["spec"]
     for field in ("uid", "creationTimestamp", "generation", "managedFields"):
-        assert found["metadata"][field] == had["metadata"][field]
-    assert found["metadata"]["resourceVersion"] == second.version
+        assert fetched["metadata"][field] == original["metadata"][field]
+    assert fetched["metadata"]["resourceVersion"] == second.version
 
 
 @pytest.mark.parametrize(
-    "broken",
+    "overrides",
     [
         {"spec": {"containers": "none"}},
         {"metadata": {"name": "no such name", "namespace": "default", "uid": "u"}},
@@ -133,10 +148,10 @@ def test_what_another_server_had_is_put_back_as_it_was() -> None:
     ],
     ids=["types", "name", "kind"],
 )
-def test_what_no_server_can_have_had_is_refused(broken: JSON) -> None:
+def test_restore_rejects_invalid_object(overrides: JSON) -> None:
     meta = {"name": "web", "namespace": "default", "uid": "u"}
     body = {"kind": "Pod", "metadata": meta, "spec": {"containers": []}}
     with pytest.raises(ApiError) as caught:
-        server(FAITHFUL).restore(PODS.ref("web", "default"), {**body, **broken})
+        new_server(CONFORMANT).restore(PODS.ref("web", "default"), {**body, **overrides})
 
     assert caught.value.code in {400, 422}

@@ -1,4 +1,4 @@
-"""Merge patch and JSON patch by themselves: what they share, and what RFC 7386 and 6902 say."""
+"""Merge patch (RFC 7386), JSON patch (RFC 6902) and strategic merge patch."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ import pytest
 
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import patch, strategic
-from unmoor.sim.apiserver.patch import PatchError
+from unmoor.sim.apiserver.patch import JsonPatchError
 
 
 @pytest.mark.parametrize(
@@ -37,13 +37,13 @@ def test_merge_patch(target: JSON, change: JSON, result: JSON) -> None:
 @pytest.mark.parametrize(
     "change", [{}, {"a": 1}, {"b": {"c": [1]}}, {"b": {}}, {"z": None}, {"b": {"z": None}}]
 )
-def test_a_merge_that_changes_nothing_returns_the_same_object(change: JSON) -> None:
+def test_no_op_merge_returns_same_object(change: JSON) -> None:
     target = {"a": 1, "b": {"c": [1], "d": 2}}
 
     assert patch.merge(target, change) is target
 
 
-def test_a_merge_shares_what_it_does_not_touch() -> None:
+def test_merge_shares_unchanged_parts() -> None:
     target: JSON = {"a": {"x": 1}, "b": {"y": 1}}
     merged = patch.merge(target, {"a": {"x": 2}})
 
@@ -91,8 +91,8 @@ def test_json_patch(document: JSON, operation: JSON, result: JSON) -> None:
         {"path": "/a"},
     ],
 )
-def test_json_patch_that_does_not_apply(operation: Any) -> None:
-    with pytest.raises(PatchError):
+def test_invalid_json_patch_raises(operation: Any) -> None:
+    with pytest.raises(JsonPatchError):
         patch.apply({"a": [1, 2], "n": 1}, [operation])
 
 
@@ -100,7 +100,7 @@ def test_json_patch_that_does_not_apply(operation: Any) -> None:
     "change",
     [{}, {"status": {"conditions": [{"type": "A", "status": "True"}]}}, {"spec": {"x": None}}],
 )
-def test_a_strategic_patch_that_changes_nothing_returns_the_same_object(change: JSON) -> None:
+def test_no_op_strategic_patch_returns_same_object(change: JSON) -> None:
     target = {"spec": {}, "status": {"conditions": [{"type": "A", "status": "True"}]}}
 
     assert strategic.merge("Node", target, change) is target

@@ -1,4 +1,4 @@
-"""The embedded API server's own affairs: versions, history, snapshots, determinism, sharing."""
+"""Embedded API server internals: versions, history, snapshots and determinism."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -6,34 +6,34 @@ from typing import Any
 
 import pytest
 
-from tests.sim.apiserver.cast import CONTAINER, Clock, add_node, add_pod, label
+from tests.sim.apiserver.cast import CONTAINER, FakeWallClock, add_node, add_pod, set_label
 from unmoor.model.base import JSON
 from unmoor.model.kinds import CONFIG_MAPS, NAMESPACES, NODES, PODS, Resource
 from unmoor.runtime.ports import ApiError, DeleteOptions, Query
-from unmoor.sim.apiserver import Entry, Server, Watch
-from unmoor.sim.apiserver.server import SNAPSHOTS_LIMIT
-from unmoor.sim.apiserver.storage import HISTORY_LIMIT_ENTRIES
+from unmoor.sim.apiserver import ApiServer, ServerWatch, WriteRecord
+from unmoor.sim.apiserver.server import MAX_LIST_SNAPSHOTS
+from unmoor.sim.apiserver.storage import MIN_HISTORY_ENTRIES
 
 
-def drain(watch: Watch) -> list[tuple[str, str]]:
-    found: list[tuple[str, str]] = []
-    while (told := watch.next()) is not None:
-        found.append((told[0], told[1]["metadata"]["name"]))
-    return found
+def drain(watch: ServerWatch) -> list[tuple[str, str]]:
+    events: list[tuple[str, str]] = []
+    while (event := watch.next()) is not None:
+        events.append((event[0], event[1]["metadata"]["name"]))
+    return events
 
 
-def code_of(call: Callable[[], object]) -> int:
+def error_code(call: Callable[[], object]) -> int:
     with pytest.raises(ApiError) as caught:
         call()
     return caught.value.code
 
 
-# ---------------------------------------------------------------------------------------- same seed
+# Determinism
 
 
-def a_life(seed: int) -> list[tuple[str, JSON]]:
-    """Some writes, and everything that was told of them."""
-    server = Server(Clock(), seed)
+def run_writes(seed: int) -> list[tuple[str, JSON]]:
+    """Perform some writes and return what the observers recorded."""
+    server = ApiServer(FakeWallClock(), seed)
     written: list[tuple[str, JSON]] = []
     server.observers.append(lambda _, entry: written.append((entry.type, entry.obj)))
     for _ in range(3):
@@ -44,17 +44,17 @@ def a_life(seed: int) -> list[tuple[str, JSON]]:
     return written
 
 
-def test_same_seed_same_story() -> None:
-    assert a_life(7) == a_life(7)
+def test_same_seed_gives_same_history() -> None:
+    assert run_writes(7) == run_writes(7)
 
 
-def test_another_seed_has_other_uids() -> None:
-    uids = [{obj["metadata"]["uid"] for _, obj in a_life(seed)} for seed in (7, 8)]
+def test_different_seed_gives_different_uids() -> None:
+    uids = [{obj["metadata"]["uid"] for _, obj in run_writes(seed)} for seed in (7, 8)]
 
     assert not uids[0] & uids[1]
 
 
-def test_the_version_counts_writes_of_every_kind(server: Server) -> None:
+def test_resource_version_is_shared_across_kinds(server: ApiServer) -> None:
     before = int(server.version)
     add_node(server, "a")
     add_pod(server, "p")
@@ -62,13 +62,13 @@ def test_the_version_counts_writes_of_every_kind(server: Server) -> None:
     assert int(server.version) == before + 2
 
 
-# ------------------------------------------------------------------------------------------ sharing
+# Structural sharing
 
 
-def test_a_write_shares_what_it_does_not_change(server: Server) -> None:
+def test_write_shares_unchanged_parts(server: ApiServer) -> None:
     ref = add_pod(server, "p")
     before = server.get(ref)
-    after = label(server, ref, "x")
+    after = set_label(server, ref, "x")
 
     assert after is server.get(ref)
     assert after is not before
@@ -77,7 +77,7 @@ def test_a_write_shares_what_it_does_not_change(server: Server) -> None:
     assert "labels" not in before["metadata"]
 
 
-def test_a_refused_write_leaves_no_trace(server: Server) -> None:
+def test_rejected_write_changes_nothing(server: ApiServer) -> None:
     ref = add_node(server, "a")
     before, version = server.get(ref), server.version
     bad = {
@@ -85,71 +85,71 @@ def test_a_refused_write_leaves_no_trace(server: Server) -> None:
         "metadata": {"labels": {"a": "b"}},
     }
 
-    assert code_of(lambda: server.patch(ref, bad)) == 422
+    assert error_code(lambda: server.patch(ref, bad)) == 422
     assert server.get(ref) is before
     assert server.version == version
 
 
-def test_the_body_of_a_create_is_not_written_to(server: Server) -> None:
+def test_create_does_not_modify_body(server: ApiServer) -> None:
     body: JSON = {"metadata": {"name": "p"}, "spec": {"containers": [CONTAINER]}}
     server.create(PODS.ref("p", "default"), body)
 
     assert body == {"metadata": {"name": "p"}, "spec": {"containers": [CONTAINER]}}
 
 
-def test_observers_see_every_write_with_what_was_before(server: Server) -> None:
-    seen: list[tuple[str, str, bool]] = []
+def test_observers_get_every_write_with_old_object(server: ApiServer) -> None:
+    observed: list[tuple[str, str, bool]] = []
 
-    def observe(resource: Resource[Any], entry: Entry) -> None:
-        seen.append((resource.kind, entry.type, entry.old is None))
+    def observe(resource: Resource[Any], entry: WriteRecord) -> None:
+        observed.append((resource.kind, entry.type, entry.old is None))
 
     server.observers.append(observe)
     ref = add_node(server, "a")
-    label(server, ref, "x")
+    set_label(server, ref, "x")
     server.delete(ref)
 
-    assert seen == [
+    assert observed == [
         ("Node", "ADDED", True),
         ("Node", "MODIFIED", False),
         ("Node", "DELETED", False),
     ]
 
 
-# ------------------------------------------------------------------------------------------ history
+# History
 
 
-def test_history_is_bounded_and_what_is_older_is_expired(server: Server) -> None:
+def test_history_is_bounded_and_older_versions_expire(server: ApiServer) -> None:
     ref = add_node(server, "a")
     first = server.version
-    for number in range(2 * HISTORY_LIMIT_ENTRIES):
-        label(server, ref, str(number))
-    recent = str(int(server.version) - HISTORY_LIMIT_ENTRIES // 2)
+    for number in range(2 * MIN_HISTORY_ENTRIES):
+        set_label(server, ref, str(number))
+    recent = str(int(server.version) - MIN_HISTORY_ENTRIES // 2)
 
-    assert code_of(lambda: server.watch(NODES, since=first)) == 410
-    assert len(drain(server.watch(NODES, since=recent))) == HISTORY_LIMIT_ENTRIES // 2
+    assert error_code(lambda: server.watch(NODES, since=first)) == 410
+    assert len(drain(server.watch(NODES, since=recent))) == MIN_HISTORY_ENTRIES // 2
 
 
-def test_a_watch_that_sleeps_too_long_is_cut(server: Server) -> None:
+def test_lagging_watch_is_closed(server: ApiServer) -> None:
     ref = add_node(server, "a")
     watch = server.watch(NODES, since=server.version)
-    for number in range(2 * HISTORY_LIMIT_ENTRIES + 1):
-        label(server, ref, str(number))
+    for number in range(2 * MIN_HISTORY_ENTRIES + 1):
+        set_label(server, ref, str(number))
 
     assert watch.next() is None
     assert not watch.is_open
 
 
-def test_writes_of_other_kinds_do_not_expire_a_watch(server: Server) -> None:
+def test_writes_to_other_kinds_do_not_expire_watch(server: ApiServer) -> None:
     add_node(server, "a")
     since = server.version
     ref = add_pod(server, "p")
-    for number in range(2 * HISTORY_LIMIT_ENTRIES):
-        label(server, ref, str(number))
+    for number in range(2 * MIN_HISTORY_ENTRIES):
+        set_label(server, ref, str(number))
 
     assert drain(server.watch(NODES, since=since)) == []
 
 
-def test_compaction_expires_everything_older(server: Server) -> None:
+def test_compaction_expires_everything_older(server: ApiServer) -> None:
     add_node(server, "a")
     since = server.version
     add_node(server, "b")
@@ -162,78 +162,80 @@ def test_compaction_expires_everything_older(server: Server) -> None:
     assert drain(server.watch(NODES, since=server.version)) == []
 
 
-def test_an_open_watch_survives_a_compaction_that_it_has_seen(server: Server) -> None:
+def test_caught_up_watch_survives_compaction(server: ApiServer) -> None:
     watch = server.watch(NODES, since=server.version)
     add_node(server, "a")
-    seen = drain(watch)
+    observed = drain(watch)
     server.compact()
     add_node(server, "b")
 
-    assert seen + drain(watch) == [("ADDED", "a"), ("ADDED", "b")]
+    assert observed + drain(watch) == [("ADDED", "a"), ("ADDED", "b")]
 
 
-# -------------------------------------------------------------------------------------------- pages
+# Pagination
 
 
-def test_a_page_of_a_forgotten_list_is_expired(server: Server) -> None:
+def test_continue_token_expires_on_compaction(server: ApiServer) -> None:
     for name in "abc":
         add_node(server, name)
     first = server.list(NODES, limit=1)
     server.compact()
     with pytest.raises(ApiError) as caught:
-        server.list(NODES, limit=1, after=first.next)
+        server.list(NODES, limit=1, continue_token=first.continue_token)
 
     assert (caught.value.code, caught.value.reason) == (410, "Expired")
 
 
-def test_snapshots_are_bounded(server: Server) -> None:
+def test_snapshots_are_bounded(server: ApiServer) -> None:
     for name in "ab":
         add_node(server, name)
     tokens = []
-    for number in range(SNAPSHOTS_LIMIT + 1):
-        tokens.append(server.list(NODES, limit=1).next)
-        label(server, NODES.ref("a"), str(number))
+    for number in range(MAX_LIST_SNAPSHOTS + 1):
+        tokens.append(server.list(NODES, limit=1).continue_token)
+        set_label(server, NODES.ref("a"), str(number))
 
-    assert code_of(lambda: server.list(NODES, limit=1, after=tokens[0])) == 410
-    assert len(server.list(NODES, limit=1, after=tokens[1]).items) == 1
+    assert error_code(lambda: server.list(NODES, limit=1, continue_token=tokens[0])) == 410
+    assert len(server.list(NODES, limit=1, continue_token=tokens[1]).items) == 1
 
 
-def test_lists_of_one_version_do_not_mix(server: Server) -> None:
+def test_lists_at_same_version_have_separate_snapshots(server: ApiServer) -> None:
     for name in ("a", "b", "c", "d"):
-        label(server, add_node(server, name), "x" if name in "ab" else "y")
-    for _ in range(SNAPSHOTS_LIMIT):
+        set_label(server, add_node(server, name), "x" if name in "ab" else "y")
+    for _ in range(MAX_LIST_SNAPSHOTS):
         server.list(NODES, limit=1)
     first = server.list(NODES, Query(labels="l=x"), limit=1)
     server.list(NODES, Query(labels="l=y"), limit=1)
-    second = server.list(NODES, Query(labels="l=x"), limit=1, after=first.next)
+    second = server.list(NODES, Query(labels="l=x"), limit=1, continue_token=first.continue_token)
 
-    assert [one["metadata"]["name"] for one in second.items] == ["b"]
+    assert [obj["metadata"]["name"] for obj in second.items] == ["b"]
 
 
-def test_a_page_can_be_asked_for_twice(server: Server) -> None:
+def test_continue_token_is_reusable(server: ApiServer) -> None:
     for name in "abc":
         add_node(server, name)
     first = server.list(NODES, limit=1)
-    pages = [server.list(NODES, limit=1, after=first.next) for _ in range(2)]
+    pages = [server.list(NODES, limit=1, continue_token=first.continue_token) for _ in range(2)]
 
     assert pages[0] == pages[1]
     assert (pages[0].remaining, pages[0].items[0]["metadata"]["name"]) == (1, "b")
 
 
-# ---------------------------------------------------------------------------------- other behaviour
+# Other behaviour
 
 
-def test_delete_collection(server: Server) -> None:
+def test_delete_collection(server: ApiServer) -> None:
     for name, node in (("a", "n"), ("b", ""), ("c", "n")):
         add_pod(server, name, node)
     deleted = server.delete_collection(PODS, Query(fields="spec.nodeName=n"))
 
-    assert [one["metadata"]["name"] for one in deleted] == ["a", "c"]
-    ends = [one["metadata"].get("deletionTimestamp") for one in server.list(PODS).items]
-    assert ends == ["2026-01-01T00:00:30Z", None, "2026-01-01T00:00:30Z"]
+    assert [obj["metadata"]["name"] for obj in deleted] == ["a", "c"]
+    deletion_times = [obj["metadata"].get("deletionTimestamp") for obj in server.list(PODS).items]
+    assert deletion_times == ["2026-01-01T00:00:30Z", None, "2026-01-01T00:00:30Z"]
 
 
-def test_shortening_counts_from_the_first_deletion(server: Server, clock: Clock) -> None:
+def test_shortened_grace_period_counts_from_first_deletion(
+    server: ApiServer, clock: FakeWallClock
+) -> None:
     ref = add_pod(server, "p", "n")
     server.delete(ref)
     clock.wall += timedelta(seconds=20)
@@ -242,18 +244,18 @@ def test_shortening_counts_from_the_first_deletion(server: Server, clock: Clock)
     assert server.get(ref)["metadata"]["deletionTimestamp"] == "2026-01-01T00:00:05Z"
 
 
-def test_a_namespace_goes_when_it_is_finalized(server: Server) -> None:
+def test_finalize_removes_namespace(server: ApiServer) -> None:
     ref = NAMESPACES.ref("shop")
     server.create(ref, {"metadata": {"name": "shop"}})
     server.delete(ref)
-    going = server.get(ref)
-    server.replace(ref, {**going, "spec": {"finalizers": []}}, subresource="finalize")
+    terminating = server.get(ref)
+    server.replace(ref, {**terminating, "spec": {"finalizers": []}}, subresource="finalize")
 
-    assert going["status"]["phase"] == "Terminating"
-    assert code_of(lambda: server.get(ref)) == 404
+    assert terminating["status"]["phase"] == "Terminating"
+    assert error_code(lambda: server.get(ref)) == 404
 
 
-def test_an_unknown_kind_is_not_found(clock: Clock) -> None:
-    server = Server(clock, resources=[NODES, NAMESPACES])
+def test_unknown_kind_is_not_found(clock: FakeWallClock) -> None:
+    server = ApiServer(clock, resources=[NODES, NAMESPACES])
 
-    assert code_of(lambda: server.get(PODS.ref("p", "default"))) == 404
+    assert error_code(lambda: server.get(PODS.ref("p", "default"))) == 404

@@ -1,66 +1,73 @@
-"""Does the API server take every object: put back as it was, and created anew?"""
+"""The embedded API server accepts every generated object, restored or created."""
 
 from datetime import UTC, datetime
 
 import pytest
 
-from tests.sim.clusters.worlds import fresh, generate
+from tests.sim.clusters.worlds import generate, without_server_fields
 from unmoor.model import kinds
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver import FAITHFUL, Server
-from unmoor.sim.apiserver.terms import Terms
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
+from unmoor.sim.apiserver.terms import RequestOptions
 from unmoor.sim.clusters import public_mix
-from unmoor.sim.clusters.mix import Mix, hard
-from unmoor.sim.manifests import Manifest, make
+from unmoor.sim.clusters.mix import ClusterProfile, hard_profile
+from unmoor.sim.manifests import Manifest, manifest
 
 NOW = datetime(2026, 1, 5, 9, tzinfo=UTC)
-STRICT = Terms(manager="test", validation="Strict")
+STRICT = RequestOptions(manager="test", validation="Strict")
 
 
 def clusters() -> list[tuple[Manifest, ...]]:
-    crowd = (
-        make(kinds.NAMESPACES, public_mix.NAMESPACE),
+    benchmark = (
+        manifest(kinds.NAMESPACES, public_mix.NAMESPACE),
         public_mix.provisioner(),
         *public_mix.diverse_pods(25),
-        *public_mix.preferring_pods(3),
+        *public_mix.preference_pods(3),
     )
-    return [*(generate(hard(seed)) for seed in range(12)), generate(Mix(nodes=10)), crowd[:-3]]
+    return [
+        *(generate(hard_profile(seed)) for seed in range(12)),
+        generate(ClusterProfile(nodes=10)),
+        benchmark[:-3],
+    ]
 
 
 @pytest.fixture
-def server() -> Server:
-    return Server(lambda: NOW, manners=FAITHFUL)
+def server() -> ApiServer:
+    return ApiServer(lambda: NOW, features=CONFORMANT)
 
 
-def test_as_they_were(server: Server) -> None:
+def test_objects_are_restored_unchanged(server: ApiServer) -> None:
     for objects in clusters()[:-1]:
         for ref, body in objects:
-            kept = server.restore(ref, body)
-            assert kept["metadata"]["uid"] == body["metadata"]["uid"]
+            stored = server.restore(ref, body)
+            assert stored["metadata"]["uid"] == body["metadata"]["uid"]
             for part in ("spec", "status"):
-                assert lost(body.get(part), kept.get(part)) == [], (str(ref), part)
+                assert changed_paths(body.get(part), stored.get(part)) == [], (str(ref), part)
 
 
-def lost(given: object, kept: object, path: str = "") -> list[str]:
-    """What a server has dropped or changed; what it adds is its own."""
-    if isinstance(given, dict) and isinstance(kept, dict):
-        return [one for key in given for one in lost(given[key], kept.get(key), f"{path}.{key}")]
-    if isinstance(given, list) and isinstance(kept, list) and len(given) == len(kept):
+def changed_paths(original: object, stored: object, path: str = "") -> list[str]:
+    """Return the paths that the server dropped or changed; additions are ignored."""
+    if isinstance(original, dict) and isinstance(stored, dict):
         return [
-            one
-            for index, (a, b) in enumerate(zip(given, kept, strict=True))
-            for one in lost(a, b, f"{path}[{index}]")
+            changed
+            for key in original
+            for changed in changed_paths(original[key], stored.get(key), f"{path}.{key}")
         ]
-    return [] if given == kept else [path]
+    if isinstance(original, list) and isinstance(stored, list) and len(original) == len(stored):
+        return [
+            changed
+            for index, (a, b) in enumerate(zip(original, stored, strict=True))
+            for changed in changed_paths(a, b, f"{path}[{index}]")
+        ]
+    return [] if original == stored else [path]
 
 
-@pytest.mark.parametrize("number", range(14))
-def test_created_anew(number: int, server: Server) -> None:
-    """With nothing that a server gives out; a field that it does not know would be refused."""
-    for ref, body in clusters()[number]:
+@pytest.mark.parametrize("index", range(14))
+def test_objects_pass_strict_validation_on_create(index: int, server: ApiServer) -> None:
+    for ref, body in clusters()[index]:
         if ref.kind == "Namespace" and server.has(ref):
             continue
         try:
-            server.create(ref, fresh(body), terms=STRICT)
+            server.create(ref, without_server_fields(body), options=STRICT)
         except ApiError as error:
             pytest.fail(f"{ref}: {error.message}")

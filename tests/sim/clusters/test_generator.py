@@ -1,4 +1,4 @@
-"""Is a cluster what its mix says, the same each time, and one that could be?"""
+"""Generated clusters match their profile, are deterministic and are valid."""
 
 import hashlib
 import os
@@ -12,33 +12,40 @@ from itertools import combinations
 import msgspec
 import pytest
 
-from tests.sim.clusters.worlds import decoded, generate, leaves, pods_by_node, raw
+from tests.sim.clusters.worlds import decode_objects, generate, leaves, pods_by_node, raw_objects
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.engine import judge, requests
-from unmoor.engine.places import Sources, made_of
-from unmoor.engine.sites import Standing
+from unmoor.engine.places import NodeSources, build_state_node
+from unmoor.engine.sites import ExistingNode
 from unmoor.model import kinds, names, resources, selector
 from unmoor.model.base import JSON
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
-from unmoor.model.provisioner import requirements_of, validate
+from unmoor.model.provisioner import node_requirements, validate
 from unmoor.model.requirement import Requirements
 from unmoor.model.scheduling import PodAffinityTerm
 from unmoor.model.snapshot import View
 from unmoor.sim.clusters import bodies
-from unmoor.sim.clusters.census import census, workloads
-from unmoor.sim.clusters.mix import NEEDS, OF_NODES, REALISTIC, Kind, Mix, hard
+from unmoor.sim.clusters.census import count_features, representative_pods
+from unmoor.sim.clusters.mix import (
+    NODE_FEATURES,
+    PREREQUISITES,
+    REALISTIC,
+    ClusterFeature,
+    ClusterProfile,
+    hard_profile,
+)
 from unmoor.sim.manifests import Manifest
 
 OFFERED = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
 SHARE = 0.3
 SEEDS = range(30)
-HASHED = """
+HASH_SCRIPT = """
 import hashlib, msgspec
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.sim.clusters.generator import generate
-from unmoor.sim.clusters.mix import Mix, hard
-for mix in (hard(7), Mix(nodes=10, seed=3)):
+from unmoor.sim.clusters.mix import ClusterProfile, hard_profile
+for mix in (hard_profile(7), ClusterProfile(nodes=10, seed=3)):
     made = [body for _, body in generate(mix, ec2_types())]
     print(hashlib.sha256(msgspec.json.encode(made)).hexdigest())
 """
@@ -47,116 +54,146 @@ for mix in (hard(7), Mix(nodes=10, seed=3)):
 @pytest.mark.parametrize("hash_seed", ["0", "17"])
 def test_same_seed_same_bytes_in_every_process(hash_seed: str) -> None:
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-    done = subprocess.run(
-        [sys.executable, "-c", HASHED], env=environment, check=True, capture_output=True, text=True
+    process = subprocess.run(
+        [sys.executable, "-c", HASH_SCRIPT],
+        env=environment,
+        check=True,
+        capture_output=True,
+        text=True,
     )
 
     here = [
-        hashlib.sha256(msgspec.json.encode([body for _, body in generate(mix)])).hexdigest()
-        for mix in (hard(7), Mix(nodes=10, seed=3))
+        hashlib.sha256(msgspec.json.encode([body for _, body in generate(profile)])).hexdigest()
+        for profile in (hard_profile(7), ClusterProfile(nodes=10, seed=3))
     ]
-    assert done.stdout.split() == here
-    assert generate(hard(7)) != generate(hard(8))
+    assert process.stdout.split() == here
+    assert generate(hard_profile(7)) != generate(hard_profile(8))
 
 
-def alone(kind: Kind, seed: int) -> Mix:
-    shares = {kind: SHARE}
-    if kind in NEEDS:
-        shares[NEEDS[kind]] = SHARE
-    return Mix(seed=seed, nodes=12, pods=60, shares=shares, pending=0.3, replicas=6)
+def single_feature_profile(feature: ClusterFeature, seed: int) -> ClusterProfile:
+    shares = {feature: SHARE}
+    if feature in PREREQUISITES:
+        shares[PREREQUISITES[feature]] = SHARE
+    return ClusterProfile(seed=seed, nodes=12, pods=60, shares=shares, pending=0.3, replicas=6)
 
 
-@pytest.mark.parametrize("kind", Kind)
+@pytest.mark.parametrize("feature", ClusterFeature)
 @pytest.mark.parametrize("seed", range(2))
-def test_a_share_comes_out_as_stated(kind: Kind, seed: int) -> None:
-    mix = alone(kind, seed)
-    objects = generate(mix)
+def test_feature_count_matches_its_share(feature: ClusterFeature, seed: int) -> None:
+    profile = single_feature_profile(feature, seed)
+    objects = generate(profile)
 
-    whole = len(raw(objects, "Node" if kind in OF_NODES else "Pod"))
-    if kind not in OF_NODES:
-        whole = len(workloads(raw(objects, "Pod")))
-    assert census(objects)[kind] == mix.count_of(kind, whole) > 0
-
-
-def test_as_many_nodes_and_pods_as_asked_for() -> None:
-    for mix in (Mix(nodes=7, pods=90), Mix(nodes=11), Mix(pods=50), *map(hard, range(20))):
-        objects = generate(mix)
-        pods = [pod for pod in decoded(objects, kinds.PODS) if not pod.is_daemon]
-        assert not mix.nodes or len(raw(objects, "Node")) == mix.nodes
-        assert not mix.pods or len(pods) == mix.pods
+    total = len(raw_objects(objects, "Node" if feature in NODE_FEATURES else "Pod"))
+    if feature not in NODE_FEATURES:
+        total = len(representative_pods(raw_objects(objects, "Pod")))
+    assert count_features(objects)[feature] == profile.feature_count(feature, total) > 0
 
 
-@pytest.mark.parametrize("mix", [Mix(nodes=60), Mix(pods=300), Mix(nodes=20, pods=300)])
-def test_a_cluster_is_half_full(mix: Mix) -> None:
-    objects = generate(mix)
-    pods = [pod for pod in decoded(objects, kinds.PODS) if not pod.is_daemon]
-    used = resources.total(requests.requests_of(pod) for pod in pods)
-    there = resources.total(
-        resources.parse_resources(node.status.allocatable) for node in decoded(objects, kinds.NODES)
+def test_node_and_pod_counts_match_the_profile() -> None:
+    for profile in (
+        ClusterProfile(nodes=7, pods=90),
+        ClusterProfile(nodes=11),
+        ClusterProfile(pods=50),
+        *map(hard_profile, range(20)),
+    ):
+        objects = generate(profile)
+        pods = [pod for pod in decode_objects(objects, kinds.PODS) if not pod.is_daemon]
+        assert not profile.nodes or len(raw_objects(objects, "Node")) == profile.nodes
+        assert not profile.pods or len(pods) == profile.pods
+
+
+@pytest.mark.parametrize(
+    "profile",
+    [ClusterProfile(nodes=60), ClusterProfile(pods=300), ClusterProfile(nodes=20, pods=300)],
+)
+def test_a_cluster_is_half_full(profile: ClusterProfile) -> None:
+    objects = generate(profile)
+    pods = [pod for pod in decode_objects(objects, kinds.PODS) if not pod.is_daemon]
+    used = resources.total(requests.pod_requests(pod) for pod in pods)
+    allocatable = resources.total(
+        resources.parse_resources(node.status.allocatable)
+        for node in decode_objects(objects, kinds.NODES)
     )
 
-    assert 0.4 < max(used[name] / there[name] for name in ("cpu", "memory")) < 0.62
+    assert 0.4 < max(used[name] / allocatable[name] for name in ("cpu", "memory")) < 0.62
     assert sum(not pod.node_name for pod in pods) < len(pods) / 20
 
 
-def test_ordinary_shares_together() -> None:
-    mix = Mix(nodes=100, pods=1500, seed=2)
-    objects = generate(mix)
-    found = census(objects)
+def test_realistic_shares_hold_together() -> None:
+    profile = ClusterProfile(nodes=100, pods=1500, seed=2)
+    objects = generate(profile)
+    counts = count_features(objects)
 
-    apps, nodes = len(workloads(raw(objects, "Pod"))), len(raw(objects, "Node"))
-    for kind in REALISTIC:
-        assert found[kind] >= mix.count_of(kind, nodes if kind in OF_NODES else apps), kind
-    assert found[Kind.ANTI_AFFINITY] == mix.count_of(Kind.ANTI_AFFINITY, apps)
+    apps, nodes = (
+        len(representative_pods(raw_objects(objects, "Pod"))),
+        len(raw_objects(objects, "Node")),
+    )
+    for feature in REALISTIC:
+        assert counts[feature] >= profile.feature_count(
+            feature, nodes if feature in NODE_FEATURES else apps
+        ), feature
+    assert counts[ClusterFeature.ANTI_AFFINITY] == profile.feature_count(
+        ClusterFeature.ANTI_AFFINITY, apps
+    )
 
 
-def test_one_more_share_shifts_no_other_draw() -> None:
-    """Who has priority has it; all else is as it was."""
-    without = Mix(nodes=12, pods=80, shares={Kind.ZONE_SPREAD: 0.3}, seed=5)
-    both = {Kind.ZONE_SPREAD: 0.3, Kind.PRIORITY: 0.3}
-    bare = {"priority", "priorityClassName", "preemptionPolicy"}
+def test_adding_a_feature_changes_no_other_draw() -> None:
+    base = ClusterProfile(nodes=12, pods=80, shares={ClusterFeature.ZONE_SPREAD: 0.3}, seed=5)
+    both = {ClusterFeature.ZONE_SPREAD: 0.3, ClusterFeature.PRIORITY: 0.3}
+    priority_fields = {"priority", "priorityClassName", "preemptionPolicy"}
 
     def stripped(objects: tuple[Manifest, ...]) -> list[tuple[str, JSON]]:
         return [
-            (str(ref), {key: value for key, value in body["spec"].items() if key not in bare})
+            (
+                str(ref),
+                {key: value for key, value in body["spec"].items() if key not in priority_fields},
+            )
             for ref, body in objects
             if ref.kind in {"Node", "Pod", "Machine"}
         ]
 
-    more = generate(msgspec.structs.replace(without, shares=both))
-    assert stripped(generate(without)) == stripped(more)
-    assert generate(without) != more
+    with_priority = generate(msgspec.structs.replace(base, shares=both))
+    assert stripped(generate(base)) == stripped(with_priority)
+    assert generate(base) != with_priority
 
 
-# It could be.
+# Validity.
 
 
 @cache
 def clusters() -> list[tuple[Manifest, ...]]:
-    return [*(generate(hard(seed)) for seed in SEEDS), generate(Mix(nodes=40, pods=500, seed=1))]
+    return [
+        *(generate(hard_profile(seed)) for seed in SEEDS),
+        generate(ClusterProfile(nodes=40, pods=500, seed=1)),
+    ]
 
 
-def free_on(node: Node, pods: list[Pod]) -> Mapping[str, int]:
-    place = made_of(Sources(node=node, machine=None, pods=tuple(pods)), ()).place
-    return Standing(place, View.of()).free
+def free_resources(node: Node, pods: list[Pod]) -> Mapping[str, int]:
+    state_node = build_state_node(
+        NodeSources(node=node, machine=None, pods=tuple(pods)), ()
+    ).state_node
+    return ExistingNode(state_node, View.from_objects()).free
 
 
 def test_bound_pods_fit() -> None:
     bound = 0
     for objects in clusters():
-        nodes = {node.name: node for node in decoded(objects, kinds.NODES)}
+        nodes = {node.name: node for node in decode_objects(objects, kinds.NODES)}
         for name, pods in pods_by_node(objects).items():
             node = nodes[name]
-            assert not resources.lacking({}, free_on(node, pods))
+            assert not resources.shortfall({}, free_resources(node, pods))
             for pod in pods:
-                against = judge.placement_refusals(pod, node)
-                assert not [one for one in against if not pod.is_daemon], (pod.name, against)
+                failures = judge.filter_daemon_pod(pod, node)
+                assert not [failure for failure in failures if not pod.is_daemon], (
+                    pod.name,
+                    failures,
+                )
                 bound += not pod.is_daemon
-            assert not any(ports_collide(one, two) for one, two in combinations(pods, 2))
+            assert not any(ports_collide(first, second) for first, second in combinations(pods, 2))
     assert bound > 600
 
 
-def ports_collide(one: Pod, two: Pod) -> bool:
+def ports_collide(first: Pod, second: Pod) -> bool:
     def ports(pod: Pod) -> set[tuple[int, str, str]]:
         return {
             (port.host_port, port.protocol or "TCP", port.host_ip)
@@ -167,102 +204,113 @@ def ports_collide(one: Pod, two: Pod) -> bool:
 
     return any(
         a[:2] == b[:2] and (a[2] == b[2] or "" in {a[2], b[2]})
-        for a in ports(one)
-        for b in ports(two)
+        for a in ports(first)
+        for b in ports(second)
     )
 
 
-def test_bound_pods_keep_their_distance() -> None:
-    """Terms about one's own namespace, which are most."""
-    looked_at = 0
+def test_bound_pods_satisfy_anti_affinity() -> None:
+    """Checks only same-namespace terms, which are the majority."""
+    checked = 0
     for objects in clusters():
-        nodes = {node.name: node.metadata.labels for node in decoded(objects, kinds.NODES)}
-        running = [pod for pod in decoded(objects, kinds.PODS) if pod.node_name]
+        nodes = {node.name: node.metadata.labels for node in decode_objects(objects, kinds.NODES)}
+        running = [pod for pod in decode_objects(objects, kinds.PODS) if pod.node_name]
         for pod in running:
-            for term in plain_terms_apart(pod):
+            for term in simple_anti_affinity_terms(pod):
                 here = nodes[pod.node_name][term.topology_key]
-                near = [
+                same_domain = [
                     other
                     for other in running
                     if nodes[other.node_name][term.topology_key] == here and other is not pod
                 ]
-                assert not [other.name for other in near if is_meant(other, term, pod.namespace)]
-                looked_at += 1
-    assert looked_at > 50
+                assert not [
+                    other.name for other in same_domain if is_selected(other, term, pod.namespace)
+                ]
+                checked += 1
+    assert checked > 50
 
 
-def plain_terms_apart(pod: Pod) -> list[PodAffinityTerm]:
+def simple_anti_affinity_terms(pod: Pod) -> list[PodAffinityTerm]:
     affinity = pod.spec.affinity
-    far = affinity.pod_anti_affinity if affinity is not None else None
+    anti_affinity = affinity.pod_anti_affinity if affinity is not None else None
     return [
         term
-        for term in (far.required if far is not None else ())
+        for term in (anti_affinity.required if anti_affinity is not None else ())
         if not (term.namespaces or term.namespace_selector or term.mismatch_label_keys)
     ]
 
 
-def is_meant(other: Pod, term: PodAffinityTerm, namespace: str) -> bool:
+def is_selected(other: Pod, term: PodAffinityTerm, namespace: str) -> bool:
     return other.namespace == namespace and selector.matches(
         term.label_selector, other.metadata.labels
     )
 
 
 def test_volumes_can_be_reached_and_attached() -> None:
-    reached = 0
+    checked = 0
     for objects in clusters():
-        nodes = {node.name: node for node in decoded(objects, kinds.NODES)}
-        claims = {claim.key: claim for claim in decoded(objects, kinds.CLAIMS)}
-        volumes = {volume.name: volume for volume in decoded(objects, kinds.VOLUMES)}
-        room = {
-            one.name: one.spec.drivers[0].allocatable for one in decoded(objects, kinds.CSI_NODES)
+        nodes = {node.name: node for node in decode_objects(objects, kinds.NODES)}
+        claims = {claim.key: claim for claim in decode_objects(objects, kinds.CLAIMS)}
+        volumes = {volume.name: volume for volume in decode_objects(objects, kinds.VOLUMES)}
+        volume_limits = {
+            csi_node.name: csi_node.spec.drivers[0].allocatable
+            for csi_node in decode_objects(objects, kinds.CSI_NODES)
         }
         for name, pods in pods_by_node(objects).items():
-            used = [claims[pod.namespace, one] for pod in pods for one in claim_names(pod)]
+            used = [
+                claims[pod.namespace, claim_name] for pod in pods for claim_name in claim_names(pod)
+            ]
             for claim in used:
                 affinity = volumes[claim.spec.volume_name].spec.node_affinity
                 assert affinity is not None
                 assert affinity.required is not None
                 assert affinity.required.matches(nodes[name].metadata.labels, name)
-                reached += 1
-            allowed = room[name]
+                checked += 1
+            allowed = volume_limits[name]
             assert allowed is not None
             assert len(used) <= (allowed.count or 0)
-    assert reached > 50
+    assert checked > 50
 
 
 def claim_names(pod: Pod) -> list[str]:
-    found = []
+    claims = []
     for volume in pod.spec.volumes:
         if volume.persistent_volume_claim is not None:
-            found.append(volume.persistent_volume_claim.claim_name)
+            claims.append(volume.persistent_volume_claim.claim_name)
         elif volume.ephemeral is not None:
-            found.append(f"{pod.name}-{volume.name}")
-    return found
+            claims.append(f"{pod.name}-{volume.name}")
+    return claims
 
 
-def test_nobody_runs_who_cannot() -> None:
+def test_gated_pods_are_pending_and_unready_nodes_run_only_daemons() -> None:
     for objects in clusters():
         unready = {
             node.name
-            for node in decoded(objects, kinds.NODES)
+            for node in decode_objects(objects, kinds.NODES)
             if node.is_cordoned or not node.is_ready
         }
-        for pod in decoded(objects, kinds.PODS):
+        for pod in decode_objects(objects, kinds.PODS):
             assert not (pod.node_name and pod.is_gated)
             assert pod.node_name not in unready or pod.is_daemon
             assert (pod.status.phase == "Running") == bool(pod.node_name)
             assert pod.is_unschedulable == (not pod.node_name and not pod.is_gated)
 
 
-def test_ours_and_not_ours() -> None:
-    objects = generate(Mix(nodes=30, pods=100, shares={Kind.NOT_OURS: 0.2, Kind.NO_MACHINE: 0.2}))
-    machines = {one.node_name: one for one in decoded(objects, kinds.MACHINES)}
-    nodes = decoded(objects, kinds.NODES)
-    said = Counter(
+def test_managed_and_unmanaged_nodes() -> None:
+    objects = generate(
+        ClusterProfile(
+            nodes=30,
+            pods=100,
+            shares={ClusterFeature.UNMANAGED: 0.2, ClusterFeature.NO_MACHINE: 0.2},
+        )
+    )
+    machines = {item.node_name: item for item in decode_objects(objects, kinds.MACHINES)}
+    nodes = decode_objects(objects, kinds.NODES)
+    managed_by = Counter(
         machines[node.name].managed_by if node.name in machines else None for node in nodes
     )
 
-    assert said == {"sim": 18, "": 6, None: 6}
+    assert managed_by == {"sim": 18, "": 6, None: 6}
     for node in nodes:
         machine = machines.get(node.name)
         assert (machine.provider_id if machine else "") == node.provider_id
@@ -272,41 +320,45 @@ def test_ours_and_not_ours() -> None:
             assert names.TERMINATION_FINALIZER in node.metadata.finalizers
 
 
-def test_nodes_are_what_their_provisioners_may_have() -> None:
-    """And what the cloud sells."""
-    sold = {
-        (one.name, offering.zone, offering.capacity_type)
-        for one in ec2_types()
-        for offering in one.offerings
+def test_nodes_match_their_provisioner_and_an_offering() -> None:
+    offered = {
+        (instance_type.name, offering.zone, offering.capacity_type)
+        for instance_type in ec2_types()
+        for offering in instance_type.offerings
     }
     for objects in clusters():
-        found = {one.name: one for one in decoded(objects, kinds.PROVISIONERS)}
-        assert all(validate(one) == () for one in found.values())
-        machines = {one.node_name: one for one in decoded(objects, kinds.MACHINES)}
-        for node in decoded(objects, kinds.NODES):
+        provisioners = {
+            provisioner.name: provisioner
+            for provisioner in decode_objects(objects, kinds.PROVISIONERS)
+        }
+        assert all(validate(provisioner) == () for provisioner in provisioners.values())
+        machines = {
+            machine.node_name: machine for machine in decode_objects(objects, kinds.MACHINES)
+        }
+        for node in decode_objects(objects, kinds.NODES):
             labels = node.metadata.labels
-            assert tuple(labels[key] for key in OFFERED) in sold
+            assert tuple(labels[key] for key in OFFERED) in offered
             if node.name in machines:
-                wanted = Requirements.from_api(machines[node.name].spec.requirements)
-                assert requirements_of(found[node.provisioner_name]).allows(labels)
-                assert wanted.allows(labels)
+                machine_requirements = Requirements.from_api(machines[node.name].spec.requirements)
+                assert node_requirements(provisioners[node.provisioner_name]).allows(labels)
+                assert machine_requirements.allows(labels)
 
 
-def test_all_that_is_owned_has_its_owner_and_pods_come_before_theirs() -> None:
+def test_every_owner_exists_and_pods_precede_their_owners() -> None:
     for objects in clusters():
-        at = {body["metadata"]["uid"]: number for number, (_, body) in enumerate(objects)}
-        assert len(at) == len(objects)
+        index_by_uid = {body["metadata"]["uid"]: number for number, (_, body) in enumerate(objects)}
+        assert len(index_by_uid) == len(objects)
         for number, (ref, body) in enumerate(objects):
             for owner in body["metadata"].get("ownerReferences", ()):
-                is_late = ref.kind in {"Pod", "PersistentVolumeClaim"}
-                assert (at[owner["uid"]] > number) is is_late, str(ref)
+                precedes_owner = ref.kind in {"Pod", "PersistentVolumeClaim"}
+                assert (index_by_uid[owner["uid"]] > number) is precedes_owner, str(ref)
 
 
-# What the model reads of it.
+# Decoding into the model.
 
-IMPLIED = {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
-"""What a struct has by default is left out when it is written."""
-READ = (
+OMITTED_DEFAULTS = {"maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+"""Struct defaults are omitted when encoding."""
+DECODED_FIELDS = (
     "affinity",
     "topologySpreadConstraints",
     "tolerations",
@@ -320,28 +372,40 @@ READ = (
 )
 
 
-def test_the_model_reads_what_matters() -> None:
+def test_model_decodes_all_scheduling_fields() -> None:
     for objects in clusters():
-        for body, pod in zip(raw(objects, "Pod"), decoded(objects, kinds.PODS), strict=True):
+        for body, pod in zip(
+            raw_objects(objects, "Pod"), decode_objects(objects, kinds.PODS), strict=True
+        ):
             kept = leaves(msgspec.to_builtins(pod.spec))
-            wanted = {field: body["spec"][field] for field in READ if field in body["spec"]}
-            lost = {path: one for path, one in leaves(wanted).items() if path not in kept}
-            assert not [path for path, one in lost.items() if IMPLIED.get(path[-1]) != one]
-            assert all(kept[path] == one for path, one in leaves(wanted).items() if path in kept)
-            for given, read in zip(body["spec"]["containers"], pod.spec.containers, strict=True):
-                asked = given.get("resources", {})
-                assert read.resources.requests == asked.get("requests", {})
-                assert read.resources.limits == asked.get("limits", {})
-                assert len(read.ports) == len(given.get("ports", ()))
+            expected = {
+                field: body["spec"][field] for field in DECODED_FIELDS if field in body["spec"]
+            }
+            lost = {path: value for path, value in leaves(expected).items() if path not in kept}
+            assert not [
+                path for path, value in lost.items() if OMITTED_DEFAULTS.get(path[-1]) != value
+            ]
+            assert all(
+                kept[path] == value for path, value in leaves(expected).items() if path in kept
+            )
+            for container, parsed in zip(
+                body["spec"]["containers"], pod.spec.containers, strict=True
+            ):
+                requirements = container.get("resources", {})
+                assert parsed.resources.requests == requirements.get("requests", {})
+                assert parsed.resources.limits == requirements.get("limits", {})
+                assert len(parsed.ports) == len(container.get("ports", ()))
 
 
 def test_everything_decodes() -> None:
     for objects in clusters():
         for kind in {ref.kind for ref, _ in objects} & kinds.KINDS.keys():
-            assert len(decoded(objects, kinds.KINDS[kind])) == len(raw(objects, kind))
+            assert len(decode_objects(objects, kinds.KINDS[kind])) == len(
+                raw_objects(objects, kind)
+            )
 
 
-def test_a_list_has_all_of_them() -> None:
-    objects = generate(hard(1))
+def test_as_list_contains_every_object() -> None:
+    objects = generate(hard_profile(1))
 
     assert bodies.as_list(objects)["items"] == [body for _, body in objects]

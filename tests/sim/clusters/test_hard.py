@@ -1,4 +1,4 @@
-"""Does everything occur in hard clusters? Kinds, and the variants of each."""
+"""Hard clusters cover every feature and every variant."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -7,33 +7,39 @@ from typing import Any
 
 import pytest
 
-from tests.sim.clusters.worlds import generate, raw
+from tests.sim.clusters.worlds import generate, raw_objects
 from unmoor.model.base import JSON
-from unmoor.sim.clusters.census import census
-from unmoor.sim.clusters.mix import NEEDS, Kind, hard
+from unmoor.sim.clusters.census import count_features
+from unmoor.sim.clusters.mix import PREREQUISITES, ClusterFeature, hard_profile
 from unmoor.sim.manifests import Manifest
 
 SEEDS = range(60)
-LEAST = 5
-"""In so many of the sixty clusters each kind occurs at least."""
+MIN_OCCURRENCES = 5
+"""Each feature occurs in at least this many of the sixty clusters."""
 
 
 @cache
 def clusters() -> tuple[tuple[Manifest, ...], ...]:
-    return tuple(generate(hard(seed)) for seed in SEEDS)
+    return tuple(generate(hard_profile(seed)) for seed in SEEDS)
 
 
-def test_every_kind_occurs_often() -> None:
-    found = Counter(kind for objects in clusters() for kind in census(objects))
+def test_every_feature_occurs_often() -> None:
+    counts = Counter(feature for objects in clusters() for feature in count_features(objects))
 
-    assert {kind: found[kind] for kind in Kind if found[kind] < LEAST} == {}
+    assert {
+        feature: counts[feature] for feature in ClusterFeature if counts[feature] < MIN_OCCURRENCES
+    } == {}
 
 
-def test_they_are_small_and_some_pods_run_and_some_wait() -> None:
+def test_clusters_are_small_with_bound_and_pending_pods() -> None:
     bound = Counter[bool]()
     for objects in clusters():
-        pods = [pod for pod in raw(objects, "Pod") if pod["metadata"]["namespace"] != "kube-system"]
-        assert 3 <= len(raw(objects, "Node")) <= 12
+        pods = [
+            pod
+            for pod in raw_objects(objects, "Pod")
+            if pod["metadata"]["namespace"] != "kube-system"
+        ]
+        assert 3 <= len(raw_objects(objects, "Node")) <= 12
         assert 5 <= len(pods) <= 60
         bound.update("nodeName" in pod["spec"] for pod in pods)
 
@@ -41,37 +47,37 @@ def test_they_are_small_and_some_pods_run_and_some_wait() -> None:
     assert bound[False] > 500
 
 
-@pytest.mark.parametrize("kind", Kind)
-def test_one_kind_can_be_named(kind: Kind) -> None:
-    mix = hard(3, kind)
+@pytest.mark.parametrize("feature", ClusterFeature)
+def test_single_feature_can_be_selected(feature: ClusterFeature) -> None:
+    profile = hard_profile(3, feature)
 
-    assert set(mix.shares) == {kind, NEEDS.get(kind, kind)}
-    assert census(generate(mix))[kind]
+    assert set(profile.shares) == {feature, PREREQUISITES.get(feature, feature)}
+    assert count_features(generate(profile))[feature]
 
 
-def every(objects: tuple[Manifest, ...], kind: str, key: str) -> Iterator[Any]:
-    """Every value that stands under a key, anywhere in the specs of a kind."""
+def values_under(objects: tuple[Manifest, ...], kind: str, key: str) -> Iterator[Any]:
+    """Yield every value under a key, at any depth in the specs of a kind."""
 
     def walk(value: Any) -> Iterator[Any]:
         if isinstance(value, dict):
-            for name, one in value.items():
+            for name, item in value.items():
                 if name == key:
-                    yield one
-                yield from walk(one)
+                    yield item
+                yield from walk(item)
         elif isinstance(value, list):
-            for one in value:
-                yield from walk(one)
+            for item in value:
+                yield from walk(item)
 
-    for body in raw(objects, kind):
+    for body in raw_objects(objects, kind):
         yield from walk(body.get("spec", {}))
 
 
-def seen(kind: str, key: str) -> Counter[Any]:
+def scalar_counts(kind: str, key: str) -> Counter[Any]:
     return Counter(
-        one
+        item
         for objects in clusters()
-        for one in every(objects, kind, key)
-        if isinstance(one, str | int)
+        for item in values_under(objects, kind, key)
+        if isinstance(item, str | int)
     )
 
 
@@ -95,18 +101,20 @@ def seen(kind: str, key: str) -> Counter[Any]:
     ],
 )
 def test_every_variant_occurs(kind: str, key: str, values: set[Any]) -> None:
-    assert values <= set(seen(kind, key))
+    assert values <= set(scalar_counts(kind, key))
 
 
-def parts(key: str) -> list[JSON]:
+def dict_values(key: str) -> list[JSON]:
     return [
-        one for objects in clusters() for one in every(objects, "Pod", key) if isinstance(one, dict)
+        item
+        for objects in clusters()
+        for item in values_under(objects, "Pod", key)
+        if isinstance(item, dict)
     ]
 
 
-def test_terms_about_namespaces() -> None:
-    """All of them, and those of a team."""
-    selectors = parts("namespaceSelector")
+def test_namespace_selectors_cover_all_and_one_team() -> None:
+    selectors = dict_values("namespaceSelector")
 
     assert {} in selectors
     assert {"matchLabels": {"team": "north"}} in selectors

@@ -1,50 +1,52 @@
-"""Does the engine's judge find bound pods where they may be?"""
+"""Generated placements pass the engine's filters."""
 
 from collections import Counter
 
 import msgspec
 
 from tests import builders
-from tests.sim.clusters.worlds import decoded, generate
+from tests.sim.clusters.worlds import decode_objects, generate
 from unmoor.cloud.catalogue import ec2_types
 from unmoor.engine import company, oracle
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.scenery import scene_of
-from unmoor.engine.sites import Standing
-from unmoor.engine.wish import levels_of, wish_of
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.scenery import build_cluster_state
+from unmoor.engine.sites import ExistingNode
+from unmoor.engine.wish import build_pod_info, max_relaxation
 from unmoor.model import kinds
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.sim.clusters.mix import hard
+from unmoor.sim.clusters.mix import hard_profile
 
-UNDONE = {Constraint.SPREAD, Constraint.POD_AFFINITY}
-"""What may have held before the cluster was scaled down, and is asked of a new pod only."""
+BROKEN_BY_SCALE_DOWN = {Constraint.SPREAD, Constraint.POD_AFFINITY}
+"""These hold only at scheduling time, and the scale-down can invalidate them."""
 
 
-def refusals(pod: Pod, view: View) -> tuple[Refusal, ...]:
-    """What speaks against a bound pod where it is, if it had to be put there again."""
-    scene = scene_of(view, ec2_types(), placing=[pod.key])
-    sites = [Standing(place, view) for place in scene.places]
-    (here,) = (site for site in sites if site.name == pod.node_name)
+def filter_failures(pod: Pod, view: View) -> tuple[FilterFailure, ...]:
+    """Return the filter failures for scheduling a bound pod onto its own node again."""
+    state = build_cluster_state(view, ec2_types(), rescheduling=[pod.key])
+    nodes = [ExistingNode(state_node, view) for state_node in state.nodes]
+    (own_node,) = (node for node in nodes if node.name == pod.node_name)
     pending = msgspec.structs.replace(pod, spec=msgspec.structs.replace(pod.spec, node_name=""))
-    level = levels_of(pending, has_soft_taints=True)
-    wish = wish_of(pending, view, level, has_soft_taints=True)
-    return oracle.standing_refusals(wish, company.company_of(wish, view, sites, {}), here)
+    relaxation = max_relaxation(pending, has_soft_taints=True)
+    pod_info = build_pod_info(pending, view, relaxation, has_soft_taints=True)
+    return oracle.filter_existing_node(
+        pod_info, company.build_topology(pod_info, view, nodes, {}), own_node
+    )
 
 
-def test_nothing_speaks_against_where_pods_are() -> None:
-    said = Counter[Constraint]()
-    asked = 0
+def test_bound_pods_pass_the_filters_on_their_nodes() -> None:
+    failures = Counter[Constraint]()
+    checked = 0
     for seed in range(12):
-        objects = generate(hard(seed))
-        some = sorted({ref.kind for ref, _ in objects} & kinds.KINDS.keys())
-        everything = [one for kind in some for one in decoded(objects, kinds.KINDS[kind])]
-        view = View.of(*everything, identity=builders.IDENTITY)
-        for pod in decoded(objects, kinds.PODS):
+        objects = generate(hard_profile(seed))
+        present = sorted({ref.kind for ref, _ in objects} & kinds.KINDS.keys())
+        everything = [obj for kind in present for obj in decode_objects(objects, kinds.KINDS[kind])]
+        view = View.from_objects(*everything, identity=builders.IDENTITY)
+        for pod in decode_objects(objects, kinds.PODS):
             if pod.node_name and not pod.is_daemon:
-                said.update(one.constraint for one in refusals(pod, view))
-                asked += 1
+                failures.update(failure.constraint for failure in filter_failures(pod, view))
+                checked += 1
 
-    assert said.keys() <= UNDONE
-    assert said.total() < asked / 20
-    assert asked > 100
+    assert failures.keys() <= BROKEN_BY_SCALE_DOWN
+    assert failures.total() < checked / 20
+    assert checked > 100

@@ -1,4 +1,4 @@
-"""A client that can say anything, right or wrong, and shows the answer as it is."""
+"""A raw HTTP client for the embedded API server that can send invalid requests."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from typing import Any
 import aiohttp
 from yarl import URL
 
-from unmoor.sim.apiserver import FAITHFUL, Server
-from unmoor.sim.http import HttpFace
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
+from unmoor.sim.http import HttpApiServer
 
 TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
-MAPS = "/api/v1/namespaces/default/configmaps"
+CONFIG_MAPS_PATH = "/api/v1/namespaces/default/configmaps"
 NOW = datetime(2026, 3, 1, 12, 0, tzinfo=UTC)
 
 
 @dataclass
-class Answer:
+class HttpResponse:
     code: int
     headers: Mapping[str, str]
     warnings: list[str]
@@ -45,11 +45,11 @@ class Answer:
         return str(self.body["message"])
 
 
-class Client:
-    """Speaks to one face as its administrator."""
+class HttpClient:
+    """Sends requests to one server as its admin."""
 
-    def __init__(self, face: HttpFace, session: aiohttp.ClientSession) -> None:
-        self.face, self.session = face, session
+    def __init__(self, http_server: HttpApiServer, session: aiohttp.ClientSession) -> None:
+        self.http_server, self.session = http_server, session
 
     async def send(
         self,
@@ -57,37 +57,37 @@ class Client:
         path: str,
         body: Any = None,
         headers: Mapping[str, str] | None = None,
-    ) -> Answer:
-        """``body``: bytes go as they are, anything else as JSON."""
-        given = {"Authorization": f"Bearer {self.face.token}", **(headers or {})}
+    ) -> HttpResponse:
+        """Send a request. A bytes body is sent unchanged, anything else as JSON."""
+        all_headers = {"Authorization": f"Bearer {self.http_server.token}", **(headers or {})}
         data = body if isinstance(body, bytes) or body is None else json.dumps(body).encode()
-        if data is not None and "Content-Type" not in given:
-            given["Content-Type"] = "application/json"
-        url = URL(self.face.url + path, encoded=True)
+        if data is not None and "Content-Type" not in all_headers:
+            all_headers["Content-Type"] = "application/json"
+        url = URL(self.http_server.url + path, encoded=True)
         sent = None if data is None else io.BytesIO(data)
-        async with self.session.request(method, url, data=sent, headers=given) as response:
+        async with self.session.request(method, url, data=sent, headers=all_headers) as response:
             raw = await response.read()
             warnings = response.headers.getall("Warning", [])
-            return Answer(response.status, response.headers, list(warnings), raw)
+            return HttpResponse(response.status, response.headers, list(warnings), raw)
 
-    async def get(self, path: str, accept: str = "application/json") -> Answer:
+    async def get(self, path: str, accept: str = "application/json") -> HttpResponse:
         return await self.send("GET", path, headers={"Accept": accept})
 
-    async def create(self, path: str, kind: str, name: str, **parts: Any) -> Answer:
+    async def create(self, path: str, kind: str, name: str, **parts: Any) -> HttpResponse:
         meta = {"name": name, **parts.pop("metadata", {})}
         group = path.split("/")[2:4] if path.startswith("/apis/") else ["v1"]
         body = {"apiVersion": "/".join(group), "kind": kind, "metadata": meta, **parts}
-        answer = await self.send("POST", path, body)
-        assert answer.code == 201, answer.raw
-        return answer
+        response = await self.send("POST", path, body)
+        assert response.code == 201, response.raw
+        return response
 
     @asynccontextmanager
     async def watch(
         self, path: str, accept: str = "application/json"
     ) -> AsyncIterator[AsyncIterator[Any]]:
-        """The events of a watch, decoded."""
-        headers = {"Authorization": f"Bearer {self.face.token}", "Accept": accept}
-        url = URL(self.face.url + path, encoded=True)
+        """Open a watch and yield its decoded events."""
+        headers = {"Authorization": f"Bearer {self.http_server.token}", "Accept": accept}
+        url = URL(self.http_server.url + path, encoded=True)
         async with self.session.get(url, headers=headers) as response:
             assert response.status == 200, await response.read()
 
@@ -99,11 +99,11 @@ class Client:
 
 
 @asynccontextmanager
-async def opened(server: Server | None = None, **options: Any) -> AsyncIterator[Client]:
-    """A face before a server whose time stands still, and a client that trusts it."""
-    server = server or Server(lambda: NOW, seed=1, manners=FAITHFUL)
-    async with HttpFace(server, **options) as face:
-        trust = ssl.create_default_context(cadata=face.ca_pem)
-        connector = aiohttp.TCPConnector(ssl=trust)
+async def serve(server: ApiServer | None = None, **options: Any) -> AsyncIterator[HttpClient]:
+    """Start a server with a frozen clock and yield a client for it."""
+    server = server or ApiServer(lambda: NOW, seed=1, features=CONFORMANT)
+    async with HttpApiServer(server, **options) as http_server:
+        tls_context = ssl.create_default_context(cadata=http_server.ca_pem)
+        connector = aiohttp.TCPConnector(ssl=tls_context)
         async with aiohttp.ClientSession(connector=connector, auto_decompress=False) as session:
-            yield Client(face, session)
+            yield HttpClient(http_server, session)

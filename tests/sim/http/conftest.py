@@ -1,13 +1,13 @@
-"""One face for a case."""
+"""A fresh HTTP server and client for each test."""
 
 from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.sim.http.client import Client, opened
+from tests.sim.http.client import HttpClient, serve
 
 
 @pytest.fixture
-async def client() -> AsyncIterator[Client]:
-    async with opened() as client:
+async def client() -> AsyncIterator[HttpClient]:
+    async with serve() as client:
         yield client

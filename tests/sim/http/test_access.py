@@ -1,4 +1,4 @@
-"""Who is let in, and what everybody may ask."""
+"""The HTTPS server: authentication, listening, hooks and self reviews."""
 
 from __future__ import annotations
 
@@ -11,100 +11,104 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.sim.http.client import MAPS, Client, opened
+from tests.sim.http.client import CONFIG_MAPS_PATH, HttpClient, serve
 from unmoor.runtime.ports import ApiError
 from unmoor.sim import paced
-from unmoor.sim.http import Asked
-from unmoor.sim.http.face import Settings
+from unmoor.sim.http import RequestInfo
+from unmoor.sim.http.face import ServingOptions
 
 
 @pytest.mark.parametrize("header", ["", "Bearer", "Bearer wrong", "Basic YTpi", "Bearer \u00e4"])
-async def test_without_the_token_nobody_is_let_in(client: Client, header: str) -> None:
-    answer = await client.send("GET", MAPS, headers={"Authorization": header})
+async def test_request_without_valid_token_is_unauthorized(client: HttpClient, header: str) -> None:
+    response = await client.send("GET", CONFIG_MAPS_PATH, headers={"Authorization": header})
 
-    assert (answer.code, answer.reason, answer.message) == (401, "Unauthorized", "Unauthorized")
+    assert (response.code, response.reason, response.message) == (
+        401,
+        "Unauthorized",
+        "Unauthorized",
+    )
 
 
 @pytest.mark.parametrize("path", ["/version", "/healthz", "/livez", "/readyz", "/readyz?verbose"])
-async def test_what_everybody_may_ask(client: Client, path: str) -> None:
-    answer = await client.send("GET", path, headers={"Authorization": ""})
+async def test_version_and_health_need_no_authentication(client: HttpClient, path: str) -> None:
+    response = await client.send("GET", path, headers={"Authorization": ""})
 
-    assert answer.code == 200
-    assert path == "/version" or answer.raw == b"ok"
-
-
-async def test_the_version_is_one_that_kubectl_takes(client: Client) -> None:
-    found = (await client.get("/version")).body
-
-    assert (found["major"], found["minor"]) == ("1", "36")
-    assert found["gitVersion"].startswith("v1.36.")
+    assert response.code == 200
+    assert path == "/version" or response.raw == b"ok"
 
 
-async def test_a_certificate_of_ours_is_as_good(tmp_path: Path) -> None:
-    async with opened() as client:
-        users = {one["name"]: one["user"] for one in client.face.kubeconfig()["users"]}
+async def test_version_is_compatible_with_kubectl(client: HttpClient) -> None:
+    body = (await client.get("/version")).body
+
+    assert (body["major"], body["minor"]) == ("1", "36")
+    assert body["gitVersion"].startswith("v1.36.")
+
+
+async def test_client_certificate_authenticates(tmp_path: Path) -> None:
+    async with serve() as client:
+        users = {entry["name"]: entry["user"] for entry in client.http_server.kubeconfig()["users"]}
         user = users["unmoor-sim-certificate"]
         pem = tmp_path / "client.pem"
         pem.write_bytes(
             base64.b64decode(user["client-certificate-data"])
             + base64.b64decode(user["client-key-data"])
         )
-        trust = ssl.create_default_context(cadata=client.face.ca_pem)
-        trust.load_cert_chain(pem)
-        connector = aiohttp.TCPConnector(ssl=trust)
+        tls_context = ssl.create_default_context(cadata=client.http_server.ca_pem)
+        tls_context.load_cert_chain(pem)
+        connector = aiohttp.TCPConnector(ssl=tls_context)
         async with (
             aiohttp.ClientSession(connector=connector) as session,
-            session.get(client.face.url + MAPS) as response,
+            session.get(client.http_server.url + CONFIG_MAPS_PATH) as response,
         ):
             assert response.status == 200
 
 
-async def test_a_kubeconfig_is_complete(client: Client) -> None:
-    found = json.loads(json.dumps(client.face.kubeconfig()))
+async def test_kubeconfig_is_self_contained(client: HttpClient) -> None:
+    body = json.loads(json.dumps(client.http_server.kubeconfig()))
 
-    assert found["current-context"] in {one["name"] for one in found["contexts"]}
-    (cluster,) = found["clusters"]
-    assert cluster["cluster"]["server"] == client.face.url
+    assert body["current-context"] in {entry["name"] for entry in body["contexts"]}
+    (cluster,) = body["clusters"]
+    assert cluster["cluster"]["server"] == client.http_server.url
     assert (
         "BEGIN CERTIFICATE"
         in base64.b64decode(cluster["cluster"]["certificate-authority-data"]).decode()
     )
 
 
-async def test_a_port_and_a_token_can_be_chosen() -> None:
-    async with opened() as first:
-        port = first.face.port
-    async with opened(settings=Settings(port=port, token="mine")) as client:
-        assert client.face.url == f"https://127.0.0.1:{port}"
-        assert client.face.token == "mine"
-        assert (await client.get(MAPS)).code == 200
+async def test_port_and_token_are_configurable() -> None:
+    async with serve() as first:
+        port = first.http_server.port
+    async with serve(settings=ServingOptions(port=port, token="mine")) as client:
+        assert client.http_server.url == f"https://127.0.0.1:{port}"
+        assert client.http_server.token == "mine"
+        assert (await client.get(CONFIG_MAPS_PATH)).code == 200
 
 
-async def test_a_taken_port_is_an_error() -> None:
-    async with opened() as first:
+async def test_port_in_use_raises() -> None:
+    async with serve() as first:
         with pytest.raises(OSError, match="address already in use"):
-            async with opened(settings=Settings(port=first.face.port)):
+            async with serve(settings=ServingOptions(port=first.http_server.port)):
                 pass
 
 
-async def test_the_gate_is_asked_as_an_authorizer_would_be() -> None:
-    asked: list[Asked] = []
+async def test_request_hook_gets_authorization_attributes() -> None:
+    infos: list[RequestInfo] = []
 
-    async def gate(one: Asked) -> None:
-        asked.append(one)
-        if one.verb == "delete":
+    async def hook(info: RequestInfo) -> None:
+        infos.append(info)
+        if info.verb == "delete":
             raise ApiError(403, "Forbidden", "you may not")
 
-    async with opened(gate=gate) as client:
-        await client.create(MAPS, "ConfigMap", "a")
-        await client.get(f"{MAPS}/a")
-        await client.get(f"{MAPS}?fieldSelector=metadata.name%3Da")
-        answer = await client.send("DELETE", f"{MAPS}/a")
-        await client.send("DELETE", MAPS)
+    async with serve(before_request=hook) as client:
+        await client.create(CONFIG_MAPS_PATH, "ConfigMap", "a")
+        await client.get(f"{CONFIG_MAPS_PATH}/a")
+        await client.get(f"{CONFIG_MAPS_PATH}?fieldSelector=metadata.name%3Da")
+        response = await client.send("DELETE", f"{CONFIG_MAPS_PATH}/a")
+        await client.send("DELETE", CONFIG_MAPS_PATH)
         await client.get("/api/v1/nodes/a/status")
 
-    assert (answer.code, answer.reason, answer.message) == (403, "Forbidden", "you may not")
-    assert [(one.verb, one.resource, one.namespace, one.name) for one in asked] == [
+    assert (response.code, response.reason, response.message) == (403, "Forbidden", "you may not")
+    assert [(info.verb, info.resource, info.namespace, info.name) for info in infos] == [
         ("create", "configmaps", "default", ""),
         ("get", "configmaps", "default", "a"),
         ("list", "configmaps", "default", "a"),
@@ -114,97 +118,97 @@ async def test_the_gate_is_asked_as_an_authorizer_would_be() -> None:
     ]
 
 
-async def test_who_waits_at_the_gate_is_let_go_when_the_face_stops() -> None:
+async def test_stop_aborts_request_blocked_in_hook() -> None:
     arrived = asyncio.Event()
 
-    async def gate(_: Asked) -> None:
+    async def hook(_: RequestInfo) -> None:
         arrived.set()
         await asyncio.Event().wait()
 
     async with asyncio.timeout(5):
-        async with opened(gate=gate) as client:
-            waiting = asyncio.create_task(client.get(MAPS))
+        async with serve(before_request=hook) as client:
+            request_task = asyncio.create_task(client.get(CONFIG_MAPS_PATH))
             await arrived.wait()
-            await client.face.stop()
+            await client.http_server.stop()
             with pytest.raises(aiohttp.ClientError):
-                await waiting
+                await request_task
 
 
-async def test_reviews_say_that_everything_is_allowed(client: Client) -> None:
+async def test_self_subject_reviews_allow_everything(client: HttpClient) -> None:
     root = "/apis/authorization.k8s.io/v1"
     attributes = {"resourceAttributes": {"verb": "delete", "resource": "nodes"}}
     access = await client.send("POST", f"{root}/selfsubjectaccessreviews", {"spec": attributes})
     rules = await client.send("POST", f"{root}/selfsubjectrulesreviews", {"spec": {}})
-    nothing = await client.send("POST", f"{root}/selfsubjectaccessreviews", {})
+    empty = await client.send("POST", f"{root}/selfsubjectaccessreviews", {})
 
     assert (access.code, access.body["status"]["allowed"]) == (201, True)
     assert rules.body["status"]["resourceRules"][0]["verbs"] == ["*"]
-    assert (nothing.code, nothing.reason) == (422, "Invalid")
+    assert (empty.code, empty.reason) == (422, "Invalid")
 
 
 @pytest.mark.parametrize("name", ["", "jane"])
-async def test_a_client_learns_who_it_is(client: Client, name: str) -> None:
+async def test_self_subject_review_returns_user(client: HttpClient, name: str) -> None:
     path = "/apis/authentication.k8s.io/v1/selfsubjectreviews"
     headers = {"Impersonate-User": name, "Impersonate-Group": "crew"} if name else {}
 
-    answer = await client.send("POST", path, {}, headers)
+    response = await client.send("POST", path, {}, headers)
 
-    user = answer.body["status"]["userInfo"]
+    user = response.body["status"]["userInfo"]
     assert user["username"] == (name or "unmoor-admin")
     assert ("system:masters" in user["groups"]) != bool(name)
 
 
-async def test_writes_are_told_when_they_are_done_or_refused_with_name_and_program() -> None:
-    heard: list[tuple[Asked, int]] = []
+async def test_write_hook_gets_name_user_agent_and_error() -> None:
+    writes: list[tuple[RequestInfo, int]] = []
 
-    def hear(asked: Asked, error: ApiError | None) -> None:
-        heard.append((asked, 0 if error is None else error.code))
+    def record(info: RequestInfo, error: ApiError | None) -> None:
+        writes.append((info, 0 if error is None else error.code))
 
-    async with opened(after=hear) as client:
+    async with serve(after_write=record) as client:
         agent = {"User-Agent": "kubectl/v1.36 (linux)"}
         body = {"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"generateName": "a-"}}
-        made = await client.send("POST", MAPS, body, agent)
-        await client.send("POST", f"{MAPS}?dryRun=All", body, agent)
-        await client.get(MAPS)
-        await client.send("DELETE", f"{MAPS}/nobody", headers=agent)
+        created = await client.send("POST", CONFIG_MAPS_PATH, body, agent)
+        await client.send("POST", f"{CONFIG_MAPS_PATH}?dryRun=All", body, agent)
+        await client.get(CONFIG_MAPS_PATH)
+        await client.send("DELETE", f"{CONFIG_MAPS_PATH}/nobody", headers=agent)
 
-    told = [(one.verb, one.resource, one.name, one.agent, code) for one, code in heard]
-    assert told == [
-        ("create", "configmaps", made.body["metadata"]["name"], "kubectl", 0),
+    summary = [
+        (write.verb, write.resource, write.name, write.user_agent, code) for write, code in writes
+    ]
+    assert summary == [
+        ("create", "configmaps", created.body["metadata"]["name"], "kubectl", 0),
         ("delete", "configmaps", "nobody", "kubectl", 404),
     ]
 
 
 @pytest.mark.parametrize(
-    ("host", "reached"),
-    [("0.0.0.0", "127.0.0.1"), ("::", "[::1]")],  # noqa: S104 - that is what is tried
+    ("host", "client_host"),
+    [("0.0.0.0", "127.0.0.1"), ("::", "[::1]")],  # noqa: S104  # the case under test
 )
-async def test_where_it_listens_everywhere_a_client_is_told_one_address(
-    host: str, reached: str
-) -> None:
-    async with opened(settings=Settings(host=host)) as client:
-        assert client.face.url == f"https://{reached}:{client.face.port}"
-        assert (await client.get(MAPS)).code == 200
+async def test_wildcard_host_advertises_loopback_url(host: str, client_host: str) -> None:
+    async with serve(settings=ServingOptions(host=host)) as client:
+        assert client.http_server.url == f"https://{client_host}:{client.http_server.port}"
+        assert (await client.get(CONFIG_MAPS_PATH)).code == 200
 
 
-async def test_an_address_of_the_newer_kind_is_put_in_brackets() -> None:
-    async with opened(settings=Settings(host="::1")) as client:
-        assert client.face.url == f"https://[::1]:{client.face.port}"
-        assert (await client.get(MAPS)).code == 200
+async def test_ipv6_host_is_bracketed_in_url() -> None:
+    async with serve(settings=ServingOptions(host="::1")) as client:
+        assert client.http_server.url == f"https://[::1]:{client.http_server.port}"
+        assert (await client.get(CONFIG_MAPS_PATH)).code == 200
 
 
-def test_a_watch_lasts_as_long_as_its_client_asked_for_by_the_clients_clock() -> None:
-    """The loop is 100 times as fast, so five seconds of it are over when something happens."""
+def test_watch_timeout_uses_client_time() -> None:
+    """At 100x speed, five loop seconds have passed long before the write."""
     later_s = 50.0
 
     async def main() -> str:
-        paced.running().speed = 100.0
+        paced.get_running_loop().speed = 100.0
         async with (
-            opened(settings=Settings(pace=100.0)) as client,
-            client.watch(f"{MAPS}?watch=true&timeoutSeconds=5") as events,
+            serve(settings=ServingOptions(pace=100.0)) as client,
+            client.watch(f"{CONFIG_MAPS_PATH}?watch=true&timeoutSeconds=5") as events,
         ):
             await asyncio.sleep(later_s)
-            await client.create(MAPS, "ConfigMap", "late")
+            await client.create(CONFIG_MAPS_PATH, "ConfigMap", "late")
             return str((await anext(events))["object"]["metadata"]["name"])
 
     assert paced.run(main()) == "late"

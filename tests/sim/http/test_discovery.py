@@ -1,4 +1,4 @@
-"""What a client learns about the server before it does anything."""
+"""Discovery and OpenAPI."""
 
 from __future__ import annotations
 
@@ -6,91 +6,93 @@ from typing import Any
 
 import pytest
 
-from tests.sim.http.client import AGGREGATED, Client
+from tests.sim.http.client import AGGREGATED, HttpClient
 from unmoor.model.kinds import KINDS
 
 
-async def plain(client: Client) -> dict[tuple[str, str], dict[str, Any]]:
-    """Every resource, asked group by group."""
-    found = {}
+async def legacy_discovery(client: HttpClient) -> dict[tuple[str, str], dict[str, Any]]:
+    """Return all resources from legacy discovery."""
+    discovered = {}
     groups = (await client.get("/apis")).body["groups"]
     versions = [("", "/api/v1")]
     versions += [
-        (group["name"], f"/apis/{one['groupVersion']}")
+        (group["name"], f"/apis/{entry['groupVersion']}")
         for group in groups
-        for one in group["versions"]
+        for entry in group["versions"]
     ]
     for group, path in versions:
-        for one in (await client.get(path)).body["resources"]:
-            found[group, one["name"]] = one
-    return found
+        for entry in (await client.get(path)).body["resources"]:
+            discovered[group, entry["name"]] = entry
+    return discovered
 
 
-async def aggregated(client: Client) -> dict[tuple[str, str], dict[str, Any]]:
-    """Every resource, asked at once; doors under the names that the plain form has."""
-    found = {}
+async def aggregated_discovery(client: HttpClient) -> dict[tuple[str, str], dict[str, Any]]:
+    """Return all resources from aggregated discovery, keyed as in legacy discovery."""
+    discovered = {}
     for path in ("/api", "/apis"):
-        answer = await client.get(path, f"{AGGREGATED},application/json")
-        assert answer.headers["Content-Type"] == AGGREGATED
-        for group, one in resources(answer.body):
-            found[group, one["resource"]] = one
-            for door in one.get("subresources", ()):
-                found[group, f"{one['resource']}/{door['subresource']}"] = door
-    return found
+        response = await client.get(path, f"{AGGREGATED},application/json")
+        assert response.headers["Content-Type"] == AGGREGATED
+        for group, entry in resources(response.body):
+            discovered[group, entry["resource"]] = entry
+            for subresource in entry.get("subresources", ()):
+                discovered[group, f"{entry['resource']}/{subresource['subresource']}"] = subresource
+    return discovered
 
 
 def resources(listing: Any) -> list[tuple[str, Any]]:
     return [
-        (group["metadata"].get("name", ""), one)
+        (group["metadata"].get("name", ""), entry)
         for group in listing["items"]
         for version in group["versions"]
-        for one in version["resources"]
+        for entry in version["resources"]
     ]
 
 
-async def test_both_ways_of_asking_tell_the_same(client: Client) -> None:
-    one, other = await plain(client), await aggregated(client)
+async def test_legacy_and_aggregated_discovery_agree(client: HttpClient) -> None:
+    legacy, merged = await legacy_discovery(client), await aggregated_discovery(client)
 
-    assert one.keys() == other.keys()
-    for key, resource in one.items():
-        assert resource["kind"] == other[key]["responseKind"]["kind"]
-        assert resource["verbs"] == other[key]["verbs"]
-        assert resource.get("shortNames") == other[key].get("shortNames")
-        assert resource.get("categories") == other[key].get("categories")
+    assert legacy.keys() == merged.keys()
+    for key, resource in legacy.items():
+        assert resource["kind"] == merged[key]["responseKind"]["kind"]
+        assert resource["verbs"] == merged[key]["verbs"]
+        assert resource.get("shortNames") == merged[key].get("shortNames")
+        assert resource.get("categories") == merged[key].get("categories")
 
 
 @pytest.mark.parametrize("resource", KINDS.values(), ids=KINDS)
-async def test_every_kind_of_ours_is_there(client: Client, resource: Any) -> None:
-    found = (await plain(client))[resource.group, resource.plural]
+async def test_every_kind_is_discoverable(client: HttpClient, resource: Any) -> None:
+    entry = (await legacy_discovery(client))[resource.group, resource.plural]
 
-    assert found["kind"] == resource.kind
-    assert found["namespaced"] == resource.is_namespaced
-    assert {"get", "list", "watch"} <= set(found["verbs"])
+    assert entry["kind"] == resource.kind
+    assert entry["namespaced"] == resource.is_namespaced
+    assert {"get", "list", "watch"} <= set(entry["verbs"])
     assert (await client.get(resource.path())).code == 200
 
 
-async def test_doors(client: Client) -> None:
-    found = await plain(client)
+async def test_subresources(client: HttpClient) -> None:
+    discovered = await legacy_discovery(client)
 
-    eviction = found["", "pods/eviction"]
+    eviction = discovered["", "pods/eviction"]
     assert (eviction["group"], eviction["version"], eviction["kind"]) == (
         "policy",
         "v1",
         "Eviction",
     )
-    assert found["apps", "deployments/scale"]["kind"] == "Scale"
-    assert ("apps", "daemonsets/scale") not in found
-    assert found["karpenter.sh", "machines/status"]["verbs"] == ["get", "patch", "update"]
-    assert found["", "namespaces/finalize"]["verbs"] == ["update"]
+    assert discovered["apps", "deployments/scale"]["kind"] == "Scale"
+    assert ("apps", "daemonsets/scale") not in discovered
+    assert discovered["karpenter.sh", "machines/status"]["verbs"] == ["get", "patch", "update"]
+    assert discovered["", "namespaces/finalize"]["verbs"] == ["update"]
 
 
-async def test_events_are_there_under_two_names(client: Client) -> None:
-    found = await plain(client)
+async def test_events_are_served_in_both_groups(client: HttpClient) -> None:
+    discovered = await legacy_discovery(client)
 
-    assert found["", "events"]["kind"] == found["events.k8s.io", "events"]["kind"] == "Event"
+    assert (
+        discovered["", "events"]["kind"] == discovered["events.k8s.io", "events"]["kind"] == "Event"
+    )
 
 
-async def test_an_older_aggregated_form_and_the_plain_one(client: Client) -> None:
+async def test_v2beta1_aggregated_and_legacy_documents(client: HttpClient) -> None:
     old = AGGREGATED.replace("v=v2", "v=v2beta1")
 
     assert (await client.get("/apis", old)).body["apiVersion"] == "apidiscovery.k8s.io/v2beta1"
@@ -99,11 +101,11 @@ async def test_an_older_aggregated_form_and_the_plain_one(client: Client) -> Non
     assert (await client.get("/apis/apps")).body["preferredVersion"]["version"] == "v1"
 
 
-async def test_schemas_name_only_what_is_there(client: Client) -> None:
+async def test_openapi_references_resolve(client: HttpClient) -> None:
     index = (await client.get("/openapi/v3")).body["paths"]
     assert {"api/v1", "apis/apps/v1", "apis/karpenter.sh/v1alpha5"} <= index.keys()
-    for name, where in index.items():
-        document = (await client.get(where["serverRelativeURL"])).body
+    for name, location in index.items():
+        document = (await client.get(location["serverRelativeURL"])).body
         schemas = document["components"]["schemas"]
         missing = references(document) - schemas.keys()
         assert missing == set(), name
@@ -111,11 +113,11 @@ async def test_schemas_name_only_what_is_there(client: Client) -> None:
             assert methods, path
 
 
-async def test_strict_validation_is_left_to_the_server(client: Client) -> None:
+async def test_openapi_advertises_field_validation(client: HttpClient) -> None:
     document = (await client.get("/openapi/v3/apis/karpenter.sh/v1alpha5")).body
     patch = document["paths"]["/apis/karpenter.sh/v1alpha5/machines/{name}"]["patch"]
 
-    assert "fieldValidation" in {one["name"] for one in patch["parameters"]}
+    assert "fieldValidation" in {entry["name"] for entry in patch["parameters"]}
     assert patch["x-kubernetes-group-version-kind"]["kind"] == "Machine"
 
 
@@ -124,13 +126,13 @@ def references(value: Any) -> set[str]:
         return set().union(*map(references, value))
     if not isinstance(value, dict):
         return set()
-    found = set().union(*map(references, value.values()))
+    refs = set().union(*map(references, value.values()))
     if isinstance(value.get("$ref"), str):
-        found.add(value["$ref"].removeprefix("#/components/schemas/"))
-    return found
+        refs.add(value["$ref"].removeprefix("#/components/schemas/"))
+    return refs
 
 
-async def test_all_paths_are_listed_at_the_root(client: Client) -> None:
+async def test_all_paths_are_listed_at_the_root(client: HttpClient) -> None:
     paths = (await client.get("/")).body["paths"]
 
     for path in paths:

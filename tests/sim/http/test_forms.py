@@ -1,4 +1,4 @@
-"""How answers look, and what requests in protobuf say."""
+"""Table, YAML and protobuf encoding of requests and responses."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 import kubernetes
 import pytest
 
-from tests.sim.http.client import MAPS, NOW, TABLE, Client
+from tests.sim.http.client import CONFIG_MAPS_PATH, NOW, TABLE, HttpClient
 from unmoor.sim.http import ages, jsonpath, protobuf
 
 MACHINES = "/apis/karpenter.sh/v1alpha5/machines"
@@ -41,11 +41,11 @@ YAML = {"Content-Type": "application/yaml"}
     ],
 )
 def test_ages(seconds: int, text: str) -> None:
-    assert ages.duration(timedelta(seconds=seconds)) == text
+    assert ages.format_duration(timedelta(seconds=seconds)) == text
 
 
 @pytest.mark.parametrize(
-    ("path", "found"),
+    ("path", "expected"),
     [
         (".a", [1]),
         (".b.c", ["x"]),
@@ -61,7 +61,7 @@ def test_ages(seconds: int, text: str) -> None:
         ("{weird", []),
     ],
 )
-def test_paths_of_columns(path: str, found: list[Any]) -> None:
+def test_jsonpath(path: str, expected: list[Any]) -> None:
     obj = {
         "a": 1,
         "b": {"c": "x"},
@@ -69,75 +69,77 @@ def test_paths_of_columns(path: str, found: list[Any]) -> None:
         "list": [{"n": 1, "t": "one"}, {"n": 2, "t": "two"}],
     }
 
-    assert jsonpath.find(path, obj) == found
+    assert jsonpath.evaluate(path, obj) == expected
 
 
-async def cells(client: Client, path: str) -> list[Any]:
+async def cells(client: HttpClient, path: str) -> list[Any]:
     (row,) = (await client.get(path, TABLE)).body["rows"]
-    found: list[Any] = row["cells"]
-    return found
+    actual: list[Any] = row["cells"]
+    return actual
 
 
-async def test_a_pod_in_a_line(client: Client) -> None:
+async def test_pod_table_row(client: HttpClient) -> None:
     await client.create(
         PODS, "Pod", "a", spec={"containers": [{"name": n, "image": "i"} for n in ("x", "y")]}
     )
     running = {"name": "x", "ready": True, "restartCount": 0, "state": {"running": {}}}
-    stuck = {
+    crashing = {
         "name": "y",
         "restartCount": 3,
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
         "lastState": {"terminated": {"finishedAt": "2026-03-01T11:58:00Z", "exitCode": 1}},
     }
-    status = {"phase": "Running", "podIP": "10.0.0.1", "containerStatuses": [running, stuck]}
+    status = {"phase": "Running", "podIP": "10.0.0.1", "containerStatuses": [running, crashing]}
     merge = {"Content-Type": "application/merge-patch+json"}
     await client.send("PATCH", f"{PODS}/a/status", {"status": status}, merge)
 
-    found = await cells(client, PODS)
+    actual = await cells(client, PODS)
 
-    assert found[:6] == ["a", "1/2", "CrashLoopBackOff", "3 (2m ago)", "0s", "10.0.0.1"]
-    assert found[6:] == ["<none>", "<none>", "<none>"]
+    assert actual[:6] == ["a", "1/2", "CrashLoopBackOff", "3 (2m ago)", "0s", "10.0.0.1"]
+    assert actual[6:] == ["<none>", "<none>", "<none>"]
 
 
-async def test_a_custom_object_in_a_line(client: Client) -> None:
+async def test_custom_resource_table_row(client: HttpClient) -> None:
     labels = {"topology.kubernetes.io/zone": "z1"}
     await client.create(MACHINES, "Machine", "a", metadata={"labels": labels})
 
     table = (await client.get(MACHINES, TABLE)).body
-    line = dict(
+    row = dict(
         zip(
-            (one["name"] for one in table["columnDefinitions"]),
+            (column["name"] for column in table["columnDefinitions"]),
             table["rows"][0]["cells"],
             strict=True,
         )
     )
 
-    assert (line["Name"], line["Zone"], line["Node"], line["Age"]) == ("a", "z1", None, "0s")
+    assert (row["Name"], row["Zone"], row["Node"], row["Age"]) == ("a", "z1", None, "0s")
 
 
 @pytest.mark.parametrize("include", ["None", "Metadata", "Object"])
-async def test_how_much_goes_along_with_a_row(client: Client, include: str) -> None:
-    await client.create(MAPS, "ConfigMap", "a", data={"k": "v"})
+async def test_include_object_policy(client: HttpClient, include: str) -> None:
+    await client.create(CONFIG_MAPS_PATH, "ConfigMap", "a", data={"k": "v"})
 
-    table = (await client.get(f"{MAPS}?includeObject={include}", TABLE)).body
-    given = table["rows"][0].get("object") or {}
+    table = (await client.get(f"{CONFIG_MAPS_PATH}?includeObject={include}", TABLE)).body
+    embedded = table["rows"][0].get("object") or {}
 
-    assert ("metadata" in given) == (include != "None")
-    assert ("data" in given) == (include == "Object")
-
-
-async def test_yaml_in_and_out(client: Client) -> None:
-    made = await client.send("POST", MAPS, b"metadata: {name: a}\ndata: {k: '2026-01-01'}\n", YAML)
-    found = await client.get(f"{MAPS}/a", "application/yaml")
-
-    assert made.body["data"] == {"k": "2026-01-01"}
-    assert b"kind: ConfigMap" in found.raw
+    assert ("metadata" in embedded) == (include != "None")
+    assert ("data" in embedded) == (include == "Object")
 
 
-async def test_what_is_dropped_is_warned_of(client: Client) -> None:
+async def test_yaml_request_and_response(client: HttpClient) -> None:
+    created = await client.send(
+        "POST", CONFIG_MAPS_PATH, b"metadata: {name: a}\ndata: {k: '2026-01-01'}\n", YAML
+    )
+    actual = await client.get(f"{CONFIG_MAPS_PATH}/a", "application/yaml")
+
+    assert created.body["data"] == {"k": "2026-01-01"}
+    assert b"kind: ConfigMap" in actual.raw
+
+
+async def test_dropped_fields_produce_warnings(client: HttpClient) -> None:
     body = b'{"metadata":{"name":"a"},"data":{"k":"1"},"data":{"k":"2"},"x":1}'
-    strict = await client.send("POST", f"{MAPS}?fieldValidation=Strict", body)
-    warned = await client.send("POST", MAPS, body)
+    strict = await client.send("POST", f"{CONFIG_MAPS_PATH}?fieldValidation=Strict", body)
+    warned = await client.send("POST", CONFIG_MAPS_PATH, body)
 
     assert strict.code == 400
     assert warned.code == 201
@@ -154,18 +156,18 @@ def field(number: int, content: bytes | int) -> bytes:
 
 
 def envelope(version: str, kind: str, raw: bytes) -> bytes:
-    identity = field(1, version.encode()) + field(2, kind.encode())
-    return protobuf.MAGIC + field(1, identity) + field(2, raw)
+    type_meta = field(1, version.encode()) + field(2, kind.encode())
+    return protobuf.MAGIC + field(1, type_meta) + field(2, raw)
 
 
-def test_protobuf_says_what_json_would() -> None:
+def test_protobuf_decodes_to_equivalent_json() -> None:
     meta = field(1, b"web") + field(3, b"") + field(11, field(1, b"app") + field(2, b"web"))
-    budget = field(1, field(1, 0) + field(2, 2)) + field(
+    pdb_spec = field(1, field(1, 0) + field(2, 2)) + field(
         2, field(1, field(1, b"app") + field(2, b"web"))
     )
-    body = envelope("policy/v1", "PodDisruptionBudget", field(1, meta) + field(2, budget))
+    body = envelope("policy/v1", "PodDisruptionBudget", field(1, meta) + field(2, pdb_spec))
 
-    assert protobuf.decoded(body) == {
+    assert protobuf.decode(body) == {
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
         "metadata": {"name": "web", "labels": {"app": "web"}},
@@ -173,46 +175,46 @@ def test_protobuf_says_what_json_would() -> None:
     }
 
 
-def test_a_zero_that_was_said_is_kept() -> None:
+def test_explicit_protobuf_zero_is_kept() -> None:
     body = envelope("v1", "DeleteOptions", field(1, 0))
 
-    assert protobuf.decoded(body)["gracePeriodSeconds"] == 0
+    assert protobuf.decode(body)["gracePeriodSeconds"] == 0
 
 
-def test_half_a_message_is_refused_or_less_of_the_same() -> None:
+def test_truncated_protobuf_raises_only_decode_error() -> None:
     meta = field(1, b"web") + field(11, field(1, b"app") + field(2, b"web"))
     body = envelope("v1", "ConfigMap", field(1, meta) + field(2, field(1, b"k") + field(2, b"v")))
     for length in range(len(body)):
         try:
-            protobuf.decoded(body[:length])
-        except protobuf.NotProtobuf:
+            protobuf.decode(body[:length])
+        except protobuf.ProtobufDecodeError:
             continue
 
 
-async def test_the_official_client_reads_and_writes(client: Client) -> None:
-    settings = client.face.kubeconfig()
+async def test_official_client_reads_and_writes(client: HttpClient) -> None:
+    settings = client.http_server.kubeconfig()
 
-    def talk() -> tuple[list[Any], Any, list[Any]]:
-        library: Any = kubernetes  # what types it has are not those it returns
+    def use_client() -> tuple[list[Any], Any, list[Any]]:
+        library: Any = kubernetes  # its type stubs do not match what it returns
         api = library.config.new_client_from_config_dict(settings)
         core = library.client.CoreV1Api(api)
-        made = {"metadata": {"name": "a"}, "data": {"k": "v"}}
-        core.create_namespaced_config_map("default", made)
+        body = {"metadata": {"name": "a"}, "data": {"k": "v"}}
+        core.create_namespaced_config_map("default", body)
         core.patch_namespaced_config_map("a", "default", {"data": {"k": "w"}})
-        spaces = [one.metadata.name for one in core.list_namespace().items]
+        namespaces = [item.metadata.name for item in core.list_namespace().items]
         value = core.read_namespaced_config_map("a", "default").data["k"]
         watch = library.watch.Watch()
-        told = watch.stream(core.list_namespaced_config_map, "default", timeout_seconds=1)
-        names = [one["object"].metadata.name for one in told]
+        events = watch.stream(core.list_namespaced_config_map, "default", timeout_seconds=1)
+        names = [item["object"].metadata.name for item in events]
         api.close()
-        return spaces, value, names
+        return namespaces, value, names
 
-    spaces, value, names = await asyncio.to_thread(talk)
+    namespaces, value, names = await asyncio.to_thread(use_client)
 
-    assert "default" in spaces
+    assert "default" in namespaces
     assert value == "w"
     assert names == ["a"]
 
 
-def test_the_clock_of_these_cases_stands_still() -> None:
-    assert ages.since("2026-03-01T11:59:00Z", NOW) == "60s"
+def test_age_is_relative_to_frozen_clock() -> None:
+    assert ages.format_since("2026-03-01T11:59:00Z", NOW) == "60s"

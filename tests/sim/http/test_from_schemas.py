@@ -1,7 +1,7 @@
-"""Requests made from the OpenAPI that the face serves, right and wrong: no answer is a crash.
+"""Fuzzes the server from its own OpenAPI documents with schemathesis.
 
-A stranger makes them (schemathesis): from each document every operation, with values that fit its
-schema and values that do not. The face runs in a thread of its own, as a server before a client.
+Valid and invalid requests are generated for every operation, and none may crash the server, which
+runs in its own thread.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from schemathesis.schemas import APIOperation
 
 from tests.sim.http.client import NOW
 from unmoor.model.base import JSON
-from unmoor.sim.apiserver import FAITHFUL, Server
-from unmoor.sim.http import HttpFace
+from unmoor.sim.apiserver import CONFORMANT, ApiServer
+from unmoor.sim.http import HttpApiServer
 
 Operation: TypeAlias = APIOperation[Any, Any, Any, Any]
 EXAMPLES = int(os.environ.get("UNMOOR_SCHEMA_EXAMPLES", "8"))
-"""Requests of each document and mode."""
+"""Requests per document and mode."""
 DOCUMENTS = (
     "api/v1",
     "apis/apiextensions.k8s.io/v1",
@@ -49,90 +49,92 @@ DOCUMENTS = (
     "apis/storage.k8s.io/v1",
     "apis/unmoor.dev/v1alpha1",
 )
-REAL_TOO = re.compile("^resourceVersion should not be set on objects to be created$")
-"""What a real server says with code 500, too; the contract suite holds both to it."""
-REFUSALS = {400, 404, 405, 409, 415, 422}
-ANSWER_S = 20.0
+UPSTREAM_500_MESSAGE = re.compile("^resourceVersion should not be set on objects to be created$")
+"""kube-apiserver also returns 500 for this; the contract tests check both."""
+CLIENT_ERROR_CODES = {400, 404, 405, 409, 415, 422}
+TIMEOUT_S = 20.0
 
 
 @dataclass
-class Served:
-    """A face that listens, and what it takes to speak to it."""
+class RunningServer:
+    """A listening server and its credentials."""
 
     url: str
     token: str
     ca_file: str
 
     def session(self) -> requests.Session:
-        """A client that may do everything."""
+        """Return an authenticated session."""
         session = requests.Session()
         session.headers["Authorization"] = f"Bearer {self.token}"
         return session
 
     def get(self, path: str) -> JSON:
-        """What is there."""
+        """GET a path as JSON."""
         with self.session() as session:
-            answer = session.get(self.url + path, verify=self.ca_file, timeout=ANSWER_S)
-            found: JSON = answer.json()
-        return found
+            response = session.get(self.url + path, verify=self.ca_file, timeout=TIMEOUT_S)
+            body: JSON = response.json()
+        return body
 
 
 @pytest.fixture
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
+def running_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningServer]:
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever, name="face")
     thread.start()
 
-    async def listen() -> HttpFace:
-        face = HttpFace(Server(lambda: NOW, seed=1, manners=FAITHFUL))
-        await face.start()
-        return face
+    async def listen() -> HttpApiServer:
+        http_server = HttpApiServer(ApiServer(lambda: NOW, seed=1, features=CONFORMANT))
+        await http_server.start()
+        return http_server
 
     try:
-        face = asyncio.run_coroutine_threadsafe(listen(), loop).result(ANSWER_S)
+        http_server = asyncio.run_coroutine_threadsafe(listen(), loop).result(TIMEOUT_S)
         ca_file = tmp_path_factory.mktemp("face") / "ca.pem"
-        ca_file.write_text(face.ca_pem)
-        yield Served(face.url, face.token, str(ca_file))
-        asyncio.run_coroutine_threadsafe(face.stop(), loop).result(ANSWER_S)
+        ca_file.write_text(http_server.ca_pem)
+        yield RunningServer(http_server.url, http_server.token, str(ca_file))
+        asyncio.run_coroutine_threadsafe(http_server.stop(), loop).result(TIMEOUT_S)
     finally:
         loop.call_soon_threadsafe(loop.stop)
-        thread.join(ANSWER_S)
+        thread.join(TIMEOUT_S)
         loop.close()
 
 
 def _operations(document: JSON) -> list[Operation]:
-    """Every operation, by name. A body is JSON: what ``*/*`` means is tried in other cases."""
+    """Return all operations, sorted, with ``*/*`` bodies sent as JSON."""
     for path in document["paths"].values():
         for content in _bodies(path):
             if "*/*" in content:
                 content["application/json"] = content.pop("*/*")
     schema = schemathesis.openapi.from_dict(document)
-    found = []
+    operations = []
     for result in schema.get_all_operations():
         assert isinstance(result, Ok), result
-        found.append(result.ok())
-    return sorted(found, key=lambda operation: operation.label)
+        operations.append(result.ok())
+    return sorted(operations, key=lambda operation: operation.label)
 
 
 def _bodies(path: JSON) -> Iterator[JSON]:
-    """By media type, what may be sent to a path."""
+    """Yield the request bodies of a path, keyed by media type."""
     for operation in path.values():
         if isinstance(operation, dict) and "requestBody" in operation:
             yield operation["requestBody"]["content"]
 
 
-def test_every_document_is_tried(served: Served) -> None:
-    assert set(DOCUMENTS) == set(served.get("/openapi/v3")["paths"])
+def test_every_document_is_fuzzed(running_server: RunningServer) -> None:
+    assert set(DOCUMENTS) == set(running_server.get("/openapi/v3")["paths"])
 
 
 @pytest.mark.parametrize("mode", list(GenerationMode))
 @pytest.mark.parametrize("name", DOCUMENTS)
 @pytest.mark.slow
-def test_no_request_is_a_crash(name: str, mode: GenerationMode, served: Served) -> None:
-    operations = _operations(served.get(f"/openapi/v3/{name}"))
+def test_no_request_crashes_server(
+    name: str, mode: GenerationMode, running_server: RunningServer
+) -> None:
+    operations = _operations(running_server.get(f"/openapi/v3/{name}"))
     assert operations
     codes = set[int]()
-    session = served.session()
+    session = running_server.session()
 
     @settings(
         max_examples=EXAMPLES,
@@ -143,25 +145,28 @@ def test_no_request_is_a_crash(name: str, mode: GenerationMode, served: Served) 
         suppress_health_check=list(HealthCheck),
     )
     @given(st.data())
-    def tried(data: st.DataObject) -> None:
+    def fuzz(data: st.DataObject) -> None:
         operation = data.draw(st.sampled_from(operations))
         case = data.draw(operation.as_strategy(generation_mode=mode))
-        answer = case.call(
-            base_url=served.url, session=session, verify=served.ca_file, timeout=ANSWER_S
+        response = case.call(
+            base_url=running_server.url,
+            session=session,
+            verify=running_server.ca_file,
+            timeout=TIMEOUT_S,
         )
         note(case.as_curl_command())
-        note(answer.text)
-        body = answer.json()
-        if not REAL_TOO.search(body.get("message", "")):
-            codes.add(answer.status_code)
-            assert answer.status_code < 500
-        if answer.status_code >= 400:
+        note(response.text)
+        body = response.json()
+        if not UPSTREAM_500_MESSAGE.search(body.get("message", "")):
+            codes.add(response.status_code)
+            assert response.status_code < 500
+        if response.status_code >= 400:
             assert body["kind"] == "Status"
-            assert body["code"] == answer.status_code
+            assert body["code"] == response.status_code
             assert body["message"]
 
     with session:
-        tried()
+        fuzz()
     if mode is GenerationMode.NEGATIVE:
-        assert codes <= REFUSALS
+        assert codes <= CLIENT_ERROR_CODES
     assert 422 in codes

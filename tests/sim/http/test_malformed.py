@@ -1,4 +1,4 @@
-"""Every request that makes no sense gets a Status that says so, with the code a real server has."""
+"""Malformed requests get a Status with the same code as from kube-apiserver."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tests.sim.http.client import MAPS, Client, opened
+from tests.sim.http.client import CONFIG_MAPS_PATH, HttpClient, serve
 
 MACHINES = "/apis/karpenter.sh/v1alpha5/machines"
 PODS = "/api/v1/namespaces/default/pods"
@@ -19,7 +19,7 @@ STRATEGIC = {"Content-Type": "application/strategic-merge-patch+json"}
 APPLY = {"Content-Type": "application/apply-patch+yaml"}
 YAML = {"Content-Type": "application/yaml"}
 PROTOBUF = {"Content-Type": "application/vnd.kubernetes.protobuf"}
-LAUGHS = b"a: &a [x,x,x,x,x,x,x,x,x]\n" + b"".join(
+BILLION_LAUGHS = b"a: &a [x,x,x,x,x,x,x,x,x]\n" + b"".join(
     b"%c: &%c [%s]\n" % (98 + n, 98 + n, b",".join([b"*%c" % (97 + n)] * 9)) for n in range(8)
 )
 
@@ -61,7 +61,7 @@ POSTS: dict[str, tuple[bytes, dict[str, str], int]] = {
     "a form": (b"a=b", {"Content-Type": "application/x-www-form-urlencoded"}, 415),
     "a type that is none": (b"{}", {"Content-Type": "/;;="}, 415),
     "packed": (b"\x1f\x8b\x08", {"Content-Encoding": "gzip"}, 415),
-    "laughs": (LAUGHS, YAML, 400),
+    "laughs": (BILLION_LAUGHS, YAML, 400),
     "bad YAML": (b"a: [", YAML, 400),
     "YAML with a set": (b"a: !!set {x}", YAML, 400),
     "YAML with an object": (b"a: !!python/object:os.system {}", YAML, 400),
@@ -75,23 +75,23 @@ POSTS: dict[str, tuple[bytes, dict[str, str], int]] = {
 
 
 @pytest.mark.parametrize(("body", "headers", "code"), POSTS.values(), ids=POSTS)
-async def test_what_cannot_be_created(
-    client: Client, body: bytes, headers: dict[str, str], code: int
+async def test_malformed_create_is_rejected(
+    client: HttpClient, body: bytes, headers: dict[str, str], code: int
 ) -> None:
-    answer = await client.send("POST", MAPS, body, headers)
+    response = await client.send("POST", CONFIG_MAPS_PATH, body, headers)
 
-    assert answer.code == code, answer.raw
-    assert answer.reason
-    assert (await client.get(MAPS)).body["items"] == []
+    assert response.code == code, response.raw
+    assert response.reason
+    assert (await client.get(CONFIG_MAPS_PATH)).body["items"] == []
 
 
-async def test_what_is_too_big_is_not_read(client: Client) -> None:
+async def test_oversized_body_is_rejected(client: HttpClient) -> None:
     big = b'{"metadata":{"name":"a"},"data":{"a":"' + b"x" * 3_200_000 + b'"}}'
 
-    answer = await client.send("POST", MAPS, big)
+    response = await client.send("POST", CONFIG_MAPS_PATH, big)
 
-    assert (answer.code, answer.reason) == (413, "RequestEntityTooLarge")
-    assert answer.message == "Request entity too large: limit is 3145728"
+    assert (response.code, response.reason) == (413, "RequestEntityTooLarge")
+    assert response.message == "Request entity too large: limit is 3145728"
 
 
 PATCHES: dict[str, tuple[bytes, dict[str, str], int]] = {
@@ -120,7 +120,7 @@ PATCHES: dict[str, tuple[bytes, dict[str, str], int]] = {
         413,
     ),
     "strategic list": (b"[]", STRATEGIC, 400),
-    # A real server answers these two with 500 and without a reason, too.
+    # kube-apiserver also returns 500 without a reason for these two.
     "strategic directive": (b'{"metadata":{"$patch":"explode"}}', STRATEGIC, 500),
     "strategic order": (b'{"metadata":{"$setElementOrder/finalizers":5}}', STRATEGIC, 500),
     "strategic keys": (b'{"data":{"$retainKeys":5}}', STRATEGIC, 400),
@@ -129,29 +129,29 @@ PATCHES: dict[str, tuple[bytes, dict[str, str], int]] = {
 
 
 @pytest.mark.parametrize(("body", "headers", "code"), PATCHES.values(), ids=PATCHES)
-async def test_what_cannot_be_patched(
-    client: Client, body: bytes, headers: dict[str, str], code: int
+async def test_malformed_patch_is_rejected(
+    client: HttpClient, body: bytes, headers: dict[str, str], code: int
 ) -> None:
-    await client.create(MAPS, "ConfigMap", "a", data={"k": "v"})
+    await client.create(CONFIG_MAPS_PATH, "ConfigMap", "a", data={"k": "v"})
 
-    answer = await client.send("PATCH", f"{MAPS}/a", body, headers)
+    response = await client.send("PATCH", f"{CONFIG_MAPS_PATH}/a", body, headers)
 
-    assert answer.code == code, answer.raw
-    assert answer.body["kind"] == "Status"
-    assert answer.body.get("reason") != "InternalError"
-    assert (await client.get(f"{MAPS}/a")).body["data"] == {"k": "v"}
+    assert response.code == code, response.raw
+    assert response.body["kind"] == "Status"
+    assert response.body.get("reason") != "InternalError"
+    assert (await client.get(f"{CONFIG_MAPS_PATH}/a")).body["data"] == {"k": "v"}
 
 
-async def test_a_doubling_patch_stays_within_bounds(client: Client) -> None:
-    await client.create(MAPS, "ConfigMap", "a", data={"k": "v"})
+async def test_exponential_copy_patch_is_rejected(client: HttpClient) -> None:
+    await client.create(CONFIG_MAPS_PATH, "ConfigMap", "a", data={"k": "v"})
     doubling: list[Any] = [{"op": "add", "path": "/data/x", "value": "y" * 1000}]
     doubling += [{"op": "copy", "from": "/data", "path": f"/data/c{n}"} for n in range(60)]
 
-    answer = await client.send(
-        "PATCH", f"{MAPS}/a", doubling, {"Content-Type": "application/json-patch+json"}
+    response = await client.send(
+        "PATCH", f"{CONFIG_MAPS_PATH}/a", doubling, {"Content-Type": "application/json-patch+json"}
     )
 
-    assert answer.code // 100 == 4, answer.raw[:300]
+    assert response.code // 100 == 4, response.raw[:300]
 
 
 QUERIES = {
@@ -181,22 +181,22 @@ QUERIES = {
 
 
 @pytest.mark.parametrize(("query", "code"), QUERIES.items(), ids=QUERIES)
-async def test_what_cannot_be_listed(client: Client, query: str, code: int) -> None:
-    answer = await client.get(f"{MAPS}?{query}")
+async def test_invalid_list_options_are_rejected(client: HttpClient, query: str, code: int) -> None:
+    response = await client.get(f"{CONFIG_MAPS_PATH}?{query}")
 
-    assert answer.code == code, answer.raw
-    assert answer.reason
+    assert response.code == code, response.raw
+    assert response.reason
 
 
 @pytest.mark.parametrize(
     "query",
     ["dryRun=Some", "fieldManager=%01", "fieldManager=" + "x" * 129, "fieldValidation=Hard"],
 )
-async def test_options_that_are_none(client: Client, query: str) -> None:
-    answer = await client.send("POST", f"{MAPS}?{query}", {"metadata": {"name": "a"}})
+async def test_invalid_create_options_are_rejected(client: HttpClient, query: str) -> None:
+    response = await client.send("POST", f"{CONFIG_MAPS_PATH}?{query}", {"metadata": {"name": "a"}})
 
-    assert (answer.code, answer.reason) == (422, "Invalid")
-    assert answer.message.startswith("CreateOptions.meta.k8s.io")
+    assert (response.code, response.reason) == (422, "Invalid")
+    assert response.message.startswith("CreateOptions.meta.k8s.io")
 
 
 DELETIONS: dict[str, tuple[str, bytes, int]] = {
@@ -217,13 +217,15 @@ DELETIONS: dict[str, tuple[str, bytes, int]] = {
 
 
 @pytest.mark.parametrize(("query", "body", "code"), DELETIONS.values(), ids=DELETIONS)
-async def test_what_cannot_be_deleted(client: Client, query: str, body: bytes, code: int) -> None:
-    await client.create(MAPS, "ConfigMap", "a")
+async def test_invalid_delete_options_are_rejected(
+    client: HttpClient, query: str, body: bytes, code: int
+) -> None:
+    await client.create(CONFIG_MAPS_PATH, "ConfigMap", "a")
 
-    answer = await client.send("DELETE", f"{MAPS}/a{query}", body)
+    response = await client.send("DELETE", f"{CONFIG_MAPS_PATH}/a{query}", body)
 
-    assert answer.code == code, answer.raw
-    assert (await client.get(f"{MAPS}/a")).code == 200
+    assert response.code == code, response.raw
+    assert (await client.get(f"{CONFIG_MAPS_PATH}/a")).code == 200
 
 
 PATHS = {
@@ -246,32 +248,32 @@ PATHS = {
 
 
 @pytest.mark.parametrize(("path", "code"), PATHS.items(), ids=PATHS)
-async def test_paths(client: Client, path: str, code: int) -> None:
+async def test_paths(client: HttpClient, path: str, code: int) -> None:
     assert (await client.get(path)).code == code
 
 
 @pytest.mark.parametrize(
     ("method", "path"),
     [
-        ("PUT", MAPS),
-        ("PATCH", MAPS),
-        ("POST", f"{MAPS}/a"),
+        ("PUT", CONFIG_MAPS_PATH),
+        ("PATCH", CONFIG_MAPS_PATH),
+        ("POST", f"{CONFIG_MAPS_PATH}/a"),
         ("POST", "/api/v1/configmaps"),
         ("DELETE", "/api/v1/configmaps"),
         ("DELETE", "/api/v1/namespaces"),
         ("GET", f"{PODS}/a/eviction"),
         ("POST", f"{PODS}/a/status"),
         ("DELETE", f"{PODS}/a/status"),
-        ("HEAD", MAPS),
-        ("OPTIONS", MAPS),
+        ("HEAD", CONFIG_MAPS_PATH),
+        ("OPTIONS", CONFIG_MAPS_PATH),
         ("POST", "/apis"),
         ("GET", "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"),
     ],
 )
-async def test_methods_that_are_not_there(client: Client, method: str, path: str) -> None:
-    answer = await client.send(method, path, {} if method in {"PUT", "PATCH", "POST"} else None)
+async def test_unsupported_method_is_405(client: HttpClient, method: str, path: str) -> None:
+    response = await client.send(method, path, {} if method in {"PUT", "PATCH", "POST"} else None)
 
-    assert answer.code == 405
+    assert response.code == 405
 
 
 @pytest.mark.parametrize(
@@ -284,32 +286,32 @@ async def test_methods_that_are_not_there(client: Client, method: str, path: str
         "application/json;q=0",
     ],
 )
-async def test_forms_that_are_not_there(client: Client, accept: str) -> None:
-    answer = await client.get(MAPS, accept)
+async def test_unsupported_accept_header_is_406(client: HttpClient, accept: str) -> None:
+    response = await client.get(CONFIG_MAPS_PATH, accept)
 
-    assert (answer.code, answer.reason) == (406, "NotAcceptable")
-
-
-async def test_a_custom_object_says_what_it_is(client: Client) -> None:
-    answer = await client.send("POST", MACHINES, {"metadata": {"name": "a"}})
-
-    assert (answer.code, answer.reason) == (400, "BadRequest")
-    assert "Object 'Kind' is missing" in answer.message
+    assert (response.code, response.reason) == (406, "NotAcceptable")
 
 
-async def test_half_a_character_becomes_the_sign_for_that(client: Client) -> None:
+async def test_custom_resource_requires_kind(client: HttpClient) -> None:
+    response = await client.send("POST", MACHINES, {"metadata": {"name": "a"}})
+
+    assert (response.code, response.reason) == (400, "BadRequest")
+    assert "Object 'Kind' is missing" in response.message
+
+
+async def test_invalid_unicode_becomes_replacement_character(client: HttpClient) -> None:
     body = b'{"metadata":{"name":"a"},"data":{"a":"\\ud800","b":"\xff","c":"\\ud83d\\ude00"}}'
 
-    answer = await client.send("POST", MAPS, body)
+    response = await client.send("POST", CONFIG_MAPS_PATH, body)
 
-    assert answer.code == 201
-    assert answer.body["data"] == {"a": "\ufffd", "b": "\ufffd", "c": "\U0001f600"}
+    assert response.code == 201
+    assert response.body["data"] == {"a": "\ufffd", "b": "\ufffd", "c": "\U0001f600"}
 
 
 VALUES = st.recursive(
     st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text(max_size=8),
-    lambda inner: (
-        st.lists(inner, max_size=3)
+    lambda children: (
+        st.lists(children, max_size=3)
         | st.dictionaries(
             st.sampled_from(
                 [
@@ -324,7 +326,7 @@ VALUES = st.recursive(
                     "kind",
                 ]
             ),
-            inner,
+            children,
             max_size=4,
         )
     ),
@@ -347,8 +349,8 @@ SPECS = ("spec", "status", "metadata")
     derandomize=True,
 )
 @given(data=st.data())
-async def test_whatever_comes_is_answered(data: st.DataObject) -> None:
-    async with opened() as client:
+async def test_arbitrary_body_causes_no_internal_error(data: st.DataObject) -> None:
+    async with serve() as client:
         path, kind = data.draw(st.sampled_from(RESOURCES))
         version = path.split("/")[2:4] if path.startswith("/apis") else ["v1"]
         body: Any = data.draw(VALUES)
@@ -360,8 +362,8 @@ async def test_whatever_comes_is_answered(data: st.DataObject) -> None:
         method = data.draw(st.sampled_from(["POST", "PUT", "PATCH", "DELETE"]))
         await client.send("POST", path, {"kind": kind, "apiVersion": "/".join(version)})
         target = path if method == "POST" else f"{path}/a"
-        answer = await client.send(method, target, body, headers)
-        listed = await client.get(path, "application/json;as=Table;v=v1;g=meta.k8s.io")
+        response = await client.send(method, target, body, headers)
+        table = await client.get(path, "application/json;as=Table;v=v1;g=meta.k8s.io")
 
-    assert answer.code != 500 or answer.reason != "InternalError", (method, body, answer.raw)
-    assert listed.code == 200
+    assert response.code != 500 or response.reason != "InternalError", (method, body, response.raw)
+    assert table.code == 200

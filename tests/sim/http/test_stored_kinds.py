@@ -1,4 +1,4 @@
-"""How kinds look that are only stored: names, doors and columns, as a real server has them."""
+"""Discovery and table output of passive kinds match kube-apiserver's."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from tests.sim.http.client import TABLE, Client
-from tests.sim.http.test_discovery import plain
+from tests.sim.http.client import TABLE, HttpClient
+from tests.sim.http.test_discovery import legacy_discovery
 from unmoor.model.base import JSON
 from unmoor.model.kinds import Resource
-from unmoor.sim.stored import STORED
+from unmoor.sim.stored import PASSIVE_KINDS
 
 RBAC = "rbac.authorization.k8s.io"
 ROLE_REF: JSON = {"kind": "Role", "name": "reader", "apiGroup": RBAC}
@@ -26,7 +26,7 @@ SERVICE = ["Name", "Type", "Cluster-IP", "External-IP", "Port(s)", "Age", "Selec
 BINDING = ["Name", "Role", "Age", "Users", "Groups", "ServiceAccounts"]
 INGRESS = ["Name", "Class", "Hosts", "Address", "Ports", "Age"]
 CREATED = ["Name", "Created At"]
-AT = "2026-03-01T12:00:00Z"
+CREATED_AT = "2026-03-01T12:00:00Z"
 ROWS: list[tuple[str, JSON, list[str], list[Any]]] = [
     (
         "Service",
@@ -66,9 +66,9 @@ ROWS: list[tuple[str, JSON, list[str], list[Any]]] = [
         ["Name", "Request", "Limit", "Age"],
         ["one", "", "", "0s"],
     ),
-    ("LimitRange", {"spec": {"limits": []}}, CREATED, ["one", AT]),
-    ("Role", {"rules": []}, CREATED, ["one", AT]),
-    ("ClusterRole", {"rules": []}, CREATED, ["one", AT]),
+    ("LimitRange", {"spec": {"limits": []}}, CREATED, ["one", CREATED_AT]),
+    ("Role", {"rules": []}, CREATED, ["one", CREATED_AT]),
+    ("ClusterRole", {"rules": []}, CREATED, ["one", CREATED_AT]),
     (
         "RoleBinding",
         {"roleRef": ROLE_REF, "subjects": SUBJECTS},
@@ -113,7 +113,7 @@ ROWS: list[tuple[str, JSON, list[str], list[Any]]] = [
     ),
     ("RuntimeClass", {"handler": "kata"}, ["Name", "Handler", "Age"], ["one", "kata", "0s"]),
 ]
-SHORT = {
+SHORT_NAMES = {
     "Service": ["svc"],
     "ServiceAccount": ["sa"],
     "ResourceQuota": ["quota"],
@@ -129,58 +129,58 @@ def collection(resource: Resource[Any]) -> str:
 
 @pytest.mark.parametrize(("kind", "body", "columns", "cells"), ROWS)
 async def test_columns(
-    kind: str, body: JSON, columns: list[str], cells: list[Any], client: Client
+    kind: str, body: JSON, columns: list[str], cells: list[Any], client: HttpClient
 ) -> None:
-    path = collection(STORED[kind])
-    api_version = STORED[kind].api_version
-    whole = {"apiVersion": api_version, "kind": kind, "metadata": {"name": "one"}, **body}
-    made = await client.send("POST", path, whole)
+    path = collection(PASSIVE_KINDS[kind])
+    api_version = PASSIVE_KINDS[kind].api_version
+    obj = {"apiVersion": api_version, "kind": kind, "metadata": {"name": "one"}, **body}
+    created = await client.send("POST", path, obj)
     table = (await client.get(path, TABLE)).body
 
-    assert made.code == 201, made.raw
-    assert [one["name"] for one in table["columnDefinitions"]] == columns
+    assert created.code == 201, created.raw
+    assert [item["name"] for item in table["columnDefinitions"]] == columns
     assert [row["cells"] for row in table["rows"]] == [cells]
 
 
-async def test_what_a_quota_counts_is_shown(client: Client) -> None:
-    """Somebody else may count."""
-    path = collection(STORED["ResourceQuota"])
+async def test_quota_usage_is_printed(client: HttpClient) -> None:
+    """A client may write the status."""
+    path = collection(PASSIVE_KINDS["ResourceQuota"])
     await client.create(path, "ResourceQuota", "one", spec={"hard": {"pods": "1"}})
     status = {"hard": {"pods": "1", "limits.cpu": "2"}, "used": {"limits.cpu": "1"}}
-    found = (await client.get(f"{path}/one")).body
-    await client.send("PUT", f"{path}/one/status", {**found, "status": status})
+    quota = (await client.get(f"{path}/one")).body
+    await client.send("PUT", f"{path}/one/status", {**quota, "status": status})
     table = (await client.get(path, TABLE)).body
 
     assert table["rows"][0]["cells"][1:3] == ["pods: 0/1", "limits.cpu: 1/2"]
 
 
-@pytest.mark.parametrize("resource", STORED.values(), ids=STORED)
-async def test_names_and_verbs(resource: Resource[Any], client: Client) -> None:
-    found = await plain(client)
-    one = found[resource.group, resource.plural]
+@pytest.mark.parametrize("resource", PASSIVE_KINDS.values(), ids=PASSIVE_KINDS)
+async def test_names_and_verbs(resource: Resource[Any], client: HttpClient) -> None:
+    discovered = await legacy_discovery(client)
+    entry = discovered[resource.group, resource.plural]
 
-    assert one["singularName"] == resource.kind.lower()
-    assert one["namespaced"] == resource.is_namespaced
-    assert len(one["verbs"]) == 8
-    assert one.get("shortNames", []) == SHORT.get(resource.kind, [])
-    assert one.get("categories", []) == (["all"] if resource.kind == "Service" else [])
-    has_status = (resource.group, f"{resource.plural}/status") in found
+    assert entry["singularName"] == resource.kind.lower()
+    assert entry["namespaced"] == resource.is_namespaced
+    assert len(entry["verbs"]) == 8
+    assert entry.get("shortNames", []) == SHORT_NAMES.get(resource.kind, [])
+    assert entry.get("categories", []) == (["all"] if resource.kind == "Service" else [])
+    has_status = (resource.group, f"{resource.plural}/status") in discovered
     assert has_status == (resource.kind in {"Service", "ResourceQuota", "Ingress"})
 
 
-async def test_two_services_do_not_get_the_same(client: Client) -> None:
-    path = collection(STORED["Service"])
+async def test_services_get_distinct_ips_and_node_ports(client: HttpClient) -> None:
+    path = collection(PASSIVE_KINDS["Service"])
     for name in ("a", "b", "c"):
         spec = {"type": "NodePort", "ports": [{"port": 80}, {"port": 81}]}
         await client.create(path, "Service", name, spec=spec)
-    specs = [one["spec"] for one in (await client.get(path)).body["items"]]
+    specs = [item["spec"] for item in (await client.get(path)).body["items"]]
 
-    assert len({one["clusterIP"] for one in specs}) == 3
-    assert len({port["nodePort"] for one in specs for port in one["ports"]}) == 6
+    assert len({item["clusterIP"] for item in specs}) == 3
+    assert len({port["nodePort"] for item in specs for port in item["ports"]}) == 6
 
 
-async def test_what_was_given_as_text_is_not_shown_as_text(client: Client) -> None:
-    path = collection(STORED["Secret"])
+async def test_secret_string_data_is_not_returned(client: HttpClient) -> None:
+    path = collection(PASSIVE_KINDS["Secret"])
     await client.send(
         "POST", path, {"apiVersion": "v1", "metadata": {"name": "a"}, "stringData": {"k": "said"}}
     )

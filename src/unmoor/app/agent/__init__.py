@@ -1,4 +1,4 @@
-"""``unmoor agent``: its options, its process, and the check of its configuration.
+"""``unmoor agent``: options, process wiring and the configuration check.
 
-Must not: import the engine or the simulator. It runs on every node, in under 60 MiB.
+The agent runs on every node in under 60 MiB, so it must not import the engine or the simulator.
 """

@@ -1,6 +1,6 @@
-"""What would the agent do on this node, and what is in its way? ``unmoor agent --check-config``.
+"""``unmoor agent --check-config``: previews a shutdown and reports what would break it.
 
-Must not: change anything, or fail because logind or the cluster cannot be asked.
+Read-only. An unreachable logind or cluster produces a warning, not a failure.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from http import HTTPStatus
 import msgspec
 
 from unmoor.app.agent.options import AgentOptions
-from unmoor.app.agent.process import INACTIVE, KUBELET, KUBELET_IS_ACTIVE, asking_logind
+from unmoor.app.agent.process import INACTIVE, KUBELET, KUBELET_IS_ACTIVE, connect_logind
 from unmoor.app.cli.command import Failure
-from unmoor.app.cluster import connected
-from unmoor.host.drop_ins import DEFAULT_LIMIT_S, KEY, Assignment, DropIns
+from unmoor.app.cluster import connect
+from unmoor.host.drop_ins import DEFAULT_LIMIT_S, KEY, DropIns, LimitAssignment
 from unmoor.kube.access import ConfigError
 from unmoor.lifecycle.shutdown.marks import TAINT
 from unmoor.lifecycle.shutdown.protocol import CALL_LIMIT_S
@@ -25,7 +25,7 @@ from unmoor.model.kinds import NODES, PODS
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown.config import Parsed
 from unmoor.policy.shutdown.published import is_terminated_by_agent
-from unmoor.policy.shutdown.schedule import Schedule, schedule
+from unmoor.policy.shutdown.schedule import ShutdownSchedule, build_schedule
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import Api, ApiError, PortError, Query
 
@@ -35,46 +35,52 @@ LIMITATIONS = (
     "reject pods at admission: one that names the node or tolerates every taint still starts",
     "stop any pod while the API server is unreachable",
 )
-REFUSED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
-NEEDS_RIGHTS = (
+AUTH_ERRORS = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+RBAC_REMEDY = (
     "apply deploy/agent/rbac.yaml and use a certificate for "
     "/O=unmoor:agents/CN=unmoor:agent:NODE, not the kubelet's"
 )
 
 
-class Report(msgspec.Struct, kw_only=True, rename="camel"):
-    """``schedule``: under the limit that holds once the agent has started; None when inactive.
+class ConfigCheckReport(msgspec.Struct, kw_only=True, rename="camel"):
+    """The result of a configuration check.
 
-    ``current_limit_s``: None if logind was not reached. ``files``: the last one wins.
-    ``writes``: the drop-in that the agent would write. ``spared``: None if no pods were read.
+    ``schedule`` uses the limit in force once the agent has started, and is None if the agent is
+    inactive. ``current_limit_s`` is None if logind was unreachable. The last of ``files`` wins.
+    ``drop_in_path`` is the drop-in that the agent would write. ``skipped_pods`` is None if pods
+    could not be listed.
     """
 
     node: str
     errors: list[str]
     warnings: list[str]
-    schedule: Schedule | None = None
+    schedule: ShutdownSchedule | None = None
     current_limit_s: float | None = None
-    files: tuple[Assignment, ...] = ()
-    writes: str = ""
-    spared: list[str] | None = None
-    cannot: tuple[str, ...] = LIMITATIONS
+    files: tuple[LimitAssignment, ...] = ()
+    drop_in_path: str = msgspec.field(default="", name="writes")
+    skipped_pods: list[str] | None = msgspec.field(default=None, name="spared")
+    limitations: tuple[str, ...] = msgspec.field(default=LIMITATIONS, name="cannot")
 
 
-async def check(options: AgentOptions, parsed: Parsed) -> Report:
+async def check_agent_config(options: AgentOptions, parsed: Parsed) -> ConfigCheckReport:
     """Compare the configuration with logind, its files and the node's pods."""
-    report = Report(node=options.node_name, errors=[*parsed.errors], warnings=[*parsed.warnings])
+    report = ConfigCheckReport(
+        node=options.node_name, errors=[*parsed.errors], warnings=[*parsed.warnings]
+    )
     if parsed.config.is_active:
-        limit_s = await _limit_s(options, parsed.config.requested_s, report)
-        report.schedule = schedule(parsed.config, await _pods(options, report), limit_s)
+        limit_s = await _check_delay_limit_s(options, parsed.config.requested_s, report)
+        report.schedule = build_schedule(parsed.config, await _list_pods(options, report), limit_s)
     return report
 
 
-async def _limit_s(options: AgentOptions, requested_s: int, report: Report) -> float:
+async def _check_delay_limit_s(
+    options: AgentOptions, requested_s: int, report: ConfigCheckReport
+) -> float:
     drop_ins = DropIns(options.host_root)
     report.files = drop_ins.assignments()
     limit_s = report.files[-1].limit_s if report.files else DEFAULT_LIMIT_S
     try:
-        async with asking_logind(options) as logind:
+        async with connect_logind(options) as logind:
             limit_s = report.current_limit_s = await logind.delay_limit_s()
             if KUBELET in await logind.lock_holders():
                 report.errors.append(KUBELET_IS_ACTIVE)
@@ -85,53 +91,55 @@ async def _limit_s(options: AgentOptions, requested_s: int, report: Report) -> f
     elif limit_s >= requested_s:
         return limit_s
     else:
-        report.writes = str(drop_ins.ours)
-    other = drop_ins.overriding()
-    return requested_s if other is None else other.limit_s
+        report.drop_in_path = str(drop_ins.ours)
+    override = drop_ins.overriding()
+    return requested_s if override is None else override.limit_s
 
 
-async def _pods(options: AgentOptions, report: Report) -> list[Pod]:
+async def _list_pods(options: AgentOptions, report: ConfigCheckReport) -> list[Pod]:
     node = NODES.ref(options.node_name)
     try:
         async with (
             asyncio.timeout(CALL_LIMIT_S),
-            connected(options.kubeconfig, options.context, SystemClock()) as api,
+            connect(options.kubeconfig, options.context, SystemClock()) as api,
         ):
-            await _try_marking(api, node)
+            await _dry_run_cordon(api, node)
             page = await api.list(PODS, Query(fields=f"spec.nodeName={node.name}"))
     except (ConfigError, Failure, PortError, TimeoutError) as error:
-        if isinstance(error, ApiError) and error.is_absence_of(node):
+        if isinstance(error, ApiError) and error.is_not_found(node):
             report.errors.append(f"{node} does not exist: give its name with --node-name")
-        elif isinstance(error, ApiError) and error.code in REFUSED:
-            report.errors.append(f"{error}; {NEEDS_RIGHTS}")
+        elif isinstance(error, ApiError) and error.code in AUTH_ERRORS:
+            report.errors.append(f"{error}; {RBAC_REMEDY}")
         else:
             report.warnings.append(f"pods were not checked: {str(error) or 'no answer in time'}")
         return []
-    report.warnings += [f"{one.ref} cannot be read: {one.problem}" for one in page.broken]
-    pods, report.spared = [], []
+    report.warnings += [
+        f"{broken.ref} cannot be read: {broken.problem}" for broken in page.undecodable
+    ]
+    pods, report.skipped_pods = [], []
     for pod in page.items:
         if is_terminated_by_agent(pod, options.own_pod):
             pods.append(pod)
         elif not pod.is_terminal:
-            report.spared.append("/".join(pod.key))
+            report.skipped_pods.append("/".join(pod.key))
     return pods
 
 
-async def _try_marking(api: Api, node: Ref) -> None:
-    """Cordon and taint as a dry run, so that a refusal shows before a shutdown. Raises ApiError."""
+async def _dry_run_cordon(api: Api, node: Ref) -> None:
+    """Dry-run the cordon and taint, to find a denial before a shutdown. Raises ApiError."""
     taints = ((await api.get(node)).get("spec") or {}).get("taints") or []
-    others = [one for one in taints if one.get("key") != TAINT.key]
-    spec = {"unschedulable": True, "taints": [*others, msgspec.to_builtins(TAINT)]}
+    other_taints = [taint for taint in taints if taint.get("key") != TAINT.key]
+    spec = {"unschedulable": True, "taints": [*other_taints, msgspec.to_builtins(TAINT)]}
     await api.patch(node, {"spec": spec}, dry_run=True)
 
 
-def lines(report: Report) -> Iterator[str]:
-    """The report as text."""
+def format_report(report: ConfigCheckReport) -> Iterator[str]:
+    """Yield the report as lines of text."""
     if report.schedule is not None:
-        yield from _phases(report, report.schedule)
-        yield from _limits(report, report.schedule)
+        yield from _format_phases(report, report.schedule)
+        yield from _format_limits(report, report.schedule)
         yield "\nBeside a kubelet, the agent cannot"
-        yield from (f"  - {one}" for one in report.cannot)
+        yield from (f"  - {limitation}" for limitation in report.limitations)
         if report.warnings or report.errors:
             yield ""
     elif not report.errors:
@@ -147,11 +155,11 @@ def lines(report: Report) -> Iterator[str]:
             )
 
 
-def _phases(report: Report, planned: Schedule) -> Iterator[str]:
+def _format_phases(report: ConfigCheckReport, planned: ShutdownSchedule) -> Iterator[str]:
     yield f"Shutdown of node/{report.node}\n"
     yield "PHASE  FROM PRIORITY  PERIOD  PODS"
     for number, phase in enumerate(planned.phases, start=1):
-        pods = "unknown" if report.spared is None else len(phase.pods) or "0 (skipped)"
+        pods = "unknown" if report.skipped_pods is None else len(phase.pods) or "0 (skipped)"
         yield f"{number:<5}  {phase.priority:>13}  {phase.period_s:>5}s  {pods}"
     notes = []
     for pod in planned.pods:
@@ -160,15 +168,18 @@ def _phases(report: Report, planned: Schedule) -> Iterator[str]:
             notes.append(f"{name} asks for {pod.own_grace_s}s and gets {pod.grace_s}s")
         if pod.is_cut_off:
             notes.append(f"{name} may be cut off by logind's limit")
-    notes += [f"pod/{name} is not stopped by the agent" for name in report.spared or ()]
+    notes += [f"pod/{name} is not stopped by the agent" for name in report.skipped_pods or ()]
     if notes:
         yield "\n" + "\n".join(notes)
 
 
-def _limits(report: Report, planned: Schedule) -> Iterator[str]:
-    now = "unknown" if report.current_limit_s is None else f"{report.current_limit_s:g}s"
-    yield f"\nThe phases need {planned.requested_s}s; logind's {KEY} is {now}."
-    for one in report.files:
-        yield f"  {one.path}: {one.limit_s:g}s{' (wins)' if one is report.files[-1] else ''}"
-    if report.writes:
-        yield f"The agent will write {report.writes}; the limit is then {planned.limit_s:g}s."
+def _format_limits(report: ConfigCheckReport, planned: ShutdownSchedule) -> Iterator[str]:
+    current = "unknown" if report.current_limit_s is None else f"{report.current_limit_s:g}s"
+    yield f"\nThe phases need {planned.requested_s}s; logind's {KEY} is {current}."
+    for assignment in report.files:
+        yield (
+            f"  {assignment.path}: "
+            f"{assignment.limit_s:g}s{' (wins)' if assignment is report.files[-1] else ''}"
+        )
+    if report.drop_in_path:
+        yield f"The agent will write {report.drop_in_path}; the limit is then {planned.limit_s:g}s."

@@ -1,7 +1,7 @@
-"""Deletes nodes without a controller: cordon, drain as ``unmoor drain`` does, delete.
+"""Removes nodes without a controller: cordon, drain as ``unmoor drain`` does, delete.
 
-Must not: delete a pod other than by eviction, delete a node that has pods, remove a finalizer, or
-lift somebody else's cordon.
+Pods are only ever evicted. It never deletes a node that has pods, removes a finalizer or lifts a
+cordon that it did not set.
 """
 
 from __future__ import annotations
@@ -11,30 +11,30 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from http import HTTPStatus
 
-from unmoor.app.applying.target import Target, is_rejection
+from unmoor.app.applying.target import TargetCluster, is_rejection
 from unmoor.app.cli.command import Failure
-from unmoor.app.draining import Change, Draining, Ports
+from unmoor.app.draining import DrainEvent, DrainPorts, NodeDrainer
 from unmoor.lifecycle import effects
 from unmoor.lifecycle.planning import assumptions, direct_rules
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.disruption import MovedOwner
-from unmoor.model.kinds import NODES, PODS, ref_of
+from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.machine import Machine
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.model.wording import named
+from unmoor.model.wording import format_names
 from unmoor.policy import settling
 from unmoor.runtime.ports import ApiError, DeleteOptions, PortError, Query
 from unmoor.runtime.recorder import EventRecorder
 
-CONFLICTS_MAX = 5
-RELEASE_S = 30.0
-"""So long an uncordon is retried: the outage that ended the command may still last."""
+MAX_CONFLICTS = 5
+UNCORDON_TIMEOUT_S = 30.0
+"""The outage that ended the command may still be going on, so an uncordon is retried."""
 
 
-def machine_note(node: Node) -> str:
-    """Say what becomes of the machine when this Node, as the server has it, is deleted."""
+def describe_instance_fate(node: Node) -> str:
+    """Describe what happens to the instance when this (unconverted) Node is deleted."""
     machine = f"machine {node.provider_id or '(no providerID)'} of node {node.name}"
     if names.TERMINATION_FINALIZER not in node.metadata.finalizers:
         return f"{machine} KEEPS RUNNING and is billed: terminate it, and shrink its node group"
@@ -43,147 +43,178 @@ def machine_note(node: Node) -> str:
     return f"{machine} is left to Karpenter: it runs and is billed as long as the Node exists"
 
 
-class Remover:
-    """The writes of one command. Methods raise Failure, Refusal and PortError."""
+class NodeRemover:
+    """Performs the writes of one command. Methods raise precondition errors, Failure, PortError."""
 
-    def __init__(self, target: Target, note: Callable[[str], None]) -> None:
-        """``note`` is told what a person has to know afterwards."""
-        self._target, self._note = target, note
+    def __init__(self, target: TargetCluster, add_note: Callable[[str], None]) -> None:
+        """``add_note`` receives follow-up information for the user."""
+        self._target, self._add_note = target, add_note
 
     async def cordon(self, node: Node) -> None:
-        """Cordon a node, and claim the cordon unless it was there."""
-        await self._as_seen(
-            node, lambda now: self._patch(now, effects.cordon(now, claim=direct_rules.CLAIM).body)
+        """Cordon a node, and mark the cordon as owned unless the node was already cordoned."""
+        await self._retry_on_conflict(
+            node,
+            lambda current: self._patch(
+                current, effects.cordon(current, claim=direct_rules.CORDON_OWNER).body
+            ),
         )
-        self._target.say(f"node {node.name} is cordoned")
+        self._target.report(f"node {node.name} is cordoned")
 
-    async def release(self, nodes: Sequence[Node]) -> None:
-        """Lift our cordons from those that are still there; failures are noted."""
+    async def uncordon(self, nodes: Sequence[Node]) -> None:
+        """Uncordon the remaining nodes that this run cordoned; failures become notes."""
 
-        async def uncordon(now: Node) -> None:
-            if direct_rules.is_claimed(now):
-                body = effects.releasing_cordon(now)
-                await self._patch(now, body)
-                kept = "stays cordoned because it is shutting down"
-                said = "is uncordoned again" if "spec" in body else kept
-                self._note(f"node {now.name} {said}")
+        async def remove_cordon(current: Node) -> None:
+            if direct_rules.is_cordoned_by_apply(current):
+                body = effects.build_uncordon_body(current)
+                await self._patch(current, body)
+                still_cordoned = "stays cordoned because it is shutting down"
+                outcome = "is uncordoned again" if "spec" in body else still_cordoned
+                self._add_note(f"node {current.name} {outcome}")
 
-        async def attempt(node: Node) -> None:
-            why = "interrupted"
+        async def uncordon_with_retry(node: Node) -> None:
+            reason = "interrupted"
             try:
-                async for waited_s in self._target.pauses():
+                async for waited_s in self._target.backoff():
                     try:
-                        await self._as_seen(node, uncordon)
-                        why = ""
-                    except (PortError, Failure, assumptions.Refusal) as error:
-                        why = str(error)
-                    if not why or waited_s >= RELEASE_S:
+                        await self._retry_on_conflict(node, remove_cordon)
+                        reason = ""
+                    except (PortError, Failure, assumptions.PreconditionError) as error:
+                        reason = str(error)
+                    if not reason or waited_s >= UNCORDON_TIMEOUT_S:
                         return
             finally:
-                if why:
-                    self._note(f"it may be cordoned still ({why}): kubectl uncordon {node.name}")
+                if reason:
+                    self._add_note(
+                        f"it may be cordoned still ({reason}): kubectl uncordon {node.name}"
+                    )
 
-        await asyncio.gather(*map(attempt, nodes))
+        await asyncio.gather(*map(uncordon_with_retry, nodes))
 
     async def clean_up(self, node: Node, view: View) -> None:
-        """Remove the stale annotations of earlier runs; a failure is noted."""
+        """Remove stale annotations of earlier runs; a failure becomes a note."""
         try:
-            await self._as_seen(node, lambda now: self._patch(now, direct_rules.cleanup(view, now)))
+            await self._retry_on_conflict(
+                node,
+                lambda current: self._patch(
+                    current, direct_rules.build_cleanup_patch(view, current)
+                ),
+            )
         except (PortError, Failure) as error:
-            self._note(f"node {node.name} keeps the annotations of an earlier run: {error}")
+            self._add_note(f"node {node.name} keeps the annotations of an earlier run: {error}")
 
     async def remove(self, node: Node, machine: Machine, moved: Sequence[MovedOwner]) -> None:
-        """Drain and delete a node. ``moved`` is recorded first, for a run that comes after."""
-        await self._record(node, moved)
-        if moved and (rival := direct_rules.rival_of((await self._target.survey()).store, node)):
-            await self._record(node, ())
-            raise assumptions.Refusal(
-                f"another `unmoor apply` has begun to drain node {rival.name}: let it finish",
-                direct_rules.how_to_skip(rival),
+        """Drain and delete a node. ``moved`` is recorded first, so that a later run can resume."""
+        await self._record_moved_owners(node, moved)
+        if moved and (
+            other_node := direct_rules.find_concurrent_drain(
+                (await self._target.take_snapshot()).store, node
+            )
+        ):
+            await self._record_moved_owners(node, ())
+            raise assumptions.PreconditionError(
+                f"another `unmoor apply` has begun to drain node {other_node.name}: let it finish",
+                direct_rules.describe_skip_remedy(other_node),
             )
         await self._drain(node, machine)
-        if moved:  # until they are ready, the node is their way back
-            await self.settle(moved, direct_rules.how_to_skip(node))
-            await self._record(node, ())
+        if moved:  # keep the node as a fallback until the moved pods are ready
+            await self.wait_for_recovery(moved, direct_rules.describe_skip_remedy(node))
+            await self._record_moved_owners(node, ())
         await self._delete(node, machine)
 
-    async def _record(self, node: Node, moved: Sequence[MovedOwner]) -> None:
-        await self._as_seen(node, lambda now: self._patch(now, direct_rules.recording(now, moved)))
+    async def _record_moved_owners(self, node: Node, moved: Sequence[MovedOwner]) -> None:
+        await self._retry_on_conflict(
+            node,
+            lambda current: self._patch(current, direct_rules.build_moved_patch(current, moved)),
+        )
 
     async def _drain(self, node: Node, machine: Machine) -> None:
-        """Evict its pods under their budgets, without any deadline, until a person objects."""
+        """Evict the pods, respecting PDBs, with no deadline; stop if the user intervenes."""
         api, clock = self._target.api, self._target.clock
         recorder = EventRecorder(api, clock, component="unmoor-apply")
-        sending = asyncio.create_task(recorder.run())
+        recorder_task = asyncio.create_task(recorder.run())
         try:
-            objection = partial(assumptions.objection, node, machine)
-            draining = Draining(Ports(api, clock, recorder), node.name, self._show, objection)
-            end = await draining.run(deadline_s=None, timeout_s=None)
+            abort_reason = partial(assumptions.check_drain_aborted, node, machine)
+            drainer = NodeDrainer(
+                DrainPorts(api, clock, recorder), node.name, self._report_drain_event, abort_reason
+            )
+            result = await drainer.run(deadline_s=None, timeout_s=None)
         finally:
-            sending.cancel()
-        if end.given_up:
-            raise Failure(f"node {node.name} is not deleted: {named(end.given_up)} did not leave")
-        if not end.is_drained:
-            raise Failure(f"node {node.name} is not drained", end.blockers)
+            recorder_task.cancel()
+        if result.abandoned:
+            raise Failure(
+                f"node {node.name} is not deleted: {format_names(result.abandoned)} did not leave"
+            )
+        if not result.is_drained:
+            raise Failure(f"node {node.name} is not drained", result.blockers)
 
     async def _delete(self, node: Node, machine: Machine) -> None:
         """Delete a drained node, unless it is uncordoned, protected or has pods again."""
 
-        async def write(now: Node) -> None:
-            page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={now.name}"))
-            if why := direct_rules.why_kept(now, machine, None if page.broken else page.items):
-                raise Failure(why)
-            # Before the request: the answer may be lost, and the Node alone names the machine.
-            self._target.say(f"deleting the Node; {machine_note(now)}")
-            seen = DeleteOptions(uid=now.uid, resource_version=now.metadata.resource_version)
-            doubt = f"if `kubectl get node {now.name}` shows that its deletion went through: "
-            note = doubt + machine_note(now)
+        async def write(current: Node) -> None:
+            page = await self._target.api.list(PODS, Query(fields=f"spec.nodeName={current.name}"))
+            if reason := direct_rules.check_deletion_blocked(
+                current, machine, None if page.undecodable else page.items
+            ):
+                raise Failure(reason)
+            # Report first: the response may be lost, and only the Node identifies the instance.
+            self._target.report(f"deleting the Node; {describe_instance_fate(current)}")
+            preconditions = DeleteOptions(
+                uid=current.uid, resource_version=current.metadata.resource_version
+            )
+            prefix = f"if `kubectl get node {current.name}` shows that its deletion went through: "
+            note = prefix + describe_instance_fate(current)
             try:
-                await self._target.api.delete(ref_of(now), seen)
-                note = machine_note(now)
+                await self._target.api.delete(object_ref(current), preconditions)
+                note = describe_instance_fate(current)
             except ApiError as error:
                 if is_rejection(error):
-                    note = machine_note(now) if error.is_absence_of(ref_of(now)) else ""
+                    note = (
+                        describe_instance_fate(current)
+                        if error.is_not_found(object_ref(current))
+                        else ""
+                    )
                 raise
             finally:
                 if note:
-                    self._note(note)
+                    self._add_note(note)
 
-        await self._as_seen(node, write)
+        await self._retry_on_conflict(node, write)
 
-    async def settle(self, moved: Sequence[MovedOwner], remedy: str) -> None:
+    async def wait_for_recovery(self, moved: Sequence[MovedOwner], remedy: str) -> None:
         """Wait until these owners have as many ready pods as before (R3)."""
-        async for waited_s in self._target.pauses():
-            view = (await self._target.survey()).store
-            if not (left := settling.unsettled(view, moved)):
+        async for waited_s in self._target.backoff():
+            view = (await self._target.take_snapshot()).store
+            if not (unrecovered := settling.find_unrecovered(view, moved)):
                 return
             if waited_s >= view.settings.cadence.moved_pods_limit_s:
-                raise Failure("moved pods are not ready again", [*map(str, left), remedy])
-            self._target.say(f"waiting: {left[0]}")
+                raise Failure("moved pods are not ready again", [*map(str, unrecovered), remedy])
+            self._target.report(f"waiting: {unrecovered[0]}")
 
-    def _show(self, change: Change) -> None:
-        who = f"pod {change.pod}" if change.pod else f"node {change.node}"
-        if change.state != "cordoned":
-            self._target.say(": ".join(filter(None, (who, change.state, change.message))))
+    def _report_drain_event(self, event: DrainEvent) -> None:
+        subject = f"pod {event.pod}" if event.pod else f"node {event.node}"
+        if event.state != "cordoned":
+            self._target.report(": ".join(filter(None, (subject, event.state, event.message))))
 
     async def _patch(self, node: Node, body: JSON) -> None:
         if not body:
             return
-        seen = {"uid": node.uid, "resourceVersion": node.metadata.resource_version}
+        preconditions = {"uid": node.uid, "resourceVersion": node.metadata.resource_version}
         await self._target.api.patch(
-            ref_of(node), body | {"metadata": body.get("metadata", {}) | seen}
+            object_ref(node), body | {"metadata": body.get("metadata", {}) | preconditions}
         )
 
-    async def _as_seen(self, node: Node, write: Callable[[Node], Awaitable[None]]) -> None:
-        """Write to the server's version of this very node: a survey's may be converted."""
-        for _ in range(CONFLICTS_MAX):
-            now = await self._target.get(NODES, node.name)
+    async def _retry_on_conflict(
+        self, node: Node, write: Callable[[Node], Awaitable[None]]
+    ) -> None:
+        """Call ``write`` with the live Node of the same UID; a snapshot's copy may be converted."""
+        for _ in range(MAX_CONFLICTS):
+            current = await self._target.get(NODES, node.name)
             try:
-                if now is not None and now.uid == node.uid:
-                    await write(now)
+                if current is not None and current.uid == node.uid:
+                    await write(current)
             except ApiError as error:
-                if error.code != HTTPStatus.CONFLICT and not error.is_absence_of(ref_of(node)):
+                if error.code != HTTPStatus.CONFLICT and not error.is_not_found(object_ref(node)):
                     raise
             else:
                 return
-        raise Failure(f"node {node.name} changed {CONFLICTS_MAX} times while it was written to")
+        raise Failure(f"node {node.name} changed {MAX_CONFLICTS} times while it was written to")

@@ -1,7 +1,4 @@
-"""Is this file a plan that may be applied at all?
-
-Must not: look at a cluster.
-"""
+"""Reads a plan file and validates it, without contacting a cluster."""
 
 from __future__ import annotations
 
@@ -11,18 +8,18 @@ import msgspec
 
 from unmoor.app.cli.command import Failure
 from unmoor.lifecycle.planning.digest import with_digest
-from unmoor.lifecycle.planning.document import API_VERSION, Plan
+from unmoor.lifecycle.planning.document import API_VERSION, PlanDocument
 from unmoor.model import resources
 from unmoor.model.requirement import Requirements
 
 REMEDY = "make a new one with `unmoor plan -o json`"
 
 
-def read(text: bytes, name: str) -> Plan:
+def read_plan(text: bytes, name: str) -> PlanDocument:
     """Decode the JSON (UTF-8, -16 or -32) of the file ``name``. Raises Failure."""
     try:
-        plan = msgspec.convert(json.loads(text), Plan)
-        problem = _problem(plan)
+        plan = msgspec.convert(json.loads(text), PlanDocument)
+        problem = _validate(plan)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise Failure(f"{name} is not a plan: {error}; {REMEDY}") from None
     if problem:
@@ -30,7 +27,7 @@ def read(text: bytes, name: str) -> Plan:
     return plan
 
 
-def _problem(plan: Plan) -> str:
+def _validate(plan: PlanDocument) -> str:
     if (plan.api_version, plan.kind) != (API_VERSION, "Plan"):
         return f"is a {plan.kind!r} of {plan.api_version!r}, not a Plan of {API_VERSION}"
     if plan.digest != with_digest(plan).digest:
@@ -39,10 +36,12 @@ def _problem(plan: Plan) -> str:
         return f"is a what-if plan ({', '.join(plan.what_if)}), not one of the cluster as it is"
     if not plan.is_safe:
         return "was made from incomplete input (isSafe is false)"
-    for number, one in enumerate(plan.commands):
-        if not one.nodes or sorted(set(one.nodes)) != sorted(ref.name for ref in one.node_refs):
-            return f"is inconsistent: commands[{number}].nodes and .nodeRefs differ or are empty"
-        for replacement in one.replacements:
+    for index, command in enumerate(plan.commands):
+        if not command.nodes or sorted(set(command.nodes)) != sorted(
+            ref.name for ref in command.node_refs
+        ):
+            return f"is inconsistent: commands[{index}].nodes and .nodeRefs differ or are empty"
+        for replacement in command.replacements:
             Requirements.from_api(replacement.requirements)
             resources.parse_resources(replacement.requests)
     return ""

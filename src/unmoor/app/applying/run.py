@@ -1,6 +1,6 @@
-"""Goes through the commands of a plan, and stops at the first that does not end well.
+"""Runs the commands of a plan in order, and stops at the first that does not succeed.
 
-Must not: decide what comes next, write in ``preview``, or on the strength of it.
+``preview`` never writes, and ``apply`` never relies on its result.
 """
 
 from __future__ import annotations
@@ -14,33 +14,33 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.applying import direct, submission
-from unmoor.app.applying.target import Target, is_rejection
+from unmoor.app.applying.target import TargetCluster, is_rejection
 from unmoor.app.cli.command import Failure
-from unmoor.app.survey import Controller, Survey
+from unmoor.app.survey import ClusterSnapshot, NodeAutoscaler
 from unmoor.lifecycle.planning import applying, assumptions
 from unmoor.lifecycle.planning.applying import (
     NEEDS_CONTROLLER,
-    Action,
-    Cordon,
-    Done,
-    Follow,
-    Mode,
-    Progress,
-    Remove,
-    Settle,
-    Wait,
+    ApplyAction,
+    ApplyMode,
+    ApplyProgress,
+    AwaitRecoveryAction,
+    CordonAction,
+    DoneAction,
+    FollowAction,
+    RemoveAction,
+    WaitAction,
 )
-from unmoor.lifecycle.planning.assumptions import Refusal
-from unmoor.lifecycle.planning.document import Plan
+from unmoor.lifecycle.planning.assumptions import PreconditionError
+from unmoor.lifecycle.planning.document import PlanDocument
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import NODES
 from unmoor.model.node import Node
-from unmoor.model.wording import named
+from unmoor.model.wording import format_names
 from unmoor.runtime.ports import ApiError, PortError
 
 
-class State(StrEnum):
-    """What became of a command (docs/apply.md)."""
+class ApplyState(StrEnum):
+    """The outcome of a command (docs/apply.md)."""
 
     NOT_STARTED = "not-started"
     READY = "ready"
@@ -51,12 +51,12 @@ class State(StrEnum):
     INTERRUPTED = "interrupted"
 
 
-class Result(msgspec.Struct):
-    """One command. ``reasons``: why it stopped. ``notes``: what it leaves, machines above all."""
+class ApplyResult(msgspec.Struct):
+    """The result of one command: ``reasons`` for stopping, and ``notes`` on what is left."""
 
     method: str
     nodes: tuple[str, ...]
-    state: State = State.NOT_STARTED
+    state: ApplyState = ApplyState.NOT_STARTED
     disruption: str = ""
     reasons: tuple[str, ...] = ()
     notes: list[str] = []
@@ -64,47 +64,47 @@ class Result(msgspec.Struct):
     @property
     def has_stopped(self) -> bool:
         """True when no later command may run."""
-        return self.state in {State.REFUSED, State.FAILED, State.INTERRUPTED}
+        return self.state in {ApplyState.REFUSED, ApplyState.FAILED, ApplyState.INTERRUPTED}
 
 
-class Run:
+class PlanRunner:
     """Call ``preview`` or ``apply`` once; ``results`` is valid even if that is cancelled."""
 
-    def __init__(self, target: Target, plan: Plan, mode: Mode) -> None:
-        """``plan``: as ``plan_file.read`` returns it."""
+    def __init__(self, target: TargetCluster, plan: PlanDocument, mode: ApplyMode) -> None:
+        """``plan`` must come from ``read_plan``."""
         self._target, self._plan, self.mode = target, plan, mode
-        self.results = [Result(one.method, one.nodes) for one in plan.commands]
+        self.results = [ApplyResult(command.method, command.nodes) for command in plan.commands]
         self.warnings: list[str] = []
-        self._progress = Progress(mode=mode)
-        self._is_identified = False
+        self._progress = ApplyProgress(mode=mode)
+        self._is_cluster_verified = False
 
     async def preview(self) -> None:
-        """Check the first command that is left; the later ones depend on what it does."""
+        """Check the first remaining command only, since later ones depend on its outcome."""
         try:
-            survey = await self._survey()
-            await self._warn(survey)
-            for number, result in enumerate(self.results):
-                self._progress = replace(self._progress, number=number)
-                match self._next(survey):
-                    case Done():
-                        result.state = State.ALREADY_DONE
+            snapshot = await self._take_snapshot()
+            await self._add_warnings(snapshot)
+            for index, result in enumerate(self.results):
+                self._progress = replace(self._progress, command_index=index)
+                match self._next_action(snapshot):
+                    case DoneAction():
+                        result.state = ApplyState.ALREADY_DONE
                         continue
-                    case Wait(reasons):
+                    case WaitAction(reasons):
                         result.notes.append(f"it waits: {'; '.join(reasons)}")
-                    case Settle():
+                    case AwaitRecoveryAction():
                         result.notes.append("it waits for the pods that an earlier run moved")
-                    case Follow(name, None):
+                    case FollowAction(name, None):
                         result.notes.append(f"it waits for disruption/{name}")
                     case _:
-                        result.state = State.READY
+                        result.state = ApplyState.READY
                 return
-        except Refusal as refusal:
-            result = self.results[self._progress.number]
-            result.state, result.reasons = State.REFUSED, refusal.reasons
+        except PreconditionError as error:
+            result = self.results[self._progress.command_index]
+            result.state, result.reasons = ApplyState.REFUSED, error.reasons
 
-    async def _warn(self, survey: Survey) -> None:
-        if self.mode is Mode.CONTROLLER:
-            if not survey.store.settings.apply_only:
+    async def _add_warnings(self, snapshot: ClusterSnapshot) -> None:
+        if self.mode is ApplyMode.CONTROLLER:
+            if not snapshot.store.settings.apply_only:
                 self.warnings.append(
                     "unmoor also starts commands by itself and may overtake this plan; the "
                     "setting unmoor.applyOnly prevents that"
@@ -116,65 +116,74 @@ class Run:
                 return
             for name in planned.nodes:
                 if node := await self._target.get(NODES, name):
-                    result.notes.append(f"once deleted: {direct.machine_note(node)}")
+                    result.notes.append(f"once deleted: {direct.describe_instance_fate(node)}")
 
     async def apply(self, timeout_s: float) -> None:
-        """Carry the commands out. Each has ``timeout_s``, on top of a planned wait."""
-        for number, result in enumerate(self.results):
-            self._target.say(
-                f"command {number + 1}/{len(self.results)}: {result.method} {named(result.nodes)}"
+        """Execute the commands. Each gets ``timeout_s`` in addition to its planned wait."""
+        for index, result in enumerate(self.results):
+            self._target.report(
+                f"command {index + 1}/{len(self.results)}: {result.method} "
+                f"{format_names(result.nodes)}"
             )
-            result.state = State.INTERRUPTED
-            self._progress = replace(self._progress, number=number, has_cordoned=False)
+            result.state = ApplyState.INTERRUPTED
+            self._progress = replace(self._progress, command_index=index, has_cordoned=False)
             try:
-                async with asyncio.timeout(timeout_s + applying.idle_s(self._plan, number)):
-                    result.state = await self._carry_out(result)
-            except Refusal as refusal:
-                result.state, result.reasons = State.REFUSED, refusal.reasons
+                async with asyncio.timeout(timeout_s + applying.get_idle_s(self._plan, index)):
+                    result.state = await self._execute(result)
+            except PreconditionError as rejected:
+                result.state, result.reasons = ApplyState.REFUSED, rejected.reasons
             except Failure as failure:
-                result.state, result.reasons = State.FAILED, (failure.message, *failure.more)
+                result.state, result.reasons = (
+                    ApplyState.FAILED,
+                    (failure.message, *failure.details),
+                )
             except PortError as error:
-                result.state, result.reasons = State.FAILED, (str(error),)
+                result.state, result.reasons = ApplyState.FAILED, (str(error),)
             except TimeoutError:
-                late = f"not done after {format_duration(timeout_s)} (--timeout)"
-                result.state, result.reasons = State.FAILED, (late, self._target.last_said)
+                timeout_message = f"not done after {format_duration(timeout_s)} (--timeout)"
+                result.state, result.reasons = (
+                    ApplyState.FAILED,
+                    (timeout_message, self._target.last_message),
+                )
             if result.has_stopped:
                 return
 
-    async def _carry_out(self, result: Result) -> State:
-        remover = direct.Remover(self._target, result.notes.append)
+    async def _execute(self, result: ApplyResult) -> ApplyState:
+        remover = direct.NodeRemover(self._target, result.notes.append)
         cordoned: tuple[Node, ...] = ()
-        state = State.ALREADY_DONE
+        state = ApplyState.ALREADY_DONE
         try:
             while True:
-                survey, action = await self._turn()
+                snapshot, action = await self._wait_for_next_action()
                 match action:
-                    case Done(name):
+                    case DoneAction(name):
                         result.disruption = name
                         return state
-                    case Follow():
-                        await self._follow(action, result)
-                        return State.DONE
-                    case Settle(moved, remedy, claimed):
+                    case FollowAction():
+                        await self._run_via_controller(action, result)
+                        return ApplyState.DONE
+                    case AwaitRecoveryAction(moved, remedy, claimed):
                         cordoned = cordoned or claimed
-                        await remover.settle(moved, remedy)
-                    case Cordon(nodes, stale):
+                        await remover.wait_for_recovery(moved, remedy)
+                    case CordonAction(nodes, stale):
                         for node in stale:
-                            await remover.clean_up(node, survey.store)
+                            await remover.clean_up(node, snapshot.store)
                         cordoned = nodes
                         for node in nodes:
                             await remover.cordon(node)
-                        await self._target.clock.sleep(survey.store.settings.cadence.cordon_quiet_s)
+                        await self._target.clock.sleep(
+                            snapshot.store.settings.cadence.cordon_quiet_s
+                        )
                         self._progress = replace(self._progress, has_cordoned=True)
-                    case Remove(node, machine, moved):
+                    case RemoveAction(node, machine, moved):
                         await remover.remove(node, machine, moved)
                     case never:
                         assert_never(never)
-                state, self._progress = State.DONE, replace(self._progress, has_acted=True)
+                state, self._progress = ApplyState.DONE, replace(self._progress, has_acted=True)
         finally:
-            await remover.release(cordoned)
+            await remover.uncordon(cordoned)
 
-    async def _follow(self, action: Follow, result: Result) -> None:
+    async def _run_via_controller(self, action: FollowAction, result: ApplyResult) -> None:
         result.disruption = action.disruption
         result.notes.append(
             f"unless it has ended, unmoor goes on with disruption/{result.disruption}; deleting "
@@ -188,32 +197,37 @@ class Run:
                     result.disruption = ""
                     result.notes.clear()
                 raise
-        await submission.follow(self._target, result.disruption)
+        await submission.wait_for_disruption(self._target, result.disruption)
         result.notes.clear()
         self._progress = replace(self._progress, has_acted=True)
 
-    async def _turn(self) -> tuple[Survey, Settle | Follow | Cordon | Remove | Done]:
-        """Read the cluster until there is something else to do than to wait."""
-        pauses, since_s = self._target.pauses(), 0.0
+    async def _wait_for_next_action(
+        self,
+    ) -> tuple[
+        ClusterSnapshot,
+        AwaitRecoveryAction | FollowAction | CordonAction | RemoveAction | DoneAction,
+    ]:
+        """Re-read the cluster until the next action is not a wait."""
+        backoff, since_s = self._target.backoff(), 0.0
         while True:
-            waited_s = await anext(pauses)
-            survey = await self._survey()
-            action = self._next(survey)
-            if not isinstance(action, Wait):
-                return survey, action
-            if action.limit_s == inf:  # budgets get their time after this, as after our own work
+            waited_s = await anext(backoff)
+            snapshot = await self._take_snapshot()
+            action = self._next_action(snapshot)
+            if not isinstance(action, WaitAction):
+                return snapshot, action
+            if action.limit_s == inf:  # restart the timeout, as after a command of this run
                 since_s, self._progress = waited_s, replace(self._progress, has_acted=True)
             elif waited_s - since_s >= action.limit_s:
-                raise Refusal(*action.reasons)
-            self._target.say(f"waiting: {action.reasons[0]}")
+                raise PreconditionError(*action.reasons)
+            self._target.report(f"waiting: {action.reasons[0]}")
 
-    async def _survey(self) -> Survey:
-        survey = await self._target.survey()
-        if not self._is_identified:
-            assumptions.check_cluster(survey.store, self._plan)
-            self._is_identified = True
-        return survey
+    async def _take_snapshot(self) -> ClusterSnapshot:
+        snapshot = await self._target.take_snapshot()
+        if not self._is_cluster_verified:
+            assumptions.check_cluster(snapshot.store, self._plan)
+            self._is_cluster_verified = True
+        return snapshot
 
-    def _next(self, survey: Survey) -> Action:
-        progress = replace(self._progress, is_managed=survey.controller is Controller.UNMOOR)
-        return applying.next_action(survey.store, self._plan, progress, survey.moment)
+    def _next_action(self, snapshot: ClusterSnapshot) -> ApplyAction:
+        progress = replace(self._progress, is_managed=snapshot.controller is NodeAutoscaler.UNMOOR)
+        return applying.decide_next_action(snapshot.store, self._plan, progress, snapshot.moment)

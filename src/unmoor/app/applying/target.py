@@ -1,7 +1,4 @@
-"""The cluster that a plan is applied to: its fresh state, and whether unmoor runs in it.
-
-Must not: write, or answer from a cache.
-"""
+"""Uncached, read-only access to the cluster that a plan is applied to."""
 
 from __future__ import annotations
 
@@ -12,110 +9,116 @@ from typing import TypeVar
 import msgspec
 
 from unmoor.app.cli.command import Failure
-from unmoor.app.survey import Options, Survey, assemble, live
-from unmoor.lifecycle.planning.applying import Mode
-from unmoor.lifecycle.planning.assumptions import Refusal
+from unmoor.app.survey import ClusterSnapshot, SnapshotOptions, assemble, live
+from unmoor.lifecycle.planning.applying import ApplyMode
+from unmoor.lifecycle.planning.assumptions import PreconditionError
 from unmoor.model.base import Object
 from unmoor.model.cluster import Lease
 from unmoor.model.kinds import LEASES, Resource
-from unmoor.runtime.leader import LEASE, LEASE_OF_OBSERVERS, LeaseTimes
+from unmoor.runtime.leader import LEASE_NAME, OBSERVER_LEASE_NAME, LeaseTimes
 from unmoor.runtime.ports import Api, ApiError, Clock, Query
 
 T = TypeVar("T", bound=Object)
 POLL_S = 1.0
-"""Between two reads of one object."""
-SURVEY_MAX_S = 30.0
-"""Between two reads of the whole cluster; the pause doubles up to this."""
+"""Interval between two reads of one object."""
+MAX_SNAPSHOT_INTERVAL_S = 30.0
+"""Cap on the doubling interval between two reads of the whole cluster."""
 
 
 def is_rejection(error: ApiError) -> bool:
-    """True when the write has certainly not happened; after a server error it may have."""
+    """Return True if the write certainly failed; after a 5xx it may have succeeded."""
     return error.code < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
-class Target:
+class TargetCluster:
     """A live cluster. Its methods raise PortError."""
 
     def __init__(
-        self, api: Api, clock: Clock, options: Options, progress: Callable[[str], None]
+        self, api: Api, clock: Clock, options: SnapshotOptions, progress: Callable[[str], None]
     ) -> None:
-        """``progress`` is given a line for each change. Raises Failure for bad prices."""
+        """``progress`` receives a line for each change. Raises Failure for invalid prices."""
         self.api, self.clock = api, clock
         self._options, self._prices = options, options.read_prices()
         self._progress = progress
-        self.last_said = ""
+        self.last_message = ""
 
-    def say(self, text: str) -> None:
-        """Report progress, unless it is the same as before."""
-        if text != self.last_said:
-            self.last_said = text
+    def report(self, text: str) -> None:
+        """Report progress, unless the message repeats the previous one."""
+        if text != self.last_message:
+            self.last_message = text
             self._progress(text)
 
-    async def survey(self) -> Survey:
-        """Read everything. Raises Refusal when something is missing that could forbid a command."""
-        found = self._options.inventory()
-        await live.read(self.api, self.clock, found)
-        survey = assemble(found, self._prices, self._options.cluster_name)
-        if not survey.is_safe or found.refused:
-            raise Refusal(*survey.warnings() or [f"cannot list {', '.join(found.refused)}"])
-        return survey
+    async def take_snapshot(self) -> ClusterSnapshot:
+        """Read the whole cluster. Raises if missing data could hide a reason to block a command."""
+        inventory = self._options.inventory()
+        await live.read_cluster(self.api, self.clock, inventory)
+        snapshot = assemble(inventory, self._prices, self._options.cluster_name)
+        if not snapshot.is_safe or inventory.list_errors:
+            raise PreconditionError(
+                *snapshot.warnings() or [f"cannot list {', '.join(inventory.list_errors)}"]
+            )
+        return snapshot
 
-    async def pauses(self) -> AsyncIterator[float]:
-        """Yield the seconds since the start: at once, and then after growing pauses, for ever."""
-        began, pause_s = self.clock.now().mono, POLL_S
+    async def backoff(self) -> AsyncIterator[float]:
+        """Yield the elapsed seconds forever: immediately, then after exponential delays."""
+        started_s, delay_s = self.clock.now().mono, POLL_S
         while True:
-            yield self.clock.now().mono - began
-            await self.clock.sleep(pause_s)
-            pause_s = min(2 * pause_s, SURVEY_MAX_S)
+            yield self.clock.now().mono - started_s
+            await self.clock.sleep(delay_s)
+            delay_s = min(2 * delay_s, MAX_SNAPSHOT_INTERVAL_S)
 
     async def get(self, resource: Resource[T], name: str, namespace: str = "") -> T | None:
-        """Read one object as the server has it; None when there is none."""
+        """Read one object from the API server; return None if it does not exist."""
         ref = resource.ref(name, namespace)
         try:
             return msgspec.convert(await self.api.get(ref), resource.type)
         except msgspec.ValidationError as error:
-            raise Refusal(f"{ref} cannot be read: {error}") from None
+            raise PreconditionError(f"{ref} cannot be read: {error}") from None
         except ApiError as error:
-            if error.is_absence_of(ref):
+            if error.is_not_found(ref):
                 return None
             raise
 
-    async def mode(self) -> Mode:
-        """Find out by its Lease whether unmoor runs. Raises Failure where that is not enough."""
-        if acting := await self._held(LEASE):
-            if self._options.namespace in acting:
-                return Mode.CONTROLLER
-            raise Failure(f"unmoor runs in another namespace: give --namespace {acting[0]}")
-        if await self._held(LEASE_OF_OBSERVERS):
+    async def detect_mode(self) -> ApplyMode:
+        """Detect from its Lease whether unmoor is running. Raises Failure if that is ambiguous."""
+        if namespaces := await self._find_active_leases(LEASE_NAME):
+            if self._options.namespace in namespaces:
+                return ApplyMode.CONTROLLER
+            raise Failure(f"unmoor runs in another namespace: give --namespace {namespaces[0]}")
+        if await self._find_active_leases(OBSERVER_LEASE_NAME):
             raise Failure(
                 "unmoor runs with --observe and carries nothing out: restart it without, or give "
                 "--mode direct for deletions only"
             )
-        return Mode.DIRECT
+        return ApplyMode.DIRECT
 
-    async def check_mode(self, before: Mode) -> None:
-        """Raise Failure when unmoor has started or stopped since ``mode`` gave this answer."""
-        if await self.mode() is not before:
-            change = "started" if before is Mode.DIRECT else "stopped"
+    async def check_mode(self, before: ApplyMode) -> None:
+        """Raise Failure if unmoor has started or stopped since ``before`` was detected."""
+        if await self.detect_mode() is not before:
+            change = "started" if before is ApplyMode.DIRECT else "stopped"
             raise Failure(f"unmoor has {change} meanwhile; nothing was changed: apply again")
 
-    async def _held(self, name: str) -> list[str]:
-        """The namespaces in which a Lease of this name is being renewed."""
+    async def _find_active_leases(self, name: str) -> list[str]:
+        """Return the namespaces in which a Lease of this name is being renewed."""
         try:
             page = await self.api.list(LEASES, Query(fields=f"metadata.name={name}"))
         except ApiError as error:
             raise Failure(
                 f"cannot tell whether unmoor runs ({error.message}): give --mode"
             ) from None
-        return [one.namespace for one in page.items if await self._is_renewed(one)]
+        return [lease.namespace for lease in page.items if await self._is_being_renewed(lease)]
 
-    async def _is_renewed(self, lease: Lease) -> bool:
-        """A renewal is waited for, as our clock may differ from the holder's."""
+    async def _is_being_renewed(self, lease: Lease) -> bool:
+        """Wait for an actual renewal, since the holder's clock may differ from the local one."""
         until = self.clock.now().after(lease.spec.lease_duration_seconds or LeaseTimes().duration_s)
         while lease.spec.holder_identity and self.clock.now().mono < until:
-            self.say(f"checking that {lease.spec.holder_identity} renews its lease")
+            self.report(f"checking that {lease.spec.holder_identity} renews its lease")
             await self.clock.sleep(POLL_S)
-            now = await self.get(LEASES, lease.name, lease.namespace)
-            if now and now.spec.holder_identity and now.spec.renew_time != lease.spec.renew_time:
+            current = await self.get(LEASES, lease.name, lease.namespace)
+            if (
+                current
+                and current.spec.holder_identity
+                and current.spec.renew_time != lease.spec.renew_time
+            ):
                 return True
         return False

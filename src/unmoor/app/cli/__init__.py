@@ -1,9 +1,6 @@
-"""The command line: which commands there are, each in a module of its own.
+"""The command line. Each command lives in a module of its own.
 
-``unmoor --help`` must be quick, so a command's module is imported only when that command is called
-or asked for its help; the table below holds all that the overview needs.
-
-Must not: do anything itself.
+To keep ``unmoor --help`` fast, a command's module is imported only when the command is used.
 """
 
 from __future__ import annotations
@@ -15,7 +12,7 @@ from typing import Any
 import click
 
 from unmoor import __version__
-from unmoor.app.cli.command import EXIT_CODES, failures_in_one_line
+from unmoor.app.cli.command import EXIT_CODES, handle_expected_errors
 
 __all__ = ["main"]
 
@@ -37,14 +34,14 @@ COMMANDS = {
     "infra": "Print the cloud resources that the controller needs.",
     "version": "Print the version.",
 }
-"""Every command and what it is for. It is ``unmoor.app.cli.<name>.<name>``."""
+"""Summaries for the overview. Each command is defined as ``unmoor.app.cli.<name>.<name>``."""
 
 
-class _Commands(click.Group):
-    """A group that imports a command when it is needed."""
+class _LazyGroup(click.Group):
+    """A group that imports commands on demand."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Name the commands, the important ones first."""
+        """List the commands, most important first."""
         del ctx
         return list(COMMANDS)
 
@@ -60,34 +57,34 @@ class _Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command; of one that is misspelt, say which was meant."""
+        """Resolve the command, suggesting the closest match for a typo."""
         if args[0] not in COMMANDS:
-            from difflib import get_close_matches  # noqa: PLC0415 - not needed by anybody else
+            from difflib import get_close_matches  # noqa: PLC0415  # only needed here
 
-            meant = get_close_matches(args[0], COMMANDS, n=1)
-            if meant:
-                ctx.fail(f"No such command {args[0]!r}. Did you mean {meant[0]!r}?")
+            matches = get_close_matches(args[0], COMMANDS, n=1)
+            if matches:
+                ctx.fail(f"No such command {args[0]!r}. Did you mean {matches[0]!r}?")
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List them without importing any."""
+        """List the commands without importing them."""
         del ctx
         with formatter.section("Commands"):
             formatter.write_dl(list(COMMANDS.items()))
 
     def make_context(self, *args: Any, **kwargs: Any) -> click.Context:
-        """Read the call; its help is printed here, perhaps to a full disk."""
-        with failures_in_one_line():
+        """Parse the arguments. Help is printed here, which can fail on a full disk."""
+        with handle_expected_errors():
             return super().make_context(*args, **kwargs)
 
     def invoke(self, ctx: click.Context) -> object:
-        """Run a command; what was to be expected is said in one line."""
-        with failures_in_one_line():
+        """Run a command, reporting expected errors in one line."""
+        with handle_expected_errors():
             return super().invoke(ctx)
 
 
 @click.command(
-    cls=_Commands,
+    cls=_LazyGroup,
     epilog=EXIT_CODES,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
@@ -97,5 +94,5 @@ def main() -> None:
 
     `unmoor COMMAND --help` explains a command and shows an example.
     """
-    # numpy would start a thread for each core, which spins at first; we multiply no matrices.
+    # numpy would start a busy-waiting thread per core, and unmoor multiplies no matrices.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")

@@ -1,7 +1,4 @@
-"""``unmoor agent``: graceful node shutdown beside a kubelet.
-
-Must not: assemble anything itself (``app.agent``).
-"""
+"""``unmoor agent``: graceful node shutdown alongside a kubelet."""
 
 from __future__ import annotations
 
@@ -17,25 +14,25 @@ import click
 import msgspec
 
 from unmoor.app.cli.command import (
-    Command,
+    CliCommand,
     Failure,
     cluster_options,
     log_options,
     output_option,
     print_json,
 )
-from unmoor.app.cli.run import PORT, object_name, print_ports
+from unmoor.app.cli.run import PORT, print_ports, validate_object_name
 from unmoor.app.cli.shutdown_options import config_options
 
 
-def _pod_name(_context: click.Context, _option: click.Parameter, given: str) -> str:
-    if given and [bool(part) for part in given.split("/")] != [True, True]:
-        raise click.BadParameter(f"{given!r} names no pod: write NAMESPACE/NAME")
-    return given
+def _validate_pod_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
+    if value and [bool(part) for part in value.split("/")] != [True, True]:
+        raise click.BadParameter(f"{value!r} names no pod: write NAMESPACE/NAME")
+    return value
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor agent --config /etc/unmoor/agent.yaml --check-config",
         "unmoor agent --shutdown-grace-period 30s --shutdown-grace-period-critical-pods 10s",
@@ -58,14 +55,14 @@ def _pod_name(_context: click.Context, _option: click.Parameter, given: str) -> 
     "--node-name",
     envvar="NODE_NAME",
     default=lambda: socket.gethostname().lower(),
-    callback=object_name,
+    callback=validate_object_name,
     metavar="NAME",
     help="This machine's Node; by default $NODE_NAME, then the host name.",
 )
 @click.option(
     "--own-pod",
     default="",
-    callback=_pod_name,
+    callback=_validate_pod_name,
     metavar="NAMESPACE/NAME",
     help="The pod that the agent runs in, if any. It is never terminated.",
 )
@@ -87,40 +84,42 @@ def _pod_name(_context: click.Context, _option: click.Parameter, given: str) -> 
 )
 @log_options
 @output_option
-def agent(output: str, *, check_config: bool, uninstall: bool, **chosen: Any) -> None:
+def agent(output: str, *, check_config: bool, uninstall: bool, **kwargs: Any) -> None:
     """Delay this node's shutdown and stop its pods first, lowest priority first.
 
     Runs on the node, beside a kubelet whose own graceful shutdown is off, until SIGTERM or SIGINT.
     A shutdown that is under way is finished first.
     """
-    with _lean_imports():
+    with _without_rich():
         from unmoor.app import logs, web  # noqa: PLC0415 - heavy
         from unmoor.app.agent import options, process, report  # noqa: PLC0415 - heavy
 
     if check_config and uninstall:
         raise click.UsageError("give either --check-config or --uninstall")
-    logs.configure(level=chosen.pop("log_level"), form=chosen.pop("log_format"))
-    given = options.AgentOptions(**chosen)
-    parsed = options.configuration(given)
+    logs.configure_logging(level=kwargs.pop("log_level"), log_format=kwargs.pop("log_format"))
+    agent_options = options.AgentOptions(**kwargs)
+    parsed = options.load_config(agent_options)
     if uninstall:
-        gone = asyncio.run(process.uninstall(given))
-        _show(output, {"removed": gone}, [f"removed {one}" for one in gone])
+        removed = asyncio.run(process.uninstall(agent_options))
+        _print_result(output, {"removed": removed}, [f"removed {item}" for item in removed])
     elif check_config:
-        found = asyncio.run(report.check(given, parsed))
-        _show(output, msgspec.to_builtins(found), list(report.lines(found)))
-        raise click.exceptions.Exit(1 if found.errors else 0)
+        result = asyncio.run(report.check_agent_config(agent_options, parsed))
+        _print_result(output, msgspec.to_builtins(result), list(report.format_report(result)))
+        raise click.exceptions.Exit(1 if result.errors else 0)
     elif parsed.errors:
         raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
     else:
         try:
-            asyncio.run(process.run(given, parsed, lambda bound: print_ports(output, bound)))
-        except web.PortTaken as error:
+            asyncio.run(
+                process.run(agent_options, parsed, lambda bound: print_ports(output, bound))
+            )
+        except web.ListenError as error:
             raise Failure(str(error)) from None
 
 
 @contextmanager
-def _lean_imports() -> Iterator[None]:
-    """Hide rich, which structlog imports if it can, for a renderer that we do not use."""
+def _without_rich() -> Iterator[None]:
+    """Stop structlog from importing rich, which it needs only for an unused renderer."""
     modules: dict[str, Any] = sys.modules
     modules.setdefault("rich", None)
     try:
@@ -130,7 +129,7 @@ def _lean_imports() -> Iterator[None]:
             del modules["rich"]
 
 
-def _show(output: str, document: object, lines: list[str]) -> None:
+def _print_result(output: str, document: object, lines: list[str]) -> None:
     if output == "json":
         print_json(document)
     else:

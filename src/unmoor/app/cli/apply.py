@@ -1,7 +1,4 @@
-"""``unmoor apply``: shows what a saved plan will do, asks, and carries it out.
-
-Must not: write before the answer is yes.
-"""
+"""``unmoor apply``: previews a saved plan, asks for confirmation and executes it."""
 
 from __future__ import annotations
 
@@ -15,25 +12,27 @@ import msgspec
 
 from unmoor.app import stopping
 from unmoor.app.applying import plan_file
-from unmoor.app.applying.run import Run, State
-from unmoor.app.applying.target import Target
-from unmoor.app.cli.command import DURATION, Command, Failure, output_option, print_json
+from unmoor.app.applying.run import ApplyState, PlanRunner
+from unmoor.app.applying.target import TargetCluster
+from unmoor.app.cli.command import DURATION, CliCommand, Failure, output_option, print_json
 from unmoor.app.cli.source import live_options
-from unmoor.app.cluster import connected
-from unmoor.app.survey import Options
-from unmoor.lifecycle.planning.applying import Mode
-from unmoor.lifecycle.planning.document import Plan
-from unmoor.model.wording import counted
+from unmoor.app.cluster import connect
+from unmoor.app.survey import SnapshotOptions
+from unmoor.lifecycle.planning.applying import ApplyMode
+from unmoor.lifecycle.planning.document import PlanDocument
+from unmoor.model.wording import pluralize
 from unmoor.runtime.clock import SystemClock
 
 HEADINGS = {
-    Mode.CONTROLLER: "Commands are submitted to the running unmoor.",
-    Mode.DIRECT: "Nodes are cordoned, drained and deleted from here, without a running unmoor.",
+    ApplyMode.CONTROLLER: "Commands are submitted to the running unmoor.",
+    ApplyMode.DIRECT: (
+        "Nodes are cordoned, drained and deleted from here, without a running unmoor."
+    ),
 }
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=("unmoor apply plan.json --dry-run", "unmoor apply plan.json --context prod --yes"),
 )
 @click.argument("file", type=click.File("rb"))
@@ -41,7 +40,7 @@ HEADINGS = {
 @click.option("-y", "--yes", is_flag=True, help="Do not ask; required without a terminal.")
 @click.option(
     "--mode",
-    type=click.Choice([one.value for one in Mode]),
+    type=click.Choice([command.value for command in ApplyMode]),
     help="Submit to the controller, or drain from here. By default unmoor's Lease decides.",
 )
 @click.option(
@@ -54,91 +53,103 @@ HEADINGS = {
 )
 @live_options
 @output_option
-def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **given: Any) -> None:
+def apply(file: IO[bytes], *, dry_run: bool, yes: bool, output: str, **kwargs: Any) -> None:
     """Carry out the commands in FILE, written by `unmoor plan -o json`, one after the other.
 
     Each is checked on fresh state first; the first refusal or failure ends the run. A running
     unmoor gets them as Disruption objects. Without one only deletions are carried out, and no
     machine is terminated. Run it again to go on after an interruption.
     """
-    plan = plan_file.read(file.read(), getattr(file, "name", "standard input"))
+    plan = plan_file.read_plan(file.read(), getattr(file, "name", "standard input"))
     if not (dry_run or yes or sys.stdin.isatty()):
         raise click.UsageError("there is no terminal to ask on: give --yes or --dry-run")
-    session = _Session(plan, **given)
-    run = session.run(is_preview=True)
-    is_open = any(one.state is not State.ALREADY_DONE for one in run.results)
-    if is_open and not dry_run and not any(one.has_stopped for one in run.results):
-        click.echo("\n".join(_lines(plan, run)), err=True)
+    session = _ApplySession(plan, **kwargs)
+    runner = session.run(is_preview=True)
+    has_work = any(result.state is not ApplyState.ALREADY_DONE for result in runner.results)
+    if has_work and not dry_run and not any(result.has_stopped for result in runner.results):
+        click.echo("\n".join(_format_results(plan, runner)), err=True)
         if not yes:
             click.confirm("Evict these pods and remove these nodes?", abort=True, err=True)
-            session.has_asked = True
-        run = session.run(is_preview=False)
+            session.has_prompted = True
+        runner = session.run(is_preview=False)
     if output == "json":
-        results = msgspec.to_builtins(run.results)
+        results = msgspec.to_builtins(runner.results)
         print_json(
-            {"mode": run.mode, "dryRun": dry_run, "commands": results, "warnings": run.warnings}
+            {
+                "mode": runner.mode,
+                "dryRun": dry_run,
+                "commands": results,
+                "warnings": runner.warnings,
+            }
         )
     else:
-        click.echo("\n".join(_lines(plan, run)))
-    for number, one in enumerate(run.results, 1):
-        if one.has_stopped:
+        click.echo("\n".join(_format_results(plan, runner)))
+    for number, result in enumerate(runner.results, 1):
+        if result.has_stopped:
             raise Failure(
-                f"stopped at command {number} ({one.state}): apply the file again to go on, or "
+                f"stopped at command {number} ({result.state}): apply the file again to go on, or "
                 "make a new plan"
             )
 
 
-class _Session:
-    """Connects for the preview, and again after the question, which may take any time."""
+class _ApplySession:
+    """Connects for the preview and again after the prompt, which can take arbitrarily long."""
 
-    def __init__(self, plan: Plan, mode: str | None, timeout_s: float, **given: Any) -> None:
+    def __init__(
+        self, plan: PlanDocument, mode: str | None, timeout_s: float, **kwargs: Any
+    ) -> None:
         self._plan, self._timeout_s = plan, timeout_s
-        self._mode = Mode(mode) if mode else None
-        self._is_mode_given, self.has_asked = bool(mode), False
-        self._cluster = (given.pop("kubeconfig"), given.pop("context"))
-        self._options = Options(**given)
-        self._applying: Run | None = None
+        self._mode = ApplyMode(mode) if mode else None
+        self._is_mode_explicit, self.has_prompted = bool(mode), False
+        self._cluster = (kwargs.pop("kubeconfig"), kwargs.pop("context"))
+        self._options = SnapshotOptions(**kwargs)
+        self._active_runner: PlanRunner | None = None
 
-    def run(self, *, is_preview: bool) -> Run:
-        """Return the run, finished or interrupted."""
-        work = stopping.until_stopped(self._run(is_preview=is_preview), at_last=self._cut_short)
-        if run := asyncio.run(work) or self._applying:
-            return run
+    def run(self, *, is_preview: bool) -> PlanRunner:
+        """Return the runner, whether it finished or was interrupted."""
+        work = stopping.run_until_signal(
+            self._run(is_preview=is_preview), on_force_exit=self._print_partial_results
+        )
+        if runner := asyncio.run(work) or self._active_runner:
+            return runner
         raise Failure("interrupted; nothing was changed")
 
-    async def _run(self, *, is_preview: bool) -> Run:
+    async def _run(self, *, is_preview: bool) -> PlanRunner:
         clock = SystemClock()
 
-        def show(text: str) -> None:
+        def print_progress(text: str) -> None:
             click.echo(f"{clock.now().wall:%H:%M:%S} {text}", err=True)
 
-        async with connected(*self._cluster, clock) as api:
-            target = Target(api, clock, self._options, show)
-            self._mode = self._mode or await target.mode()
-            if self.has_asked and not self._is_mode_given:
+        async with connect(*self._cluster, clock) as api:
+            target = TargetCluster(api, clock, self._options, print_progress)
+            self._mode = self._mode or await target.detect_mode()
+            if self.has_prompted and not self._is_mode_explicit:
                 await target.check_mode(self._mode)
-            run = Run(target, self._plan, self._mode)
+            runner = PlanRunner(target, self._plan, self._mode)
             if not is_preview:
-                self._applying = run
-                await run.apply(self._timeout_s)
+                self._active_runner = runner
+                await runner.apply(self._timeout_s)
             elif self._plan.commands:
-                show("reading the cluster")
-                await run.preview()
-            return run
+                print_progress("reading the cluster")
+                await runner.preview()
+            return runner
 
-    def _cut_short(self) -> None:
-        if self._applying is not None:
-            lines = (*_lines(self._plan, self._applying), "Nodes may still be cordoned.")
+    def _print_partial_results(self) -> None:
+        if self._active_runner is not None:
+            lines = (
+                *_format_results(self._plan, self._active_runner),
+                "Nodes may still be cordoned.",
+            )
             click.echo("\n".join(lines), err=True)
 
 
-def _lines(plan: Plan, run: Run) -> Iterator[str]:
-    yield HEADINGS[run.mode] if plan.commands else "The plan has no commands."
-    for number, (one, result) in enumerate(zip(plan.commands, run.results, strict=True), 1):
-        yield f"{number}. [{result.state}] {one.method}: {', '.join(one.nodes)}"
-        if result.state in {State.READY, State.NOT_STARTED}:
-            machines = counted(len(one.replacements), "machine")
-            yield f"   moves {counted(len(one.moves), 'pod')}, launches {machines}"
-            yield from (f"   risk: {risk.pod}: {risk.message}" for risk in one.risks)
+def _format_results(plan: PlanDocument, runner: PlanRunner) -> Iterator[str]:
+    yield HEADINGS[runner.mode] if plan.commands else "The plan has no commands."
+    for number, (command, result) in enumerate(zip(plan.commands, runner.results, strict=True), 1):
+        yield f"{number}. [{result.state}] {command.method}: {', '.join(command.nodes)}"
+        if result.state in {ApplyState.READY, ApplyState.NOT_STARTED}:
+            machines = pluralize(len(command.replacements), "machine")
+            yield f"   moves {pluralize(len(command.moves), 'pod')}, launches {machines}"
+            yield from (f"   risk: {risk.pod}: {risk.message}" for risk in command.risks)
         yield from (f"   {line}" for line in (*result.reasons, *result.notes))
-    yield from (f"note: {line}" for line in run.warnings)
+    yield from (f"note: {line}" for line in runner.warnings)

@@ -1,7 +1,4 @@
-"""``unmoor check``: a linter for what makes node life cycles go wrong.
-
-Must not: write to a cluster, or contain a rule (``lifecycle.checking``).
-"""
+"""``unmoor check``: a read-only linter for configuration that harms node disruption."""
 
 from __future__ import annotations
 
@@ -10,18 +7,18 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import Command, Failure, output_option
+from unmoor.app.cli.command import CliCommand, Failure, output_option
 from unmoor.app.cli.shutdown_options import override_options
-from unmoor.app.cli.source import Source, read_survey, source_options, status_line
+from unmoor.app.cli.source import SourceOptions, read_snapshot, source_options, status_line
 
 if TYPE_CHECKING:
-    from unmoor.lifecycle.shutdown.preview import Overrides
+    from unmoor.lifecycle.shutdown.preview import ShutdownOverrides
 
 _LEVELS = ("never", "error", "warning", "info")
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor check",
         "unmoor check --from cluster.json.gz --fail-on warning -o json",
@@ -50,8 +47,8 @@ def check(
     fail_on: str,
     ignore: tuple[str, ...],
     shows_all: bool,
-    source: Source,
-    overrides: Overrides,
+    source: SourceOptions,
+    overrides: ShutdownOverrides,
     output: str,
 ) -> None:
     """Find budgets, pods and provisioners that will block or harm the removal of nodes.
@@ -65,24 +62,28 @@ def check(
     from unmoor.app import report_text  # noqa: PLC0415 - heavy
     from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
     from unmoor.lifecycle.checking import finding, rules  # noqa: PLC0415
-    from unmoor.lifecycle.explaining.vocabulary import translated  # noqa: PLC0415
+    from unmoor.lifecycle.explaining.vocabulary import translate_report  # noqa: PLC0415
 
-    for rule in (one.partition(":")[0] for one in ignore):
+    for rule in (pattern.partition(":")[0] for pattern in ignore):
         if rule not in finding.RULES:
             raise click.UsageError(f"--ignore: no rule {rule!r}; use {', '.join(finding.RULES)}")
     with without_gc(), status_line() as progress:
-        survey = read_survey(source)
-        every = rules.findings(survey.store, survey.moment, ignore, progress, overrides)
-    found = [
-        one
-        for one in translated(survey.store, every)
-        if not any(fnmatchcase(f"{one.rule}:{one.object}", pattern) for pattern in ignore)
+        snapshot = read_snapshot(source)
+        all_findings = rules.run_checks(
+            snapshot.store, snapshot.moment, ignore, progress, overrides
+        )
+    findings = [
+        item
+        for item in translate_report(snapshot.store, all_findings)
+        if not any(fnmatchcase(f"{item.rule}:{item.object}", pattern) for pattern in ignore)
     ]
-    is_failing = any(_LEVELS.index(one.severity) <= _LEVELS.index(fail_on) for one in found)
-    is_incomplete = not survey.is_safe and fail_on != "never"
-    counts = {level: sum(one.severity == level for one in found) for level in _LEVELS[1:]}
-    report = {"findings": found, "counts": counts, "passed": not (is_failing or is_incomplete)}
-    report_text.show(survey, output, report, report_text.of_findings(found, shows_all=shows_all))
+    is_failing = any(_LEVELS.index(item.severity) <= _LEVELS.index(fail_on) for item in findings)
+    is_incomplete = not snapshot.is_safe and fail_on != "never"
+    counts = {level: sum(item.severity == level for item in findings) for level in _LEVELS[1:]}
+    report = {"findings": findings, "counts": counts, "passed": not (is_failing or is_incomplete)}
+    report_text.print_report(
+        snapshot, output, report, report_text.format_findings(findings, show_all=shows_all)
+    )
     if is_failing:
         raise click.exceptions.Exit(1)
     if is_incomplete:

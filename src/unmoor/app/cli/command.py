@@ -1,10 +1,8 @@
-"""What every command has: an example in its help, ``-o text|json``, errors in one line.
+"""Shared CLI building blocks: help examples, ``-o text|json`` and one-line errors.
 
-Exit codes are the same everywhere: 0 when it held, 1 when it did not, 2 for a wrong call. An error
-that was to be expected (a wrong file, a server that does not answer) names the thing, the value and
-the remedy on stderr; a traceback is a bug of ours.
-
-Must not: import an adapter before a command runs.
+Exit codes are 0 for success, 1 for failure and 2 for a usage error. An expected error (a bad file,
+an unreachable server) prints the object, the value and the remedy to stderr; a traceback is always
+a bug. No adapter is imported before a command runs.
 """
 
 from __future__ import annotations
@@ -21,41 +19,41 @@ import click
 
 EXIT_CODES = "Exit codes: 0 it held; 1 it did not hold or failed; 2 the call itself was wrong."
 
-UNWRITABLE = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
-"""What a full or broken disk answers when the output goes there."""
+DISK_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+"""Errors from writing the output to a full or broken disk."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Failure(click.ClickException):
-    """The command did not do what it was asked for: one line on stderr, exit code 1.
+    """The command failed: prints one line to stderr and exits with 1.
 
-    ``more``: where there is a list to give, a line for each.
+    ``details`` are printed below it, one per line.
     """
 
-    def __init__(self, message: str, more: Sequence[str] = ()) -> None:
-        """``message`` stands alone."""
+    def __init__(self, message: str, details: Sequence[str] = ()) -> None:
+        """``message`` must make sense without ``details``."""
         super().__init__(message)
-        self.more = more
+        self.details = details
 
     def show(self, file: Any = None) -> None:
-        """Say it as every other program does: who, then what."""
-        for begin, said in (("unmoor: ", self.message), *(("  ", line) for line in self.more)):
-            line = " ".join(said.splitlines())  # a server may say it in many
-            click.echo(f"{begin}{line}", file=file or sys.stderr)
+        """Print the error, prefixed with the program name."""
+        for prefix, text in (("unmoor: ", self.message), *(("  ", line) for line in self.details)):
+            line = " ".join(text.splitlines())  # server errors can span several lines
+            click.echo(f"{prefix}{line}", file=file or sys.stderr)
 
 
-class Command(click.Command):
+class CliCommand(click.Command):
     """A command whose help ends with examples and the exit codes."""
 
     def __init__(self, *args: Any, examples: tuple[str, ...], **kwargs: Any) -> None:
-        """``examples``: command lines, without a prompt."""
+        """``examples`` are command lines without a prompt."""
         super().__init__(*args, **kwargs)
         self.examples = examples
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Where a dump can be read, a stray argument is most likely one."""
-        if not any("--from" in one.opts for one in self.params):
+        """Suggest ``--from`` for a stray argument, which is most likely a dump."""
+        if not any("--from" in param.opts for param in self.params):
             return super().parse_args(ctx, args)
         ctx.allow_extra_args = True
         if (stray := super().parse_args(ctx, args)) and not ctx.resilient_parsing:
@@ -63,7 +61,7 @@ class Command(click.Command):
         return stray
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Show the examples as they are to be typed."""
+        """Print the examples without wrapping, then the exit codes."""
         del ctx
         with formatter.section("Examples"):
             for example in self.examples:
@@ -85,7 +83,7 @@ def output_option(function: F) -> F:
 
 
 def price_options(function: F) -> F:
-    """Add ``--prices`` and ``--keep-rest``: what the machines of a simulated cloud cost."""
+    """Add ``--prices`` and ``--keep-rest``, which override instance prices."""
     function = click.option(
         "--keep-rest",
         is_flag=True,
@@ -103,7 +101,7 @@ def price_options(function: F) -> F:
 
 
 def cluster_options(function: F) -> F:
-    """Add ``--kubeconfig`` and ``--context``: which cluster is meant."""
+    """Add ``--kubeconfig`` and ``--context``."""
     function = click.option(
         "--context", default="", metavar="NAME", help="A context of it; the current one by default."
     )(function)
@@ -129,31 +127,31 @@ def fencing_option(function: F) -> F:
     return click.option(
         "--fencing",
         metavar="PLUGIN",
-        callback=_fencing,
+        callback=_load_fencing,
         help="A plug-in that reports whether a machine is powered off: an entry point of the group "
         "unmoor.fencing, module:factory, or exec:PROGRAM (it gets node name and provider id, and "
         "prints off, on or unknown).",
     )(function)
 
 
-def _fencing(_context: click.Context, _option: click.Parameter, given: str | None) -> object:
-    if not given:
+def _load_fencing(_context: click.Context, _option: click.Parameter, value: str | None) -> object:
+    if not value:
         return None
-    from unmoor.cloud import fencing  # noqa: PLC0415 - `--help` does not need it
+    from unmoor.cloud import fencing  # noqa: PLC0415  # keeps --help fast
 
     try:
-        return fencing.load(given)
+        return fencing.load(value)
     except fencing.PluginError as error:
         raise click.BadParameter(str(error)) from None
 
 
-def node_name(given: str) -> str:
+def parse_node_name(value: str) -> str:
     """Return NAME of ``node/NAME`` or ``NAME``. Raises UsageError."""
-    kind, slash, name = given.rpartition("/")
+    kind, slash, name = value.rpartition("/")
     if slash and kind not in {"node", "nodes", "no"}:
-        raise click.UsageError(f"{given!r} is no node: write node/NAME, or just NAME")
+        raise click.UsageError(f"{value!r} is no node: write node/NAME, or just NAME")
     if not name:
-        raise click.UsageError(f"{given!r} has no name: write node/NAME, or just NAME")
+        raise click.UsageError(f"{value!r} has no name: write node/NAME, or just NAME")
     return name
 
 
@@ -163,21 +161,21 @@ def print_json(value: object) -> None:
 
 
 def print_yaml(documents: Iterable[object]) -> None:
-    """Print YAML documents, without anchors: a reader should not have to look things up."""
-    import yaml  # noqa: PLC0415 - the overview does not need it
+    """Print YAML documents without anchors or aliases."""
+    import yaml  # noqa: PLC0415  # keeps --help fast
 
     base: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
 
-    class Plain(base):  # type: ignore[misc]  # which of the two it is depends on the machine
+    class NoAliasDumper(base):  # type: ignore[misc]  # the base class depends on libyaml
         def ignore_aliases(self, data: object) -> bool:
             del data
             return True
 
-    text = yaml.dump_all(documents, Dumper=Plain, sort_keys=False, explicit_start=True)
+    text = yaml.dump_all(documents, Dumper=NoAliasDumper, sort_keys=False, explicit_start=True)
     click.echo(text, nl=False)
 
 
-class Duration(click.ParamType[float]):
+class DurationParam(click.ParamType[float]):
     """A duration in Go's notation, or a whole number of seconds; the value is in seconds."""
 
     name = "duration"
@@ -185,14 +183,14 @@ class Duration(click.ParamType[float]):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """Read one; a negative one is refused."""
-        from unmoor.model import duration  # noqa: PLC0415 - the overview does not need it
+        """Parse a duration, rejecting negative ones."""
+        from unmoor.model import duration  # noqa: PLC0415  # keeps --help fast
 
         if isinstance(value, int | float):
             return float(value)
         try:
-            is_plain = value.isascii() and value.isdecimal()
-            seconds = duration.parse(f"{value}s" if is_plain else value)
+            is_bare_number = value.isascii() and value.isdecimal()
+            seconds = duration.parse(f"{value}s" if is_bare_number else value)
         except duration.DurationError as error:
             self.fail(f"{error}; a whole number alone is seconds", param, ctx)
         if seconds < 0:
@@ -200,16 +198,16 @@ class Duration(click.ParamType[float]):
         return seconds
 
 
-DURATION = Duration()
+DURATION = DurationParam()
 
 
 class FiniteRange(click.FloatRange):
-    """A number within limits, and one that can be counted with."""
+    """A float range that also rejects ``nan`` and ``inf``."""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        """Read one; ``nan`` and ``inf``, which float() takes, are refused."""
+        """Parse a finite number."""
         number = float(super().convert(value, param, ctx))
         if not isfinite(number):
             self.fail(f"{value!r} is no finite number", param, ctx)
@@ -217,49 +215,49 @@ class FiniteRange(click.FloatRange):
 
 
 @contextmanager
-def failures_in_one_line() -> Iterator[None]:
-    """Turn what was to be expected into a :class:`Failure`."""
+def handle_expected_errors() -> Iterator[None]:
+    """Convert expected errors into a :class:`Failure`."""
     try:
         yield
     except (click.ClickException, click.exceptions.Exit, click.Abort):
         raise
     except ExceptionGroup as group:
-        leaves = list(_leaves(group))
+        leaves = list(_flatten(group))
         if all(isinstance(leaf, BrokenPipeError) for leaf in leaves):
-            raise leaves[0] from None  # click ends quietly: whoever read us has enough
+            raise leaves[0] from None  # click exits quietly on a closed pipe
         if not all(_is_expected(leaf) for leaf in leaves):
             raise
-        raise _failure(leaves[0]) from None
+        raise _to_failure(leaves[0]) from None
     except Exception as error:
         if not _is_expected(error):
             raise
-        raise _failure(error) from None
+        raise _to_failure(error) from None
 
 
-def _failure(error: Exception) -> Failure:
+def _to_failure(error: Exception) -> Failure:
     if isinstance(error, OSError):
         return Failure(f"the output cannot be written: {error.strerror}")
     return Failure(str(error))
 
 
-def _leaves(error: Exception) -> Iterator[Exception]:
+def _flatten(error: Exception) -> Iterator[Exception]:
     if isinstance(error, ExceptionGroup):
         for inner in error.exceptions:
-            yield from _leaves(inner)
+            yield from _flatten(inner)
     else:
         yield error
 
 
 def _is_expected(error: Exception) -> bool:
-    if isinstance(error, OSError) and error.errno in UNWRITABLE:
+    if isinstance(error, OSError) and error.errno in DISK_ERRNOS:
         return True
-    # Only a module that is loaded can have raised; to import them here would slow `--help` down.
+    # Only a loaded module can have raised, and importing these would slow down `--help`.
     names = (
         ("unmoor.kube.access", "ConfigError"),
         ("unmoor.kube.auth", "AuthError"),
         ("unmoor.runtime.ports", "PortError"),
     )
-    kinds = tuple(
+    error_types = tuple(
         getattr(sys.modules[module], name) for module, name in names if module in sys.modules
     )
-    return isinstance(error, (*kinds, click.ClickException))
+    return isinstance(error, (*error_types, click.ClickException))

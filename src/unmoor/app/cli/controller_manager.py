@@ -1,7 +1,4 @@
-"""The command-line options of the simulated cluster's controller manager.
-
-Must not: import the model before a command runs.
-"""
+"""Command-line options of the simulated cluster's kube-controller-manager."""
 
 from __future__ import annotations
 
@@ -38,27 +35,27 @@ _OPTIONS = (
 )
 
 
-def options(command: Callable[..., None]) -> Callable[..., None]:
+def controller_manager_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options to a command."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def take(chosen: dict[str, Any]) -> ControllerManagerOptions:
-    """Take the controller manager's options out of ``chosen``."""
+def pop_controller_manager_options(kwargs: dict[str, Any]) -> ControllerManagerOptions:
+    """Remove the controller manager's options from ``kwargs`` and parse them."""
     from unmoor.policy.shutdown import controller_manager  # noqa: PLC0415
 
-    gate, is_on = controller_manager.OUT_OF_SERVICE_GATE, True
-    for pair in filter(None, chosen.pop("feature_gates").split(",")):
+    gate, is_enabled = controller_manager.OUT_OF_SERVICE_GATE, True
+    for pair in filter(None, kwargs.pop("feature_gates").split(",")):
         name, _, value = (part.strip() for part in pair.partition("="))
         if name != gate or value.lower() not in {"true", "false"}:
             raise click.BadParameter(
                 f"{pair!r}: write {gate}=true or {gate}=false", param_hint="--feature-gates"
             )
-        is_on = value.lower() == "true"
+        is_enabled = value.lower() == "true"
     return controller_manager.ControllerManagerOptions(
-        terminated_pod_gc_threshold=chosen.pop("terminated_pod_gc_threshold"),
-        disable_force_detach_on_timeout=chosen.pop("disable_force_detach_on_timeout"),
-        node_out_of_service_volume_detach=is_on,
+        terminated_pod_gc_threshold=kwargs.pop("terminated_pod_gc_threshold"),
+        disable_force_detach_on_timeout=kwargs.pop("disable_force_detach_on_timeout"),
+        node_out_of_service_volume_detach=is_enabled,
     )

@@ -1,14 +1,14 @@
-"""``unmoor crds``: which kinds must the API server know before unmoor can work?"""
+"""``unmoor crds``: prints the CustomResourceDefinitions that unmoor needs."""
 
 from __future__ import annotations
 
 import click
 
-from unmoor.app.cli.command import Command, output_option, print_json, print_yaml
+from unmoor.app.cli.command import CliCommand, output_option, print_json, print_yaml
 
 
 @click.command(
-    cls=Command, examples=("unmoor crds | kubectl apply -f -", "unmoor crds -o json > crds.json")
+    cls=CliCommand, examples=("unmoor crds | kubectl apply -f -", "unmoor crds -o json > crds.json")
 )
 @output_option
 def crds(output: str) -> None:
@@ -16,7 +16,7 @@ def crds(output: str) -> None:
 
     As text they are YAML documents, as JSON one List.
     """
-    from unmoor.model.crds import all_crds  # noqa: PLC0415 - the overview does not need it
+    from unmoor.model.crds import all_crds  # noqa: PLC0415  # keeps --help fast
 
     definitions = all_crds()
     if output == "json":

@@ -1,7 +1,4 @@
-"""``unmoor demo``: see it work, on your own manifests if you like, without any cluster.
-
-Must not: know what happens; ``app.rehearsal`` plays, this shows.
-"""
+"""``unmoor demo``: runs unmoor in a simulated cluster, optionally on the user's manifests."""
 
 from __future__ import annotations
 
@@ -14,30 +11,30 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from unmoor.app.cli.command import (
-    Command,
+    CliCommand,
     Failure,
     FiniteRange,
     output_option,
     price_options,
     print_json,
 )
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from unmoor.app.rehearsal import Check, Ending
-    from unmoor.app.shutdown_demo import Shutdowns
+    from unmoor.app.rehearsal import DemoCheck, DemoResult
+    from unmoor.app.shutdown_demo import ShutdownDemoResult
 
-PACE = 25.0
-"""Simulated seconds in a second, when a person looks on."""
+DEFAULT_PACE = 25.0
+"""Simulated seconds per real second, on a terminal."""
 
-BEFORE = "before any node went"
-"""When the fleet cost what it is compared with."""
+BASELINE_LABEL = "before any node went"
+"""Describes the point in time that the final cost is compared with."""
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor demo",
         "unmoor demo ./manifests --pace 10",
@@ -53,7 +50,7 @@ BEFORE = "before any node went"
     type=FiniteRange(min=0),
     default=None,
     help="Simulated seconds in a second, 0 for as fast as it goes.  "
-    f"[default: {PACE:g} at a terminal, else 0]",
+    f"[default: {DEFAULT_PACE:g} at a terminal, else 0]",
 )
 @click.option(
     "--only",
@@ -63,7 +60,12 @@ BEFORE = "before any node went"
 @price_options
 @output_option
 def demo(
-    folder: Path | None, seed: int, pace: float | None, only: str | None, output: str, **priced: Any
+    folder: Path | None,
+    seed: int,
+    pace: float | None,
+    only: str | None,
+    output: str,
+    **price_args: Any,
 ) -> None:
     """Bring a folder's manifests up in a simulated cluster and take nodes out of it.
 
@@ -81,101 +83,116 @@ def demo(
     from msgspec import to_builtins  # noqa: PLC0415 - `unmoor --help` must not import these
     from rich.console import Console  # noqa: PLC0415
 
-    if only == "shutdown" and (folder or any(priced.values())):
+    if only == "shutdown" and (folder or any(price_args.values())):
         raise click.UsageError("--only shutdown has its own cluster: leave out FOLDER and prices")
     console = Console(highlight=False, quiet=output == "json")
     if pace is None:
-        pace = PACE if console.is_terminal else 0.0
-    ending = None if only == "shutdown" else _play_folder(console, folder, seed, pace, priced)
-    shutdowns = None if folder or only == "deprovisioning" else _play_shutdowns(console, seed, pace)
-    checks = [check for part in (ending, shutdowns) if part for check in part.checks]
-    broken = "; ".join(check.what for check in checks if not check.held)
+        pace = DEFAULT_PACE if console.is_terminal else 0.0
+    result = (
+        None
+        if only == "shutdown"
+        else _run_deprovisioning_demo(console, folder, seed, pace, price_args)
+    )
+    shutdowns = (
+        None if folder or only == "deprovisioning" else _run_shutdown_demo(console, seed, pace)
+    )
+    checks = [check for part in (result, shutdowns) if part for check in part.checks]
+    failed = "; ".join(check.description for check in checks if not check.passed)
     if output == "json":
-        body: dict[str, Any] = to_builtins(ending) or {}
+        body: dict[str, Any] = to_builtins(result) or {}
         cost = body.pop("cost", {})
-        print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not broken})
-    if broken:
-        raise Failure(f"this did not hold: {broken}")
+        print_json({**body, **cost, "shutdowns": to_builtins(shutdowns), "held": not failed})
+    if failed:
+        raise Failure(f"this did not hold: {failed}")
 
 
-def _play_folder(
-    console: Console, folder: Path | None, seed: int, pace: float, priced: dict[str, Any]
-) -> Ending:
+def _run_deprovisioning_demo(
+    console: Console, folder: Path | None, seed: int, pace: float, price_args: dict[str, Any]
+) -> DemoResult:
     from unmoor.app import manifests, price_books  # noqa: PLC0415 - heavy
     from unmoor.app.cli import lines  # noqa: PLC0415
-    from unmoor.app.rehearsal import Rehearsal  # noqa: PLC0415
+    from unmoor.app.rehearsal import Demo  # noqa: PLC0415
     from unmoor.sim import virtual  # noqa: PLC0415
 
-    notes = manifests.Notes()
-    objects = manifests.read(folder or manifests.shipped("shop"), notes=notes)
-    offer, about_prices = price_books.offer(priced["prices"], keeps_rest=priced["keep_rest"])
-    for told in filter(None, (notes.told, about_prices)):
-        click.echo(f"unmoor: {told}", err=True)
+    manifest_report = manifests.ManifestReport()
+    objects = manifests.read_manifests(
+        folder or manifests.find_example("shop"), report=manifest_report
+    )
+    catalog, price_warning = price_books.load_catalog(
+        price_args["prices"], keep_rest=price_args["keep_rest"]
+    )
+    for warning in filter(None, (manifest_report.warning, price_warning)):
+        click.echo(f"unmoor: {warning}", err=True)
 
-    async def play() -> Ending:
-        return await Rehearsal(
+    async def run_demo() -> DemoResult:
+        return await Demo(
             objects,
-            offer=offer,
+            catalog=catalog,
             seed=seed,
-            notes=notes,
-            say=lambda line: lines.show(console, line),
-            chapter=partial(_show_title, console),
-        ).play()
+            manifest_report=manifest_report,
+            on_entry=lambda line: lines.print_entry(console, line),
+            on_stage=partial(_print_title, console),
+        ).run()
 
-    ending = virtual.run(play(), passing=_waits(pace))
-    _show_ending(console, ending)
-    return ending
+    result = virtual.run(run_demo(), on_jump=_make_pacer(pace))
+    _print_summary(console, result)
+    return result
 
 
-def _play_shutdowns(console: Console, seed: int, pace: float) -> Shutdowns:
+def _run_shutdown_demo(console: Console, seed: int, pace: float) -> ShutdownDemoResult:
     from unmoor.app.cli import lines  # noqa: PLC0415 - heavy
     from unmoor.app.shutdown_demo import ShutdownDemo  # noqa: PLC0415
     from unmoor.sim import virtual  # noqa: PLC0415
 
-    async def play() -> Shutdowns:
-        say, chapter = partial(lines.show, console), partial(_show_title, console)
-        return await ShutdownDemo(seed, say, chapter).play()
+    async def run_demo() -> ShutdownDemoResult:
+        echo, on_stage = partial(lines.print_entry, console), partial(_print_title, console)
+        return await ShutdownDemo(seed, echo, on_stage).run()
 
-    played = virtual.run(play(), passing=_waits(pace))
-    _show_checks(console, played.checks)
-    return played
+    result = virtual.run(run_demo(), on_jump=_make_pacer(pace))
+    _print_checks(console, result.checks)
+    return result
 
 
-def _show_title(console: Console, title: str) -> None:
+def _print_title(console: Console, title: str) -> None:
     console.print(f"\n[bold]{title}[/bold]\n")
 
 
-def _waits(pace: float) -> Callable[[float], object] | None:
-    """What to do while simulated time passes: nothing, or wait its share of real time."""
+def _make_pacer(pace: float) -> Callable[[float], object] | None:
+    """Return a callback that sleeps in proportion to simulated time, or None for full speed."""
     if pace <= 0:
         return None
-    never = threading.Event()
-    return lambda seconds: never.wait(min(seconds / pace, threading.TIMEOUT_MAX))
+    never_set = threading.Event()
+    return lambda seconds: never_set.wait(min(seconds / pace, threading.TIMEOUT_MAX))
 
 
-def _show_ending(console: Console, ending: Ending) -> None:
-    say = partial(console.print, soft_wrap=True)
-    minutes, seconds = divmod(ending.lasted_s, 60)
-    removed = ending.nodes_removed
-    say(f"{counted(len(removed), 'node')} removed" + (f": {', '.join(removed)}" if removed else ""))
-    say(
-        f"{counted(ending.evictions, 'eviction')} admitted, {ending.refusals} refused by a budget "
-        "and retried"
+def _print_summary(console: Console, result: DemoResult) -> None:
+    echo = partial(console.print, soft_wrap=True)
+    minutes, seconds = divmod(result.duration_s, 60)
+    removed = result.nodes_removed
+    echo(
+        f"{pluralize(len(removed), 'node')} removed"
+        + (f": {', '.join(removed)}" if removed else "")
     )
-    for line in ending.cost.lines(BEFORE, f"these {minutes:.0f} min {seconds:.0f} s cost"):
-        say(line)
-    if ending.saved.commands:
-        say(str(ending.saved))
-    for done in ending.done:
-        say(str(done))
-    if ending.unused:
-        say(f"no pod ever came to {', '.join(ending.unused)}")
-    _show_checks(console, ending.checks)
+    echo(
+        f"{pluralize(result.evictions, 'eviction')} admitted, {result.blocked_evictions} refused "
+        "by a budget and retried"
+    )
+    for line in result.cost.format_lines(
+        BASELINE_LABEL, f"these {minutes:.0f} min {seconds:.0f} s cost"
+    ):
+        echo(line)
+    if result.consolidation.commands:
+        echo(str(result.consolidation))
+    for summary in result.other_methods:
+        echo(str(summary))
+    if result.unused_machines:
+        echo(f"no pod ever came to {', '.join(result.unused_machines)}")
+    _print_checks(console, result.checks)
 
 
-def _show_checks(console: Console, checks: list[Check]) -> None:
-    say = partial(console.print, soft_wrap=True)
-    say()
+def _print_checks(console: Console, checks: list[DemoCheck]) -> None:
+    echo = partial(console.print, soft_wrap=True)
+    echo()
     for check in checks:
-        mark = "[green]held[/green]  " if check.held else "[red]broken[/red]"
-        say(f"{mark}  {check.what}" + (f" ({check.detail})" if check.detail else ""))
+        status = "[green]held[/green]  " if check.passed else "[red]broken[/red]"
+        echo(f"{status}  {check.description}" + (f" ({check.detail})" if check.detail else ""))

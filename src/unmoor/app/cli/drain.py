@@ -1,7 +1,4 @@
-"""``unmoor drain``: take nodes of any cluster out of use, with the care of the controller.
-
-Must not: drain by itself (``app.draining``), or say what it would do (``app.forecast``).
-"""
+"""``unmoor drain``: drains nodes of any cluster with the controller's drain logic."""
 
 from __future__ import annotations
 
@@ -15,30 +12,29 @@ import msgspec
 
 from unmoor.app.cli.command import (
     DURATION,
-    Command,
+    CliCommand,
     Failure,
     cluster_options,
-    node_name,
     output_option,
+    parse_node_name,
     print_json,
 )
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 
 if TYPE_CHECKING:
-    from unmoor.app.draining import Drained, Draining
-    from unmoor.app.forecast import Outlook
-    from unmoor.app.progress import Show
+    from unmoor.app.draining import DrainResult, NodeDrainer
+    from unmoor.app.forecast import NodeDryRun
+    from unmoor.app.progress import DrainPrinter
     from unmoor.kube.client import KubeApi
     from unmoor.runtime.ports import Clock
 
-BLOCKERS_MAX = 10
-"""So many reasons are given at the end, a line each; the progress has shown them all."""
-FLUSH_S = 1.0
-"""Events that are still on their way at the end get this long."""
+MAX_BLOCKERS_SHOWN = 10
+"""Applies to the final error only; the progress output has shown all of them."""
+EVENT_FLUSH_TIMEOUT_S = 1.0
 
 
-class Choice(msgspec.Struct, frozen=True, kw_only=True):
-    """What a person chose."""
+class DrainCliOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The command-line options of ``unmoor drain``."""
 
     kubeconfig: str
     context: str
@@ -48,25 +44,27 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
     output: str
 
 
-def _enough_time(_context: click.Context, _option: click.Parameter, given_s: float | None) -> Any:
-    """Refuse 0, which elsewhere means for ever and here would mean not at all, and too little."""
-    if given_s is None:
+def _validate_timeout(
+    _context: click.Context, _option: click.Parameter, timeout_s: float | None
+) -> Any:
+    """Reject timeouts that are too short, and 0, which users may mistake for "no limit"."""
+    if timeout_s is None:
         return None
-    if given_s == 0:
+    if timeout_s == 0:
         raise click.BadParameter("0 leaves no time: leave --timeout out to wait for ever")
-    from unmoor.model.cadence import Cadence  # noqa: PLC0415 - `unmoor --help` needs none
+    from unmoor.model.cadence import Timing  # noqa: PLC0415  # keeps --help fast
 
-    least_s = Cadence().cordon_quiet_s
-    if given_s <= least_s:
+    min_s = Timing().cordon_quiet_s
+    if timeout_s <= min_s:
         raise click.BadParameter(
-            f"{given_s:g} s are too few: no node is drained before its cordon is {least_s:g} s "
+            f"{timeout_s:g} s are too few: no node is drained before its cordon is {min_s:g} s "
             "old, because pods that were bound just before it may still appear; give more"
         )
-    return given_s
+    return timeout_s
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor drain node/ip-10-0-1-7",
         "unmoor drain worker-1 worker-2 --timeout 15m",
@@ -87,7 +85,7 @@ def _enough_time(_context: click.Context, _option: click.Parameter, given_s: flo
     "--timeout",
     "timeout_s",
     type=DURATION,
-    callback=_enough_time,
+    callback=_validate_timeout,
     metavar="DURATION",
     help="Give up on a node after this long, which must be more than 5 s; by default never. It "
     "stays cordoned.",
@@ -97,7 +95,7 @@ def _enough_time(_context: click.Context, _option: click.Parameter, given_s: flo
 )
 @cluster_options
 @output_option
-def drain(nodes: tuple[str, ...], *, dry_run: bool, **chosen: Any) -> None:
+def drain(nodes: tuple[str, ...], *, dry_run: bool, **kwargs: Any) -> None:
     """Cordon and empty nodes of any cluster, one after another, under their disruption budgets.
 
     Workloads go first, then system-cluster-critical and system-node-critical pods. DaemonSet and
@@ -116,29 +114,31 @@ def drain(nodes: tuple[str, ...], *, dry_run: bool, **chosen: Any) -> None:
     With --dry-run the server itself is asked, by dry-run evictions; exit code 1 means that a pod
     would be held as things stand.
     """
-    choice = Choice(nodes=tuple(dict.fromkeys(node_name(node) for node in nodes)), **chosen)
+    options = DrainCliOptions(
+        nodes=tuple(dict.fromkeys(parse_node_name(node) for node in nodes)), **kwargs
+    )
     from unmoor.app import logs, stopping  # noqa: PLC0415 - heavy
 
-    logs.configure(level="error", form="text")
+    logs.configure_logging(level="error", log_format="text")
     if dry_run:
-        asyncio.run(stopping.until_stopped(_look_ahead(choice)))
+        asyncio.run(stopping.run_until_signal(_dry_run(options)))
         return
-    session = _Session(choice)
-    if asyncio.run(stopping.until_stopped(session.run())) is None:
-        raise session.interrupted()
+    session = _DrainSession(options)
+    if asyncio.run(stopping.run_until_signal(session.run())) is None:
+        raise session.interrupted_error()
 
 
-class _Session:
-    """The drains of one call, and where they stand."""
+class _DrainSession:
+    """Drains the nodes of one invocation and tracks their results."""
 
-    def __init__(self, choice: Choice) -> None:
-        self._choice = choice
-        self._current: Draining | None = None
-        self._done: list[Drained] = []
+    def __init__(self, options: DrainCliOptions) -> None:
+        self._options = options
+        self._current: NodeDrainer | None = None
+        self._results: list[DrainResult] = []
         self._is_interrupted = False
 
     async def run(self) -> bool:
-        """Drain one node after another; raises Failure at the first that is not drained."""
+        """Drain the nodes in order; raise Failure at the first that is not drained."""
         try:
             await self._drain()
         except asyncio.CancelledError:
@@ -146,82 +146,90 @@ class _Session:
             raise
         finally:
             current = self._current
-            if current is not None and current.node not in {one.node for one in self._done}:
-                self._done.append(current.so_far())
-            if self._choice.output == "json" and self._done:
+            if current is not None and current.node not in {
+                result.node for result in self._results
+            }:
+                self._results.append(current.current_result())
+            if self._options.output == "json" and self._results:
                 print_json(self._summary())
-        if not self._done[-1].is_drained:
-            raise self._why_not(self._done[-1])
+        if not self._results[-1].is_drained:
+            raise self._not_drained_error(self._results[-1])
         return True
 
     async def _drain(self) -> None:
-        from unmoor.app.cluster import connected  # noqa: PLC0415
+        from unmoor.app.cluster import connect  # noqa: PLC0415
         from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
-        clock, choice = SystemClock(), self._choice
-        async with connected(choice.kubeconfig, choice.context, clock) as api:
-            await self._check(api)
-            with _show(choice.output) as show:
-                for name in choice.nodes:
-                    self._done.append(await self._one(api, clock, name, show))
-                    show.end(self._done[-1])
-                    if not self._done[-1].is_drained:
+        clock, options = SystemClock(), self._options
+        async with connect(options.kubeconfig, options.context, clock) as api:
+            await self._check_nodes_exist(api)
+            with _make_printer(options.output) as printer:
+                for name in options.nodes:
+                    self._results.append(await self._drain_node(api, clock, name, printer))
+                    printer.print_result(self._results[-1])
+                    if not self._results[-1].is_drained:
                         break
 
-    async def _check(self, api: KubeApi) -> None:
-        """All nodes exist, before the first is touched."""
-        from unmoor.app.forecast import find_node  # noqa: PLC0415
+    async def _check_nodes_exist(self, api: KubeApi) -> None:
+        """Check that all nodes exist before the first is modified."""
+        from unmoor.app.forecast import get_node  # noqa: PLC0415
 
-        for name in self._choice.nodes:
-            await find_node(api, name)
+        for name in self._options.nodes:
+            await get_node(api, name)
 
-    async def _one(self, api: KubeApi, clock: Clock, name: str, show: Show) -> Drained:
-        from unmoor.app.draining import Draining, Ports  # noqa: PLC0415
+    async def _drain_node(
+        self, api: KubeApi, clock: Clock, name: str, printer: DrainPrinter
+    ) -> DrainResult:
+        from unmoor.app.draining import DrainPorts, NodeDrainer  # noqa: PLC0415
         from unmoor.runtime.recorder import EventRecorder  # noqa: PLC0415
 
         recorder = EventRecorder(api, clock, component="unmoor-drain")
-        sending = asyncio.create_task(recorder.run())
+        recorder_task = asyncio.create_task(recorder.run())
         try:
-            self._current = Draining(Ports(api, clock, recorder), name, show.change)
+            self._current = NodeDrainer(DrainPorts(api, clock, recorder), name, printer.print_event)
             return await self._current.run(
-                deadline_s=self._choice.deadline_s, timeout_s=self._choice.timeout_s
+                deadline_s=self._options.deadline_s, timeout_s=self._options.timeout_s
             )
         finally:
             with suppress(TimeoutError):
-                await asyncio.wait_for(recorder.flush(), FLUSH_S)
-            sending.cancel()
+                await asyncio.wait_for(recorder.flush(), EVENT_FLUSH_TIMEOUT_S)
+            recorder_task.cancel()
 
     def _summary(self) -> dict[str, object]:
         return {
-            "drained": [one.node for one in self._done if one.is_drained],
+            "drained": [result.node for result in self._results if result.is_drained],
             "interrupted": self._is_interrupted,
-            "nodes": [msgspec.to_builtins(one) for one in self._done],
-            "not_begun": self._choice.nodes[len(self._done) :],
+            "nodes": [msgspec.to_builtins(result) for result in self._results],
+            "not_begun": self._options.nodes[len(self._results) :],
         }
 
-    def _why_not(self, last: Drained) -> Failure:
-        more = len(last.blockers) - BLOCKERS_MAX
+    def _not_drained_error(self, last: DrainResult) -> Failure:
+        omitted = len(last.blockers) - MAX_BLOCKERS_SHOWN
         return Failure(
-            f"node/{last.node} is not drained and {self._state(last)}",
+            f"node/{last.node} is not drained and {self._describe_cordon(last)}",
             (
-                *(last.blockers[:BLOCKERS_MAX] or ("nothing is known to hold it",)),
-                *((f"and {more} more",) if more > 0 else ()),
-                *self._next(last),
+                *(last.blockers[:MAX_BLOCKERS_SHOWN] or ("nothing is known to hold it",)),
+                *((f"and {omitted} more",) if omitted > 0 else ()),
+                *self._next_steps(last),
             ),
         )
 
-    def interrupted(self) -> Failure:
-        """What Ctrl-C leaves behind."""
-        if not self._done:
+    def interrupted_error(self) -> Failure:
+        """Describe the state that Ctrl-C leaves behind."""
+        if not self._results:
             return Failure("interrupted: nothing was changed")
-        last = self._done[-1]
+        last = self._results[-1]
         if last.is_drained:
-            return Failure(f"interrupted: node/{last.node} is drained", self._others())
-        to_go = "" if last.left is None else f" with {counted(len(last.left), 'pod')} to go"
-        said = f"interrupted: node/{last.node} {self._state(last)}{to_go}"
-        return Failure(said, self._next(last))
+            return Failure(
+                f"interrupted: node/{last.node} is drained", self._describe_other_nodes()
+            )
+        remaining = (
+            "" if last.remaining is None else f" with {pluralize(len(last.remaining), 'pod')} to go"
+        )
+        message = f"interrupted: node/{last.node} {self._describe_cordon(last)}{remaining}"
+        return Failure(message, self._next_steps(last))
 
-    def _state(self, last: Drained) -> str:
+    def _describe_cordon(self, last: DrainResult) -> str:
         if last.is_cordoned:
             return "stays cordoned"
         return "may be cordoned" if self._may_have_written else "was not changed"
@@ -230,54 +238,58 @@ class _Session:
     def _may_have_written(self) -> bool:
         return self._current is not None and self._current.may_have_written
 
-    def _next(self, last: Drained) -> tuple[str, ...]:
+    def _next_steps(self, last: DrainResult) -> tuple[str, ...]:
         name = last.node
-        is_ours = last.is_cordoned or self._may_have_written  # else a cordon may be a person's
-        how = f"goes on, `kubectl uncordon {name}` gives it back" if is_ours else "tries again"
-        return (f"`unmoor drain {name}` {how}", *self._others())
+        is_own_cordon = (
+            last.is_cordoned or self._may_have_written
+        )  # otherwise a user may own the cordon
+        advice = (
+            f"goes on, `kubectl uncordon {name}` gives it back" if is_own_cordon else "tries again"
+        )
+        return (f"`unmoor drain {name}` {advice}", *self._describe_other_nodes())
 
-    def _others(self) -> tuple[str, ...]:
-        """The other nodes, if there are some: a line for those before, and one for those after."""
-        before = ", ".join(one.node for one in self._done[:-1])
-        after = ", ".join(self._choice.nodes[len(self._done) :])
+    def _describe_other_nodes(self) -> tuple[str, ...]:
+        """Return a line each for the nodes already drained and those not started."""
+        before = ", ".join(result.node for result in self._results[:-1])
+        after = ", ".join(self._options.nodes[len(self._results) :])
         return (
             *((f"drained: {before}",) if before else ()),
             *((f"not begun: {after}",) if after else ()),
         )
 
 
-def _show(output: str) -> Show:
-    from unmoor.app.progress import JsonLines, Lines, Table  # noqa: PLC0415
+def _make_printer(output: str) -> DrainPrinter:
+    from unmoor.app.progress import JsonLinePrinter, LinePrinter, LiveTablePrinter  # noqa: PLC0415
 
     if output == "json":
-        return JsonLines()
-    return Table() if sys.stdout.isatty() else Lines()
+        return JsonLinePrinter()
+    return LiveTablePrinter() if sys.stdout.isatty() else LinePrinter()
 
 
-async def _look_ahead(choice: Choice) -> None:
-    from unmoor.app.cluster import connected  # noqa: PLC0415
-    from unmoor.app.forecast import look_ahead  # noqa: PLC0415
+async def _dry_run(options: DrainCliOptions) -> None:
+    from unmoor.app.cluster import connect  # noqa: PLC0415
+    from unmoor.app.forecast import dry_run_drain  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
-    async with connected(choice.kubeconfig, choice.context, clock) as api:
-        outlooks = [await look_ahead(api, name, clock.now()) for name in choice.nodes]
-    for outlook in outlooks:
-        if choice.output == "json":
-            print_json(msgspec.to_builtins(outlook))
+    async with connect(options.kubeconfig, options.context, clock) as api:
+        results = [await dry_run_drain(api, name, clock.now()) for name in options.nodes]
+    for result in results:
+        if options.output == "json":
+            print_json(msgspec.to_builtins(result))
         else:
-            _tell(outlook)
-    held = [outlook.node for outlook in outlooks if not outlook.is_clear]
-    if held:
-        raise Failure(f"pods would be held on {', '.join(held)}; nothing was written")
+            _print_dry_run(result)
+    blocked = [result.node for result in results if not result.is_drainable]
+    if blocked:
+        raise Failure(f"pods would be held on {', '.join(blocked)}; nothing was written")
 
 
-def _tell(outlook: Outlook) -> None:
-    first = "is cordoned already" if outlook.is_cordoned else "would be cordoned"
-    click.echo(f"node/{outlook.node} {first}")
-    widest = max((len(one.pod) for one in outlook.pods), default=0)
-    for one in outlook.pods:
-        click.echo(f"  {one.what:<8} {one.pod:<{widest}}  {one.why}")
-    for note in outlook.notes:
+def _print_dry_run(result: NodeDryRun) -> None:
+    cordon_state = "is cordoned already" if result.is_cordoned else "would be cordoned"
+    click.echo(f"node/{result.node} {cordon_state}")
+    width = max((len(pod.pod) for pod in result.pods), default=0)
+    for pod in result.pods:
+        click.echo(f"  {pod.action:<8} {pod.pod:<{width}}  {pod.reason}")
+    for note in result.notes:
         click.echo(f"  note: {note}")
     click.echo("  nothing was written")

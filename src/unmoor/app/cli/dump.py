@@ -1,6 +1,6 @@
-"""``unmoor dump``: save what plans need of a cluster, optionally under pseudonyms.
+"""``unmoor dump``: saves the objects that planning needs, optionally anonymized.
 
-Must not: write to a cluster, or write an anonymised dump that plans differently.
+An anonymized dump is written only if it yields the same plan as the original.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from unmoor.app.cli.command import Command, Failure, output_option, print_json
-from unmoor.app.cli.source import Source, reading, source_options, status_line
-from unmoor.model.wording import counted
+from unmoor.app.cli.command import CliCommand, Failure, output_option, print_json
+from unmoor.app.cli.source import SourceOptions, read_inventory, source_options, status_line
+from unmoor.model.wording import pluralize
 
 STDOUT = "-"
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor dump cluster.json.gz",
         "unmoor dump --context prod --anonymise to-share.json.gz",
@@ -45,7 +45,7 @@ STDOUT = "-"
 @source_options
 @output_option
 def dump(
-    *, file: str, anonymise: bool, verify_steps: int | None, source: Source, output: str
+    *, file: str, anonymise: bool, verify_steps: int | None, source: SourceOptions, output: str
 ) -> None:
     """Save a cluster to FILE (compressed if it ends in .gz; by default standard output).
 
@@ -62,32 +62,36 @@ def dump(
 
     if file == STDOUT and sys.stdout.isatty():
         raise click.UsageError("name a FILE, as in cluster.json.gz, or redirect the output")
-    prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest, cloud=source.cloud)
-    with reading(source, keeps_raw=True) as found:
-        survey = assembly.assemble(found, prices, source.cluster_name)
-        anonymiser = None
+    prices = offerings.PriceSource(source.prices, keep_rest=source.keep_rest, cloud=source.cloud)
+    with read_inventory(source, keeps_raw=True) as inventory:
+        snapshot = assembly.assemble(inventory, prices, source.cluster_name)
+        anonymizer = None
         if anonymise:
-            anonymiser = dumping.anonymiser_for(found, source.cluster_name, survey.types)
-        text = dumping.text_of(found, anonymiser)
+            anonymizer = dumping.build_anonymizer(inventory, source.cluster_name, snapshot.types)
+        text = dumping.encode_dump(inventory, anonymizer)
     verified = None
-    if anonymiser is not None and verify_steps != 0:
-        with status_line() as show:
-            copy = verification.survey_of(text, prices, anonymiser.name(source.cluster_name), show)
-            verified = verification.compare(survey, copy, anonymiser.name, verify_steps, show)
+    if anonymizer is not None and verify_steps != 0:
+        with status_line() as progress:
+            anonymized = verification.load_dump(
+                text, prices, anonymizer.anonymize_name(source.cluster_name), progress
+            )
+            verified = verification.compare_plans(
+                snapshot, anonymized, anonymizer.anonymize_name, verify_steps, progress
+            )
     size = _write(file, text)
     if output == "json" and file != STDOUT:
-        facts = {"file": file, "objects": len(found), "bytes": size, "anonymised": anonymise}
+        details = {"file": file, "objects": len(inventory), "bytes": size, "anonymised": anonymise}
         count, plan = verified or (None, None)
-        print_json(survey.summary() | facts | {"verifiedCommands": count, "verifiedPlan": plan})
+        print_json(snapshot.summary() | details | {"verifiedCommands": count, "verifiedPlan": plan})
         return
-    notes = (gaps.about_namespaces(found),) if survey.is_one_namespace else ()
-    for line in replace(survey, notes=notes).warnings():
+    notes = (gaps.single_namespace_warning(inventory),) if snapshot.is_one_namespace else ()
+    for line in replace(snapshot, notes=notes).warnings():
         click.echo(f"warning: {line}", err=True)
-    said = f"wrote {counted(len(found), 'object')} ({size:,} bytes)"
-    said += "" if file == STDOUT else f" to {file}"
+    message = f"wrote {pluralize(len(inventory), 'object')} ({size:,} bytes)"
+    message += "" if file == STDOUT else f" to {file}"
     if verified is not None:
-        said += f"; {verified}"
-    click.echo(said, err=file == STDOUT)
+        message += f"; {verified}"
+    click.echo(message, err=file == STDOUT)
 
 
 def _write(file: str, text: bytes) -> int:

@@ -1,7 +1,4 @@
-"""``unmoor explain``: why a node, pod, provisioner or disruption is where it is.
-
-Must not: write to a cluster, or decide anything (``lifecycle.explaining``).
-"""
+"""``unmoor explain``: explains the state of a node, pod, provisioner or disruption."""
 
 from __future__ import annotations
 
@@ -12,27 +9,27 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import Command, Failure, output_option
+from unmoor.app.cli.command import CliCommand, Failure, output_option
 from unmoor.app.cli.shutdown_options import override_options
-from unmoor.app.cli.source import Source, read_survey, set_option, source_options
+from unmoor.app.cli.source import SourceOptions, read_snapshot, set_option, source_options
 
 if TYPE_CHECKING:
-    from unmoor.lifecycle.shutdown.preview import Overrides
+    from unmoor.lifecycle.shutdown.preview import ShutdownOverrides
     from unmoor.model.snapshot import View
 
-_KINDS = {kind: kind for kind in ("node", "pod", "provisioner", "disruption")} | {
+_KIND_ALIASES = {kind: kind for kind in ("node", "pod", "provisioner", "disruption")} | {
     "no": "node",
     "po": "pod",
     "nodepool": "provisioner",
     "nodegroup": "provisioner",
 }
-"""What may be typed, and the module of ``lifecycle.explaining`` that answers."""
-COMPARED_MAX = 5_000
-"""Among so many names a misspelt one is looked for."""
+"""Maps each accepted spelling to the name of the module that explains that kind."""
+MAX_SUGGESTION_CANDIDATES = 5_000
+"""Caps the names that are compared with a misspelled one."""
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor explain node/ip-10-0-1-17",
         "unmoor explain pod/shop/cart-0 --from cluster.json.gz",
@@ -48,9 +45,9 @@ COMPARED_MAX = 5_000
 @output_option
 def explain(
     target: tuple[str, ...],
-    source: Source,
+    source: SourceOptions,
     edits: tuple[str, ...],
-    overrides: Overrides,
+    overrides: ShutdownOverrides,
     output: str,
 ) -> None:
     """Say why a node stays or goes, or why a pod has no place. Changes nothing.
@@ -65,54 +62,64 @@ def explain(
     """
     from unmoor.app import report_text  # noqa: PLC0415 - heavy
     from unmoor.app.survey.assembly import without_gc  # noqa: PLC0415
-    from unmoor.lifecycle.explaining.vocabulary import translated  # noqa: PLC0415
+    from unmoor.lifecycle.explaining.vocabulary import translate_report  # noqa: PLC0415
 
     if target == ("shutdown",):
         raise click.UsageError("write shutdown node/NAME; `unmoor check` finds nodes that are down")
-    typed, *parts = "/".join(target).split("/")
-    if is_shutdown := typed == "shutdown":
-        typed, *parts = parts if len(parts) > 1 else ["node", *parts]
+    kind_arg, *parts = "/".join(target).split("/")
+    if is_shutdown := kind_arg == "shutdown":
+        kind_arg, *parts = parts if len(parts) > 1 else ["node", *parts]
     elif overrides.config is not None or overrides.limit_s is not None:
         raise click.UsageError("the shutdown options are for: unmoor explain shutdown node/NAME")
-    kind = _KINDS.get(typed.lower().removesuffix("s"))
+    kind = _KIND_ALIASES.get(kind_arg.lower().removesuffix("s"))
     is_named = all(parts) and 1 <= len(parts) <= 1 + (kind == "pod")
     if kind is None or not is_named or (is_shutdown and kind != "node"):
         raise click.UsageError(
             f"cannot explain {' '.join(target)!r}: write node/NAME, pod/NAMESPACE/NAME, "
             "provisioner/NAME, nodepool/NAME, disruption/NAME or shutdown node/NAME"
         )
-    topic, more = ("shutdown", [overrides]) if is_shutdown else (kind, [])
+    topic, extra_args = ("shutdown", [overrides]) if is_shutdown else (kind, [])
     module = importlib.import_module(f"unmoor.lifecycle.explaining.{topic}")
     with without_gc():
-        survey = read_survey(source, edits=edits)
-        view, moment = survey.store, survey.moment
-        subject = _find(view, kind, typed, parts, survey.warnings())
-        found = translated(view, module.explain(view, moment, subject, *more))
-        report_text.show(survey, output, found, report_text.of_explanation(found, moment.wall))
-        gc.freeze()  # or the next collection would go through all of it, just before the exit
+        snapshot = read_snapshot(source, edits=edits)
+        view, moment = snapshot.store, snapshot.moment
+        subject = _resolve_object(view, kind, kind_arg, parts, snapshot.warnings())
+        explanation = translate_report(view, module.explain(view, moment, subject, *extra_args))
+        report_text.print_report(
+            snapshot, output, explanation, report_text.format_explanation(explanation, moment.wall)
+        )
+        gc.freeze()  # avoids a full collection just before exit
 
 
-def _find(view: View, kind: str, typed: str, parts: list[str], warnings: list[str]) -> object:
+def _resolve_object(
+    view: View, kind: str, kind_arg: str, parts: list[str], warnings: list[str]
+) -> object:
     from unmoor.model.kinds import KINDS  # noqa: PLC0415 - heavy
-    from unmoor.model.wording import named  # noqa: PLC0415
+    from unmoor.model.wording import format_names  # noqa: PLC0415
 
-    resource, wanted = KINDS[kind.capitalize()], "/".join(parts)
-    namespace, _, name = wanted.rpartition("/")
+    resource, full_name = KINDS[kind.capitalize()], "/".join(parts)
+    namespace, _, name = full_name.rpartition("/")
     if kind == "pod" and not namespace:
-        keys = (*view.all(resource), *view.broken(resource))
+        keys = (*view.all(resource), *view.decode_errors(resource))
         namespaces = sorted({key[0] for key in keys if key[1] == name})
         if len(namespaces) > 1:
-            choices = tuple(f"pod/{one}/{name}" for one in namespaces)
-            raise Failure(f"several pods are called {name}; write one of {named(choices)}")
+            choices = tuple(f"pod/{candidate}/{name}" for candidate in namespaces)
+            raise Failure(f"several pods are called {name}; write one of {format_names(choices)}")
         namespace = next(iter(namespaces), "")
-    # A NodePool that shares its name with a Provisioner is read under a longer one.
-    if typed.lower().startswith("nodepool") and (pool := view.provisioner(f"{name}.nodepool")):
+    # A NodePool with the same name as a Provisioner is stored as NAME.nodepool.
+    if kind_arg.lower().startswith("nodepool") and (pool := view.provisioner(f"{name}.nodepool")):
         return pool
-    if (found := view.get(resource, name, namespace)) is not None:
-        return found
-    if problem := view.broken(resource).get((namespace, name)):
-        raise Failure(f"{typed}/{wanted} cannot be read: {problem}")
-    known = sorted("/".join(filter(None, key)) for key in view.all(resource))
-    close = [one for one in known if name in one] or get_close_matches(wanted, known[:COMPARED_MAX])
-    hint = f"did you mean {named((*close,))}?" if close else f"found: {named((*known,)) or 'none'}"
-    raise Failure(f"there is no {typed}/{wanted}; {hint}", warnings)
+    if (obj := view.get(resource, name, namespace)) is not None:
+        return obj
+    if problem := view.decode_errors(resource).get((namespace, name)):
+        raise Failure(f"{kind_arg}/{full_name} cannot be read: {problem}")
+    all_names = sorted("/".join(filter(None, key)) for key in view.all(resource))
+    suggestions = [candidate for candidate in all_names if name in candidate] or get_close_matches(
+        full_name, all_names[:MAX_SUGGESTION_CANDIDATES]
+    )
+    hint = (
+        f"did you mean {format_names((*suggestions,))}?"
+        if suggestions
+        else f"found: {format_names((*all_names,)) or 'none'}"
+    )
+    raise Failure(f"there is no {kind_arg}/{full_name}; {hint}", warnings)

@@ -6,7 +6,7 @@ import re
 
 import click
 
-from unmoor.app.cli.command import EXIT_CODES, Command, output_option, print_json, print_yaml
+from unmoor.app.cli.command import EXIT_CODES, CliCommand, output_option, print_json, print_yaml
 from unmoor.cloud.aws.infra import CLUSTER_NAME_PATTERN, build_template
 
 
@@ -28,7 +28,7 @@ def _check_cluster_name(_context: click.Context, _option: click.Parameter, name:
 
 
 @infra.command(
-    cls=Command,
+    cls=CliCommand,
     short_help="A CloudFormation template for an EKS cluster.",
     examples=(
         "unmoor infra aws --cluster-name shop > unmoor.yaml",

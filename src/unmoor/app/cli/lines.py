@@ -1,7 +1,4 @@
-"""How does a line of a story look? The same in every command that tells one.
-
-Must not: know what is told.
-"""
+"""Formats timeline entries for ``unmoor demo`` and ``unmoor sim up``."""
 
 from __future__ import annotations
 
@@ -12,25 +9,25 @@ from rich.text import Text
 if TYPE_CHECKING:
     from rich.console import Console
 
-    from unmoor.app.narrator import Line
+    from unmoor.app.narrator import TimelineEntry
 
 STYLES = {"you": "bold magenta", "unmoor": "cyan", "cluster": "dim", "fault": "bold red"}
-WARNING = "yellow"
+WARNING_STYLE = "yellow"
 
 
-def show(console: Console, line: Line) -> None:
-    """Print ``minute:second  who  what``; nothing in it is markup.
+def print_entry(console: Console, entry: TimelineEntry) -> None:
+    """Print ``minute:second  actor  text``, without interpreting markup.
 
-    What was before the story begins has a minus.
+    Entries from before the start have a negative time.
     """
-    minutes, seconds = divmod(abs(line.at_s), 60)
-    stamp = f"{'-' * (line.at_s < 0)}{minutes:.0f}:{seconds:04.1f}"
+    minutes, seconds = divmod(abs(entry.at_s), 60)
+    timestamp = f"{'-' * (entry.at_s < 0)}{minutes:.0f}:{seconds:04.1f}"
     console.print(
         Text.assemble(
-            (f"{stamp:>8}", "dim"),
+            (f"{timestamp:>8}", "dim"),
             "  ",
-            (f"{line.who:<8}", STYLES[line.who]),
-            (line.text, WARNING if line.is_warning else ""),
+            (f"{entry.actor:<8}", STYLES[entry.actor]),
+            (entry.text, WARNING_STYLE if entry.is_warning else ""),
         ),
         soft_wrap=True,
     )

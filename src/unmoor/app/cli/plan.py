@@ -1,7 +1,4 @@
-"""``unmoor plan``: what would be removed, in which order, what it saves, and why not more.
-
-Must not: write to a cluster, or decide anything (``lifecycle.planning``).
-"""
+"""``unmoor plan``: shows the nodes to remove, their order, the savings and the blockers."""
 
 from __future__ import annotations
 
@@ -13,21 +10,27 @@ from typing import Any, NamedTuple
 import click
 import msgspec
 
-from unmoor.app.cli.command import DURATION, Command, F
-from unmoor.app.cli.source import Source, read_survey, set_option, source_options, status_line
-from unmoor.app.survey import Survey, pool_edits
+from unmoor.app.cli.command import DURATION, CliCommand, F
+from unmoor.app.cli.source import (
+    SourceOptions,
+    read_snapshot,
+    set_option,
+    source_options,
+    status_line,
+)
+from unmoor.app.survey import ClusterSnapshot, pool_edits
 from unmoor.app.survey.assembly import controller_note, with_rare_gc, without_gc
 from unmoor.lifecycle.planning import document, report, what_if
 from unmoor.lifecycle.planning.digest import with_digest
 from unmoor.lifecycle.planning.projection import Projection
-from unmoor.lifecycle.planning.sequence import WAIT_S, Scope
+from unmoor.lifecycle.planning.sequence import DEFAULT_WAIT_S, PlanScope
 from unmoor.model import kinds
 from unmoor.model.duration import format_duration
 from unmoor.policy.methods import METHODS
 
 
-class _Asked(NamedTuple):
-    """The options that say what to plan."""
+class _PlanOptions(NamedTuple):
+    """The options that select what to plan."""
 
     steps: int | None
     methods: tuple[str, ...]
@@ -41,14 +44,14 @@ class _Asked(NamedTuple):
     at: str
 
 
-def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F]:
+def _repeatable_option(flag: str, name: str, metavar: str, description: str) -> Callable[[F], F]:
     return click.option(
-        flag, name, multiple=True, metavar=metavar, help=f"{words} May be repeated."
+        flag, name, multiple=True, metavar=metavar, help=f"{description} May be repeated."
     )
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor plan",
         "unmoor plan --cloud aws",
@@ -68,19 +71,19 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
 @click.option(
     "--method",
     "methods",
-    type=click.Choice([str(row.method) for row in METHODS]),
+    type=click.Choice([str(spec.method) for spec in METHODS]),
     multiple=True,
     help="Plan this method only. May be repeated.",
 )
-@_repeated(
+@_repeatable_option(
     "--provisioner", "provisioners", "NAME", "Remove nodes of this Provisioner or pool only."
 )
-@_repeated("--node", "nodes", "NAME", "Remove this node only.")
+@_repeatable_option("--node", "nodes", "NAME", "Remove this node only.")
 @click.option(
     "--wait",
     "wait_s",
     type=DURATION,
-    default=format_duration(WAIT_S),
+    default=format_duration(DEFAULT_WAIT_S),
     show_default=True,
     help="Plan on through idle times up to this: an empty node's TTL, consolidateAfter, or the "
     "half hour in which moved workloads are left alone.",
@@ -91,10 +94,10 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
     help="Plan again without each blocker, for the exact saving that its what-if shows. Slower.",
 )
 @set_option
-@_repeated(
+@_repeatable_option(
     "--delete", "deletions", "KIND/NAME", "What if node/X, pod/NS/X or pdb/NS/X were deleted?"
 )
-@_repeated("--image", "images", "[TEMPLATE=]IMAGE", "What would roll for this new image?")
+@_repeatable_option("--image", "images", "[TEMPLATE=]IMAGE", "What would roll for this new image?")
 @click.option(
     "--at", default="", metavar="TIME", help="What if it were later? RFC 3339, +36h or +2d."
 )
@@ -107,98 +110,108 @@ def _repeated(flag: str, name: str, metavar: str, words: str) -> Callable[[F], F
     show_default=True,
     help="How to print the plan; html is one page that needs no network.",
 )
-def plan(source: Source, output: str, *, verbose: bool, **given: Any) -> None:
+def plan(source: SourceOptions, output: str, *, verbose: bool, **kwargs: Any) -> None:
     """Say which nodes would go, what that saves, and why not more.
 
     It reads a live cluster or a dump and changes nothing. The first command is what `unmoor run`
     would do now. Later ones are estimates, since the cluster's scheduler places the moved pods.
     """
     with without_gc():
-        survey = read_survey(source)
-        gc.freeze()  # what was read stays until the end: no collection need go through it
+        snapshot = read_snapshot(source)
+        gc.freeze()  # the snapshot lives until exit, so keep it out of collections
     with with_rare_gc():
-        found = _planned(survey, _Asked(**given))
+        result = _build_plan(snapshot, _PlanOptions(**kwargs))
     if output == "json":
-        click.echo(msgspec.json.encode(with_digest(found)))
+        click.echo(msgspec.json.encode(with_digest(result)))
     elif output == "html":
         from unmoor.app.plan_view import page  # noqa: PLC0415 - only for this output
 
-        click.echo(page.render(found).encode())
+        click.echo(page.render_page(result).encode())
     else:
         from unmoor.app.plan_view import terminal  # noqa: PLC0415 - rich is slow to import
 
-        terminal.show(found, is_verbose=verbose)
+        terminal.print_plan(result, is_verbose=verbose)
 
 
 @contextmanager
-def _option(flag: str) -> Iterator[None]:
+def _as_bad_parameter(flag: str) -> Iterator[None]:
     try:
         yield
     except what_if.WhatIfError as error:
         raise click.BadParameter(str(error), param_hint=flag) from None
 
 
-def _planned(survey: Survey, asked: _Asked) -> document.Plan:
-    world = Projection(survey.store, survey.moment)
-    with _option("--set"):
-        pool_edits.set_fields(world, survey, asked.edits)
-    with _option("--image"):
-        warnings = [line for one in asked.images for line in what_if.set_image(world, one)]
-    scope = _scope(world, asked)
-    if asked.at:
-        with _option("--at"):
-            what_if.go_to(world, asked.at)
-    with status_line() as show:
-        found = report.plan_of(world, world.moment, scope, show, _unedited(survey, asked))
-    notes = pool_edits.notes_after(survey, world)
-    needless = controller_note(survey.controller)  # the plan has a field for that
-    kept = tuple(line for line in notes if line != needless)
-    about_input = msgspec.structs.replace(survey, notes=kept).warnings()
+def _build_plan(snapshot: ClusterSnapshot, options: _PlanOptions) -> document.PlanDocument:
+    projection = Projection(snapshot.store, snapshot.moment)
+    with _as_bad_parameter("--set"):
+        pool_edits.set_fields(projection, snapshot, options.edits)
+    with _as_bad_parameter("--image"):
+        warnings = [
+            line for image in options.images for line in what_if.set_image(projection, image)
+        ]
+    scope = _build_scope(projection, options)
+    if options.at:
+        with _as_bad_parameter("--at"):
+            what_if.advance_to(projection, options.at)
+    with status_line() as progress:
+        result = report.build_plan(
+            projection, projection.moment, scope, progress, _baseline_projection(snapshot, options)
+        )
+    notes = pool_edits.remaining_notes(snapshot, projection)
+    redundant_note = controller_note(snapshot.controller)  # the plan has its own field for this
+    kept = tuple(line for line in notes if line != redundant_note)
+    input_warnings = msgspec.structs.replace(snapshot, notes=kept).warnings()
     edits = {
-        "set": asked.edits,
-        "delete": asked.deletions,
-        "image": asked.images,
-        "at": (asked.at,),
+        "set": options.edits,
+        "delete": options.deletions,
+        "image": options.images,
+        "at": (options.at,),
     }
     return msgspec.structs.replace(
-        found,
-        what_if=tuple(f"--{flag} {one}" for flag, some in edits.items() for one in some if one),
-        source=survey.source,
-        controller=str(survey.controller),
-        prices=survey.prices,
-        substitute_price_region=survey.substitute_price_region or msgspec.UNSET,
-        is_safe=survey.is_safe,
-        warnings=(*about_input, *warnings, *found.warnings),
+        result,
+        what_if=tuple(
+            f"--{flag} {value}" for flag, values in edits.items() for value in values if value
+        ),
+        source=snapshot.source,
+        controller=str(snapshot.controller),
+        prices=snapshot.prices,
+        substitute_price_region=snapshot.substitute_price_region or msgspec.UNSET,
+        is_safe=snapshot.is_safe,
+        warnings=(*input_warnings, *warnings, *result.warnings),
         left_out=tuple(
-            document.LeftOut(one.file, one.position, one.object, one.problem)
-            for one in survey.left_out
+            document.PlanIgnoredInput(
+                skipped.file, skipped.position, skipped.object, skipped.problem
+            )
+            for skipped in snapshot.left_out
         ),
     )
 
 
-def _unedited(survey: Survey, asked: _Asked) -> Projection | None:
-    if not (asked.edits or asked.deletions or asked.images):
+def _baseline_projection(snapshot: ClusterSnapshot, options: _PlanOptions) -> Projection | None:
+    if not (options.edits or options.deletions or options.images):
         return None
-    world = Projection(survey.store, survey.moment)
-    if asked.at:
-        what_if.go_to(world, asked.at)
-    return world
+    projection = Projection(snapshot.store, snapshot.moment)
+    if options.at:
+        what_if.advance_to(projection, options.at)
+    return projection
 
 
-def _scope(world: Projection, asked: _Asked) -> Scope:
-    def named(resource: kinds.Resource[Any], given: tuple[str, ...]) -> frozenset[str]:
-        what, known = resource.kind.lower(), {name for _, name in world.all(resource)}
-        with _option(f"--{what}"):
-            return frozenset(what_if.one_of(what, one.rpartition("/")[2], known) for one in given)
+def _build_scope(projection: Projection, options: _PlanOptions) -> PlanScope:
+    def resolve_names(resource: kinds.Resource[Any], args: tuple[str, ...]) -> frozenset[str]:
+        kind, existing = resource.kind.lower(), {name for _, name in projection.all(resource)}
+        with _as_bad_parameter(f"--{kind}"):
+            return frozenset(
+                what_if.require_choice(kind, arg.rpartition("/")[2], existing) for arg in args
+            )
 
-    with _option("--delete"):
-        deleted = what_if.delete(world, asked.deletions)
-    return Scope(
-        steps=asked.steps,
-        methods=frozenset(asked.methods),
-        provisioners=named(kinds.PROVISIONERS, asked.provisioners),
-        nodes=named(kinds.NODES, asked.nodes),
-        wait_s=asked.wait_s,
+    with _as_bad_parameter("--delete"):
+        deleted = what_if.delete_objects(projection, options.deletions)
+    return PlanScope(
+        steps=options.steps,
+        methods=frozenset(options.methods),
+        provisioners=resolve_names(kinds.PROVISIONERS, options.provisioners),
+        nodes=resolve_names(kinds.NODES, options.nodes),
+        wait_s=options.wait_s,
         deleted=deleted,
-        prices_all=asked.all_blockers,
+        price_all_blockers=options.all_blockers,
     )

@@ -1,7 +1,4 @@
-"""``unmoor rescue``: free the pods and volumes of a node that is powered off.
-
-Must not: make a check itself (``lifecycle.shutdown.rescue``).
-"""
+"""``unmoor rescue``: frees the pods and volumes of a powered-off node."""
 
 from __future__ import annotations
 
@@ -14,21 +11,21 @@ import msgspec
 
 from unmoor.app.cli.command import (
     DURATION,
-    Command,
+    CliCommand,
     Failure,
     cluster_options,
     fencing_option,
-    node_name,
     output_option,
+    parse_node_name,
     print_json,
 )
 
 if TYPE_CHECKING:
-    from unmoor.app.rescuing import Rescue
-    from unmoor.lifecycle.shutdown.rescue import Check
+    from unmoor.app.rescuing import RescueRunner
+    from unmoor.lifecycle.shutdown.rescue import RescueCheck
     from unmoor.runtime.ports import Fencing
 
-_ENDINGS = {
+_FINAL_MESSAGES = {
     "tainting": "node/{0} would be tainted; nothing was written",
     "moving": "node/{0} is tainted, and its pods have not all moved; nothing was written",
     "moved": "the pods have moved; when the node is back: unmoor rescue node/{0} --remove-taint",
@@ -38,8 +35,8 @@ _ENDINGS = {
 }
 
 
-class Choice(msgspec.Struct, frozen=True, kw_only=True):
-    """What a person chose."""
+class RescueOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The command-line options of ``unmoor rescue``."""
 
     node: str
     kubeconfig: str
@@ -54,7 +51,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor rescue node/worker-1 --fencing exec:/usr/local/bin/power-state",
         "unmoor rescue node/worker-1 --cloud simulated --dry-run",
@@ -95,7 +92,7 @@ class Choice(msgspec.Struct, frozen=True, kw_only=True):
 @click.option("--dry-run", is_flag=True, help="Make the checks. Nothing is written.")
 @cluster_options
 @output_option
-def rescue(node: str, **chosen: Any) -> None:
+def rescue(node: str, **kwargs: Any) -> None:
     """Free the pods and volumes of a node that is powered off, with the out-of-service taint.
 
     Checks that the node is not Ready, that its kubelet is silent, and that the cloud or a fencing
@@ -110,60 +107,64 @@ def rescue(node: str, **chosen: Any) -> None:
     """
     from unmoor.app import logs  # noqa: PLC0415 - heavy
 
-    logs.configure(level="error", form="text")
-    choice = Choice(node=node_name(node), **chosen)
-    may_ask = choice.output == "text" and not choice.dry_run and sys.stdin.isatty()
-    if _once(choice) == "recovered" and may_ask and click.confirm("Remove it now?"):
-        _once(msgspec.structs.replace(choice, remove_taint=True))
+    logs.configure_logging(level="error", log_format="text")
+    options = RescueOptions(node=parse_node_name(node), **kwargs)
+    can_prompt = options.output == "text" and not options.dry_run and sys.stdin.isatty()
+    if _run_once(options) == "recovered" and can_prompt and click.confirm("Remove it now?"):
+        _run_once(msgspec.structs.replace(options, remove_taint=True))
 
 
-def _once(choice: Choice) -> str:
+def _run_once(options: RescueOptions) -> str:
     from unmoor.app import stopping  # noqa: PLC0415
 
-    done = asyncio.run(stopping.until_stopped(_run(choice)))
-    if done is None:
+    runner = asyncio.run(stopping.run_until_signal(_run(options)))
+    if runner is None:
         raise Failure("interrupted: a taint that was set stays; run the same command to go on")
-    if done.state == "refused":
-        why = next(one.detail for one in done.checks.values() if one.result == "failed")
-        raise Failure(f"node/{choice.node}: refused: {why}")
-    if choice.output == "text":
-        click.echo(_ENDINGS[done.state].format(choice.node))
-    return done.state
+    if runner.state == "refused":
+        reason = next(check.detail for check in runner.checks.values() if check.result == "failed")
+        raise Failure(f"node/{options.node}: refused: {reason}")
+    if options.output == "text":
+        click.echo(_FINAL_MESSAGES[runner.state].format(options.node))
+    return runner.state
 
 
-async def _run(choice: Choice) -> Rescue:
-    from unmoor.app.cluster import connected  # noqa: PLC0415
-    from unmoor.app.rescuing import Ports, Rescue  # noqa: PLC0415
+async def _run(options: RescueOptions) -> RescueRunner:
+    from unmoor.app.cluster import connect  # noqa: PLC0415
+    from unmoor.app.rescuing import RescuePorts, RescueRunner  # noqa: PLC0415
     from unmoor.cloud.simulated import SimulatedCloud  # noqa: PLC0415
-    from unmoor.lifecycle.shutdown.rescue import Request  # noqa: PLC0415
+    from unmoor.lifecycle.shutdown.rescue import RescueRequest  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
-    def show(news: Check | str) -> None:
-        if isinstance(news, str):
-            line = f"{'note':<8} {news}"
-        elif news.result == "failed":  # the error that follows says why
-            line = f"{news.result:<8} {news.name}"
+    def print_progress(update: RescueCheck | str) -> None:
+        if isinstance(update, str):
+            line = f"{'note':<8} {update}"
+        elif update.result == "failed":  # the error that follows has the details
+            line = f"{update.result:<8} {update.name}"
         else:
-            line = f"{news.result:<8} {news.name:<17} {news.detail}"
-        click.echo(line, err=choice.output == "json")
+            line = f"{update.result:<8} {update.name:<17} {update.detail}"
+        click.echo(line, err=options.output == "json")
 
     clock = SystemClock()
-    async with connected(choice.kubeconfig, choice.context, clock) as api:
-        cloud = SimulatedCloud(api) if choice.cloud == "simulated" else None
-        run = Rescue(Ports(api, clock, cloud, choice.fencing), choice.node, show)
-        request = Request(effect=choice.effect, removes_taint=choice.remove_taint)
+    async with connect(options.kubeconfig, options.context, clock) as api:
+        cloud = SimulatedCloud(api) if options.cloud == "simulated" else None
+        runner = RescueRunner(
+            RescuePorts(api, clock, cloud, options.fencing), options.node, print_progress
+        )
+        request = RescueRequest(effect=options.effect, removes_taint=options.remove_taint)
         try:
-            async with asyncio.timeout(choice.timeout_s or None):
-                await run.run(request, dry_run=choice.dry_run)
+            async with asyncio.timeout(options.timeout_s or None):
+                await runner.run(request, dry_run=options.dry_run)
         except TimeoutError:
-            waits = [f"{c.name}: {c.detail}" for c in run.checks.values() if c.result == "waiting"]
+            waits = [
+                f"{c.name}: {c.detail}" for c in runner.checks.values() if c.result == "waiting"
+            ]
             raise Failure(
-                f"node/{choice.node}: still {run.state} after {choice.timeout_s:g} s",
-                (*waits, *run.notes, "run the same command to go on"),
+                f"node/{options.node}: still {runner.state} after {options.timeout_s:g} s",
+                (*waits, *runner.notes, "run the same command to go on"),
             ) from None
         finally:
-            if choice.output == "json" and run.checks:
-                checks = msgspec.to_builtins(list(run.checks.values()))
-                summary = {"node": run.node, "state": run.state, "dry_run": choice.dry_run}
-                print_json({**summary, "checks": checks, "notes": run.notes})
-    return run
+            if options.output == "json" and runner.checks:
+                checks = msgspec.to_builtins(list(runner.checks.values()))
+                summary = {"node": runner.node, "state": runner.state, "dry_run": options.dry_run}
+                print_json({**summary, "checks": checks, "notes": runner.notes})
+    return runner

@@ -1,7 +1,4 @@
-"""``unmoor run``: the controller as a process, in a pod or on a laptop.
-
-Must not: assemble anything itself (``app.process``).
-"""
+"""``unmoor run``: runs the controller, in a pod or locally."""
 
 from __future__ import annotations
 
@@ -15,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from unmoor.app.cli.command import (
-    Command,
+    CliCommand,
     Failure,
     cluster_options,
     fencing_option,
@@ -28,36 +25,35 @@ from unmoor.model.names import MANAGED_BY
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
-    from unmoor.app.web import Bound
+    from unmoor.app.web import BoundPorts
     from unmoor.cloud.plugins import CloudFactory
     from unmoor.model.prices import PriceBook
 
 PORT = click.IntRange(0, 65535)
-PLACEHOLDER = "CHANGE-ME"
-"""The cluster name in the files of ``deploy/``, until somebody has put theirs there."""
+CLUSTER_NAME_PLACEHOLDER = "CHANGE-ME"
+"""The cluster name in the manifests in ``deploy/``, which users must replace."""
 
 OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
 
 
-def object_name(_context: click.Context, _option: click.Parameter, given: str) -> str:
-    """Refuse at once what no object can be called: it would be waited for in vain."""
-    if not OBJECT_NAME.fullmatch(given):
-        raise click.BadParameter(f"{given!r} is no name: use a-z, 0-9, '-' and '.'")
-    return given
+def validate_object_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
+    """Reject an invalid object name early; the controller would wait for it forever."""
+    if not OBJECT_NAME.fullmatch(value):
+        raise click.BadParameter(f"{value!r} is no name: use a-z, 0-9, '-' and '.'")
+    return value
 
 
-def _cluster_name(_context: click.Context, _option: click.Parameter, given: str) -> str:
-    """Refuse the name that stands in ``deploy/`` for a name."""
-    if given == PLACEHOLDER:
+def _validate_cluster_name(_context: click.Context, _option: click.Parameter, value: str) -> str:
+    if value == CLUSTER_NAME_PLACEHOLDER:
         raise click.BadParameter(
-            f"{given} stands for the name of your cluster: put the name there that your Machines "
+            f"{value} stands for the name of your cluster: put the name there that your Machines "
             f"are annotated with ({MANAGED_BY})"
         )
-    return given
+    return value
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor run --cluster-name shop",
         "unmoor run --cluster-name shop --cloud aws",
@@ -81,7 +77,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
 @click.option(
     "--cluster-name",
     default="",
-    callback=_cluster_name,
+    callback=_validate_cluster_name,
     metavar="NAME",
     help="Whose machines are ours: those annotated unmoor.dev/managed-by with this name. By "
     "default aws.clusterName of the settings.",
@@ -89,14 +85,14 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
 @click.option(
     "--namespace",
     default=NAMESPACE,
-    callback=object_name,
+    callback=validate_object_name,
     show_default=True,
     help="Where the settings and the lease are.",
 )
 @click.option(
     "--settings-name",
     default=CONFIG_MAP_NAME,
-    callback=object_name,
+    callback=validate_object_name,
     show_default=True,
     metavar="NAME",
     help="The ConfigMap with the settings.",
@@ -109,7 +105,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
 )
 @click.option(
     "--address",
-    default="0.0.0.0",  # noqa: S104 - a kubelet and a Prometheus ask from outside
+    default="0.0.0.0",  # noqa: S104  # probes and scrapes come from outside the pod
     show_default=True,
     help="Where to listen; :: for IPv6.",
 )
@@ -140,40 +136,40 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, given: str)
     help="Our name in the lease, different for each instance; by default host name and process.",
 )
 @output_option
-def run(output: str, log_level: str, log_format: str, **chosen: Any) -> None:
+def run(output: str, log_level: str, log_format: str, **kwargs: Any) -> None:
     """Run the controller until SIGTERM or SIGINT; one more, a second later, ends it at once.
 
     Prints the served ports on stdout and logs to stderr.
     """
     from unmoor.app import logs, process, stopping, web  # noqa: PLC0415 - heavy
 
-    logs.configure(level=log_level, form=log_format)
-    prices, keeps_rest = chosen.pop("prices"), chosen.pop("keep_rest")
-    provider = _provider(chosen["cloud"])
-    price_book, about_prices = _price_book(chosen["cloud"], prices, keeps_rest=keeps_rest)
+    logs.configure_logging(level=log_level, log_format=log_format)
+    prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
+    provider = _load_provider(kwargs["cloud"])
+    price_book, price_warning = _load_price_book(kwargs["cloud"], prices, keep_rest=keep_rest)
     options = process.RunOptions(
         provider=provider,
         price_book=price_book,
-        about_prices=about_prices,
-        has_lease=not chosen.pop("no_leader_election"),
-        identity=chosen.pop("identity") or _identity(),
-        **chosen,
+        price_warning=price_warning,
+        has_lease=not kwargs.pop("no_leader_election"),
+        identity=kwargs.pop("identity") or _default_identity(),
+        **kwargs,
     )
     try:
-        asyncio.run(stopping.until_stopped(process.run(options, partial(print_ports, output))))
-    except web.PortTaken as error:
+        asyncio.run(stopping.run_until_signal(process.run(options, partial(print_ports, output))))
+    except web.ListenError as error:
         raise Failure(str(error)) from None
 
 
-def print_ports(output: str, bound: Bound) -> None:
-    """Say on stdout which ports are served."""
+def print_ports(output: str, bound: BoundPorts) -> None:
+    """Print the bound ports to stdout."""
     if output == "json":
         print_json({"metrics_port": bound.metrics_port, "health_port": bound.health_port})
     else:
         click.echo(f"metrics on port {bound.metrics_port}, health on {bound.health_port}")
 
 
-def _provider(cloud: str) -> CloudFactory | None:
+def _load_provider(cloud: str) -> CloudFactory | None:
     from unmoor.cloud import fencing, plugins  # noqa: PLC0415 - heavy
 
     try:
@@ -182,25 +178,27 @@ def _provider(cloud: str) -> CloudFactory | None:
         raise click.BadParameter(str(error), param_hint="'--cloud'") from None
 
 
-def _price_book(cloud: str, prices: str, *, keeps_rest: bool) -> tuple[PriceBook | None, str]:
+def _load_price_book(cloud: str, prices: str, *, keep_rest: bool) -> tuple[PriceBook | None, str]:
     """Return the prices that replace the provider's, and a warning about unused entries."""
-    from unmoor.app import price_books  # noqa: PLC0415 - reads the catalogue
-    from unmoor.model.prices import own  # noqa: PLC0415
+    from unmoor.app import price_books  # noqa: PLC0415  # loads the catalog
+    from unmoor.model.prices import identity_book  # noqa: PLC0415
 
     if cloud == "simulated":
-        book = price_books.book_of(prices, keeps_rest=keeps_rest)
+        book = price_books.load_price_book(prices, keep_rest=keep_rest)
         return book, price_books.describe_unused(book, prices)
-    if not (prices or keeps_rest):
+    if not (prices or keep_rest):
         return None, ""
     if cloud == "none":
         raise click.UsageError(
             "--prices and --keep-rest are about a cloud, and there is none: add --cloud simulated, "
             "or leave them out"
         )
-    return price_books.book_of(prices, keeps_rest=keeps_rest, base=own(f"{cloud} prices")), ""
+    return price_books.load_price_book(
+        prices, keep_rest=keep_rest, base=identity_book(f"{cloud} prices")
+    ), ""
 
 
-def _identity() -> str:
-    """In a pod the host name is the pod's: a restarted container takes its lease up again."""
+def _default_identity() -> str:
+    """In a pod, use the pod name, so that a restarted container regains its lease."""
     host = socket.gethostname()
     return host if "KUBERNETES_SERVICE_HOST" in os.environ else f"{host}-{os.getpid()}"

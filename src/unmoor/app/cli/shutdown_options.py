@@ -1,7 +1,4 @@
-"""The shutdown configuration on the command line, for ``agent``, ``explain`` and ``check``.
-
-Must not: parse it (``app.agent.options``).
-"""
+"""Shutdown configuration flags shared by ``agent``, ``explain`` and ``check``."""
 
 from __future__ import annotations
 
@@ -57,7 +54,7 @@ _OPTIONS = (
         help="GracefulNodeShutdown and GracefulNodeShutdownBasedOnPodPriority; both default to on.",
     ),
 )
-_LIMIT = click.option(
+_LIMIT_OPTION = click.option(
     "--inhibit-delay-max",
     "limit_s",
     type=DURATION,
@@ -67,27 +64,27 @@ _LIMIT = click.option(
 
 
 def config_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the file and the flags, each as a parameter named as in ``ConfigOptions``."""
+    """Add the configuration flags, with parameter names that match ``ConfigOptions``."""
     for option in reversed(_OPTIONS):
         option(function)
     return function
 
 
 def override_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add them and logind's limit; the command receives one parameter, ``overrides``."""
+    """Add the configuration flags and logind's limit as one parameter, ``overrides``."""
 
     @functools.wraps(function)
-    def command(*args: Any, limit_s: float | None, **given: Any) -> Any:
-        from unmoor.app.agent.options import ConfigOptions, configuration  # noqa: PLC0415 - heavy
-        from unmoor.lifecycle.shutdown.preview import Overrides  # noqa: PLC0415
+    def command(*args: Any, limit_s: float | None, **kwargs: Any) -> Any:
+        from unmoor.app.agent.options import ConfigOptions, load_config  # noqa: PLC0415 - heavy
+        from unmoor.lifecycle.shutdown.preview import ShutdownOverrides  # noqa: PLC0415
 
-        typed = {name: given.pop(name) for name in ConfigOptions.__struct_fields__}
-        parsed = configuration(ConfigOptions(**typed))
+        flags = {name: kwargs.pop(name) for name in ConfigOptions.__struct_fields__}
+        parsed = load_config(ConfigOptions(**flags))
         if parsed.errors:
             raise Failure(parsed.errors[0], (*parsed.errors[1:], *parsed.warnings))
         for warning in parsed.warnings:
             click.echo(f"unmoor: {warning}", err=True)
-        overrides = Overrides(parsed.config if any(typed.values()) else None, limit_s)
-        return function(*args, overrides=overrides, **given)
+        overrides = ShutdownOverrides(parsed.config if any(flags.values()) else None, limit_s)
+        return function(*args, overrides=overrides, **kwargs)
 
-    return config_options(_LIMIT(command))
+    return config_options(_LIMIT_OPTION(command))

@@ -1,7 +1,4 @@
-"""``unmoor sim``: what does not exist, played for people and their tools.
-
-Must not: play anything itself (``app.playing``).
-"""
+"""``unmoor sim``: simulated clusters, nodes and instances."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ import click
 
 from unmoor.app.cli.command import (
     EXIT_CODES,
-    Command,
+    CliCommand,
     FiniteRange,
     cluster_options,
     output_option,
@@ -23,7 +20,7 @@ from unmoor.app.cli.sim_replay import replay
 from unmoor.app.cli.sim_up import up
 
 if TYPE_CHECKING:
-    from unmoor.app.playing import Event
+    from unmoor.app.playing import HollowNodeEvent
 
 
 @click.group(epilog=EXIT_CODES)
@@ -40,7 +37,7 @@ sim.add_command(replay)
 
 
 @sim.command(
-    cls=Command,
+    cls=CliCommand,
     short_help="Hollow kubelets, and the machines of the simulated cloud.",
     examples=(
         "unmoor sim nodes --kubeconfig ~/.kube/config",
@@ -66,21 +63,23 @@ def nodes(kubeconfig: str, context: str, speed: float, seed: int, output: str) -
     """
     from unmoor.app import logs, playing, stopping  # noqa: PLC0415 - heavy
 
-    logs.configure(level="warning", form="text")
-    options = playing.PlayOptions(kubeconfig=kubeconfig, context=context, speed=speed, seed=seed)
+    logs.configure_logging(level="warning", log_format="text")
+    options = playing.HollowNodeOptions(
+        kubeconfig=kubeconfig, context=context, speed=speed, seed=seed
+    )
 
-    def tell(event: Event) -> None:
+    def print_event(event: HollowNodeEvent) -> None:
         if output == "json":
             print_json(
                 {
                     "time": event.at.isoformat(),
                     "subject": event.subject,
                     "state": event.state,
-                    "about": event.about,
+                    "about": event.detail,
                 }
             )
         else:
-            about = f"  ({event.about})" if event.about else ""
-            click.echo(f"{event.at:%H:%M:%S} {event.subject} {event.state}{about}")
+            suffix = f"  ({event.detail})" if event.detail else ""
+            click.echo(f"{event.at:%H:%M:%S} {event.subject} {event.state}{suffix}")
 
-    asyncio.run(stopping.until_stopped(playing.play(options, tell)))
+    asyncio.run(stopping.run_until_signal(playing.run_hollow_nodes(options, print_event)))

@@ -1,7 +1,4 @@
-"""``unmoor sim cluster``: a made-up cluster as manifests, for ``unmoor sim up --load``.
-
-Must not: make anything up itself (``sim.clusters``).
-"""
+"""``unmoor sim cluster``: generates a cluster as manifests, for ``unmoor sim up --load``."""
 
 from __future__ import annotations
 
@@ -11,22 +8,22 @@ from typing import TYPE_CHECKING
 
 import click
 
-from unmoor.app.cli.command import Command, Failure, output_option, print_json, print_yaml
-from unmoor.model.wording import counted
+from unmoor.app.cli.command import CliCommand, Failure, output_option, print_json, print_yaml
+from unmoor.model.wording import pluralize
 
 if TYPE_CHECKING:
-    from unmoor.sim.clusters.mix import Kind, Mix
+    from unmoor.sim.clusters.mix import ClusterFeature, ClusterProfile
     from unmoor.sim.manifests import Manifest
 
 HELP = "help"
-SHARE_OF_ONLY = 0.3
-"""Of workloads or nodes, for each kind that is named."""
-NODES_MOST = 5000
-PODS_MOST = 100_000
+ONLY_KIND_SHARE = 0.3
+"""The share of workloads or nodes that gets each constraint named by ``--only``."""
+MAX_NODES = 5000
+MAX_PODS = 100_000
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     short_help="A made-up cluster, as manifests.",
     examples=(
         "unmoor sim cluster --nodes 100 --seed 7 -o json > cluster.json",
@@ -36,14 +33,14 @@ PODS_MOST = 100_000
 )
 @click.option(
     "--nodes",
-    type=click.IntRange(0, NODES_MOST),
+    type=click.IntRange(0, MAX_NODES),
     default=0,
     help="So many nodes. Machines on their way come on top, and may become nodes when it is "
     "loaded. 0: as many as the pods need, or 100.",
 )
 @click.option(
     "--pods",
-    type=click.IntRange(0, PODS_MOST),
+    type=click.IntRange(0, MAX_PODS),
     default=0,
     help="So many pods, those of DaemonSets aside. 0: as many as fill the nodes to a half.",
 )
@@ -68,71 +65,78 @@ def cluster(nodes: int, pods: int, seed: int, *, hard: bool, only: str | None, o
     from unmoor.sim.clusters import bodies, generator  # noqa: PLC0415
 
     if only == HELP:
-        _list_kinds()
+        _print_kinds()
         return
-    mix = _sized(_mix(seed, _kinds(only), is_hard=hard), nodes, pods)
+    profile = _apply_size(_build_profile(seed, _parse_kinds(only), is_hard=hard), nodes, pods)
     try:
-        objects = generator.generate(mix, ec2_types())
+        objects = generator.generate(profile, ec2_types())
     except ValueError as error:
         raise Failure(str(error)) from None
-    click.echo(f"unmoor: {_summary(objects)}", err=True)
-    made = bodies.as_list(objects)
+    click.echo(f"unmoor: {_summarize(objects)}", err=True)
+    object_list = bodies.as_list(objects)
     if output == "json":
-        print_json(made)
+        print_json(object_list)
     else:
-        print_yaml(made["items"])
+        print_yaml(object_list["items"])
 
 
-def _summary(objects: Sequence[Manifest]) -> str:
+def _summarize(objects: Sequence[Manifest]) -> str:
     kinds = Counter(ref.kind for ref, _ in objects)
-    coming = sum(
+    in_flight = sum(
         ref.kind == "Machine" and not (body.get("status") or {}).get("nodeName")
         for ref, body in objects
     )
-    made = f"{counted(kinds['Node'], 'node')} and {counted(kinds['Pod'], 'pod')} made up"
-    if not coming:
-        return made
-    return f"{made}; {counted(coming, 'Machine')} besides, that may become nodes when it is loaded"
+    summary = f"{pluralize(kinds['Node'], 'node')} and {pluralize(kinds['Pod'], 'pod')} made up"
+    if not in_flight:
+        return summary
+    return (
+        f"{summary}; {pluralize(in_flight, 'Machine')} besides, that may become nodes when it is "
+        "loaded"
+    )
 
 
-def _mix(seed: int, only: tuple[Kind, ...], *, is_hard: bool) -> Mix:
-    from unmoor.sim.clusters.mix import REALISTIC, Mix, hard  # noqa: PLC0415
+def _build_profile(seed: int, only: tuple[ClusterFeature, ...], *, is_hard: bool) -> ClusterProfile:
+    from unmoor.sim.clusters.mix import REALISTIC, ClusterProfile, hard_profile  # noqa: PLC0415
 
     if is_hard:
-        return hard(seed, *only)
-    return Mix(seed=seed, shares=dict.fromkeys(only, SHARE_OF_ONLY) if only else REALISTIC)
+        return hard_profile(seed, *only)
+    return ClusterProfile(
+        seed=seed, shares=dict.fromkeys(only, ONLY_KIND_SHARE) if only else REALISTIC
+    )
 
 
-def _sized(mix: Mix, nodes: int, pods: int) -> Mix:
+def _apply_size(profile: ClusterProfile, nodes: int, pods: int) -> ClusterProfile:
     from msgspec import structs  # noqa: PLC0415
 
-    given = {name: count for name, count in (("nodes", nodes), ("pods", pods)) if count}
-    return structs.replace(mix, **given)
+    sizes = {name: count for name, count in (("nodes", nodes), ("pods", pods)) if count}
+    return structs.replace(profile, **sizes)
 
 
-def _kinds(given: str | None) -> tuple[Kind, ...]:
+def _parse_kinds(value: str | None) -> tuple[ClusterFeature, ...]:
     from unmoor.model import names  # noqa: PLC0415
-    from unmoor.sim.clusters.mix import Kind  # noqa: PLC0415
+    from unmoor.sim.clusters.mix import ClusterFeature  # noqa: PLC0415
 
-    found = []
-    for word in (given or "").split(","):
-        name = word.strip()
+    selected = []
+    for item in (value or "").split(","):
+        name = item.strip()
         if not name:
             continue
         try:
-            found.append(Kind(name))
+            selected.append(ClusterFeature(name))
         except ValueError:
-            meant = names.nearest(name, tuple(Kind))
-            hint = f"write {meant}, or see" if meant else "see"
+            suggestion = names.closest_match(name, tuple(ClusterFeature))
+            hint = f"write {suggestion}, or see" if suggestion else "see"
             raise click.UsageError(
                 f"--only: {name!r} is no kind: {hint} `unmoor sim cluster --only {HELP}`"
             ) from None
-    return tuple(found)
+    return tuple(selected)
 
 
-def _list_kinds() -> None:
-    from unmoor.sim.clusters.mix import OF_NODES, Kind  # noqa: PLC0415
+def _print_kinds() -> None:
+    from unmoor.sim.clusters.mix import NODE_FEATURES, ClusterFeature  # noqa: PLC0415
 
-    for is_of_nodes, about in ((False, "Of workloads"), (True, "Of nodes")):
-        names = ", ".join(kind for kind in Kind if (kind in OF_NODES) == is_of_nodes)
-        click.echo(f"{about}: {names}")
+    for is_node_kind, title in ((False, "Of workloads"), (True, "Of nodes")):
+        names = ", ".join(
+            kind for kind in ClusterFeature if (kind in NODE_FEATURES) == is_node_kind
+        )
+        click.echo(f"{title}: {names}")

@@ -1,7 +1,4 @@
-"""``unmoor sim replay``: a dump, run by unmoor in virtual time.
-
-Must not: simulate anything itself (``app.replay``).
-"""
+"""``unmoor sim replay``: runs unmoor on a dump in virtual time."""
 
 from __future__ import annotations
 
@@ -12,29 +9,35 @@ from typing import TYPE_CHECKING, Any
 import click
 import msgspec
 
-from unmoor.app.cli.command import Command, Failure, FiniteRange, output_option, print_json
-from unmoor.app.cli.source import Source, read_survey, set_option, source_options, status_line
+from unmoor.app.cli.command import CliCommand, Failure, FiniteRange, output_option, print_json
+from unmoor.app.cli.source import (
+    SourceOptions,
+    read_snapshot,
+    set_option,
+    source_options,
+    status_line,
+)
 from unmoor.model import settings
-from unmoor.model.money import usd, usd_per_h
-from unmoor.model.wording import counted, named
+from unmoor.model.money import format_usd, format_usd_per_h
+from unmoor.model.wording import format_names, pluralize
 
 if TYPE_CHECKING:
-    from unmoor.app.replay.run import Report
+    from unmoor.app.replay.run import ReplayReport
 
-EXAMPLES_SHOWN = 3
+MAX_EXAMPLES_SHOWN = 3
 
 
-def _settings(_context: object, _option: object, given: tuple[str, ...]) -> dict[str, str]:
-    if wrong := [one for one in given if "=" not in one]:
-        raise click.BadParameter(f"{wrong[0]!r} is not KEY=VALUE")
-    found = dict(one.split("=", 1) for one in given)
-    if errors := settings.read(found)[1]:
+def _parse_settings(_context: object, _option: object, pairs: tuple[str, ...]) -> dict[str, str]:
+    if malformed := [pair for pair in pairs if "=" not in pair]:
+        raise click.BadParameter(f"{malformed[0]!r} is not KEY=VALUE")
+    overrides = dict(pair.split("=", 1) for pair in pairs)
+    if errors := settings.read(overrides)[1]:
         raise click.BadParameter(str(errors[0]))
-    return found
+    return overrides
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     short_help="Run unmoor on a copy of a cluster, in virtual time.",
     examples=(
         "unmoor sim replay --from cluster.json.gz --hours 2",
@@ -62,7 +65,7 @@ def _settings(_context: object, _option: object, given: tuple[str, ...]) -> dict
     "settings",
     multiple=True,
     metavar="KEY=VALUE",
-    callback=_settings,
+    callback=_parse_settings,
     help="Override a key of the settings ConfigMap. May be repeated.",
 )
 @set_option
@@ -71,7 +74,7 @@ def _settings(_context: object, _option: object, given: tuple[str, ...]) -> dict
 )
 @output_option
 def replay(
-    source: Source, edits: tuple[str, ...], expect: str, output: str, **scenario: Any
+    source: SourceOptions, edits: tuple[str, ...], expect: str, output: str, **scenario: Any
 ) -> None:
     """Bring a cluster up in memory, let unmoor run it, and report cost, moves and violated wishes.
 
@@ -80,38 +83,51 @@ def replay(
     from unmoor.app.replay import expectations, run  # noqa: PLC0415 - heavy
     from unmoor.sim import virtual  # noqa: PLC0415
 
-    expected = expectations.read(expect) if expect else expectations.Expectations()
-    survey = read_survey(source, keeps_raw=True, edits=edits)
-    with status_line() as show:
-        report = virtual.run(run.replay(survey, run.Scenario(**scenario), show))
-    unmet = list(expectations.unmet(expected, report, survey.store))
+    expected = (
+        expectations.read_expectations(expect) if expect else expectations.ReplayExpectations()
+    )
+    snapshot = read_snapshot(source, keeps_raw=True, edits=edits)
+    with status_line() as progress:
+        report = virtual.run(run.replay(snapshot, run.ReplayScenario(**scenario), progress))
+    unmet = list(expectations.find_unmet(expected, report, snapshot.store))
     if output == "json":
-        print_json(msgspec.to_builtins(report) | {"input": survey.summary(), "unmet": unmet})
+        print_json(msgspec.to_builtins(report) | {"input": snapshot.summary(), "unmet": unmet})
     else:
-        click.echo("\n".join(_lines(report, survey.prices)))
+        click.echo("\n".join(_format_report(report, snapshot.prices)))
     if report.crashes:
         raise Failure("this is a bug of unmoor, please report it:", report.crashes[0].splitlines())
     if unmet:
-        raise Failure(f"{counted(len(unmet), 'expectation')} of {expect} failed:", unmet)
+        raise Failure(f"{pluralize(len(unmet), 'expectation')} of {expect} failed:", unmet)
 
 
-def _lines(report: Report, prices: str) -> Iterator[str]:
-    for one in report.commands:
-        at = timedelta(seconds=one.at_seconds)
-        yield f"{at}  {one.action} {named(one.nodes)}: {one.reason} ({one.phase})"
-    got = report.figures
-    before, after = usd_per_h(got.price_per_hour_before), usd_per_h(got.price_per_hour_after)
-    spent = "unknown" if got.spent is None else f"{usd(got.spent)} USD"
-    yield f"\nAfter {report.scenario.hours:g} h with {counted(got.churn_events, 'churn event')}:"
-    yield f"  nodes         {got.nodes_before:,} -> {got.nodes_after:,}"
+def _format_report(report: ReplayReport, prices: str) -> Iterator[str]:
+    for command in report.commands:
+        at = timedelta(seconds=command.at_seconds)
+        yield (
+            f"{at}  {command.action} {format_names(command.nodes)}: {command.reason} "
+            f"({command.phase})"
+        )
+    stats = report.stats
+    before, after = (
+        format_usd_per_h(stats.price_per_hour_before),
+        format_usd_per_h(stats.price_per_hour_after),
+    )
+    spent = "unknown" if stats.spent is None else f"{format_usd(stats.spent)} USD"
+    yield (
+        f"\nAfter {report.scenario.hours:g} h with {pluralize(stats.churn_events, 'churn event')}:"
+    )
+    yield f"  nodes         {stats.nodes_before:,} -> {stats.nodes_after:,}"
     yield f"  price         {before} -> {after}"
     yield f"  spent         {spent} (prices: {prices})"
-    yield f"  evictions     {got.evictions:,}, at most {got.most_evictions_of_one_pod} of one pod"
-    yield f"  pending pods  {got.pending_pods_before:,} -> {got.pending_pods_after:,}"
+    yield f"  evictions     {stats.evictions:,}, at most {stats.max_evictions_per_pod} of one pod"
+    yield f"  pending pods  {stats.pending_pods_before:,} -> {stats.pending_pods_after:,}"
     yield f"\nViolated wishes: {len(report.violations) or 'none'}"
-    for wish in report.wishes:
-        if those := [each for each in report.violations if each.wish is wish]:
-            yield f"  {wish}: {len(those):,}"
-            for each in those[:EXAMPLES_SHOWN]:
-                yield f"    {timedelta(seconds=each.at_seconds)}  {each.pod}: {each.message}"
+    for kind in report.violation_counts:
+        if violations := [violation for violation in report.violations if violation.kind is kind]:
+            yield f"  {kind}: {len(violations):,}"
+            for violation in violations[:MAX_EXAMPLES_SHOWN]:
+                yield (
+                    f"    {timedelta(seconds=violation.at_seconds)}  {violation.pod}: "
+                    f"{violation.message}"
+                )
     yield from (f"note: {line}" for line in report.warnings)

@@ -1,7 +1,4 @@
-"""``unmoor sim up``: a whole simulated cluster on a port, for kubectl and everything like it.
-
-Must not: assemble anything itself (``app.sandbox``).
-"""
+"""``unmoor sim up``: serves a complete simulated cluster to kubectl and other clients."""
 
 from __future__ import annotations
 
@@ -14,35 +11,35 @@ import click
 
 from unmoor.app.cli import controller_manager
 from unmoor.app.cli.command import (
-    Command,
+    CliCommand,
     FiniteRange,
     output_option,
     price_options,
     print_json,
 )
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 
 if TYPE_CHECKING:
     from datetime import datetime
 
     from rich.console import Console
 
-    from unmoor.app.manifests import Notes, Objects
-    from unmoor.app.narrator import Line
-    from unmoor.app.sandbox import Ended, Show, Started
+    from unmoor.app.manifests import ManifestList, ManifestReport
+    from unmoor.app.narrator import TimelineEntry
+    from unmoor.app.sandbox import SandboxInfo, SandboxPrinter, SandboxSummary
 
-PORT = 17443
-KUBECONFIG = "unmoor-sim.kubeconfig"
-CLUSTER = "sim"
-EXAMPLE = "three-zones"
-NODES_SHOWN = 12
-SPEED_MOST = 100.0
-"""Faster, and the interpreter is the limit, not the clock."""
+DEFAULT_PORT = 17443
+DEFAULT_KUBECONFIG = "unmoor-sim.kubeconfig"
+DEFAULT_CLUSTER = "sim"
+DEFAULT_EXAMPLE = "three-zones"
+MAX_NODES_SHOWN = 12
+MAX_SPEED = 100.0
+"""Above this, the Python interpreter cannot keep up."""
 HELP = "help"
-MANY = 300
-"""So many objects take more than a second to load."""
-HINT_CHARS_MIN = 3
-"""A shorter word is near to everything."""
+SLOW_LOAD_OBJECTS = 300
+"""Loading this many objects takes more than a second."""
+MIN_HINT_CHARS = 3
+"""Shorter words match almost anything."""
 EXAMPLES = (
     "unmoor sim up",
     "unmoor sim up --port 0 --kubeconfig /tmp/a.kubeconfig --speed 10",
@@ -61,14 +58,14 @@ EXAMPLES = (
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     short_help="A simulated cluster for kubectl, with unmoor in it.",
     examples=EXAMPLES,
 )
 @click.option(
     "--port",
     type=click.IntRange(0, 65535),
-    default=PORT,
+    default=DEFAULT_PORT,
     show_default=True,
     help="Where the API server listens. 0: a free port.",
 )
@@ -76,7 +73,7 @@ EXAMPLES = (
 @click.option(
     "--kubeconfig",
     type=click.Path(path_type=Path, dir_okay=False),
-    default=KUBECONFIG,
+    default=DEFAULT_KUBECONFIG,
     show_default=True,
     metavar="FILE",
     help="The kubeconfig to write. It is removed at the end; a file of somebody else's is left "
@@ -99,7 +96,7 @@ EXAMPLES = (
 )
 @click.option(
     "--speed",
-    type=FiniteRange(min=0, max=SPEED_MOST, min_open=True),
+    type=FiniteRange(min=0, max=MAX_SPEED, min_open=True),
     default=1.0,
     show_default=True,
     help="Simulated seconds in a second, for everything inside. At other speeds than 1 the "
@@ -114,12 +111,12 @@ EXAMPLES = (
 @click.option(
     "--seed", type=int, default=1, show_default=True, help="Draws names, delays and faults."
 )
-@controller_manager.options
+@controller_manager.controller_manager_options
 @price_options
 @click.option("-q", "--quiet", is_flag=True, help="Print nothing but errors.")
 @output_option
 def up(
-    load: tuple[Path, ...], faults: str | None, output: str, *, quiet: bool, **chosen: Any
+    load: tuple[Path, ...], faults: str | None, output: str, *, quiet: bool, **kwargs: Any
 ) -> None:
     """Serve a simulated Kubernetes cluster until SIGTERM or Ctrl-C.
 
@@ -138,236 +135,250 @@ def up(
     the annotation unmoor.dev/managed-by is not unmoor's.
     """
     if faults == HELP:
-        _list_faults()
+        _print_faults()
         return
     from unmoor.app import kubeconfig_file, logs, price_books, stopping  # noqa: PLC0415 - heavy
-    from unmoor.app.manifests import Notes, cluster_of  # noqa: PLC0415
-    from unmoor.app.sandbox import Sandbox, UpOptions  # noqa: PLC0415
+    from unmoor.app.manifests import ManifestReport, infer_cluster_name  # noqa: PLC0415
+    from unmoor.app.sandbox import Sandbox, SandboxOptions  # noqa: PLC0415
     from unmoor.sim import paced  # noqa: PLC0415
 
-    logs.configure(level="error", form="text")
-    kubeconfig: Path = chosen.pop("kubeconfig")
-    objects = _objects(load, (notes := Notes()), is_empty=chosen.pop("empty"))
-    prices, keeps_rest = chosen.pop("prices"), chosen.pop("keep_rest")
-    offer, about = price_books.offer(prices, keeps_rest=keeps_rest)
-    _note(about)
-    options = UpOptions(
-        faults=_faults(faults, has_controller=not chosen["no_controller"]),
-        cluster=(cluster := cluster_of(objects, CLUSTER)),
-        objects=_with_instances(objects, cluster),
-        notes=notes,
-        offer=offer,
-        controller_manager=controller_manager.take(chosen),
-        has_controller=not chosen.pop("no_controller"),
-        **chosen,
+    logs.configure_logging(level="error", log_format="text")
+    kubeconfig: Path = kwargs.pop("kubeconfig")
+    objects = _read_objects(
+        load, (manifest_report := ManifestReport()), is_empty=kwargs.pop("empty")
     )
-    show = _Quiet() if quiet else _show(output, _given(prices, keeps_rest=keeps_rest))
-    if len(objects) >= MANY and not quiet:
+    prices, keep_rest = kwargs.pop("prices"), kwargs.pop("keep_rest")
+    catalog, price_warning = price_books.load_catalog(prices, keep_rest=keep_rest)
+    _warn(price_warning)
+    options = SandboxOptions(
+        faults=_parse_faults(faults, has_controller=not kwargs["no_controller"]),
+        cluster=(cluster := infer_cluster_name(objects, DEFAULT_CLUSTER)),
+        objects=_add_instances(objects, cluster),
+        manifest_report=manifest_report,
+        catalog=catalog,
+        controller_manager=controller_manager.pop_controller_manager_options(kwargs),
+        has_controller=not kwargs.pop("no_controller"),
+        **kwargs,
+    )
+    printer = (
+        _QuietPrinter()
+        if quiet
+        else _make_printer(output, _format_price_flags(prices, keep_rest=keep_rest))
+    )
+    if len(objects) >= SLOW_LOAD_OBJECTS and not quiet:
         click.echo(f"unmoor: loading {len(objects):,} objects", err=True)
 
     async def serve(file: kubeconfig_file.KubeconfigFile) -> None:
-        await Sandbox(options, show).run(file)
+        await Sandbox(options, printer).run(file)
 
-    async def until_stopped(file: kubeconfig_file.KubeconfigFile) -> None:
-        loop = paced.running()
+    async def serve_until_signal(file: kubeconfig_file.KubeconfigFile) -> None:
+        loop = paced.get_running_loop()
 
-        def hurry() -> None:
-            loop.speed = 1.0  # the time that a stop may take is the machine's
+        def reset_speed() -> None:
+            loop.speed = 1.0  # the shutdown timeout is in real time
 
-        await stopping.until_stopped(serve(file), on_stop=hurry, at_last=file.remove)
+        await stopping.run_until_signal(serve(file), on_stop=reset_speed, on_force_exit=file.remove)
 
-    with kubeconfig_file.claimed(kubeconfig) as file:
-        paced.run(until_stopped(file))
+    with kubeconfig_file.claim_kubeconfig(kubeconfig) as file:
+        paced.run(serve_until_signal(file))
 
 
-def _objects(load: tuple[Path, ...], notes: Notes, *, is_empty: bool) -> Objects:
+def _read_objects(
+    load: tuple[Path, ...], manifest_report: ManifestReport, *, is_empty: bool
+) -> ManifestList:
     from unmoor.app import manifests  # noqa: PLC0415
 
     if load and is_empty:
         raise click.UsageError("--empty and --load exclude each other: leave one of them out")
     if not load:
-        return [] if is_empty else manifests.read(manifests.shipped(EXAMPLE))
-    objects = manifests.read(*load, notes=notes)
-    _note(notes.told)
+        return [] if is_empty else manifests.read_manifests(manifests.find_example(DEFAULT_EXAMPLE))
+    objects = manifests.read_manifests(*load, report=manifest_report)
+    _warn(manifest_report.warning)
     return objects
 
 
-def _note(told: str) -> None:
-    if told:
-        click.echo(f"unmoor: {told}", err=True)
+def _warn(message: str) -> None:
+    if message:
+        click.echo(f"unmoor: {message}", err=True)
 
 
-def _with_instances(objects: Objects, cluster: str) -> Objects:
-    from unmoor.app.simulated_instances import with_instances  # noqa: PLC0415
+def _add_instances(objects: ManifestList, cluster: str) -> ManifestList:
+    from unmoor.app.simulated_instances import add_simulated_instances  # noqa: PLC0415
     from unmoor.model import names  # noqa: PLC0415
 
-    complete, replaced = with_instances(objects, cluster=cluster)
+    all_objects, replaced = add_simulated_instances(objects, cluster=cluster)
     for cloud, count in sorted(replaced.items()):
-        machines = counted(count, "machine")
-        gets = "gets a simulated instance" if count == 1 else "get simulated instances"
-        click.echo(f"unmoor: {machines} {gets} in place of those of {cloud}", err=True)
+        machines = pluralize(count, "machine")
+        verb = "gets a simulated instance" if count == 1 else "get simulated instances"
+        click.echo(f"unmoor: {machines} {verb} in place of those of {cloud}", err=True)
     annotations = [
         body["metadata"].get("annotations") or {} for ref, body in objects if ref.kind == "Machine"
     ]
-    if annotations and not any(names.MANAGED_BY in one for one in annotations):
-        hand_over = f"kubectl annotate machines --all {names.MANAGED_BY}={cluster}"
-        click.echo(f"unmoor: no Machine is handed to unmoor: `{hand_over}` does it", err=True)
-    return complete
+    if annotations and not any(names.MANAGED_BY in keys for keys in annotations):
+        adopt_command = f"kubectl annotate machines --all {names.MANAGED_BY}={cluster}"
+        click.echo(f"unmoor: no Machine is handed to unmoor: `{adopt_command}` does it", err=True)
+    return all_objects
 
 
-def _faults(given: str | None, *, has_controller: bool) -> tuple[str, ...]:
+def _parse_faults(value: str | None, *, has_controller: bool) -> tuple[str, ...]:
     from unmoor.model import names  # noqa: PLC0415
     from unmoor.sim import trouble  # noqa: PLC0415
 
-    if given is None:
+    if value is None:
         return ()
-    wanted = [name.strip() for name in given.split(",") if name.strip()]
-    if not wanted:
+    requested = [name.strip() for name in value.split(",") if name.strip()]
+    if not requested:
         raise click.UsageError(
-            f"--faults: {given!r} names no fault: see `unmoor sim up --faults {HELP}`, or leave "
+            f"--faults: {value!r} names no fault: see `unmoor sim up --faults {HELP}`, or leave "
             "it out"
         )
     try:
-        faults = trouble.chosen(wanted)
+        faults = trouble.resolve_faults(requested)
     except KeyError as error:
-        wrong = str(error.args[0])
-        known = (*trouble.ABOUT, *trouble.GROUPS, trouble.ALL)
-        meant = names.nearest(wrong, known) if len(wrong) >= HINT_CHARS_MIN else ""
-        hint = f"write {meant}, or see" if meant else "see"
+        unknown = str(error.args[0])
+        valid_names = (*trouble.FAULT_DESCRIPTIONS, *trouble.GROUPS, trouble.ALL)
+        suggestion = (
+            names.closest_match(unknown, valid_names) if len(unknown) >= MIN_HINT_CHARS else ""
+        )
+        hint = f"write {suggestion}, or see" if suggestion else "see"
         raise click.UsageError(
-            f"--faults: {wrong!r} is no fault: {hint} `unmoor sim up --faults {HELP}`"
+            f"--faults: {unknown!r} is no fault: {hint} `unmoor sim up --faults {HELP}`"
         ) from None
-    if not has_controller and (inside := [name for name in faults if trouble.needs_unmoor(name)]):
+    if not has_controller and (
+        controller_faults := [name for name in faults if trouble.targets_controller(name)]
+    ):
         raise click.UsageError(
-            f"--faults: {inside[0]} befalls unmoor, which --no-controller leaves out: drop one of "
-            "the two"
+            f"--faults: {controller_faults[0]} befalls unmoor, which --no-controller leaves out: "
+            "drop one of the two"
         )
     return faults
 
 
-def _list_faults() -> None:
+def _print_faults() -> None:
     from unmoor.sim import trouble  # noqa: PLC0415
 
-    widest = max(map(len, trouble.ABOUT))
-    for name, about in trouble.ABOUT.items():
-        click.echo(f"  {name:<{widest}}  {about}")
+    width = max(map(len, trouble.FAULT_DESCRIPTIONS))
+    for name, description in trouble.FAULT_DESCRIPTIONS.items():
+        click.echo(f"  {name:<{width}}  {description}")
     groups = ", ".join(trouble.GROUPS)
     click.echo(f"\nA first word stands for all that begin with it: {groups}; {trouble.ALL}: all.")
 
 
-# How it is shown.
+# Output formats.
 
 
-def _show(output: str, prices: str) -> Show:
+def _make_printer(output: str, prices: str) -> SandboxPrinter:
     from rich.console import Console  # noqa: PLC0415
 
-    return _Json() if output == "json" else _Text(Console(highlight=False), prices)
+    return _JsonPrinter() if output == "json" else _TextPrinter(Console(highlight=False), prices)
 
 
-def _given(prices: str, *, keeps_rest: bool) -> str:
-    """The same prices for a command beside."""
+def _format_price_flags(prices: str, *, keep_rest: bool) -> str:
+    """Return the flags that give a separate ``unmoor run`` the same prices."""
     if not prices:
         return ""
-    return f" --prices={shlex.quote(prices)}{' --keep-rest' if keeps_rest else ''}"
+    return f" --prices={shlex.quote(prices)}{' --keep-rest' if keep_rest else ''}"
 
 
-class _Quiet:
-    """Nothing."""
+class _QuietPrinter:
+    """Prints nothing."""
 
-    def started(self, started: Started) -> None:
-        """Say nothing."""
+    def print_started(self, info: SandboxInfo) -> None:
+        """Print nothing."""
 
-    def line(self, line: Line, at: datetime) -> None:
-        """Say nothing."""
+    def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
+        """Print nothing."""
 
-    def ended(self, ended: Ended) -> None:
-        """Say nothing."""
+    def print_summary(self, summary: SandboxSummary) -> None:
+        """Print nothing."""
 
 
-class _Json:
-    """One object on each line; ``event`` is up, line or down."""
+class _JsonPrinter:
+    """Prints one JSON object per line; ``event`` is up, line or down."""
 
-    def started(self, started: Started) -> None:
-        """``up``."""
-        self._print("up", started)
+    def print_started(self, info: SandboxInfo) -> None:
+        """Print an ``up`` event."""
+        self._print("up", info)
 
-    def line(self, line: Line, at: datetime) -> None:
-        """``line``."""
-        self._print("line", line, time=at.isoformat(timespec="milliseconds"))
+    def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
+        """Print a ``line`` event."""
+        self._print("line", entry, time=at.isoformat(timespec="milliseconds"))
 
-    def ended(self, ended: Ended) -> None:
-        """``down``; what it cost stands beside the rest."""
-        self._print("down", ended)
+    def print_summary(self, summary: SandboxSummary) -> None:
+        """Print a ``down`` event, with the cost fields at the top level."""
+        self._print("down", summary)
 
-    def _print(self, event: str, what: Any, **more: str) -> None:
+    def _print(self, event: str, payload: Any, **extra: str) -> None:
         from msgspec import to_builtins  # noqa: PLC0415
 
-        told: dict[str, Any] = to_builtins(what, enc_hook=str)
-        cost = told.pop("cost", {})
-        print_json({"event": event, **told, **cost, **more})
+        fields: dict[str, Any] = to_builtins(payload, enc_hook=str)
+        cost = fields.pop("cost", {})
+        print_json({"event": event, **fields, **cost, **extra})
 
 
-class _Text:
-    """For people."""
+class _TextPrinter:
+    """Prints human-readable text."""
 
     def __init__(self, console: Console, prices: str) -> None:
-        """``prices``: the options that say them to a command beside."""
+        """``prices`` holds the price flags to suggest for a separate ``unmoor run``."""
         self._console, self._prices = console, prices
 
-    def started(self, started: Started) -> None:
-        """Say what there is and how to reach it."""
-        say = partial(self._console.print, soft_wrap=True)
-        say(f"A simulated Kubernetes cluster is up: {started.server}\n")
-        if not started.nodes:
-            waiting = counted(started.machines, "Machine") if started.machines else ""
-            say("  no nodes yet" + (f": {waiting} to be launched by unmoor" if waiting else ""))
-        elif len(started.nodes) <= NODES_SHOWN:
-            for node in started.nodes:
+    def print_started(self, info: SandboxInfo) -> None:
+        """Print the nodes and how to connect."""
+        echo = partial(self._console.print, soft_wrap=True)
+        echo(f"A simulated Kubernetes cluster is up: {info.server}\n")
+        if not info.nodes:
+            waiting = pluralize(info.machines, "Machine") if info.machines else ""
+            echo("  no nodes yet" + (f": {waiting} to be launched by unmoor" if waiting else ""))
+        elif len(info.nodes) <= MAX_NODES_SHOWN:
+            for node in info.nodes:
                 state = "[green]ready[/green]" if node.is_ready else "[yellow]not ready[/yellow]"
                 kind = f"{node.instance_type:<11} " if node.instance_type else ""
                 zone = f"{node.zone:<11} " if node.zone else ""
-                say(f"  {node.name:<20} {zone}{kind}{state}")
+                echo(f"  {node.name:<20} {zone}{kind}{state}")
         else:
-            say(f"  {counted(len(started.nodes), 'node')}, {counted(started.pods, 'pod')}")
-        path = shlex.quote(str(started.kubeconfig))
-        say(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
-        if started.has_controller:
-            say(f"unmoor looks after {counted(started.machines, 'machine')}.")
+            echo(f"  {pluralize(len(info.nodes), 'node')}, {pluralize(info.pods, 'pod')}")
+        path = shlex.quote(str(info.kubeconfig))
+        echo(f"\n  [bold]export KUBECONFIG={path}[/bold]\n")
+        if info.has_controller:
+            echo(f"unmoor looks after {pluralize(info.machines, 'machine')}.")
         else:
-            say(
+            echo(
                 "unmoor is not in it. To run it beside, in another terminal:\n\n"
                 f"  unmoor run --cloud simulated --kubeconfig {path}{self._prices}\n",
             )
-        say(f"Prices of machines: {started.prices}.")
-        say("Node templates are not needed: any providerRef will do.")
-        say("Ctrl-C ends everything. What happens, with a minus before now:\n")
+        echo(f"Prices of machines: {info.prices}.")
+        echo("Node templates are not needed: any providerRef will do.")
+        echo("Ctrl-C ends everything. What happens, with a minus before now:\n")
 
-    def line(self, line: Line, at: datetime) -> None:
-        """Tell it."""
+    def print_entry(self, entry: TimelineEntry, at: datetime) -> None:
+        """Print one timeline entry."""
         from unmoor.app.cli import lines  # noqa: PLC0415
 
         del at
-        lines.show(self._console, line)
+        lines.print_entry(self._console, entry)
 
-    def ended(self, ended: Ended) -> None:
-        """Sum up."""
-        say = partial(self._console.print, soft_wrap=True)
-        minutes, seconds = divmod(round(ended.lasted_s), 60)
-        lasted = f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
-        say(f"\nThe cluster was up for {lasted}; what was in it is gone.")
-        removed = ended.nodes_removed
+    def print_summary(self, summary: SandboxSummary) -> None:
+        """Print the summary."""
+        echo = partial(self._console.print, soft_wrap=True)
+        minutes, seconds = divmod(round(summary.duration_s), 60)
+        uptime = f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
+        echo(f"\nThe cluster was up for {uptime}; what was in it is gone.")
+        removed = summary.nodes_removed
         if removed:
-            latest = "" if len(removed) == ended.nodes_gone else "the latest are "
-            say(f"{counted(ended.nodes_gone, 'node')} removed: {latest}{', '.join(removed)}")
-        if ended.evictions or ended.refusals:
-            admitted = counted(ended.evictions, "eviction")
-            say(f"{admitted} admitted, {ended.refusals} refused and retried")
-        for line in ended.cost.lines("when it came up", "it spent"):
-            say(line)
-        if ended.unused:
-            say(f"no pod ever came to {', '.join(ended.unused)}")
-        if ended.crashes:
-            say(f"[red]{counted(ended.crashes, 'step')} of unmoor crashed: a bug[/red]")
-        if ended.faults:
-            told = ", ".join(f"{name} {count}" for name, count in ended.faults.items())
-            say(f"faults: {told}")
+            latest = "" if len(removed) == summary.removed_count else "the latest are "
+            echo(
+                f"{pluralize(summary.removed_count, 'node')} removed: {latest}{', '.join(removed)}"
+            )
+        if summary.evictions or summary.blocked_evictions:
+            admitted = pluralize(summary.evictions, "eviction")
+            echo(f"{admitted} admitted, {summary.blocked_evictions} refused and retried")
+        for line in summary.cost.format_lines("when it came up", "it spent"):
+            echo(line)
+        if summary.unused_machines:
+            echo(f"no pod ever came to {', '.join(summary.unused_machines)}")
+        if summary.crashes:
+            echo(f"[red]{pluralize(summary.crashes, 'step')} of unmoor crashed: a bug[/red]")
+        if summary.faults:
+            counts = ", ".join(f"{name} {count}" for name, count in summary.faults.items())
+            echo(f"faults: {counts}")

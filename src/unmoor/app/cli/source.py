@@ -1,10 +1,6 @@
-"""The options by which a command is told which cluster to read, and the reading itself.
+"""Options that select a live cluster or a dump, and the code that reads it.
 
-    @source_options
-    def plan(source: Source, ...) -> None:
-        survey = read_survey(source)
-
-Must not: import the reader before a command runs, or an HTTP client for files.
+The reader is imported only when a command runs, and the HTTP client only for a live cluster.
 """
 
 from __future__ import annotations
@@ -21,15 +17,15 @@ from unmoor.app.cli.command import Failure, cluster_options
 from unmoor.model.settings import CONFIG_MAP_NAME, NAMESPACE
 
 if TYPE_CHECKING:
-    from unmoor.app.survey import Survey
+    from unmoor.app.survey import ClusterSnapshot
     from unmoor.app.survey.inventory import Inventory
 
 TERMINAL_INTERVAL_S = 0.25
 LOG_INTERVAL_S = 5.0
 
 
-class Source(NamedTuple):
-    """The values of :func:`source_options`; without ``paths`` a live cluster is meant."""
+class SourceOptions(NamedTuple):
+    """The values of :func:`source_options`; empty ``paths`` select a live cluster."""
 
     paths: tuple[str, ...] = ()
     kubeconfig: str = ""
@@ -102,11 +98,11 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add the shared options; the command receives them as one parameter, ``source``."""
 
     @functools.wraps(function)
-    def command(*args: Any, **given: Any) -> Any:
-        source = Source(*(given.pop(name) for name in Source._fields))
+    def command(*args: Any, **kwargs: Any) -> Any:
+        source = SourceOptions(*(kwargs.pop(name) for name in SourceOptions._fields))
         if source.paths and (source.kubeconfig or source.context):
             raise click.UsageError("give either --from or --kubeconfig and --context, not both")
-        return function(*args, source=source, **given)
+        return function(*args, source=source, **kwargs)
 
     for option in reversed(_OPTIONS):
         option(command)
@@ -114,85 +110,87 @@ def source_options(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def live_options(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the same options without ``--from``, each as a parameter of its own."""
+    """Add the same options except ``--from``, as separate parameters."""
     for option in reversed(_OPTIONS[1:]):
         option(function)
     return function
 
 
-def read_survey(source: Source, *, keeps_raw: bool = False, edits: Sequence[str] = ()) -> Survey:
-    """Read the cluster, with progress on stderr. The caller prints ``Survey.warnings()``.
+def read_snapshot(
+    source: SourceOptions, *, keeps_raw: bool = False, edits: Sequence[str] = ()
+) -> ClusterSnapshot:
+    """Read the cluster, with progress on stderr. The caller prints the snapshot's warnings.
 
-    ``keeps_raw``: for ``survey.export``. ``edits``: the values of ``set_option``. Raises Failure,
-    and the client's errors.
+    ``keeps_raw`` is needed for an export. ``edits`` are the values of ``set_option``. Raises
+    Failure and API client errors.
     """
     from unmoor.app.survey import assembly, offerings  # noqa: PLC0415 - heavy
 
-    prices = offerings.Prices(source.prices, keeps_rest=source.keep_rest, cloud=source.cloud)
-    with reading(source, keeps_raw=keeps_raw) as found:
-        survey = assembly.assemble(found, prices, source.cluster_name)
+    prices = offerings.PriceSource(source.prices, keep_rest=source.keep_rest, cloud=source.cloud)
+    with read_inventory(source, keeps_raw=keeps_raw) as objects:
+        snapshot = assembly.assemble(objects, prices, source.cluster_name)
     if not edits:
-        return survey
+        return snapshot
     from unmoor.app.survey import pool_edits  # noqa: PLC0415
     from unmoor.lifecycle.planning.what_if import WhatIfError  # noqa: PLC0415
 
     try:
-        return pool_edits.edited(survey, edits)
+        return pool_edits.apply_edits(snapshot, edits)
     except WhatIfError as error:
         raise click.BadParameter(str(error), param_hint="--set") from None
 
 
 @contextmanager
-def reading(source: Source, *, keeps_raw: bool) -> Iterator[Inventory]:
-    """Yield the unconverted objects; their ``progress`` is shown until the block ends."""
+def read_inventory(source: SourceOptions, *, keeps_raw: bool) -> Iterator[Inventory]:
+    """Yield the unconverted objects; progress is shown until the block ends."""
     from unmoor.app.survey import assembly, files, inventory  # noqa: PLC0415 - heavy
 
-    with status_line() as show, assembly.without_gc():
+    with status_line() as progress, assembly.without_gc():
         key = (source.namespace, source.settings_name)
-        found = inventory.Inventory(key, keeps_raw=keeps_raw, progress=show)
+        objects = inventory.Inventory(key, keeps_raw=keeps_raw, progress=progress)
         if source.paths:
-            files.read(source.paths, found)
+            files.read_paths(source.paths, objects)
         else:
             import asyncio  # noqa: PLC0415 - for a live cluster only
 
-            asyncio.run(_read_live(source, found))
-        yield found
+            asyncio.run(_read_live(source, objects))
+        yield objects
 
 
-async def _read_live(source: Source, into: Inventory) -> None:
-    from unmoor.app.cluster import connected  # noqa: PLC0415 - imports aiohttp
+async def _read_live(source: SourceOptions, objects: Inventory) -> None:
+    from unmoor.app.cluster import connect  # noqa: PLC0415 - imports aiohttp
     from unmoor.app.survey import live  # noqa: PLC0415
     from unmoor.kube.access import ConfigError  # noqa: PLC0415
     from unmoor.runtime.clock import SystemClock  # noqa: PLC0415
 
     clock = SystemClock()
-    into.source = f"context {source.context}" if source.context else "the live cluster"
+    objects.source = f"context {source.context}" if source.context else "the live cluster"
     try:
-        async with connected(source.kubeconfig, source.context, clock) as api:
-            await live.read(api, clock, into)
+        async with connect(source.kubeconfig, source.context, clock) as api:
+            await live.read_cluster(api, clock, objects)
     except ConfigError as error:
         raise Failure(f"{error}; or read a dump with --from FILE") from None
 
 
 @contextmanager
 def status_line() -> Iterator[Callable[[str], None]]:
-    """Yield a function that shows progress on stderr; quick work shows none."""
+    """Yield a rate-limited function that prints progress to stderr; fast work prints none."""
     from unmoor.runtime.clock import monotonic_s  # noqa: PLC0415 - imports asyncio
 
     is_terminal = sys.stderr.isatty()
     interval_s = TERMINAL_INTERVAL_S if is_terminal else LOG_INTERVAL_S
-    due = monotonic_s() + interval_s
+    next_update_s = monotonic_s() + interval_s
 
-    def show(text: str) -> None:
-        nonlocal due
-        if (now := monotonic_s()) >= due:
-            due = now + interval_s
+    def progress(text: str) -> None:
+        nonlocal next_update_s
+        if (now := monotonic_s()) >= next_update_s:
+            next_update_s = now + interval_s
             click.echo(
                 f"\r\x1b[K{text[-79:]}" if is_terminal else text, err=True, nl=not is_terminal
             )
 
     try:
-        yield show
+        yield progress
     finally:
         if is_terminal:
             click.echo("\r\x1b[K", err=True, nl=False)

@@ -1,9 +1,7 @@
-"""``unmoor swarm``: does every rule hold in random clusters with random faults?
+"""``unmoor swarm``: checks the invariants in random clusters with random faults.
 
-Each seed is one world in virtual time; several processes share the seeds. Lines come in the order
-of the seeds and hold nothing that depends on this machine, so two runs can be compared as text.
-
-Must not: know what a world does (``sim.swarm``).
+Each seed is one simulation in virtual time, run in a process pool. Output is in seed order and
+independent of the host, so two runs can be diffed.
 """
 
 from __future__ import annotations
@@ -23,42 +21,42 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from unmoor.app.cli.command import Command, Failure, FiniteRange, output_option, print_json
-from unmoor.model.wording import counted
+from unmoor.app.cli.command import CliCommand, Failure, FiniteRange, output_option, print_json
+from unmoor.model.wording import pluralize
 
 if TYPE_CHECKING:
     from unmoor.sim.swarm import SeedResult
 
-SEEDS_MAX = 1_000_000
-"""More seeds than this in one call is a slip of the finger."""
-AHEAD = 4
-"""Seeds handed out before their turn, for each process: results are held until they are told."""
+MAX_SEEDS = 1_000_000
+"""A larger range is almost certainly a typo."""
+QUEUED_SEEDS_PER_PROCESS = 4
+"""Bounds the results that are buffered for in-order output."""
 
 
-class Seeds(click.ParamType[range]):
-    """``A-B``, both included, or one number."""
+class SeedRangeParam(click.ParamType[range]):
+    """An inclusive range ``A-B``, or a single number."""
 
     name = "seeds"
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> range:
-        """Read a range."""
+        """Parse a range."""
         if isinstance(value, range):
             return value
-        found = re.fullmatch(r"([0-9]{1,12})(?:-([0-9]{1,12}))?", value)
-        if found is None:
+        match = re.fullmatch(r"([0-9]{1,12})(?:-([0-9]{1,12}))?", value)
+        if match is None:
             self.fail(f"{value!r} is no range of seeds: write it as 1-200, or 48", param, ctx)
-        first, last = int(found[1]), int(found[2] or found[1])
+        first, last = int(match[1]), int(match[2] or match[1])
         if last < first:
             self.fail(f"{value!r} is empty: write the smaller seed first", param, ctx)
-        if last - first >= SEEDS_MAX:
-            self.fail(f"{value!r} has more than {SEEDS_MAX} seeds: take fewer", param, ctx)
+        if last - first >= MAX_SEEDS:
+            self.fail(f"{value!r} has more than {MAX_SEEDS} seeds: take fewer", param, ctx)
         return range(first, last + 1)
 
 
 @click.command(
-    cls=Command,
+    cls=CliCommand,
     examples=(
         "unmoor swarm --seeds 1-200",
         "unmoor swarm --seeds 48 --hours 4",
@@ -67,7 +65,12 @@ class Seeds(click.ParamType[range]):
     ),
 )
 @click.option(
-    "--seeds", type=Seeds(), default="1-20", show_default=True, metavar="A-B", help="Which worlds."
+    "--seeds",
+    type=SeedRangeParam(),
+    default="1-20",
+    show_default=True,
+    metavar="A-B",
+    help="Which worlds.",
 )
 @click.option(
     "--hours",
@@ -104,87 +107,89 @@ def swarm(
     """
     digest = hashlib.sha256()
     failed: list[int] = []
-    met: Counter[str] = Counter()
-    for result in _results(seeds, hours, jobs or os.cpu_count() or 1, shutdowns=shutdowns):
+    covered: Counter[str] = Counter()
+    for result in _run_seeds(seeds, hours, jobs or os.cpu_count() or 1, shutdowns=shutdowns):
         digest.update(f"{result.seed} {result.trace_hash}\n".encode())
-        met.update(result.met)
+        covered.update(result.coverage)
         if not result.ok:
             failed.append(result.seed)
         if output == "json":
-            print_json(_as_json(result, hours, shutdowns=shutdowns))
+            print_json(_to_json(result, hours, shutdowns=shutdowns))
         else:
-            tell(result, hours, shutdowns=shutdowns)
+            print_seed_result(result, hours, shutdowns=shutdowns)
     summary = (
-        f"{counted(len(seeds), 'seed')}, {len(failed)} failed, trace {digest.hexdigest()[:16]}"
+        f"{pluralize(len(seeds), 'seed')}, {len(failed)} failed, trace {digest.hexdigest()[:16]}"
     )
     if output == "json":
-        told = {"seeds": len(seeds), "failed": failed, "trace_hash": digest.hexdigest()}
-        print_json({**told, "met": dict(sorted(met.items()))} if coverage else told)
+        fields = {"seeds": len(seeds), "failed": failed, "trace_hash": digest.hexdigest()}
+        print_json({**fields, "met": dict(sorted(covered.items()))} if coverage else fields)
     else:
-        for line in _met(met, shutdowns=shutdowns) if coverage else ():
+        for line in _format_coverage(covered, shutdowns=shutdowns) if coverage else ():
             click.echo(line)
         click.echo(summary)
     if failed:
-        named = ", ".join(str(seed) for seed in failed)
-        raise Failure(f"seeds that broke a rule: {named}; each story above ends with its replay")
+        seed_list = ", ".join(str(seed) for seed in failed)
+        raise Failure(
+            f"seeds that broke a rule: {seed_list}; each story above ends with its replay"
+        )
     if coverage:
-        _fail_for_want_of(met, shutdowns=shutdowns)
+        _require_full_coverage(covered, shutdowns=shutdowns)
 
 
-def _met(met: Mapping[str, int], *, shutdowns: bool) -> Iterator[str]:
-    from unmoor.sim import coverage  # noqa: PLC0415 - the overview does not need it
+def _format_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> Iterator[str]:
+    from unmoor.sim import coverage  # noqa: PLC0415  # keeps --help fast
 
-    yield from coverage.lines(met, shutdowns=shutdowns)
+    yield from coverage.format_coverage(covered, shutdowns=shutdowns)
 
 
-def _fail_for_want_of(met: Mapping[str, int], *, shutdowns: bool) -> None:
-    from unmoor.sim import coverage  # noqa: PLC0415 - the overview does not need it
+def _require_full_coverage(covered: Mapping[str, int], *, shutdowns: bool) -> None:
+    from unmoor.sim import coverage  # noqa: PLC0415  # keeps --help fast
 
-    if missing := coverage.never_met(met, shutdowns=shutdowns):
-        where = "sim/shutdowns/draws.py" if shutdowns else "sim/draws.py, sim/terms.py"
-        remedy = f"play more seeds, or draw it more often ({where})"
+    if missing := coverage.uncovered_points(covered, shutdowns=shutdowns):
+        source_files = "sim/shutdowns/draws.py" if shutdowns else "sim/draws.py, sim/terms.py"
+        remedy = f"play more seeds, or draw it more often ({source_files})"
         raise Failure(f"no world has met {', '.join(missing)}: {remedy}")
 
 
-def _results(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Iterator[SeedResult]:
-    """The results in the order of the seeds."""
+def _run_seeds(seeds: range, hours: float, jobs: int, *, shutdowns: bool) -> Iterator[SeedResult]:
+    """Yield the results in seed order."""
     processes = min(jobs, len(seeds))
     if processes == 1:
-        yield from (_live_through(seed, hours, shutdowns=shutdowns) for seed in seeds)
+        yield from (_simulate_seed(seed, hours, shutdowns=shutdowns) for seed in seeds)
         return
-    with _workers(processes) as pool:
-        waiting: list[Future[SeedResult]] = []
+    with _process_pool(processes) as pool:
+        pending: list[Future[SeedResult]] = []
         for seed in seeds:
-            waiting.append(pool.submit(_live_through, seed, hours, shutdowns=shutdowns))
-            if len(waiting) >= processes * AHEAD:
-                yield waiting.pop(0).result()
-        yield from (future.result() for future in waiting)
+            pending.append(pool.submit(_simulate_seed, seed, hours, shutdowns=shutdowns))
+            if len(pending) >= processes * QUEUED_SEEDS_PER_PROCESS:
+                yield pending.pop(0).result()
+        yield from (future.result() for future in pending)
 
 
-def _live_through(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
-    """One world, on the simulated cloud; runs in a process of the pool."""
-    from unmoor.app import logs  # noqa: PLC0415 - the overview does not need it
+def _simulate_seed(seed: int, hours: float, *, shutdowns: bool) -> SeedResult:
+    """Simulate one seed on the simulated cloud; runs in a worker process."""
+    from unmoor.app import logs  # noqa: PLC0415  # keeps --help fast
     from unmoor.cloud.catalogue import ec2_types  # noqa: PLC0415
     from unmoor.cloud.simulated import SimulatedCloud  # noqa: PLC0415
     from unmoor.sim.shutdowns.run import run_shutdown_seed  # noqa: PLC0415
     from unmoor.sim.swarm import SeedResult, run_seed  # noqa: PLC0415
 
-    # What unmoor has to complain about in a rehearsal is in the story.
-    logs.configure(level="error", form="text")
-    types = {one.name: one for one in ec2_types()}
+    # The controller's warnings are already in the trace.
+    logs.configure_logging(level="error", log_format="text")
+    types = {instance_type.name: instance_type for instance_type in ec2_types()}
     try:
-        with _without_collection():
-            play = run_shutdown_seed if shutdowns else run_seed
-            return play(seed, hours, cloud=SimulatedCloud, types=types)
-    except Exception as error:  # noqa: BLE001 - the other seeds go on, and this one is told
+        with _without_gc():
+            simulate = run_shutdown_seed if shutdowns else run_seed
+            return simulate(seed, hours, cloud=SimulatedCloud, types=types)
+    except Exception as error:  # noqa: BLE001  # report this seed and continue with the others
         summary = f"seed={seed} crashed: {type(error).__name__}: {error}"
-        return SeedResult(seed, ok=False, summary=summary, trace_hash="", story=format_exc())
+        return SeedResult(seed, ok=False, summary=summary, trace_hash="", trace=format_exc())
 
 
 @contextmanager
-def _without_collection() -> Iterator[None]:
-    """Let garbage lie until the world is over: a tenth of the time would go into looking for it."""
-    gc.freeze()  # What is there by now stays: it need not be looked through after each world.
+def _without_gc() -> Iterator[None]:
+    """Defer garbage collection to the end of the simulation, which saves about 10%."""
+    gc.freeze()  # Exclude long-lived objects from the collection after each simulation.
     gc.disable()
     try:
         yield
@@ -195,9 +200,9 @@ def _without_collection() -> Iterator[None]:
 
 
 @contextmanager
-def _workers(processes: int) -> Iterator[Executor]:
-    """A pool that does not finish what nobody waits for any more."""
-    pool = ProcessPoolExecutor(processes, initializer=_leave_interrupts_to_the_parent)
+def _process_pool(processes: int) -> Iterator[Executor]:
+    """Yield a pool that cancels its pending work on exit."""
+    pool = ProcessPoolExecutor(processes, initializer=_ignore_sigint)
     try:
         yield pool
     except BrokenProcessPool:
@@ -208,36 +213,39 @@ def _workers(processes: int) -> Iterator[Executor]:
         pool.shutdown(cancel_futures=True)
 
 
-def _leave_interrupts_to_the_parent() -> None:
-    """Ctrl-C goes to all processes of a terminal; one of them is enough to say so."""
+def _ignore_sigint() -> None:
+    """Ctrl-C reaches the whole process group; only the parent should handle it."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
-def tell(result: SeedResult, hours: float, *, shutdowns: bool = False) -> None:
-    """Print what came of one seed; a failure with its story and its replay."""
+def print_seed_result(result: SeedResult, hours: float, *, shutdowns: bool = False) -> None:
+    """Print one seed's result; for a failure, also its trace and replay command."""
     click.echo(result.summary)
     if not result.ok:
-        for line in _lines(result, hours, shutdowns=shutdowns):
+        for line in _format_failure(result, hours, shutdowns=shutdowns):
             click.echo(line)
 
 
-def _lines(result: SeedResult, hours: float, *, shutdowns: bool) -> Iterable[str]:
-    yield from result.story.splitlines()
-    yield f"replay: {_replay(result, hours, shutdowns=shutdowns)}"
+def _format_failure(result: SeedResult, hours: float, *, shutdowns: bool) -> Iterable[str]:
+    yield from result.trace.splitlines()
+    yield f"replay: {_replay_command(result, hours, shutdowns=shutdowns)}"
 
 
-def _replay(result: SeedResult, hours: float, *, shutdowns: bool) -> str:
-    family = " --shutdowns" if shutdowns else ""
-    return f"unmoor swarm{family} --seeds {result.seed} --hours {hours:g}"
+def _replay_command(result: SeedResult, hours: float, *, shutdowns: bool) -> str:
+    flag = " --shutdowns" if shutdowns else ""
+    return f"unmoor swarm{flag} --seeds {result.seed} --hours {hours:g}"
 
 
-def _as_json(result: SeedResult, hours: float, *, shutdowns: bool) -> dict[str, object]:
-    told: dict[str, object] = {
+def _to_json(result: SeedResult, hours: float, *, shutdowns: bool) -> dict[str, object]:
+    fields: dict[str, object] = {
         "seed": result.seed,
         "ok": result.ok,
         "summary": result.summary,
         "trace_hash": result.trace_hash,
     }
     if not result.ok:
-        told |= {"story": result.story, "replay": _replay(result, hours, shutdowns=shutdowns)}
-    return told
+        fields |= {
+            "story": result.trace,
+            "replay": _replay_command(result, hours, shutdowns=shutdowns),
+        }
+    return fields

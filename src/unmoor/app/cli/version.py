@@ -1,4 +1,4 @@
-"""``unmoor version``: which build is this, and on what does it run?"""
+"""``unmoor version``: prints the unmoor and Python versions."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ import platform
 import click
 
 import unmoor
-from unmoor.app.cli.command import Command, output_option, print_json
+from unmoor.app.cli.command import CliCommand, output_option, print_json
 
 
-@click.command(cls=Command, examples=("unmoor version", "unmoor version -o json"))
+@click.command(cls=CliCommand, examples=("unmoor version", "unmoor version -o json"))
 @output_option
 def version(output: str) -> None:
     """Print the version."""

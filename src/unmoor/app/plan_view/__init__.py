@@ -1,4 +1,1 @@
-"""How does a plan look to a person? As text in a terminal, or as one HTML page.
-
-Must not: read anything but the plan document, or decide anything.
-"""
+"""Renders plans and reports as terminal text or as an HTML page."""

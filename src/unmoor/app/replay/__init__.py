@@ -1,7 +1,1 @@
-"""What happens when unmoor runs the cluster of a dump? (docs/replay.md)
-
-``world`` brings a survey up in the embedded cluster, ``run`` lets the controller act in it,
-``wishes`` watches the workloads, and ``expectations`` compares the report with a file.
-
-Must not: touch a real cluster, or read a real clock.
-"""
+"""Runs unmoor on a dump in a simulated cluster, in virtual time (docs/replay.md)."""

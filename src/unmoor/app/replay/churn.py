@@ -1,6 +1,6 @@
-"""Workloads that scale up and down around their size in the dump.
+"""Scales workloads up and down around their size in the dump.
 
-Must not: draw by what unmoor has done: runs with other settings must meet the same demand.
+Random draws never depend on unmoor's actions, so runs with different settings see the same demand.
 """
 
 from __future__ import annotations
@@ -12,20 +12,20 @@ from unmoor.model import kinds
 from unmoor.model.base import Object
 from unmoor.model.moment import HOUR
 from unmoor.model.pod import Pod
-from unmoor.sim.actors.restored import workload_of
+from unmoor.sim.actors.restored import workload_uid
 
 
 class Churn:
     """A Poisson process; each event adds or removes one replica of a ReplicaSet."""
 
-    def __init__(self, world: Restored, seed: int) -> None:
-        """The world must have been entered."""
-        self._world, self._dice = world, Random(f"churn/{seed}")
-        self._sizes = world.successors.replicas.copy()
+    def __init__(self, env: Restored, seed: int) -> None:
+        """``env`` must already have been entered."""
+        self._env, self._rng = env, Random(f"churn/{seed}")
+        self._initial_sizes = env.successors.replicas.copy()
         self._pods = [
             pod
-            for pod in world.stage.store.sorted(kinds.PODS)
-            if pod.key in world.successors.origin
+            for pod in env.stage.store.sorted(kinds.PODS)
+            if pod.key in env.successors.origin
             and pod.metadata.controller is not None
             and pod.metadata.controller.kind == kinds.REPLICA_SETS.kind
         ]
@@ -34,34 +34,36 @@ class Churn:
     async def run(self, share_per_h: float) -> None:
         """Change this share of the pods in an hour, until cancelled."""
         while rate := share_per_h * len(self._pods) / HOUR:
-            await self._world.clock.sleep(self._dice.expovariate(rate))
-            await self._scale(
-                self._dice.choice(self._pods), self._dice.random(), self._dice.random()
-            )
+            await self._env.clock.sleep(self._rng.expovariate(rate))
+            await self._scale(self._rng.choice(self._pods), self._rng.random(), self._rng.random())
             self.events += 1
 
-    async def _scale(self, like: Pod, direction: float, which: float) -> None:
-        successors, store = self._world.successors, self._world.stage.store
-        uid = workload_of(like)
-        alive = [one for one in store.pods_of(uid) if not (one.is_deleting or one.is_terminal)]
-        size = successors.replicas[uid]
-        # Certain to grow at half its size, and to shrink at one and a half.
-        step = 1 if size <= 1 or not alive or direction < 1.5 - size / self._sizes[uid] else -1
+    async def _scale(self, template: Pod, direction: float, pick: float) -> None:
+        workloads, store = self._env.successors, self._env.stage.store
+        uid = workload_uid(template)
+        alive = [
+            pod for pod in store.pods_owned_by(uid) if not (pod.is_deleting or pod.is_terminal)
+        ]
+        size = workloads.replicas[uid]
+        # Always grows at half its initial size, and always shrinks at one and a half times.
+        step = (
+            1 if size <= 1 or not alive or direction < 1.5 - size / self._initial_sizes[uid] else -1
+        )
         if step > 0:
-            await successors.scale_up(like)
+            await workloads.scale_up(template)
         else:
-            await successors.scale_down(alive[int(which * len(alive))])
-        child: Object = like
+            await workloads.scale_down(alive[int(pick * len(alive))])
+        child: Object = template
         for resource in (kinds.REPLICA_SETS, kinds.DEPLOYMENTS):
             ref = child.metadata.controller
             owner = store.all(kinds.KINDS[resource.kind]).get(
-                (like.namespace, ref.name if ref else "")
+                (template.namespace, ref.name if ref else "")
             )
             if owner is None:
                 return
-            # Straight into storage: the API server would validate a template that a dump may lack.
-            storage = self._world.server.store
-            body = self._world.server.get(kinds.ref_of(owner))
+            # Write to storage directly: the API server would validate a template the dump may lack.
+            storage = self._env.server.store
+            body = self._env.server.get(kinds.object_ref(owner))
             spec = body.get("spec", {}) | {"replicas": max((owner.spec.replicas or 1) + step, 1)}
             changed = body | {"metadata": {**body["metadata"]}, "spec": spec}
             storage.put(storage.tables[resource.kind], owner.key, changed)

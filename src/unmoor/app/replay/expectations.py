@@ -1,7 +1,4 @@
-"""Does the report of a replay meet what ``--expect FILE`` says?
-
-Must not: accept an expectation that cannot fail.
-"""
+"""Checks a replay report against ``--expect FILE``. Rejects expectations that cannot fail."""
 
 from __future__ import annotations
 
@@ -13,17 +10,17 @@ from pathlib import Path
 import msgspec
 
 from unmoor.app.cli.command import Failure
-from unmoor.app.replay.run import Figures, Report
-from unmoor.app.replay.wishes import Wish
+from unmoor.app.replay.run import ReplayReport, ReplayStats
+from unmoor.app.replay.wishes import ViolationKind
 from unmoor.model import kinds
 from unmoor.model.snapshot import View
-from unmoor.model.wording import named
+from unmoor.model.wording import format_names
 
-NAMES = (*Figures.__struct_encode_fields__, *Wish)
+STAT_NAMES = (*ReplayStats.__struct_encode_fields__, *ViolationKind)
 
 
-class Expectations(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
-    """Limits by figure or wish, and shell patterns for nodes and pods (``namespace/name``)."""
+class ReplayExpectations(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=True):
+    """Limits by statistic or violation kind, and globs for nodes and ``namespace/pod``."""
 
     at_most: dict[str, float] = {}
     at_least: dict[str, float] = {}
@@ -32,43 +29,43 @@ class Expectations(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_f
     pods_kept: tuple[str, ...] = ()
 
 
-def read(path: str) -> Expectations:
+def read_expectations(path: str) -> ReplayExpectations:
     """Read YAML or JSON. Raises Failure."""
     try:
-        found = msgspec.yaml.decode(Path(path).read_bytes(), type=Expectations)
+        expected = msgspec.yaml.decode(Path(path).read_bytes(), type=ReplayExpectations)
     except OSError as error:
         raise Failure(f"{path} cannot be read: {error.strerror}") from None
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
         raise Failure(f"{path}: {error}; see docs/replay.md") from None
-    if found == Expectations():
+    if expected == ReplayExpectations():
         raise Failure(f"{path} expects nothing; write for example `atMost: {{evictions: 20}}`")
-    for name, limit in (*found.at_most.items(), *found.at_least.items()):
-        if name not in NAMES:
-            raise Failure(f"{path}: {name!r} is not reported; use one of {', '.join(NAMES)}")
+    for name, limit in (*expected.at_most.items(), *expected.at_least.items()):
+        if name not in STAT_NAMES:
+            raise Failure(f"{path}: {name!r} is not reported; use one of {', '.join(STAT_NAMES)}")
         if not isfinite(limit):
             raise Failure(f"{path}: the limit of {name} is {limit}; use a finite number")
-    return found
+    return expected
 
 
-def unmet(expected: Expectations, report: Report, dump: View) -> Iterator[str]:
-    """Yield a sentence for each expectation that fails."""
-    values = msgspec.to_builtins(report.figures) | report.wishes
+def find_unmet(expected: ReplayExpectations, report: ReplayReport, dump: View) -> Iterator[str]:
+    """Yield a message for each expectation that fails."""
+    values = msgspec.to_builtins(report.stats) | report.violation_counts
     for name in expected.at_most | expected.at_least:
         if (value := values[name]) is None:
             yield f"{name} is unknown: give --prices"
-        elif value > (most := expected.at_most.get(name, inf)):
-            yield f"{name} is {value:g}, expected at most {most:g}"
-        elif value < (least := expected.at_least.get(name, -inf)):
-            yield f"{name} is {value:g}, expected at least {least:g}"
+        elif value > (upper := expected.at_most.get(name, inf)):
+            yield f"{name} is {value:g}, expected at most {upper:g}"
+        elif value < (lower := expected.at_least.get(name, -inf)):
+            yield f"{name} is {value:g}, expected at least {lower:g}"
     nodes = {name for _, name in dump.all(kinds.NODES)}
     pods = set(map("/".join, dump.all(kinds.PODS)))
-    for field, patterns, known, wrong, verb in (
+    for field, patterns, existing, offending, verb in (
         ("nodesRemoved", expected.nodes_removed, nodes, nodes - {*report.removed_nodes}, "kept"),
         ("nodesKept", expected.nodes_kept, nodes, report.removed_nodes, "removed"),
         ("podsKept", expected.pods_kept, pods, report.evicted_pods, "evicted"),
     ):
         for pattern in patterns:
-            if not matching(known, pattern):
+            if not matching(existing, pattern):
                 yield f"{field}: {pattern!r} matches nothing in the dump"
-            elif those := tuple(sorted(matching(wrong, pattern))):
-                yield f"{field}: unmoor {verb} {named(those)}"
+            elif matched := tuple(sorted(matching(offending, pattern))):
+                yield f"{field}: unmoor {verb} {format_names(matched)}"

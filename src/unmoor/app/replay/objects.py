@@ -1,60 +1,59 @@
-"""What must be added to a survey's objects, so that they stay as they are in a living cluster?
-
-Must not: store anything.
-"""
+"""Completes a snapshot's objects, so that simulated controllers leave them as they are."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
 from unmoor.app import loading
-from unmoor.app.manifests import Objects
-from unmoor.app.survey import Survey, export
+from unmoor.app.manifests import ManifestList
+from unmoor.app.survey import ClusterSnapshot, export
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
-from unmoor.model.drift_fields import Reason
+from unmoor.model.drift_fields import DriftReason
 from unmoor.model.machine import MACHINE_DRIFTED
 from unmoor.model.snapshot import View
-from unmoor.sim.actors.kubelet import HOLLOW, READY
-from unmoor.sim.manifests import settings
+from unmoor.sim.actors.kubelet import HOLLOW_LABEL, READY
+from unmoor.sim.manifests import settings_config_map
 
-STAND_IN = f"{names.SIM_GROUP}/stand-in"
-"""Label of an owner that the dump lacks."""
+PLACEHOLDER_LABEL = f"{names.SIM_GROUP}/stand-in"
+"""Marks a generated owner that the dump lacks."""
 _WORKLOADS = ("ReplicaSet", "StatefulSet", "DaemonSet", "Job")
-_OUTDATED: dict[str, JSON] = {
-    Reason.IMAGE: {"image": "ami-outdated"},
-    Reason.SUBNET: {"subnet": "subnet-outdated"},
-    Reason.SECURITY_GROUPS: {"securityGroups": ["sg-outdated"]},
+_DRIFTED_SPECS: dict[str, JSON] = {
+    DriftReason.IMAGE: {"image": "ami-outdated"},
+    DriftReason.SUBNET: {"subnet": "subnet-outdated"},
+    DriftReason.SECURITY_GROUPS: {"securityGroups": ["sg-outdated"]},
 }
 
 
-def restorable(survey: Survey, overrides: Mapping[str, str]) -> Objects:
-    """Return all that the API server is to hold. ``overrides``: keys of the settings ConfigMap."""
-    view, who = survey.store, survey.store.identity
-    objects = dict(export.objects_of(survey))
+def prepare_objects(snapshot: ClusterSnapshot, overrides: Mapping[str, str]) -> ManifestList:
+    """Return the objects to load. ``overrides`` are keys of the settings ConfigMap."""
+    view, identity = snapshot.store, snapshot.store.identity
+    objects = dict(export.export_objects(snapshot))
     for ref, body in list(objects.items()):
         meta = body["metadata"]
-        # Nobody is here to release the finalizers of other controllers.
+        # The controllers that would remove other finalizers do not run here.
         if finalizers := meta.get("finalizers"):
-            meta["finalizers"] = [one for one in finalizers if one == names.TERMINATION_FINALIZER]
+            meta["finalizers"] = [
+                finalizer for finalizer in finalizers if finalizer == names.TERMINATION_FINALIZER
+            ]
         for owner in meta.get("ownerReferences", ()):
-            known = kinds.KINDS.get(owner.setdefault("kind", ""))
-            owner.setdefault("apiVersion", known.api_version if known else "")
+            resource = kinds.KINDS.get(owner.setdefault("kind", ""))
+            owner.setdefault("apiVersion", resource.api_version if resource else "")
         if ref.kind == "DaemonSet" and "template" not in body.get("spec", ()):
-            body["spec"] = _stand_in(view, ref, meta["uid"])["spec"]
+            body["spec"] = _build_placeholder_owner(view, ref, meta["uid"])["spec"]
         elif ref.kind == "Pod":
             body.setdefault("spec", {})
             _complete_pod(view, ref, objects)
         elif ref.kind == "Node" and kinds.INSTANCES.ref(ref.name) not in objects:
-            meta["labels"] = {**meta.get("labels", {}), HOLLOW: names.TRUE}
+            meta["labels"] = {**meta.get("labels", {}), HOLLOW_LABEL: names.TRUE}
         elif ref.kind == "Instance":
             machine = view.get(kinds.MACHINES, body.get("spec", {}).get("machine", ""))
             if machine and (drift := machine.condition(MACHINE_DRIFTED)) and drift.is_true:
-                body["spec"] |= _OUTDATED.get(drift.reason, {})
-    config = view.get(kinds.CONFIG_MAPS, who.settings_name, who.namespace)
-    data = {**(config.data if config else {}), **overrides, "aws.clusterName": who.cluster}
-    objects.update([settings(who.settings_name, who.namespace, data)])
-    return [*loading.namespaces_of(list(objects.items())), *objects.items()]
+                body["spec"] |= _DRIFTED_SPECS.get(drift.reason, {})
+    config = view.get(kinds.CONFIG_MAPS, identity.settings_name, identity.namespace)
+    data = {**(config.data if config else {}), **overrides, "aws.clusterName": identity.cluster}
+    objects.update([settings_config_map(identity.settings_name, identity.namespace, data)])
+    return [*loading.missing_namespaces(list(objects.items())), *objects.items()]
 
 
 def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
@@ -68,27 +67,29 @@ def _complete_pod(view: View, ref: Ref, objects: dict[Ref, JSON]) -> None:
         if resource is None:
             owners.append(owner)
             continue
-        where = resource.ref(owner.get("name", ""), ref.namespace if resource.is_namespaced else "")
-        if where not in objects and resource.kind in _WORKLOADS:
-            objects[where] = _stand_in(view, where, owner.get("uid", ""))
-        if where in objects:
-            owners.append(owner | {"uid": objects[where]["metadata"]["uid"]})
+        owner_ref = resource.ref(
+            owner.get("name", ""), ref.namespace if resource.is_namespaced else ""
+        )
+        if owner_ref not in objects and resource.kind in _WORKLOADS:
+            objects[owner_ref] = _build_placeholder_owner(view, owner_ref, owner.get("uid", ""))
+        if owner_ref in objects:
+            owners.append(owner | {"uid": objects[owner_ref]["metadata"]["uid"]})
     if owners:
         meta["ownerReferences"] = owners
 
 
-def _stand_in(view: View, ref: Ref, uid: str) -> JSON:
-    """An owner that wants the pods it has, and whose template fits no node."""
-    mark = {STAND_IN: names.TRUE}
-    size = sum(not (pod.is_terminal or pod.is_deleting) for pod in view.pods_of(uid))
-    pod = {"nodeSelector": mark, "containers": [{"name": "unknown", "image": "unknown"}]}
+def _build_placeholder_owner(view: View, ref: Ref, uid: str) -> JSON:
+    """Build an owner with as many replicas as it has pods, whose template fits no node."""
+    labels = {PLACEHOLDER_LABEL: names.TRUE}
+    size = sum(not (pod.is_terminal or pod.is_deleting) for pod in view.pods_owned_by(uid))
+    pod = {"nodeSelector": labels, "containers": [{"name": "unknown", "image": "unknown"}]}
     return {
         "apiVersion": kinds.KINDS[ref.kind].api_version,
         "kind": ref.kind,
-        "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": uid, "labels": mark},
+        "metadata": {"name": ref.name, "namespace": ref.namespace, "uid": uid, "labels": labels},
         "spec": {
             "parallelism" if ref.kind == "Job" else "replicas": size,
-            "selector": {"matchLabels": mark},
-            "template": {"metadata": {"labels": mark}, "spec": pod},
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": pod},
         },
     }

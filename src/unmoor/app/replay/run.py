@@ -1,7 +1,4 @@
-"""Lets unmoor run a restored cluster for some time, and reports what came of it.
-
-Must not: print.
-"""
+"""Runs unmoor on a restored cluster for a given time, and reports the outcome."""
 
 from __future__ import annotations
 
@@ -12,23 +9,23 @@ from typing import Any
 
 import msgspec
 
-from unmoor.app.bill import Bill
+from unmoor.app.bill import CostTracker
 from unmoor.app.replay.churn import Churn
-from unmoor.app.replay.wishes import Violation, Watcher, Wish
+from unmoor.app.replay.wishes import ReplayViolation, ViolationKind, ViolationWatcher
 from unmoor.app.replay.world import Restored
-from unmoor.app.survey import Survey
+from unmoor.app.survey import ClusterSnapshot
 from unmoor.model import kinds, names
 from unmoor.model.disruption import Disruption
 from unmoor.model.moment import HOUR
-from unmoor.runtime.story import Record
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.gate import Gate
+from unmoor.runtime.story import StepRecord
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.gate import ApiGate
 
 STEP_S = 10.0
 
 
-class Scenario(msgspec.Struct, frozen=True, kw_only=True):
-    """``churn``: the share of ReplicaSet pods that is added or removed per hour."""
+class ReplayScenario(msgspec.Struct, frozen=True, kw_only=True):
+    """Replay parameters. ``churn`` is the share of ReplicaSet pods added or removed per hour."""
 
     hours: float = 1.0
     churn: float = 0.1
@@ -36,8 +33,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     settings: Mapping[str, str] = {}
 
 
-class Played(msgspec.Struct, frozen=True, rename="camel"):
-    """A command, when it began, and its phase at the end."""
+class ReplayedCommand(msgspec.Struct, frozen=True, rename="camel"):
+    """A command with its start time and final phase."""
 
     at_seconds: int
     action: str
@@ -46,8 +43,8 @@ class Played(msgspec.Struct, frozen=True, rename="camel"):
     phase: str
 
 
-class Figures(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """Money is in USD, without the unpriced nodes, and None when no price is known."""
+class ReplayStats(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """Totals. Money is in USD, excludes unpriced nodes, and is None if no price is known."""
 
     nodes_before: int
     nodes_after: int
@@ -57,20 +54,20 @@ class Figures(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     unpriced_nodes: int
     commands: int
     evictions: int
-    most_evictions_of_one_pod: int
+    max_evictions_per_pod: int = msgspec.field(name="mostEvictionsOfOnePod")
     pending_pods_before: int
     pending_pods_after: int
     churn_events: int
 
 
-class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
-    """``removed_nodes`` and ``evicted_pods`` have the dump's names. ``crashes``: tracebacks."""
+class ReplayReport(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """The outcome of a replay. Names are those in the dump; ``crashes`` are tracebacks."""
 
-    scenario: Scenario
-    figures: Figures
-    wishes: dict[Wish, int]
-    violations: tuple[Violation, ...]
-    commands: tuple[Played, ...]
+    scenario: ReplayScenario
+    stats: ReplayStats = msgspec.field(name="figures")
+    violation_counts: dict[ViolationKind, int] = msgspec.field(name="wishes")
+    violations: tuple[ReplayViolation, ...]
+    commands: tuple[ReplayedCommand, ...]
     removed_nodes: tuple[str, ...]
     evicted_pods: tuple[str, ...]
     warnings: tuple[str, ...]
@@ -78,88 +75,94 @@ class Report(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 
 
 async def replay(
-    survey: Survey, scenario: Scenario, progress: Callable[[str], None] = lambda _: None
-) -> Report:
-    """Replay under ``virtual.run``; the same arguments give the same report."""
-    async with Restored(survey, seed=scenario.seed, settings=scenario.settings) as world:
-        log, churn = _Log(world), Churn(world, scenario.seed)
-        unmoor = world.unmoor(log.step, api=Gate(world.api, after=log.watcher.after))
+    snapshot: ClusterSnapshot,
+    scenario: ReplayScenario,
+    progress: Callable[[str], None] = lambda _: None,
+) -> ReplayReport:
+    """Run a replay; requires virtual time. The same arguments give the same report."""
+    async with Restored(snapshot, seed=scenario.seed, settings=scenario.settings) as env:
+        recorder, churn = _Recorder(env), Churn(env, scenario.seed)
+        unmoor = env.unmoor(
+            recorder.on_step, api=ApiGate(env.api, after=recorder.watcher.after_call)
+        )
         await unmoor.start()
         async with asyncio.TaskGroup() as tasks:
-            churning = tasks.create_task(churn.run(scenario.churn))
+            churn_task = tasks.create_task(churn.run(scenario.churn))
             end_s = scenario.hours * HOUR
-            while (now_s := world.clock.now().mono) < end_s:
-                nodes = len(world.stage.store.all(kinds.NODES))
+            while (now_s := env.clock.now().mono) < end_s:
+                nodes = len(env.stage.store.all(kinds.NODES))
                 progress(f"minute {now_s / 60:.0f} of {end_s / 60:.0f}: {nodes:,} nodes")
-                await world.clock.sleep(min(STEP_S, end_s - now_s))
-                unmoor.check()
-            churning.cancel()
+                await env.clock.sleep(min(STEP_S, end_s - now_s))
+                unmoor.raise_if_crashed()
+            churn_task.cancel()
         await unmoor.stop()
-        return log.report(scenario, churn.events)
+        return recorder.build_report(scenario, churn.events)
 
 
-class _Log:
-    """Follows nodes and commands."""
+class _Recorder:
+    """Records node costs, commands and crashes."""
 
-    def __init__(self, world: Restored) -> None:
-        self._world, self._bill = world, Bill()
-        self.watcher = Watcher(world)
-        self._commands: dict[str, Played] = {}
+    def __init__(self, env: Restored) -> None:
+        self._env, self._costs = env, CostTracker()
+        self.watcher = ViolationWatcher(env)
+        self._commands: dict[str, ReplayedCommand] = {}
         self._crashes: dict[str, None] = {}
         self._prices = {
-            (kind.name, one.zone, one.capacity_type): one.price_usd_per_h
-            for kind in world.survey.types
-            for one in kind.offerings
+            (instance_type.name, offering.zone, offering.capacity_type): offering.price_usd_per_h
+            for instance_type in env.survey.types
+            for offering in instance_type.offerings
         }
-        for node in world.survey.store.sorted(kinds.NODES):
-            self._changed("Node", None, node)
-        self._before = self._bill.fleet()
-        for instance in world.stage.store.sorted(kinds.INSTANCES):
-            self._changed("Instance", None, instance)
-        world.stage.store.subscribe(self._changed)
-        world.server.observers.append(self._written)
+        for node in env.survey.store.sorted(kinds.NODES):
+            self._on_change("Node", None, node)
+        self._before = self._costs.hourly_cost()
+        for instance in env.stage.store.sorted(kinds.INSTANCES):
+            self._on_change("Instance", None, instance)
+        env.stage.store.subscribe(self._on_change)
+        env.server.observers.append(self._on_write)
 
-    def step(self, record: Record) -> None:
-        """Keep each crash of the controller, once."""
-        traces = (record.crash, *(one.crash for one in record.outcomes))
+    def on_step(self, record: StepRecord) -> None:
+        """Record each distinct controller crash."""
+        traces = (record.crash, *(outcome.crash for outcome in record.outcomes))
         self._crashes |= dict.fromkeys(filter(None, traces))
 
-    def _changed(self, kind: str, old: Any, new: Any) -> None:
-        """A machine is paid for from its launch; node and instance have the same name."""
+    def _on_change(self, kind: str, old: Any, new: Any) -> None:
+        """Bill a machine from its launch. A node and its instance have the same name."""
         if kind not in {"Node", "Instance"}:
             return
-        now_s = self._world.clock.now().mono
+        now_s = self._env.clock.now().mono
         if new is None or (kind == "Instance" and new.spec.is_terminating):
-            self._bill.stop((new or old).name, now_s)
+            self._costs.stop((new or old).name, now_s)
         elif old is None and kind == "Instance":
-            sold = (new.spec.instance_type, new.spec.zone, new.spec.capacity_type)
-            self._bill.start(new.name, now_s, self._prices.get(sold) or None)
+            offering_key = (new.spec.instance_type, new.spec.zone, new.spec.capacity_type)
+            self._costs.start(new.name, now_s, self._prices.get(offering_key) or None)
         elif old is None:
             labels = new.metadata.labels
-            capacity_type = names.capacity_type_in(labels)
-            sold = (labels.get(names.INSTANCE_TYPE), labels.get(names.ZONE), capacity_type)
-            self._bill.start(new.name, now_s, self._prices.get(sold) or None)
+            capacity_type = names.get_capacity_type(labels)
+            offering_key = (labels.get(names.INSTANCE_TYPE), labels.get(names.ZONE), capacity_type)
+            self._costs.start(new.name, now_s, self._prices.get(offering_key) or None)
 
-    def _written(self, resource: kinds.Resource[Any], entry: Entry) -> None:
+    def _on_write(self, resource: kinds.Resource[Any], entry: WriteRecord) -> None:
         if resource.kind != kinds.DISRUPTIONS.kind or entry.type == "DELETED":
             return
-        one = msgspec.convert(entry.obj, Disruption)
-        known = self._commands.get(one.uid)
-        at_s = known.at_seconds if known else round(self._world.clock.now().mono)
-        nodes = tuple(node.name for node in one.spec.nodes)
-        self._commands[one.uid] = Played(at_s, one.action, nodes, one.spec.reason, one.phase)
+        disruption = msgspec.convert(entry.obj, Disruption)
+        previous = self._commands.get(disruption.uid)
+        at_s = previous.at_seconds if previous else round(self._env.clock.now().mono)
+        nodes = tuple(node.name for node in disruption.spec.nodes)
+        self._commands[disruption.uid] = ReplayedCommand(
+            at_s, disruption.action, nodes, disruption.spec.reason, disruption.phase
+        )
 
-    def report(self, scenario: Scenario, churn_events: int) -> Report:
-        """Sum up."""
-        world, survey = self._world, self._world.survey
-        before, after = survey.store, world.stage.store
-        cost = self._bill.cost(survey.prices, self._before, world.clock.now().mono)
+    def build_report(self, scenario: ReplayScenario, churn_events: int) -> ReplayReport:
+        """Build the final report."""
+        env, snapshot = self._env, self._env.survey
+        before, after = snapshot.store, env.stage.store
+        cost = self._costs.report(snapshot.prices, self._before, env.clock.now().mono)
         moves = Counter(self.watcher.removed.values())
         violations = tuple(self.watcher.violations.values())
-        stuck = sorted({*world.successors.problems.values()})
-        return Report(
+        stuck = sorted({*env.successors.errors.values()})
+        return ReplayReport(
             scenario=scenario,
-            figures=Figures(
+            stats=ReplayStats(
                 nodes_before=len(before.all(kinds.NODES)),
                 nodes_after=len(after.all(kinds.NODES)),
                 price_per_hour_before=cost.usd_per_h_before,
@@ -168,23 +171,26 @@ class _Log:
                 unpriced_nodes=cost.unpriced_spent,
                 commands=len(self._commands),
                 evictions=moves.total(),
-                most_evictions_of_one_pod=max(moves.values(), default=0),
+                max_evictions_per_pod=max(moves.values(), default=0),
                 pending_pods_before=len(before.pods_without_node()),
                 pending_pods_after=len(after.pods_without_node()),
                 churn_events=churn_events,
             ),
-            wishes={wish: sum(one.wish is wish for one in violations) for wish in Wish},
+            violation_counts={
+                kind: sum(violation.kind is kind for violation in violations)
+                for kind in ViolationKind
+            },
             violations=violations,
             commands=tuple(self._commands.values()),
             removed_nodes=tuple(
-                one.name for one in before.sorted(kinds.NODES) if after.node(one.name) is None
+                node.name for node in before.sorted(kinds.NODES) if after.node(node.name) is None
             ),
             evicted_pods=tuple(sorted(map("/".join, moves))),
             warnings=(
-                *survey.warnings(),
-                *world.notes,
-                *(f"loaded, though invalid: {one}" for one in world.rejected),
-                *(f"a pod cannot be recreated: {one}" for one in stuck),
+                *snapshot.warnings(),
+                *env.notes,
+                *(f"loaded, though invalid: {problem}" for problem in env.rejected),
+                *(f"a pod cannot be recreated: {problem}" for problem in stuck),
             ),
             crashes=tuple(self._crashes),
         )

@@ -1,7 +1,4 @@
-"""What did the workloads of a replay ask for and not get?
-
-Must not: write, or count what was already so in the dump.
-"""
+"""Detects workload constraints that a replay violates, ignoring those already in the dump."""
 
 from __future__ import annotations
 
@@ -19,98 +16,118 @@ from unmoor.model.pod import Pod
 from unmoor.model.scheduling import Affinity, PodAffinityTerm
 from unmoor.model.snapshot import View
 from unmoor.policy import drain, protection
-from unmoor.runtime.around import Call
-from unmoor.sim.actors.restored import workload_of
+from unmoor.runtime.around import ApiCall
+from unmoor.sim.actors.restored import workload_uid
 
 
-class Wish(StrEnum):
-    """The ways in which a wish is violated (docs/replay.md)."""
+class ViolationKind(StrEnum):
+    """The kinds of violation (docs/replay.md)."""
 
     PROTECTED_POD = "protectedPodEvicted"
-    BUDGET = "budgetOverrun"
-    NAKED_POD = "nakedPodLost"
+    PDB = "budgetOverrun"
+    BARE_POD = "nakedPodLost"
     WORKLOAD_DOWN = "workloadDown"
-    GRACE = "graceCutShort"
-    NO_PLACE = "movedPodUnschedulable"
+    GRACE_PERIOD = "graceCutShort"
+    UNSCHEDULABLE = "movedPodUnschedulable"
     PREFERENCE = "preferenceGivenUp"
 
 
-class Violation(msgspec.Struct, frozen=True, rename="camel"):
-    """One violated wish of one pod (``namespace/name``), so many seconds into the replay."""
+class ReplayViolation(msgspec.Struct, frozen=True, rename="camel"):
+    """One violation for one pod (``namespace/name``), ``at_seconds`` into the replay."""
 
     at_seconds: int
-    wish: Wish
+    kind: ViolationKind = msgspec.field(name="wish")
     pod: str
     message: str
 
 
-class Watcher:
-    """Sees each pod that unmoor removes, and where its successor lands."""
+class ViolationWatcher:
+    """Watches each pod that unmoor removes, and where its replacement pod is scheduled."""
 
-    def __init__(self, world: Restored) -> None:
-        """Pass ``after`` every call of unmoor that succeeds."""
-        self._world, self._view = world, world.stage.store
-        self._kept: dict[tuple[str, ...], set[str]] = {}
-        """The preferences that a removed pod had, by its origin, until its successor is bound."""
+    def __init__(self, env: Restored) -> None:
+        """Call ``after_call`` after each of unmoor's successful API calls."""
+        self._env, self._view = env, env.stage.store
+        self._satisfied_preferences: dict[tuple[str, ...], set[str]] = {}
+        """The preferences that each removed pod satisfied, by origin, until its replacement
+        binds.
+        """
         self.removed: dict[str, tuple[str, ...]] = {}
         """The origin of each removed pod, by uid."""
-        self.violations: dict[tuple[str, Wish], Violation] = {}
-        self._view.subscribe(self._changed)
+        self.violations: dict[tuple[str, ViolationKind], ReplayViolation] = {}
+        self._view.subscribe(self._on_change)
 
-    def after(self, call: Call) -> None:
-        """Judge an eviction or deletion of a pod, which the mirror has not heard of yet."""
+    def after_call(self, call: ApiCall) -> None:
+        """Check an eviction or deletion of a pod, before the store has seen it."""
         is_removal = call.verb == "delete" or call.subresource == "eviction"
         pod = self._view.get(kinds.PODS, call.ref.name, call.ref.namespace)
         if not is_removal or call.ref.kind != "Pod" or pod is None:
             return
         if pod.is_deleting or pod.uid in self.removed:
             return
-        origin = self.removed[pod.uid] = self._world.successors.origin.get(pod.key, pod.key)
-        self._kept[origin] = set(preferences_kept(self._view, pod))
-        for wish, message in self._by_removal(pod, is_eviction=bool(call.subresource)):
-            self._note(pod, wish, message)
+        origin = self.removed[pod.uid] = self._env.successors.origin.get(pod.key, pod.key)
+        self._satisfied_preferences[origin] = set(list_satisfied_preferences(self._view, pod))
+        for violation_kind, message in self._check_removal(pod, is_eviction=bool(call.subresource)):
+            self._record(pod, violation_kind, message)
 
-    def _by_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[Wish, str]]:
+    def _check_removal(self, pod: Pod, *, is_eviction: bool) -> Iterator[tuple[ViolationKind, str]]:
         view, owner = self._view, pod.metadata.controller
-        machine = view.machine_of(node) if (node := view.node(pod.node_name)) else None
+        machine = view.machine_for_node(node) if (node := view.node(pod.node_name)) else None
         origin = machine.converted_from if machine else ""
-        if kept := protection.of_pod(pod, self._world.clock.now(), origin):
-            yield Wish.PROTECTED_POD, f"it is annotated {kept.annotation}"
-        for budget in () if is_eviction else drain.budgets_over(view, pod):
-            if drain.is_exhausted(budget, pod):
-                yield Wish.BUDGET, f"deleted while PodDisruptionBudget {budget.name} allowed none"
+        if blocker := protection.get_pod_protection(pod, self._env.clock.now(), origin):
+            yield ViolationKind.PROTECTED_POD, f"it is annotated {blocker.annotation}"
+        for pdb in () if is_eviction else drain.get_pdbs(view, pod):
+            if drain.is_pdb_exhausted(pdb, pod):
+                yield (
+                    ViolationKind.PDB,
+                    f"deleted while PodDisruptionBudget {pdb.name} allowed none",
+                )
         if owner is None:
-            yield Wish.NAKED_POD, "no controller recreates it"
+            yield ViolationKind.BARE_POD, "no controller recreates it"
         elif pod.is_ready and not any(
-            one.is_ready and not one.is_deleting and one.uid not in self.removed
-            for one in view.pods_of(owner.uid)
+            sibling.is_ready and not sibling.is_deleting and sibling.uid not in self.removed
+            for sibling in view.pods_owned_by(owner.uid)
         ):
-            yield Wish.WORKLOAD_DOWN, f"it was the last ready pod of {owner.kind} {owner.name}"
+            yield (
+                ViolationKind.WORKLOAD_DOWN,
+                f"it was the last ready pod of {owner.kind} {owner.name}",
+            )
 
-    def _changed(self, kind: str, old: Any | None, pod: Any | None) -> None:
+    def _on_change(self, kind: str, old: Any | None, pod: Any | None) -> None:
         del old
         if kind != "Pod" or pod is None:
             return
-        origin = self._world.successors.origin.get(pod.key, ())
+        origin = self._env.successors.origin.get(pod.key, ())
         if pod.uid in self.removed:
-            if 0 < (got_s := pod.metadata.deletion_grace_period_seconds or 0) < pod.grace_s:
-                got, asked = format_duration(got_s), format_duration(pod.grace_s)
-                self._note(pod, Wish.GRACE, f"it got {got} of {asked} to stop")
-        elif not workload_of(pod) or origin not in self._kept:
+            if 0 < (granted_s := pod.metadata.deletion_grace_period_seconds or 0) < pod.grace_s:
+                granted, requested = format_duration(granted_s), format_duration(pod.grace_s)
+                self._record(
+                    pod, ViolationKind.GRACE_PERIOD, f"it got {granted} of {requested} to stop"
+                )
+        elif not workload_uid(pod) or origin not in self._satisfied_preferences:
             return
         elif pod.node_name:
-            if lost := self._kept.pop(origin) - set(preferences_kept(self._view, pod)):
-                self._note(pod, Wish.PREFERENCE, f"{min(lost)} does not hold on {pod.node_name}")
+            if lost := self._satisfied_preferences.pop(origin) - set(
+                list_satisfied_preferences(self._view, pod)
+            ):
+                self._record(
+                    pod, ViolationKind.PREFERENCE, f"{min(lost)} does not hold on {pod.node_name}"
+                )
         elif pod.is_unschedulable:
-            self._note(pod, Wish.NO_PLACE, "it replaces an evicted pod and had to wait for a node")
+            self._record(
+                pod,
+                ViolationKind.UNSCHEDULABLE,
+                "it replaces an evicted pod and had to wait for a node",
+            )
 
-    def _note(self, pod: Pod, wish: Wish, message: str) -> None:
-        found = Violation(round(self._world.clock.now().mono), wish, "/".join(pod.key), message)
-        self.violations.setdefault((pod.uid, wish), found)
+    def _record(self, pod: Pod, violation_kind: ViolationKind, message: str) -> None:
+        violation = ReplayViolation(
+            round(self._env.clock.now().mono), violation_kind, "/".join(pod.key), message
+        )
+        self.violations.setdefault((pod.uid, violation_kind), violation)
 
 
-def preferences_kept(view: View, pod: Pod) -> Iterator[str]:
-    """Name the preferred affinity terms of a pod that hold where it runs."""
+def list_satisfied_preferences(view: View, pod: Pod) -> Iterator[str]:
+    """Yield the pod's preferred affinity terms that are satisfied on its node."""
     node, affinity = view.node(pod.node_name), pod.spec.affinity or Affinity()
     if node is None:
         return
@@ -119,30 +136,32 @@ def preferences_kept(view: View, pod: Pod) -> Iterator[str]:
     ):
         if term.preference.matches(node.metadata.labels, node.name):
             yield f"preferred nodeAffinity[{index}]"
-    for field, terms, is_wanted in (
+    for field, terms, expects_neighbor in (
         ("podAffinity", affinity.pod_affinity, True),
         ("podAntiAffinity", affinity.pod_anti_affinity, False),
     ):
-        for index, one in enumerate(terms.preferred if terms else ()):
-            if _has_neighbor(view, pod, node, one.pod_affinity_term) is is_wanted:
+        for index, weighted in enumerate(terms.preferred if terms else ()):
+            if _has_neighbor(view, pod, node, weighted.pod_affinity_term) is expects_neighbor:
                 yield f"preferred {field}[{index}]"
 
 
 def _has_neighbor(view: View, pod: Pod, node: Node, term: PodAffinityTerm) -> bool:
     domain = node.metadata.labels.get(term.topology_key)
-    if domain is None or any(map(selector.problem, (term.label_selector, term.namespace_selector))):
+    if domain is None or any(
+        map(selector.check_selector, (term.label_selector, term.namespace_selector))
+    ):
         return False
-    spaces = {*term.namespaces} | {
-        one.name
-        for one in view.sorted(kinds.NAMESPACES)
-        if selector.matches(term.namespace_selector, one.metadata.labels)
+    namespaces = {*term.namespaces} | {
+        namespace.name
+        for namespace in view.sorted(kinds.NAMESPACES)
+        if selector.matches(term.namespace_selector, namespace.metadata.labels)
     }
     if not term.namespaces and term.namespace_selector is None:
-        spaces = {pod.namespace}
+        namespaces = {pod.namespace}
     return any(
         selector.matches(term.label_selector, other.metadata.labels)
-        for near in view.all(kinds.NODES).values()
-        if near.metadata.labels.get(term.topology_key) == domain
-        for other in view.pods_on(near.name)
-        if other.uid != pod.uid and other.namespace in spaces and not other.is_deleting
+        for peer in view.all(kinds.NODES).values()
+        if peer.metadata.labels.get(term.topology_key) == domain
+        for other in view.pods_on(peer.name)
+        if other.uid != pod.uid and other.namespace in namespaces and not other.is_deleting
     )

@@ -1,9 +1,7 @@
-"""A survey, brought up in the embedded cluster at the survey's moment.
+"""Restores a cluster snapshot into a simulated cluster, at the time of the snapshot.
 
-    async with Restored(survey) as world:   # under virtual.run, at time 0
-        await world.unmoor().start()
-
-Must not: start unmoor, or change the survey.
+Use ``async with Restored(snapshot) as env`` in virtual time at time 0, then start the controller
+with ``await env.unmoor().start()``.
 """
 
 from __future__ import annotations
@@ -13,77 +11,80 @@ from typing import Self
 
 from msgspec.structs import replace
 
-from unmoor.app.replay.objects import STAND_IN, restorable
-from unmoor.app.survey import Survey
-from unmoor.app.survey.inventory import uid_for
+from unmoor.app.replay.objects import PLACEHOLDER_LABEL, prepare_objects
+from unmoor.app.survey import ClusterSnapshot
+from unmoor.app.survey.inventory import make_uid
 from unmoor.cloud.simulated import SimulatedCloud
 from unmoor.model import kinds
 from unmoor.model.base import JSON, Ref
 from unmoor.model.node_template import ID_FILTERS
-from unmoor.model.selection import Selection, Wish
-from unmoor.model.wording import counted
+from unmoor.model.selection import Selection, SelectorTerms
+from unmoor.model.wording import pluralize
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
-from unmoor.runtime.controller import Options
+from unmoor.runtime.controller import OperatorOptions
 from unmoor.runtime.ports import Api, ApiError
 from unmoor.runtime.story import Observer
 from unmoor.sim.actors import restored
-from unmoor.sim.actors.actor import Actor
-from unmoor.sim.actors.nodelife import NodeLife
-from unmoor.sim.actors.pod_gc import PodGC
-from unmoor.sim.actors.scheduler import Scheduler
-from unmoor.sim.actors.volumes import Volumes
-from unmoor.sim.world import Delays, Process, World
+from unmoor.sim.actors.actor import SimController
+from unmoor.sim.actors.nodelife import NodeLifecycleController
+from unmoor.sim.actors.pod_gc import PodGCController
+from unmoor.sim.actors.scheduler import SimScheduler
+from unmoor.sim.actors.volumes import VolumeProvisioner
+from unmoor.sim.world import ControllerProcess, Environment, SimDelays
 
 FOREVER_S = 1e9
 SYNC_S = 1e-3
-"""Virtual time passes only when nobody has anything left to do."""
+"""Virtual time advances only when all tasks are idle, so any sleep lets the caches sync."""
 
 
-class _AnyAccount(SimulatedCloud):
-    """Selectors by id find something too: the real account is not in a dump."""
+class _PermissiveCloud(SimulatedCloud):
+    """Also matches selectors by ID, since a dump does not include the real account."""
 
-    def _selected(self, wish: Wish, settings: dict[str, str]) -> Selection:
+    def _discover(self, terms: SelectorTerms, settings: dict[str, str]) -> Selection:
         by_tags = {
-            field: {"id" if k in ID_FILTERS else k: v for k, v in getattr(wish, field).items()}
+            field: {"id" if k in ID_FILTERS else k: v for k, v in getattr(terms, field).items()}
             for field in ("images", "subnets", "security_groups")
         }
-        return super()._selected(replace(wish, **by_tags), settings)
+        return super()._discover(replace(terms, **by_tags), settings)
 
 
-class Restored(World):
-    """A world that holds a survey; ``stage.store`` mirrors it once it is entered.
+class Restored(Environment):
+    """A simulated cluster with a snapshot's objects; its store is synced once it is entered.
 
-    ``scheduler`` may be replaced before that. ``successors.origin`` maps pods to the dump's.
-    ``notes``: what had to be assumed. ``rejected``: what the API server finds invalid.
+    ``scheduler`` may be replaced before entering. ``successors.origin`` maps pods to those in the
+    dump. ``notes`` lists assumptions, and ``rejected`` the objects that the API server found
+    invalid.
     """
 
     def __init__(
         self,
-        survey: Survey,
+        survey: ClusterSnapshot,
         *,
         seed: int = 1,
         settings: Mapping[str, str] = {},
-        delays: Delays = Delays(),
+        delays: SimDelays = SimDelays(),
     ) -> None:
-        """``survey``: read with ``keeps_raw``. ``settings`` override keys of its ConfigMap."""
+        """``survey`` must be read with ``keeps_raw``. ``settings`` override ConfigMap keys."""
         super().__init__(
             seed,
-            cloud=lambda api: _AnyAccount(api, survey.types),
-            types={one.name: one for one in survey.types},
+            cloud=lambda api: _PermissiveCloud(api, survey.types),
+            types={instance_type.name: instance_type for instance_type in survey.types},
             delays=delays,
             epoch=survey.moment.wall,
         )
         self.survey = survey
-        self.scheduler: Actor = Scheduler(self.stage)
-        self.successors = restored.Successors(self.stage, self.server.get)
+        self.scheduler: SimController = SimScheduler(self.stage)
+        self.successors = restored.PodReplacer(self.stage, self.server.get)
         self.notes: list[str] = []
         self.rejected: list[str] = []
-        objects = restorable(survey, settings)
+        objects = prepare_objects(survey, settings)
         for ref, body in objects:
             self._restore(ref, body)
-        if missing := sum(STAND_IN in body["metadata"].get("labels", ()) for _, body in objects):
+        if missing := sum(
+            PLACEHOLDER_LABEL in body["metadata"].get("labels", ()) for _, body in objects
+        ):
             self.notes.append(
-                f"the dump lacks {counted(missing, 'owner')} of pods: each is taken to want the "
+                f"the dump lacks {pluralize(missing, 'owner')} of pods: each is taken to want the "
                 "pods that it has, and a DaemonSet none on new nodes"
             )
         self.kubelets.mounts.is_enabled = False
@@ -99,37 +100,42 @@ class Restored(World):
             elif not self.server.has(ref):
                 self.server.create(ref, body)
         except ApiError as error:
-            # Left out, a pod or a budget would make its node look easier to remove.
+            # Store it anyway: without a pod or PDB, a node would look easier to remove.
             self.rejected.append(f"{ref}: {error.message}")
-            body["metadata"].setdefault("uid", uid_for(ref.kind, *ref.key))
+            body["metadata"].setdefault("uid", make_uid(ref.kind, *ref.key))
             self.server.store.put(self.server.store.tables[ref.kind], ref.key, body)
 
-    def cast(self) -> Sequence[Actor]:
-        """The usual cast, with controllers of pods that need no templates."""
+    def cast(self) -> Sequence[SimController]:
+        """Return the usual components, with workload controllers that need no pod templates."""
         return (
             self.machines,
             self.kubelets,
-            NodeLife(self.stage),
-            PodGC(self.stage),
+            NodeLifecycleController(self.stage),
+            PodGCController(self.stage),
             self.scheduler,
             self.successors,
-            restored.RestoredDaemonSets(self.stage),
-            restored.RestoredBudgets(self.successors),
-            restored.StartingNodes(self.stage),
-            restored.NodeAgents(self.stage),
-            Volumes(self.stage),
+            restored.ReplayDaemonSetController(self.stage),
+            restored.ReplayPdbController(self.successors),
+            restored.StartingNodeController(self.stage),
+            restored.NodeAgentController(self.stage),
+            VolumeProvisioner(self.stage),
         )
 
     async def __aenter__(self) -> Self:
-        """Let the cast play, and wait until it has seen everything."""
+        """Start the components and wait until their caches have synced."""
         await super().__aenter__()
         await self.clock.sleep(SYNC_S)
         return self
 
     def unmoor(
-        self, *observers: Observer, options: Options = Options(lease=None), api: Api | None = None
-    ) -> Process:
+        self,
+        *observers: Observer,
+        options: OperatorOptions = OperatorOptions(lease=None),
+        api: Api | None = None,
+    ) -> ControllerProcess:
         """Return a controller for this cluster, not yet started."""
-        who = self.survey.store.identity
-        options = replace(options, namespace=who.namespace, settings_name=who.settings_name)
-        return Process(self, options, api=api, observers=observers)
+        identity = self.survey.store.identity
+        options = replace(
+            options, namespace=identity.namespace, settings_name=identity.settings_name
+        )
+        return ControllerProcess(self, options, api=api, observers=observers)

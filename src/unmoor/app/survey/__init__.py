@@ -1,12 +1,19 @@
-"""What does a cluster look like, read once from files or an API server? (docs/input.md)
+"""Reads a cluster snapshot from files or an API server (docs/input.md).
 
-``files`` and ``live`` fill an ``Inventory``; ``assembly`` makes a ``Survey`` of it, converting what
-other controllers manage (``karpenter``, ``node_groups``); ``export`` turns that back into JSON.
-
-Must not: write to a cluster, or import an HTTP client unless a live cluster is read.
+The sources fill an ``Inventory``. The loader builds a ``ClusterSnapshot`` from it, converting the
+objects of other autoscalers. Nothing here writes to a cluster, and the HTTP client is imported only
+for a live cluster.
 """
 
-from unmoor.app.survey.assembly import Options, assemble, from_files
-from unmoor.app.survey.result import Controller, LeftOut, Survey, Unread
+from unmoor.app.survey.assembly import SnapshotOptions, assemble, from_files
+from unmoor.app.survey.result import ClusterSnapshot, MissingKind, NodeAutoscaler, SkippedInput
 
-__all__ = ["Controller", "LeftOut", "Options", "Survey", "Unread", "assemble", "from_files"]
+__all__ = [
+    "ClusterSnapshot",
+    "MissingKind",
+    "NodeAutoscaler",
+    "SkippedInput",
+    "SnapshotOptions",
+    "assemble",
+    "from_files",
+]

@@ -1,9 +1,9 @@
-"""Which texts of a slimmed object get a pseudonym? All, unless a rule here keeps one.
+"""Anonymizes the objects of a dump with order-preserving pseudonyms.
 
-Kept are enumerations, quantities, times, well-known labels, and the numbers that Gt and Lt compare.
-Messages are dropped, except for the kubelet's fixed ones about a shutdown.
-
-Must not: keep a text because its field is unknown.
+Every string is replaced unless a rule here keeps it, so an unknown field never leaks. Kept are
+enums, quantities, times, well-known labels and the numbers that Gt and Lt compare. Messages are
+dropped, except for the kubelet's fixed shutdown messages. Structured values are parsed and
+re-encoded, never copied.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from functools import cache
 from typing import Any
 
 from unmoor.app.survey import adoption, node_groups, shutdown_texts
-from unmoor.app.survey.inventory import READ, Inventory
+from unmoor.app.survey.inventory import INPUT_KINDS, Inventory
 from unmoor.app.survey.pseudonyms import Pseudonyms
 from unmoor.model import duration, names, requirement
 from unmoor.model.base import JSON
@@ -25,14 +25,14 @@ from unmoor.model.validation import ONE_INTEGER
 from unmoor.policy import pause
 from unmoor.policy.shutdown.taint_record import TAINT
 
-_VERBATIM = re.compile(
+_VERBATIM_FIELD = re.compile(
     r"requests|limits|capacity|allocatable|overhead|allocatedResources|(kube|system)Reserved|"
     r"eviction\w+|budgets|(consolidate|expire)After|terminationGracePeriod|m(in|axUn)[aA]vailable|"
     r"maxSurge|resourceVersion|\w+(Time|Timestamp|At|Since|PerHour)|timeAdded|zone|capacityType|"
     r"instanceTypes?|volumeSize|metadataOptions|alias|driver|attacher|"
     r"deviceName|zoneID|size"
 )
-_ENUMERATION = re.compile(
+_ENUM_FIELD = re.compile(
     r"kind|type|status|phase|reason|operator|effect|protocol|\w+Policy|whenUnsatisfiable|method|"
     r"accessModes|volumeBindingMode|action|amiFamily|volumeType|containerRuntime"
 )
@@ -40,13 +40,14 @@ _STANDARD_CONDITION = re.compile(
     r"(Containers)?Ready|Initialized|Pod(Scheduled|ResizePending|ResizeInProgress)|"
     r"DisruptionTarget|(Memory|Disk|PID)Pressure|NetworkUnavailable"
 )
-"""Of pods and nodes. Readiness gates and problem detectors add others, named by their users."""
-_DROPPED = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
+"""Conditions of pods and nodes. Readiness gates and problem detectors add user-named ones."""
+_DROPPED_FIELDS = {"message", "summary", "replacementSummary", "priceBook", "clusterDNS"}
 _KEPT_VALUES = {
     "namespace": {names.NODE_LEASES},
     "schedulerName": {"default-scheduler"},
     "priorityClassName": {names.SYSTEM_CLUSTER_CRITICAL, names.SYSTEM_NODE_CRITICAL},
-    "apiVersion": {one.api_version for one in READ.values()} | {"karpenter.sh/v1beta1"},
+    "apiVersion": {resource.api_version for resource in INPUT_KINDS.values()}
+    | {"karpenter.sh/v1beta1"},
 }
 _DESCRIPTIVE_LABELS = {
     *(names.PROVIDER_LABELS - {names.PROVISIONER_NAME}),
@@ -56,7 +57,7 @@ _DESCRIPTIVE_LABELS = {
     names.REGISTERED,
     names.OBSERVED,
 }
-"""Key and value stay."""
+"""Both key and value are kept."""
 _KNOWN_KEYS = {
     *_DESCRIPTIVE_LABELS,
     *node_groups.GROUP_LABELS,
@@ -76,7 +77,7 @@ _KNOWN_KEYS = {
     "pod-template-hash",
     "controller-revision-hash",
 }
-"""The key stays."""
+"""Only the key is kept."""
 _SYSTEM_KEY = re.compile(
     r"(karpenter\.sh|(sim\.)?unmoor\.dev)/.*|kubernetes\.io/pvc?-protection|node\.kubernetes\.io/"
     r"(not-ready|unreachable|unschedulable|out-of-service|network-unavailable|\w+-pressure)"
@@ -97,119 +98,135 @@ _ORDINAL = re.compile(r"-[0-9]+(?=-|$)")
 _TAG_MAPS = ("tags", "subnetSelector", "securityGroupSelector", "amiSelector")
 
 
-class Anonymiser:
-    """Gives the objects of one inventory consistent pseudonyms."""
+class Anonymizer:
+    """Replaces the names in the objects of one inventory with consistent pseudonyms."""
 
     def __init__(
-        self, found: Inventory, bodies: Iterable[JSON], types: Iterable[InstanceType] = ()
+        self, inventory: Inventory, bodies: Iterable[JSON], types: Iterable[InstanceType] = ()
     ) -> None:
-        """``bodies``: everything that :meth:`body` will be asked for.
+        """``bodies`` must include everything later passed to :meth:`anonymize_object`.
 
-        ``types``: what is on sale. Their labels stay, or requirements would no longer select them.
+        The labels of the instance ``types`` are kept, or requirements would no longer select them.
         """
-        self._of_types = {key for one in types for key in one.labels}
+        self._instance_type_labels = {
+            key for instance_type in types for key in instance_type.labels
+        }
         self._pseudonyms = Pseudonyms()
-        self._compared: set[str] = set()
-        self._numbered = {
+        self._numeric_keys: set[str] = set()
+        self._stateful_pods = {
             pod.name
-            for pod in found.objects["Pod"].values()
+            for pod in inventory.objects["Pod"].values()
             if (owner := pod.metadata.controller) and owner.kind == "StatefulSet"
         }
-        self._rules: dict[str, Callable[[Any], Any]] = {
+        self._map_rules: dict[str, Callable[[Any], Any]] = {
             **dict.fromkeys(("labels", "matchLabels", "nodeSelector"), self._labels),
             **dict.fromkeys(_TAG_MAPS, self._tags),
-            **dict.fromkeys(("moves", "leftOut", "launched", "homeless"), self._by_name),
-            "disruptedPods": lambda pods: {self.name(name): at for name, at in pods.items()},
+            **dict.fromkeys(("moves", "leftOut", "launched", "homeless"), self._name_keyed_map),
+            "disruptedPods": lambda pods: {
+                self.anonymize_name(name): at for name, at in pods.items()
+            },
             "annotations": self._annotations,
             "data": self._settings,
             "resources": lambda amounts: {k: v for k, v in amounts.items() if k != "claims"},
         }
-        self._texts: dict[str, Callable[[str], str]] = {
+        self._string_rules: dict[str, Callable[[str], str]] = {
             **dict.fromkeys(("uid", "machineUID"), self._pseudonyms.uid),
             **dict.fromkeys(("topologyKey", "matchLabelKeys", "mismatchLabelKeys"), self._key),
             **dict.fromkeys(("id", "image", "subnet", "securityGroups"), self._aws_id),
             "finalizers": self._key,
             "hostIP": self._pseudonyms.address,
             "providerID": self._provider_id,
-            "volumesInUse": lambda text: shutdown_texts.volume_in_use(text, self.name),
-            "path": lambda text: shutdown_texts.host_path(text, self.name),
+            "volumesInUse": lambda text: shutdown_texts.anonymize_volume_in_use(
+                text, self.anonymize_name
+            ),
+            "path": lambda text: shutdown_texts.anonymize_host_path(text, self.anonymize_name),
         }
         self._zones = {
-            one.metadata.labels.get(names.ZONE) for one in found.objects["Node"].values()
+            node.metadata.labels.get(names.ZONE) for node in inventory.objects["Node"].values()
         }
         for body in bodies:
-            self.body(body)
+            self.anonymize_object(body)
         self._pseudonyms.assign()
 
-    def name(self, text: str) -> str:
-        """Return the pseudonym of a name; a StatefulSet pod's ordinal stays, in claims too."""
-        if not self._numbered or not _ORDINAL.search(text):
+    def anonymize_name(self, text: str) -> str:
+        """Return a name's pseudonym, keeping StatefulSet ordinals in pod and PVC names."""
+        if not self._stateful_pods or not _ORDINAL.search(text):
             return self._pseudonyms.name(text)
-        starts = [0, *(found.end() for found in re.finditer(r"[-/,]", text))]
+        starts = [0, *(match.end() for match in re.finditer(r"[-/,]", text))]
         for ordinal in _ORDINAL.finditer(text):
-            if any(text[start : ordinal.end()] in self._numbered for start in starts):
-                head, rest = text[: ordinal.start()], text[ordinal.end() :]
-                return self._pseudonyms.name(head) + ordinal[0] + self._pseudonyms.name(rest)
+            if any(text[start : ordinal.end()] in self._stateful_pods for start in starts):
+                head, tail = text[: ordinal.start()], text[ordinal.end() :]
+                return self._pseudonyms.name(head) + ordinal[0] + self._pseudonyms.name(tail)
         return self._pseudonyms.name(text)
 
-    def body(self, body: JSON) -> JSON:
-        """Return an anonymised copy of a slimmed object."""
-        made: JSON = self._value("", body)
+    def anonymize_object(self, body: JSON) -> JSON:
+        """Return an anonymized copy of a pruned object."""
+        result: JSON = self._value("", body)
         kind, name = body.get("kind"), body.get("metadata", {}).get("name")
-        if kind in READ:
-            made["apiVersion"] = READ[kind].api_version
+        if kind in INPUT_KINDS:
+            result["apiVersion"] = INPUT_KINDS[kind].api_version
         if kind == "PriorityClass" and name in _KEPT_VALUES["priorityClassName"]:
-            made["metadata"]["name"] = name
-        if kind in {"Pod", "Node"} and (conditions := made.get("status", {}).get("conditions")):
+            result["metadata"]["name"] = name
+        if kind in {"Pod", "Node"} and (conditions := result.get("status", {}).get("conditions")):
             conditions[:] = [
-                one for one in conditions if _STANDARD_CONDITION.fullmatch(one["type"])
+                condition
+                for condition in conditions
+                if _STANDARD_CONDITION.fullmatch(condition["type"])
             ]
-        # Names of storage drivers, under field names that elsewhere hold names of objects.
+        # Storage driver names are kept, although these fields hold object names elsewhere.
         if kind == "StorageClass":
-            made["provisioner"] = body.get("provisioner", "")
+            result["provisioner"] = body.get("provisioner", "")
         if kind == "CSINode":
             for index, driver in enumerate(body.get("spec", {}).get("drivers", ())):
-                made["spec"]["drivers"][index]["name"] = driver.get("name", "")
-        return made
+                result["spec"]["drivers"][index]["name"] = driver.get("name", "")
+        return result
 
     def _value(self, field: str, value: Any) -> Any:
         if not isinstance(value, str | list | dict) or _is_verbatim(field):
             return value
         if isinstance(value, list):
-            return [self._value(field, one) for one in value]
+            return [self._value(field, item) for item in value]
         if isinstance(value, str):
-            is_enumerated = value.isalnum() and _ENUMERATION.fullmatch(field)
-            if is_enumerated or value in _KEPT_VALUES.get(field, ()):
+            is_enum = value.isalnum() and _ENUM_FIELD.fullmatch(field)
+            if is_enum or value in _KEPT_VALUES.get(field, ()):
                 return value
-            return self._texts.get(field, self.name)(value)
-        if field in self._rules:
-            return self._rules[field](value)
-        made = {key: self._value(key, one) for key, one in value.items() if key not in _DROPPED}
-        if "message" in value and (message := shutdown_texts.message(value["message"])):
-            made["message"] = message
-        return made | self._expression(value) if "key" in value else made
+            return self._string_rules.get(field, self.anonymize_name)(value)
+        if field in self._map_rules:
+            return self._map_rules[field](value)
+        result = {
+            key: self._value(key, item) for key, item in value.items() if key not in _DROPPED_FIELDS
+        }
+        if "message" in value and (
+            message := shutdown_texts.match_shutdown_message(value["message"])
+        ):
+            result["message"] = message
+        return result | self._expression(value) if "key" in value else result
 
-    def _expression(self, said: JSON) -> JSON:
-        """A requirement, taint or toleration: its key says what its values are."""
-        key = str(said["key"])
-        if str(said.get("operator")) in ONE_INTEGER:
-            self._compared.add(key)
-        made: JSON = {"key": self._key(key)}
-        if "value" in said:
-            made["value"] = self._label(key, str(said["value"]))
-        if isinstance(said.get("values"), list):
-            made["values"] = [self._label(key, str(one)) for one in said["values"]]
-        return made
+    def _expression(self, expression: JSON) -> JSON:
+        """Anonymize a requirement, taint or toleration, treating values according to the key."""
+        key = str(expression["key"])
+        if str(expression.get("operator")) in ONE_INTEGER:
+            self._numeric_keys.add(key)
+        result: JSON = {"key": self._key(key)}
+        if "value" in expression:
+            result["value"] = self._label(key, str(expression["value"]))
+        if isinstance(expression.get("values"), list):
+            result["values"] = [self._label(key, str(value)) for value in expression["values"]]
+        return result
 
-    def _is_of_type(self, key: str) -> bool:
-        return key in self._of_types or names.describes_type(key)
+    def _is_instance_type_label(self, key: str) -> bool:
+        return key in self._instance_type_labels or names.is_instance_type_label(key)
 
     def _key(self, key: str) -> str:
-        if key in _KNOWN_KEYS or _SYSTEM_KEY.fullmatch(key) or self._is_of_type(key):
+        if key in _KNOWN_KEYS or _SYSTEM_KEY.fullmatch(key) or self._is_instance_type_label(key):
             return key
-        domain, _, rest = key.partition("/")
-        # Taints of this domain count as transient.
-        return f"{domain}/{self.name(rest)}" if domain == "node.kubernetes.io" else self.name(key)
+        domain, _, name = key.partition("/")
+        # Taints in this domain are treated as transient, so the domain is kept.
+        return (
+            f"{domain}/{self.anonymize_name(name)}"
+            if domain == "node.kubernetes.io"
+            else self.anonymize_name(key)
+        )
 
     def _label(self, key: str, value: str) -> str:
         is_kept = (
@@ -217,10 +234,10 @@ class Anonymiser:
             or (key == TAINT.key and value == TAINT.value)
             or (key, value) == (names.COMPUTE_TYPE, names.AUTO_MODE)
             or node_groups.SERVERLESS_LABELS.get(key) == value
-            or (key in self._compared and requirement.integer(value) is not None)
-            or self._is_of_type(key)
+            or (key in self._numeric_keys and requirement.parse_int(value) is not None)
+            or self._is_instance_type_label(key)
         )
-        return value if is_kept else self.name(value)
+        return value if is_kept else self.anonymize_name(value)
 
     def _labels(self, labels: JSON) -> JSON:
         return {self._key(k): self._label(k, str(v)) for k, v in labels.items() if v is not None}
@@ -228,55 +245,63 @@ class Anonymiser:
     def _tags(self, tags: JSON) -> JSON:
         return {self._key(key): self._aws_id(str(value)) for key, value in tags.items()}
 
-    def _by_name(self, named: JSON) -> JSON:
-        made = {}
-        for key, value in named.items():
-            kind = next((one for one in ("node/", "machine/") if key.startswith(one)), "")
-            made[kind + self.name(key.removeprefix(kind))] = self._value("", value)
-        return made
+    def _name_keyed_map(self, mapping: JSON) -> JSON:
+        result = {}
+        for key, value in mapping.items():
+            kind = next((prefix for prefix in ("node/", "machine/") if key.startswith(prefix)), "")
+            result[kind + self.anonymize_name(key.removeprefix(kind))] = self._value("", value)
+        return result
 
     def _aws_id(self, text: str) -> str:
-        found = [_AWS_ID.fullmatch(one) for one in text.split(",")]
-        if all(found):
-            return ",".join(one[1] + self.name(one[2]) for one in found if one)
-        return text if text == "*" else self.name(text)
+        matches = [_AWS_ID.fullmatch(part) for part in text.split(",")]
+        if all(matches):
+            return ",".join(match[1] + self.anonymize_name(match[2]) for match in matches if match)
+        return text if text == "*" else self.anonymize_name(text)
 
     def _provider_id(self, text: str) -> str:
         scheme, separator, path = text.rpartition("://")
-        parts = (one if one in self._zones else self.name(one) for one in path.split("/"))
+        parts = (
+            part if part in self._zones else self.anonymize_name(part) for part in path.split("/")
+        )
         return scheme + separator + "/".join(parts)
 
     def _annotations(self, annotations: JSON) -> JSON:
         kept = (
-            key for key, one in annotations.items() if key != names.MADE_FROM and one is not None
+            key
+            for key, value in annotations.items()
+            if key != names.STATIC_FIELDS and value is not None
         )
         return {key: self._annotation(key, str(annotations[key])) for key in kept}
 
     def _annotation(self, key: str, value: str) -> str:
         if key == names.PAUSED:
-            return _pause(value)
-        if key in shutdown_texts.ANNOTATIONS:
-            return shutdown_texts.annotation(key, value, self.name)
+            return _anonymize_pause(value)
+        if key in shutdown_texts.SHUTDOWN_ANNOTATIONS:
+            return shutdown_texts.anonymize_shutdown_annotation(key, value, self.anonymize_name)
         if key == names.LINKED:
             return self._provider_id(value)
-        if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_impersonal(value)):
+        if key in _VERBATIM_ANNOTATIONS or (key != names.MANAGED_BY and _is_non_identifying(value)):
             return value
-        return ",".join(map(self.name, value.split(",")))
+        return ",".join(map(self.anonymize_name, value.split(",")))
 
     def _settings(self, data: JSON) -> JSON:
-        personal: dict[str, Callable[[str], str]] = {
-            "aws.clusterName": self.name,
-            "unmoor.paused": _pause,
+        identifying: dict[str, Callable[[str], str]] = {
+            "aws.clusterName": self.anonymize_name,
+            "unmoor.paused": _anonymize_pause,
         }
-        return {key: personal.get(key, str)(one) for key, one in data.items() if one is not None}
+        return {
+            key: identifying.get(key, str)(value)
+            for key, value in data.items()
+            if value is not None
+        }
 
 
 @cache
 def _is_verbatim(field: str) -> bool:
-    return _VERBATIM.fullmatch(field) is not None
+    return _VERBATIM_FIELD.fullmatch(field) is not None
 
 
-def _is_impersonal(value: str) -> bool:
+def _is_non_identifying(value: str) -> bool:
     try:
         duration.parse(value)
     except duration.DurationError:
@@ -284,9 +309,9 @@ def _is_impersonal(value: str) -> bool:
     return True
 
 
-def _pause(text: str) -> str:
-    """Without who and why."""
-    found = pause.read(text)
-    if found is None:
+def _anonymize_pause(text: str) -> str:
+    """Keep the pause and its end time; drop the author and the reason."""
+    parsed = pause.parse_pause(text)
+    if parsed is None:
         return names.FALSE
-    return f"until={rfc3339(found.until)}" if found.until else names.TRUE
+    return f"until={rfc3339(parsed.until)}" if parsed.until else names.TRUE

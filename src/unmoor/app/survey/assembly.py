@@ -1,8 +1,7 @@
-"""From the objects that were read to a store that the methods can decide on.
+"""Builds a cluster snapshot from an inventory.
 
-A cluster that unmoor runs is stored as it is. Any other is converted and adopted, in memory.
-
-Must not: read a clock: the same files give the same survey.
+A cluster that unmoor manages is stored as it is; any other is converted and adopted in memory. No
+clock is read, so the same files give the same snapshot.
 """
 
 from __future__ import annotations
@@ -18,31 +17,30 @@ import msgspec
 
 from unmoor.app.survey import adoption, files, gaps, karpenter, node_classes, node_groups
 from unmoor.app.survey.inventory import Inventory
-from unmoor.app.survey.offerings import Prices
-from unmoor.app.survey.result import Controller, Survey
+from unmoor.app.survey.offerings import PriceSource
+from unmoor.app.survey.result import ClusterSnapshot, NodeAutoscaler
 from unmoor.model import kinds, names, settings
 from unmoor.model.cluster import AWS_SCHEME, SIMULATED_SCHEME
 from unmoor.model.instance import InstanceType
-from unmoor.model.moment import Moment, utc
-from unmoor.model.observation import Answer, Asked
-from unmoor.model.snapshot import Identity
-from unmoor.model.wording import joined
-from unmoor.policy.ownership import about_our_name, scheme_of
+from unmoor.model.moment import Moment, to_utc
+from unmoor.model.observation import Observation, QueryKind
+from unmoor.model.snapshot import OperatorIdentity
+from unmoor.model.wording import join_limited
+from unmoor.policy.ownership import check_cluster_name, get_scheme
 from unmoor.runtime.store import Store
 
 AUTOSCALER = "cluster-autoscaler"
 DEFAULT_CLUSTER = "cluster"
-UNDATED = datetime(2000, 1, 1, tzinfo=UTC)
-"""The moment of an input without any timestamp."""
+FALLBACK_TIME = datetime(2000, 1, 1, tzinfo=UTC)
+"""The snapshot time for an input without any timestamp."""
 MONOTONIC_S = 1e6
-"""Far from zero, so that nothing looks as if the process had just started."""
+"""Far from zero, so that startup delays do not apply."""
 
-RARE_GC = (500_000, 2, 1)
-"""Thresholds of the collector's three generations."""
+RARE_GC_THRESHOLDS = (500_000, 2, 1)
 
 
-class Options(msgspec.Struct, frozen=True, kw_only=True):
-    """As the options of ``unmoor run``. ``keeps_raw``: keep each object's JSON, for ``export``."""
+class SnapshotOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """The same as the options of ``unmoor run``. ``keeps_raw`` keeps each object's JSON."""
 
     prices: str = ""
     keep_rest: bool = False
@@ -57,14 +55,14 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         key = (self.namespace, self.settings_name)
         return Inventory(key, keeps_raw=self.keeps_raw, progress=progress)
 
-    def read_prices(self) -> Prices:
+    def read_prices(self) -> PriceSource:
         """Read ``prices``. Raises Failure."""
-        return Prices(self.prices, keeps_rest=self.keep_rest, cloud=self.cloud)
+        return PriceSource(self.prices, keep_rest=self.keep_rest, cloud=self.cloud)
 
 
 @contextmanager
 def without_gc() -> Iterator[None]:
-    """Pause the cycle collector: reading makes many objects and no garbage."""
+    """Pause the cycle collector: reading allocates many objects and no garbage."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -76,81 +74,85 @@ def without_gc() -> Iterator[None]:
 
 @contextmanager
 def with_rare_gc() -> Iterator[None]:
-    """Collect cycles seldom: planning builds large indexes, of which few become garbage."""
+    """Collect cycles rarely: planning builds large indexes and little garbage."""
     thresholds = gc.get_threshold()
-    gc.set_threshold(*RARE_GC)
+    gc.set_threshold(*RARE_GC_THRESHOLDS)
     try:
         yield
     finally:
         gc.set_threshold(*thresholds)
 
 
-def from_files(paths: Sequence[str | Path], options: Options = Options()) -> Survey:
+def from_files(
+    paths: Sequence[str | Path], options: SnapshotOptions = SnapshotOptions()
+) -> ClusterSnapshot:
     """Read files, directories and archives. Raises Failure when nothing is usable."""
-    prices, found = options.read_prices(), options.inventory()
+    prices, inventory = options.read_prices(), options.inventory()
     with without_gc():
-        files.read(paths, found)
-        return assemble(found, prices, options.cluster_name)
+        files.read_paths(paths, inventory)
+        return assemble(inventory, prices, options.cluster_name)
 
 
-def assemble(found: Inventory, prices: Prices, cluster_name: str = "") -> Survey:
-    """Build the survey; the inventory is left as it was. ``cluster_name``: as for ``run``."""
+def assemble(found: Inventory, prices: PriceSource, cluster_name: str = "") -> ClusterSnapshot:
+    """Build the snapshot; the inventory is unchanged. ``cluster_name`` is as for ``run``."""
     found.progress(f"indexing {len(found):,} objects")
-    reported = len(found.left_out)
-    moment = Moment(utc(found.taken_at or found.newest or UNDATED), MONOTONIC_S)
+    skipped_before = len(found.skipped)
+    moment = Moment(to_utc(found.taken_at or found.newest or FALLBACK_TIME), MONOTONIC_S)
     gaps.report_inconsistencies(found)
-    controller, store = _controller(found), _store(found, cluster_name)
-    is_ours = controller is Controller.UNMOOR
+    controller, store = _detect_autoscaler(found), _build_store(found, cluster_name)
+    is_managed = controller is NodeAutoscaler.UNMOOR
     has_pools = bool(found.objects["NodePool"] or found.objects["Provisioner"])
-    if not is_ours and not has_pools:
+    if not is_managed and not has_pools:
         for node in store.sorted(kinds.NODES):
-            adoption.put(store, node_groups.with_standard_labels(node))
-    offer, about_prices = prices.offer(
+            adoption.overwrite(store, node_groups.with_standard_labels(node))
+    catalog, price_notes = prices.build_catalog(
         store.sorted(kinds.NODES),
-        is_ours=is_ours,
-        subnets=tuple(node_classes.subnets_in(found)),
+        is_managed=is_managed,
+        subnets=tuple(node_classes.list_subnets(found)),
         progress=found.progress,
     )
-    store.record(Asked.INSTANCE_TYPES, store.identity.scheme, Answer(moment, offer.types))
-    if is_ours:
-        notes = [about_our_name(store)]
+    store.record(
+        QueryKind.INSTANCE_TYPES, store.identity.scheme, Observation(moment, catalog.types)
+    )
+    if is_managed:
+        notes = [check_cluster_name(store)]
         for pool in store.sorted(kinds.PROVISIONERS) if store.identity.scheme == AWS_SCHEME else ():
-            adoption.put(store, node_classes.annotate_unread(found, pool))
+            adoption.overwrite(store, node_classes.annotate_unread(found, pool))
         if found.objects["NodePool"]:
             notes.append("unmoor runs this cluster, and leaves the nodes of its NodePools alone")
     else:
-        notes = [] if controller is Controller.NONE else [controller_note(controller)]
-        notes += _convert(found, store, offer.types, has_pools=has_pools)
+        notes = [] if controller is NodeAutoscaler.NONE else [controller_note(controller)]
+        notes += _convert(found, store, catalog.types, has_pools=has_pools)
         for pool in store.sorted(kinds.PROVISIONERS):
-            adoption.put(store, node_classes.annotate(found, store, pool, offer.types))
+            adoption.overwrite(store, node_classes.annotate(found, store, pool, catalog.types))
         adoption.set_conditions(store, moment)
-    notes += node_classes.notes_on_unusable(store)
+    notes += node_classes.describe_unusable_pools(store)
     if found.ignored:
-        ignored = joined(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
+        ignored = join_limited(f"{count:,} {kind}" for kind, count in sorted(found.ignored.items()))
         notes.append(f"ignored, as plans do not depend on them: {ignored}")
-    left_out = tuple(found.left_out)
-    del found.left_out[reported:]
-    about_namespaces = gaps.about_namespaces(found)
-    return Survey(
+    skipped = tuple(found.skipped)
+    del found.skipped[skipped_before:]
+    namespace_warning = gaps.single_namespace_warning(found)
+    return ClusterSnapshot(
         store=store,
         moment=moment,
         source=found.source,
         controller=controller,
-        types=offer.types,
-        prices=offer.prices,
-        substitute_price_region=offer.substitute_region,
-        left_out=left_out,
-        unread=gaps.unread(found),
-        notes=tuple(filter(None, (about_namespaces, *notes, *about_prices))),
-        price_notes=tuple(about_prices),
+        types=catalog.types,
+        prices=catalog.prices,
+        substitute_price_region=catalog.substitute_region,
+        left_out=skipped,
+        unread=gaps.find_missing_kinds(found),
+        notes=tuple(filter(None, (namespace_warning, *notes, *price_notes))),
+        price_notes=tuple(price_notes),
         raw=found.raw,
-        unconverted=found if found.objects["NodePool"] and not is_ours else None,
-        is_one_namespace=bool(about_namespaces),
+        unconverted=found if found.objects["NodePool"] and not is_managed else None,
+        is_one_namespace=bool(namespace_warning),
     )
 
 
-def controller_note(controller: Controller) -> str:
-    """Return the note for a cluster that another controller runs."""
+def controller_note(controller: NodeAutoscaler) -> str:
+    """Return the note for a cluster that another autoscaler manages."""
     return f"this predicts unmoor, not {controller}, which runs this cluster"
 
 
@@ -165,71 +167,75 @@ def consolidation_hint(pool: str) -> str:
 
 
 def _convert(
-    found: Inventory, store: Store, types: Sequence[InstanceType], *, has_pools: bool
+    inventory: Inventory, store: Store, types: Sequence[InstanceType], *, has_pools: bool
 ) -> list[str]:
     if not has_pools:
         for machine in store.sorted(kinds.MACHINES):
             store.drop(kinds.MACHINES, machine)
-        return [node_groups.convert(found, store)]
-    karpenter.convert(found, store, types)
+        return [node_groups.convert(inventory, store)]
+    karpenter.convert(inventory, store, types)
     static = {
-        one.uid for one in found.objects["NodePool"].values() if one.spec.replicas is not None
+        pool.uid
+        for pool in inventory.objects["NodePool"].values()
+        if pool.spec.replicas is not None
     }
     return [
-        consolidation_hint(one.name)
-        for one in store.sorted(kinds.PROVISIONERS)
-        if one.converted_from
-        and not one.is_consolidation_enabled
-        and one.ttl_after_empty_s is None
-        and one.uid not in static
+        consolidation_hint(pool.name)
+        for pool in store.sorted(kinds.PROVISIONERS)
+        if pool.converted_from
+        and not pool.is_consolidation_enabled
+        and pool.ttl_after_empty_s is None
+        and pool.uid not in static
     ]
 
 
-def _controller(found: Inventory) -> Controller:
-    objects = found.objects
+def _detect_autoscaler(inventory: Inventory) -> NodeAutoscaler:
+    objects = inventory.objects
     nodes = objects["Node"].values()
-    if any(one.managed_by for one in objects["Machine"].values()):
-        return Controller.UNMOOR
+    if any(machine.managed_by for machine in objects["Machine"].values()):
+        return NodeAutoscaler.UNMOOR
     is_labelled = any(
-        names.NODE_POOL in one.metadata.labels or one.provisioner_name for one in nodes
+        names.NODE_POOL in node.metadata.labels or node.provisioner_name for node in nodes
     )
     if is_labelled or objects["NodePool"] or objects["Provisioner"]:
-        return Controller.KARPENTER
+        return NodeAutoscaler.KARPENTER
     signs = (
         (AUTOSCALER in name for kind in ("Deployment", "Pod") for _, name in objects[kind]),
-        (key.startswith(AUTOSCALER) for one in nodes for key in one.metadata.annotations),
-        (taint.key.endswith("ClusterAutoscaler") for one in nodes for taint in one.spec.taints),
+        (key.startswith(AUTOSCALER) for node in nodes for key in node.metadata.annotations),
+        (taint.key.endswith("ClusterAutoscaler") for node in nodes for taint in node.spec.taints),
     )
-    return Controller.CLUSTER_AUTOSCALER if any(map(any, signs)) else Controller.NONE
+    return NodeAutoscaler.CLUSTER_AUTOSCALER if any(map(any, signs)) else NodeAutoscaler.NONE
 
 
-def _commonest(values: Iterable[str]) -> str:
+def _most_common(values: Iterable[str]) -> str:
     counts = Counter(filter(None, values))
     return max(sorted(counts), key=counts.__getitem__, default="")
 
 
-def _store(found: Inventory, cluster_name: str) -> Store:
-    objects, (namespace, name) = found.objects, found.settings_key
-    read = settings.DEFAULTS
-    if (config := objects["ConfigMap"].get(found.settings_key)) is not None:
-        read, errors = settings.read(config.data, name=name)
+def _build_store(inventory: Inventory, cluster_name: str) -> Store:
+    objects, (namespace, name) = inventory.objects, inventory.settings_key
+    parsed = settings.DEFAULTS
+    if (config := objects["ConfigMap"].get(inventory.settings_key)) is not None:
+        parsed, errors = settings.read(config.data, name=name)
         for error in errors:
-            found.report(config, str(error).removeprefix(f"{error.object}: "))
+            inventory.report(config, str(error).removeprefix(f"{error.object}: "))
     machines = list(objects["Machine"].values())
-    owner = _commonest(one.managed_by for one in machines)
-    cluster = cluster_name or read.aws.cluster_name or owner or DEFAULT_CLUSTER
-    ours = [one for one in machines if one.managed_by == cluster]
-    claims = ours or [*machines, *objects["NodeClaim"].values()]
+    owner = _most_common(machine.managed_by for machine in machines)
+    cluster = cluster_name or parsed.aws.cluster_name or owner or DEFAULT_CLUSTER
+    managed = [machine for machine in machines if machine.managed_by == cluster]
+    claims = managed or [*machines, *objects["NodeClaim"].values()]
     scheme = (
-        _commonest(scheme_of(one.status.provider_id) for one in claims)
-        or _commonest(scheme_of(one.provider_id) for one in objects["Node"].values())
+        _most_common(get_scheme(machine.status.provider_id) for machine in claims)
+        or _most_common(get_scheme(node.provider_id) for node in objects["Node"].values())
         or SIMULATED_SCHEME
     )
-    store = Store(read, Identity(cluster, scheme, namespace=namespace, settings_name=name))
+    store = Store(
+        parsed, OperatorIdentity(cluster, scheme, namespace=namespace, settings_name=name)
+    )
     for kind, resource in kinds.KINDS.items():
-        for obj in found.sorted(resource) if kind in objects else ():
+        for obj in inventory.sorted(resource) if kind in objects else ():
             store.put(resource, obj)
-    for broken in found.broken:
+    for broken in inventory.broken:
         if broken.ref.kind in kinds.KINDS:
-            store.mark_broken(kinds.KINDS[broken.ref.kind], broken)
+            store.mark_undecodable(kinds.KINDS[broken.ref.kind], broken)
     return store

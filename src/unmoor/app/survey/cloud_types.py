@@ -25,7 +25,7 @@ from unmoor.runtime.ports import PortError
 PROGRESS_INTERVAL_S = 0.25
 
 
-class Listing(msgspec.Struct, frozen=True):
+class RegionCatalog(msgspec.Struct, frozen=True):
     """The types of one region, and the warnings that the provider logged while listing them."""
 
     types: tuple[InstanceType, ...]
@@ -33,12 +33,12 @@ class Listing(msgspec.Struct, frozen=True):
 
     @property
     def book(self) -> PriceBook:
-        """The provider's own prices, under the name that it gives them."""
+        """The provider's own prices, under the provider's name for them."""
         name, spot_name = self.types[0].price_book, self.types[0].spot_book
-        return prices.own(name, spot_name.removeprefix(name).removeprefix(", "))
+        return prices.identity_book(name, spot_name.removeprefix(name).removeprefix(", "))
 
 
-class CloudTypes:
+class CloudCatalogReader:
     """Lists each region once, with the caller's credentials and the default settings.
 
     The cluster's own settings are not used: a dump must not choose a role to assume.
@@ -47,21 +47,21 @@ class CloudTypes:
     def __init__(self, name: str) -> None:
         """Load the provider. Raises a usage error if it is not installed."""
         self._name = name
-        self._listings: dict[str, Listing] = {}
+        self._by_region: dict[str, RegionCatalog] = {}
         try:
             self._connect = plugins.load(name)
         except PluginError as error:
             raise click.BadParameter(str(error), param_hint="--cloud") from None
 
-    def read(self, nodes: Sequence[Node], progress: Callable[[str], None]) -> Listing:
-        """List the region of most nodes, or else the provider's default. Raises Failure."""
+    def read(self, nodes: Sequence[Node], progress: Callable[[str], None]) -> RegionCatalog:
+        """List the most common region of the nodes, or the provider's default. Raises Failure."""
         regions = Counter(filter(None, (node.metadata.labels.get(names.REGION) for node in nodes)))
         region = max(regions, key=regions.__getitem__, default="")
-        if region not in self._listings:
-            self._listings[region] = self._fetch(region, progress)
-        return self._listings[region]
+        if region not in self._by_region:
+            self._by_region[region] = self._fetch(region, progress)
+        return self._by_region[region]
 
-    def _fetch(self, region: str, progress: Callable[[str], None]) -> Listing:
+    def _fetch(self, region: str, progress: Callable[[str], None]) -> RegionCatalog:
         result: Future[tuple[InstanceType, ...]] = Future()
 
         def run() -> None:
@@ -70,24 +70,26 @@ class CloudTypes:
             except BaseException as error:  # noqa: BLE001 - raised again by result()
                 result.set_exception(error)
 
-        what = f"instance types and prices of {region or 'the default region'}"
+        description = f"instance types and prices of {region or 'the default region'}"
         started_s = monotonic_s()
         with capture_logs() as lines:
             # A thread, because `unmoor apply` already runs an event loop; a daemon, for Ctrl-C.
             threading.Thread(target=run, daemon=True).start()
             while not wait([result], PROGRESS_INTERVAL_S).done:
-                progress(f"reading {what} from {self._name}: {monotonic_s() - started_s:.0f}s")
+                progress(
+                    f"reading {description} from {self._name}: {monotonic_s() - started_s:.0f}s"
+                )
         try:
             types = result.result()
         except PortError as error:
             raise Failure(
-                f"--cloud {self._name}: cannot read the {what}: {error}. This command uses the "
-                "credentials of your shell; without --cloud it needs none"
+                f"--cloud {self._name}: cannot read the {description}: {error}. This command uses "
+                "the credentials of your shell; without --cloud it needs none"
             ) from None
         if not types:
-            raise Failure(f"--cloud {self._name}: there are no {what}; check the region")
+            raise Failure(f"--cloud {self._name}: there are no {description}; check the region")
         warnings = (line["event"] for line in lines if line["log_level"] in {"warning", "error"})
-        return Listing(types, tuple(warnings))
+        return RegionCatalog(types, tuple(warnings))
 
     async def _list(self, region: str) -> tuple[InstanceType, ...]:
         context = plugins.CloudContext(clock=SystemClock(), region=region)

@@ -1,8 +1,6 @@
-"""The text of ``unmoor dump``: a Kubernetes List, one item a line, with a header of ours.
+"""Serializes ``unmoor dump``: a Kubernetes List, one item per line, with an unmoor header.
 
-Objects stay in the API generation in which they were read; they are converted when it is read.
-
-Must not: write a file.
+Objects keep their original API version; they are converted when the dump is read.
 """
 
 from __future__ import annotations
@@ -14,98 +12,106 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.app.survey.anonymising import Anonymiser
-from unmoor.app.survey.assembly import UNDATED
-from unmoor.app.survey.documents import Header
-from unmoor.app.survey.inventory import PROGRESS_OBJECTS, READ, Inventory
+from unmoor.app.survey.anonymising import Anonymizer
+from unmoor.app.survey.assembly import FALLBACK_TIME
+from unmoor.app.survey.documents import DumpHeader
+from unmoor.app.survey.inventory import INPUT_KINDS, PROGRESS_OBJECTS, Inventory
 from unmoor.app.survey.node_groups import minimum_sizes
-from unmoor.app.survey.result import LeftOut
-from unmoor.app.survey.slimming import slim
+from unmoor.app.survey.result import SkippedInput
+from unmoor.app.survey.slimming import prune_object
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref, without_nulls
 from unmoor.model.instance import InstanceType
-from unmoor.model.static_hash import hash_of, template_hash_of
-from unmoor.runtime.ports import Broken
+from unmoor.model.static_hash import provisioner_hash, template_hash
+from unmoor.runtime.ports import Undecodable
 
 WITHHELD = "not used when the dump was taken; the details are withheld"
-_HASHED: dict[str, Callable[[Any], str]] = {
-    kinds.PROVISIONERS.kind: hash_of,
-    kinds.NODE_TEMPLATES.kind: template_hash_of,
+_HASH_FUNCTIONS: dict[str, Callable[[Any], str]] = {
+    kinds.PROVISIONERS.kind: provisioner_hash,
+    kinds.NODE_TEMPLATES.kind: template_hash,
 }
 
 
-def anonymiser_for(
-    found: Inventory, cluster_name: str = "", types: Iterable[InstanceType] = ()
-) -> Anonymiser:
-    """Collect every name of an inventory that keeps raw JSON. ``types``: what is on sale."""
-    broken = (text for one in found.broken for text in (*one.ref.key, one.node))
-    in_header = {"names": [cluster_name, *found.settings_key, *broken]}
-    return Anonymiser(found, chain([in_header], _bodies(found, "collecting names")), types)
+def build_anonymizer(
+    inventory: Inventory, cluster_name: str = "", types: Iterable[InstanceType] = ()
+) -> Anonymizer:
+    """Return an anonymizer that covers every name in an inventory that keeps raw JSON."""
+    broken = (text for entry in inventory.broken for text in (*entry.ref.key, entry.node))
+    in_header = {"names": [cluster_name, *inventory.settings_key, *broken]}
+    return Anonymizer(
+        inventory, chain([in_header], _pruned_objects(inventory, "collecting names")), types
+    )
 
 
-def text_of(found: Inventory, anonymiser: Anonymiser | None = None) -> bytes:
+def encode_dump(inventory: Inventory, anonymizer: Anonymizer | None = None) -> bytes:
     """Return the dump of an inventory that keeps raw JSON."""
-    hashes, lines = _changed_hashes(found, anonymiser), []
-    for slimmed in _bodies(found, "writing"):
-        body = anonymiser.body(slimmed) if anonymiser else slimmed
+    hashes, lines = _changed_hashes(inventory, anonymizer), []
+    for pruned in _pruned_objects(inventory, "writing"):
+        body = anonymizer.anonymize_object(pruned) if anonymizer else pruned
         annotations = body["metadata"].get("annotations", {})
         for key in (names.PROVISIONER_HASH, names.NODE_TEMPLATE_HASH):
             if annotations.get(key) in hashes:
                 annotations[key] = hashes[annotations[key]]
         if hashes:
-            annotations.pop(names.MADE_FROM, None)  # records the fields that were just removed
+            annotations.pop(names.STATIC_FIELDS, None)  # records the fields that were just removed
         lines.append(msgspec.json.encode(body, order="sorted"))
-    header = msgspec.json.encode(_header(found, anonymiser))
-    opening = b'{"apiVersion":"v1","kind":"List","unmoor":%b,"items":[\n' % header
-    return opening + b",\n".join(lines) + b"\n]}\n"
+    header = msgspec.json.encode(_build_header(inventory, anonymizer))
+    prefix = b'{"apiVersion":"v1","kind":"List","unmoor":%b,"items":[\n' % header
+    return prefix + b",\n".join(lines) + b"\n]}\n"
 
 
-def _bodies(found: Inventory, doing: str) -> Iterator[JSON]:
-    objects = ((kind, obj) for kind, resource in READ.items() for obj in found.sorted(resource))
-    minimums = minimum_sizes(found)  # the status itself is free text, full of names
+def _pruned_objects(inventory: Inventory, activity: str) -> Iterator[JSON]:
+    objects = (
+        (kind, obj) for kind, resource in INPUT_KINDS.items() for obj in inventory.sorted(resource)
+    )
+    minimums = minimum_sizes(inventory)  # the status itself is free text, full of names
     for count, (kind, obj) in enumerate(objects):
         if count % PROGRESS_OBJECTS == 0:
-            found.progress(f"{doing}: {count:,} of {len(found):,} objects")
-        body = slim(found, kind, obj)
+            inventory.progress(f"{activity}: {count:,} of {len(inventory):,} objects")
+        body = prune_object(inventory, kind, obj)
         if kind == kinds.NODES.kind and obj.name in minimums:
             body["metadata"].setdefault("annotations", {})[names.MIN_NODES] = minimums[obj.name]
         yield body
 
 
-def _changed_hashes(found: Inventory, anonymiser: Anonymiser | None) -> dict[str, str]:
-    """Old drift hash to new: removing or renaming fields must not make Machines look drifted."""
+def _changed_hashes(inventory: Inventory, anonymizer: Anonymizer | None) -> dict[str, str]:
+    """Map old drift hashes to new ones, so that pruning or renaming does not cause drift."""
     hashes = {}
-    for kind, hashed in _HASHED.items():
-        for obj in found.sorted(READ[kind]):
-            body = slim(found, kind, obj)
-            body = anonymiser.body(body) if anonymiser else body
-            hashes[hashed(obj)] = hashed(msgspec.convert(without_nulls(body), type(obj)))
+    for kind, compute_hash in _HASH_FUNCTIONS.items():
+        for obj in inventory.sorted(INPUT_KINDS[kind]):
+            body = prune_object(inventory, kind, obj)
+            body = anonymizer.anonymize_object(body) if anonymizer else body
+            hashes[compute_hash(obj)] = compute_hash(
+                msgspec.convert(without_nulls(body), type(obj))
+            )
     return {old: new for old, new in hashes.items() if old != new}
 
 
-def _header(found: Inventory, anonymiser: Anonymiser | None) -> Header:
-    header = Header(
-        taken_at=found.taken_at or found.newest or UNDATED,
-        listed=tuple(sorted(found.listed)),
-        refused=found.refused,
-        left_out=tuple(found.left_out),
-        broken=tuple(found.broken),
-        settings=found.settings_key,
+def _build_header(inventory: Inventory, anonymizer: Anonymizer | None) -> DumpHeader:
+    header = DumpHeader(
+        taken_at=inventory.taken_at or inventory.newest or FALLBACK_TIME,
+        listed=tuple(sorted(inventory.listed)),
+        list_errors=inventory.list_errors,
+        skipped=tuple(inventory.skipped),
+        broken=tuple(inventory.broken),
+        settings=inventory.settings_key,
     )
-    if anonymiser is None:
+    if anonymizer is None:
         return header
-    name = anonymiser.name
+    name = anonymizer.anonymize_name
     return replace(
         header,
-        left_out=tuple(LeftOut("", "", "", WITHHELD, one.is_safe) for one in found.left_out),
+        skipped=tuple(
+            SkippedInput("", "", "", WITHHELD, entry.is_safe) for entry in inventory.skipped
+        ),
         broken=tuple(
-            Broken(
-                Ref(one.ref.kind, name(one.ref.name), name(one.ref.namespace)),
+            Undecodable(
+                Ref(entry.ref.kind, name(entry.ref.name), name(entry.ref.namespace)),
                 "",
                 WITHHELD,
-                node=name(one.node),
+                node=name(entry.node),
             )
-            for one in found.broken
+            for entry in inventory.broken
         ),
-        settings=tuple(map(name, found.settings_key)),
+        settings=tuple(map(name, inventory.settings_key)),
     )

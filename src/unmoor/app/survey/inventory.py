@@ -1,6 +1,6 @@
-"""The objects of a cluster as they were read, each once, with where each came from.
+"""The inventory of unconverted input objects, and the cluster snapshot built from it.
 
-Must not: convert an object, or raise because of one.
+A bad object is reported, never raised as an error.
 """
 
 from __future__ import annotations
@@ -15,69 +15,69 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from unmoor.app.survey import v1
-from unmoor.app.survey.result import LeftOut
+from unmoor.app.survey.result import SkippedInput
 from unmoor.kube.codec import Codec
 from unmoor.model import kinds, names, settings
 from unmoor.model.base import Key, Object, Ref, with_meta
 from unmoor.model.kinds import Resource
-from unmoor.model.validation import cut
-from unmoor.runtime.ports import Broken
-from unmoor.runtime.store import version_of
+from unmoor.model.validation import truncate_text
+from unmoor.runtime.ports import Undecodable
+from unmoor.runtime.store import resource_version
 
 T = TypeVar("T", bound=Object)
 
-READ: dict[str, Resource[Any]] = {
-    one.kind: one
-    for one in (*kinds.KINDS.values(), *v1.RESOURCES)
-    if one not in (kinds.EVENTS, kinds.REVISIONS)
+INPUT_KINDS: dict[str, Resource[Any]] = {
+    resource.kind: resource
+    for resource in (*kinds.KINDS.values(), *v1.RESOURCES)
+    if resource not in (kinds.EVENTS, kinds.REVISIONS)
 }
 """The kinds that are read, by name."""
-UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+DECODE_ERRORS = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 AUTOSCALER_STATUS = "cluster-autoscaler-status"
 PROGRESS_OBJECTS = 2_000
 PLAUSIBLE_YEARS = range(2000, 2200)
 """A time outside these is a placeholder, and does not date a dump."""
-_KIND_OF = {one.type: kind for kind, one in READ.items()}
-_IN_PLACE_OF_OBJECTS = {"Status", "Table", "List", *(f"{kind}List" for kind in READ)}
-"""An error of the API server, or a list inside a list: what it stands for is missing."""
-_TIMES = ("start_time", "last_pod_event_time", "finished_at")
+_KIND_BY_TYPE = {resource.type: kind for kind, resource in INPUT_KINDS.items()}
+_NON_OBJECT_KINDS = {"Status", "Table", "List", *(f"{kind}List" for kind in INPUT_KINDS)}
+"""An API error or a nested list: the objects that it stands for are missing."""
+_STATUS_TIME_FIELDS = ("start_time", "last_pod_event_time", "finished_at")
 
 
-class Where(NamedTuple):
-    """A place in the input."""
+class InputLocation(NamedTuple):
+    """A position in an input file."""
 
     file: str
     position: str = ""
 
 
 class TypeMeta(msgspec.Struct, frozen=True, rename="camel"):
-    """What an object says it is (API reference: metav1.TypeMeta)."""
+    """metav1.TypeMeta."""
 
     api_version: str = ""
     kind: str = ""
 
 
 _TYPE_META = msgspec.json.Decoder(TypeMeta)
-_HEAD = re.compile(rb'\{\s*"apiVersion": ?"[\w./]*",\s*"kind": ?"\w+"')
-"""How kubectl begins an object; matching it saves a pass over the rest."""
+_KUBECTL_PREFIX = re.compile(rb'\{\s*"apiVersion": ?"[\w./]*",\s*"kind": ?"\w+"')
+"""The start of an object in kubectl output; matching it avoids parsing the rest."""
 
 
-def resource_of(said: TypeMeta) -> Resource[Any] | None:
-    """Return the kind that is meant, in any version; None for a namesake of another API group."""
-    resource = READ.get(said.kind)
-    if resource is None or not said.api_version:
+def resolve_resource(type_meta: TypeMeta) -> Resource[Any] | None:
+    """Return the resource in any version; None for an unknown kind or another API group."""
+    resource = INPUT_KINDS.get(type_meta.kind)
+    if resource is None or not type_meta.api_version:
         return resource
-    group = said.api_version.rpartition("/")[0]
+    group = type_meta.api_version.rpartition("/")[0]
     return resource if resource.group == ("apps" if group == "extensions" else group) else None
 
 
-def uid_for(kind: str, *key: str) -> str:
+def make_uid(kind: str, *key: str) -> str:
     """Return a stable uid for an object that has none."""
     return str(uuid.uuid5(uuid.NAMESPACE_OID, "/".join((kind, *key))))
 
 
 class Inventory:
-    """Collects objects. Of duplicates the one with the higher resourceVersion stays."""
+    """Collects input objects. Of duplicates, the higher resourceVersion wins."""
 
     def __init__(
         self,
@@ -86,139 +86,151 @@ class Inventory:
         keeps_raw: bool = False,
         progress: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """``settings_key``: the only ConfigMap that is kept. ``progress`` is given status lines."""
+        """``settings_key`` is the only ConfigMap to keep. ``progress`` receives status lines."""
         self.settings_key = settings_key
         self.progress = progress
         self.source = ""
-        self.objects: dict[str, dict[Key, Any]] = {kind: {} for kind in READ}
+        self.objects: dict[str, dict[Key, Any]] = {kind: {} for kind in INPUT_KINDS}
         self.raw: dict[tuple[str, Key], msgspec.Raw] = {}
-        self.broken: list[Broken] = []
-        self.left_out: list[LeftOut] = []
+        self.broken: list[Undecodable] = []
+        self.skipped: list[SkippedInput] = []
         self.ignored: Counter[str] = Counter()
-        """How many objects there were of each kind that is not read."""
+        """The number of objects of each kind that planning does not use."""
         self.listed: set[str] = set()
-        """Kinds that were asked for, so that having none means that there are none."""
-        self.refused: dict[str, str] = {}
-        """Kinds that the server did not list, and why."""
+        """Kinds that were explicitly listed, so that having none means that none exist."""
+        self.list_errors: dict[str, str] = {}
+        """Kinds that the API server failed to list, with the reason."""
         self.autoscaler_status = ""
         """The text of cluster-autoscaler's status ConfigMap."""
         self.taken_at: datetime | None = None
         self.newest: datetime | None = None
         self._keeps_raw = keeps_raw
-        self._places: dict[tuple[str, Key], Where] = {}
+        self._locations: dict[tuple[str, Key], InputLocation] = {}
         self._codecs: dict[str, Codec[Any]] = {}
 
     def __len__(self) -> int:
         """The number of usable objects."""
-        return len(self._places)
+        return len(self._locations)
 
     def sorted(self, resource: Resource[T]) -> list[T]:
-        """Every object of a kind, by (namespace, name)."""
+        """Return all objects of a kind, sorted by (namespace, name)."""
         return [obj for _, obj in sorted(self.objects[resource.kind].items())]
 
-    def lose(self, where: Where, problem: str, *, is_safe: bool = False) -> None:
-        """Report a part of the input in which no object can be made out."""
-        self.left_out.append(LeftOut(*where, "", problem, is_safe))
+    def report_unusable(
+        self, location: InputLocation, problem: str, *, is_safe: bool = False
+    ) -> None:
+        """Report a part of the input that contains no recognizable object."""
+        self.skipped.append(SkippedInput(*location, "", problem, is_safe))
 
     def report(self, obj: Object, problem: str, *, is_safe: bool = True) -> None:
         """Report a problem with an object that was read."""
-        kind = _KIND_OF[type(obj)]
-        where = self._places.get((kind, obj.key), Where(self.source))
-        named = cut(str(Ref(kind, obj.name, obj.namespace)))
-        self.left_out.append(LeftOut(*where, named, problem, is_safe))
+        kind = _KIND_BY_TYPE[type(obj)]
+        location = self._locations.get((kind, obj.key), InputLocation(self.source))
+        name = truncate_text(str(Ref(kind, obj.name, obj.namespace)))
+        self.skipped.append(SkippedInput(*location, name, problem, is_safe))
 
-    def add(self, raw: msgspec.Raw, where: Where, default: TypeMeta = TypeMeta()) -> None:
-        """Take the JSON of one object. ``default``: what its list says that its items are."""
+    def add(
+        self, raw: msgspec.Raw, location: InputLocation, default: TypeMeta = TypeMeta()
+    ) -> None:
+        """Add the JSON of one object. ``default`` is the item type of the enclosing list."""
         text = bytes(raw)
         if not text.isascii():
             # Only free text can be in a legacy encoding: names and labels are ASCII.
             text = text.decode(errors="replace").encode()
             raw = msgspec.Raw(text)
         try:
-            head = _HEAD.match(text)
-            said = _TYPE_META.decode(head[0] + b"}" if head else text)
-        except UNDECODABLE as error:
-            self.lose(where, f"not a Kubernetes object: {error}")
+            head = _KUBECTL_PREFIX.match(text)
+            type_meta = _TYPE_META.decode(head[0] + b"}" if head else text)
+        except DECODE_ERRORS as error:
+            self.report_unusable(location, f"not a Kubernetes object: {error}")
             return
-        said = said if said.kind else default
-        if not said.kind:
-            self.lose(where, "not a Kubernetes object: it has no kind")
-        elif said.kind in _IN_PLACE_OF_OBJECTS:
+        type_meta = type_meta if type_meta.kind else default
+        if not type_meta.kind:
+            self.report_unusable(location, "not a Kubernetes object: it has no kind")
+        elif type_meta.kind in _NON_OBJECT_KINDS:
             remedy = "pass the output of `kubectl get -o json` as it is"
-            self.lose(where, f"a {said.kind} in place of objects: {remedy}")
-        elif (resource := resource_of(said)) is None:
-            group = said.api_version.rpartition("/")[0]
-            self.ignored[cut(f"{said.kind}.{group}" if group else said.kind)] += 1
-        elif (obj := self._decoded(resource, text, where)) is not None:
-            self._keep(resource.kind, obj, raw, where)
+            self.report_unusable(location, f"a {type_meta.kind} in place of objects: {remedy}")
+        elif (resource := resolve_resource(type_meta)) is None:
+            group = type_meta.api_version.rpartition("/")[0]
+            self.ignored[
+                truncate_text(f"{type_meta.kind}.{group}" if group else type_meta.kind)
+            ] += 1
+        elif (obj := self._decode(resource, text, location)) is not None:
+            self._store(resource.kind, obj, raw, location)
 
-    def _decoded(self, resource: Resource[Any], text: bytes, where: Where) -> Object | None:
+    def _decode(
+        self, resource: Resource[Any], text: bytes, location: InputLocation
+    ) -> Object | None:
         kind = resource.kind
         if kind not in self._codecs:
             self._codecs[kind] = Codec(resource)
-        obj: Object | Broken = self._codecs[kind].one(text)
-        key = obj.ref.key if isinstance(obj, Broken) else obj.key
+        obj: Object | Undecodable = self._codecs[kind].decode_item(text)
+        key = obj.ref.key if isinstance(obj, Undecodable) else obj.key
         if kind == "ConfigMap" and key != self.settings_key:
             if key[1] == AUTOSCALER_STATUS and isinstance(obj, kinds.CONFIG_MAPS.type):
                 self.autoscaler_status = obj.data.get("status", "")
             return None
         if kind == "Lease" and key[0] != names.NODE_LEASES:
             return None
-        if not isinstance(obj, Broken):
-            obj = self._checked(resource, obj)
-        if not isinstance(obj, Broken):
+        if not isinstance(obj, Undecodable):
+            obj = self._validate(resource, obj)
+        if not isinstance(obj, Undecodable):
             return obj
         self.broken.append(obj)
-        # An unreadable pod keeps its node, if it names one.
+        # An undecodable pod blocks the removal of its node, provided that it names one.
         is_safe = kind == "Pod" and bool(obj.node)
-        self.left_out.append(LeftOut(*where, cut(str(obj.ref)), obj.problem, is_safe))
+        self.skipped.append(
+            SkippedInput(*location, truncate_text(str(obj.ref)), obj.problem, is_safe)
+        )
         return None
 
-    def _checked(self, resource: Resource[Any], obj: Object) -> Object | Broken:
-        """Make sure of what an API server guarantees and a file does not."""
-        meta, times = obj.metadata, [one for one in _past_times(obj) if one]
+    def _validate(self, resource: Resource[Any], obj: Object) -> Object | Undecodable:
+        """Enforce what an API server guarantees but a file does not."""
+        meta, times = obj.metadata, [timestamp for timestamp in _past_times(obj) if timestamp]
         problem = "" if meta.name else "it has no metadata.name"
-        for one in (*times, meta.deletion_timestamp):
-            if one is not None and one.tzinfo is None:
-                problem = f"the time {one.isoformat()} has no zone: end it with Z"
+        for timestamp in (*times, meta.deletion_timestamp):
+            if timestamp is not None and timestamp.tzinfo is None:
+                problem = f"the time {timestamp.isoformat()} has no zone: end it with Z"
         if problem:
             node = getattr(getattr(obj, "spec", None), "node_name", "")
             ref = resource.ref(meta.name, meta.namespace, meta.uid)
-            return Broken(ref, meta.resource_version, problem, node=node)
+            return Undecodable(ref, meta.resource_version, problem, node=node)
         if times and (newest := max(times)).year in PLAUSIBLE_YEARS:
             self.newest = max(self.newest or newest, newest)
         namespace = (meta.namespace or "default") if resource.is_namespaced else ""
         if meta.uid and namespace == meta.namespace:
             return obj
-        uid = meta.uid or uid_for(resource.kind, namespace, meta.name)
+        uid = meta.uid or make_uid(resource.kind, namespace, meta.name)
         return with_meta(obj, namespace=namespace, uid=uid)
 
-    def _keep(self, kind: str, obj: Object, raw: msgspec.Raw, where: Where) -> None:
+    def _store(self, kind: str, obj: Object, raw: msgspec.Raw, location: InputLocation) -> None:
         key = obj.key
         if (old := self.objects[kind].get(key)) is not None:
-            used, unused = where, self._places[kind, key]
-            if is_older := version_of(obj) < version_of(old):
+            used, unused = location, self._locations[kind, key]
+            if is_older := resource_version(obj) < resource_version(old):
                 used, unused = unused, used
             problem = f"a duplicate; the one in {' '.join(used).strip()} is used"
-            self.left_out.append(LeftOut(*unused, str(Ref(kind, obj.name, obj.namespace)), problem))
+            self.skipped.append(
+                SkippedInput(*unused, str(Ref(kind, obj.name, obj.namespace)), problem)
+            )
             if is_older:
                 return
         self.objects[kind][key] = obj
-        self._places[kind, key] = where
+        self._locations[kind, key] = location
         if self._keeps_raw:
             self.raw[kind, key] = raw
         if len(self) % PROGRESS_OBJECTS == 0:
-            self.progress(f"reading {where.file}: {len(self):,} objects")
+            self.progress(f"reading {location.file}: {len(self):,} objects")
 
 
 def _past_times(obj: Object) -> Iterator[datetime | None]:
-    """Times at which something happened; a deletionTimestamp may lie ahead."""
+    """Yield the object's past timestamps; a deletionTimestamp may be in the future."""
     yield obj.metadata.creation_timestamp
     status = getattr(obj, "status", None)
     if status is None:
         yield getattr(getattr(obj, "spec", None), "renew_time", None)
         return
-    for name in _TIMES:
+    for name in _STATUS_TIME_FIELDS:
         yield getattr(status, name, None)
     for condition in getattr(status, "conditions", ()):
         yield getattr(condition, "last_transition_time", None)

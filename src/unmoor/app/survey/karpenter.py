@@ -1,9 +1,7 @@
-"""NodePool, NodeClaim and EC2NodeClass as Provisioner, Machine and AWSNodeTemplate.
+"""Converts NodePool, NodeClaim and EC2NodeClass to Provisioner, Machine, AWSNodeTemplate.
 
-docs/input.md has the table. What cannot be carried over is reported, and a value that cannot be
-read never makes a node go.
-
-Must not: decide; the methods obey the result like any other object.
+docs/input.md has the mapping. Fields that cannot be converted are reported, and a malformed value
+never causes a node to be removed.
 """
 
 from __future__ import annotations
@@ -15,11 +13,11 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.app.survey import v1
-from unmoor.app.survey.adoption import adopt, adopt_node, put, with_node_labels
+from unmoor.app.survey.adoption import adopt, adopt_node, overwrite, with_node_labels
 from unmoor.app.survey.inventory import Inventory
-from unmoor.engine.places import capacity_of
+from unmoor.engine.places import effective_capacity
 from unmoor.model import duration, kinds, names, requirement, resources
-from unmoor.model.base import Object, annotated, with_meta
+from unmoor.model.base import Object, with_annotations, with_meta
 from unmoor.model.instance import InstanceType
 from unmoor.model.machine import READY, Machine, MachineSpec, MachineStatus, TemplateRef
 from unmoor.model.moment import rfc3339
@@ -33,48 +31,50 @@ from unmoor.model.node_template import (
 from unmoor.model.provisioner import Consolidation, Limits, Provisioner, ProvisionerSpec
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import NodeSelectorRequirement, Requirement, RequirementError
-from unmoor.model.validation import cut
-from unmoor.policy.pool_bounds import values_of
+from unmoor.model.validation import truncate_text
+from unmoor.policy.pool_bounds import get_label_values
 from unmoor.runtime.store import Store
 
 NEVER = "Never"
 WHEN_EMPTY = "WhenEmpty"
-CONSOLIDATING = ("WhenEmptyOrUnderutilized", "WhenUnderutilized", "Balanced")
+CONSOLIDATING_POLICIES = ("WhenEmptyOrUnderutilized", "WhenUnderutilized", "Balanced")
 _EC2_DEFAULT_LABELS = {f"{names.INSTANCE_LABEL_PREFIX}tenancy": "default"}
-_CONDITIONS = {READY: READY} | {
-    one: f"Machine{one}"
-    for one in ("Launched", "Registered", "Initialized", "Drifted", "Empty", "Expired")
+_CONDITION_TYPES = {READY: READY} | {
+    name: f"Machine{name}"
+    for name in ("Launched", "Registered", "Initialized", "Drifted", "Empty", "Expired")
 }
 
 
-def convert(found: Inventory, store: Store, types: Sequence[InstanceType]) -> None:
+def convert(inventory: Inventory, store: Store, types: Sequence[InstanceType]) -> None:
     """Add the converted objects to the store, and adopt every node that Karpenter manages."""
-    for node_class in found.sorted(v1.NODE_CLASSES):
+    for node_class in inventory.sorted(v1.NODE_CLASSES):
         if store.get(kinds.NODE_TEMPLATES, node_class.name) is None:
-            put(store, _template(node_class))
-    for pool in found.sorted(v1.NODE_POOLS):
-        put(store, provisioner_of(found, pool, types))
-    for machine in found.sorted(kinds.MACHINES):
+            overwrite(store, _convert_node_class(node_class))
+    for pool in inventory.sorted(v1.NODE_POOLS):
+        overwrite(store, convert_node_pool(inventory, pool, types))
+    for machine in inventory.sorted(kinds.MACHINES):
         adopt(store, machine)
-    for claim in found.sorted(v1.NODE_CLAIMS):
-        adopt(store, _machine(found, claim, store))
+    for claim in inventory.sorted(v1.NODE_CLAIMS):
+        adopt(store, _convert_node_claim(inventory, claim, store))
     for node in store.sorted(kinds.NODES):
-        owner = store.provisioner(_provisioner_name(found, _pool_of(node)) or node.provisioner_name)
-        if owner is not None and not store.machines_of(node.provider_id):
+        owner = store.provisioner(
+            _provisioner_name(inventory, _pool_name(node)) or node.provisioner_name
+        )
+        if owner is not None and not store.machines_by_provider_id(node.provider_id):
             adopt_node(store, node, owner)
 
 
-def _pool_of(obj: Object) -> str:
+def _pool_name(obj: Object) -> str:
     return obj.metadata.labels.get(names.NODE_POOL, "")
 
 
-def _provisioner_name(found: Inventory, pool: str) -> str:
+def _provisioner_name(inventory: Inventory, pool: str) -> str:
     """During a migration a Provisioner and a NodePool are often both called "default"."""
-    return f"{pool}.nodepool" if ("", pool) in found.objects["Provisioner"] else pool
+    return f"{pool}.nodepool" if ("", pool) in inventory.objects["Provisioner"] else pool
 
 
-def _seconds(found: Inventory, obj: Object, field: str, text: str) -> int | None:
-    """None for "Never", for nothing, and for what is no duration."""
+def _parse_seconds(inventory: Inventory, obj: Object, field: str, text: str) -> int | None:
+    """Return None for "Never", an empty value or a malformed duration."""
     if text in {"", NEVER}:
         return None
     try:
@@ -82,56 +82,60 @@ def _seconds(found: Inventory, obj: Object, field: str, text: str) -> int | None
     except duration.DurationError:
         seconds = -1
     if seconds < 0:
-        found.report(
-            obj, f"{field} is {cut(text)!r}, taken as Never: write a duration, as in 1h30m"
+        inventory.report(
+            obj,
+            f"{field} is {truncate_text(text)!r}, taken as Never: write a duration, as in 1h30m",
         )
         return None
     return ceil(seconds)
 
 
-def _deadline(found: Inventory, obj: Object, spec: v1.NodeClaimSpec) -> dict[str, str]:
+def _deadline_annotation(
+    inventory: Inventory, obj: Object, spec: v1.NodeClaimSpec
+) -> dict[str, str]:
     text = spec.termination_grace_period
-    is_set = _seconds(found, obj, "terminationGracePeriod", text) is not None
+    is_set = _parse_seconds(inventory, obj, "terminationGracePeriod", text) is not None
     return {names.DRAIN_DEADLINE: text} if is_set else {}
 
 
-def provisioner_of(
-    found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
+def convert_node_pool(
+    inventory: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
 ) -> Provisioner:
-    """Convert a NodePool; what cannot be carried over is reported to ``found``."""
+    """Convert a NodePool, reporting unsupported fields to ``inventory``."""
     template, disruption = pool.spec.template, pool.spec.disruption
-    _report_unsupported(found, pool)
-    after_s = _seconds(found, pool, "consolidateAfter", disruption.consolidate_after)
+    _report_unsupported(inventory, pool)
+    after_s = _parse_seconds(inventory, pool, "consolidateAfter", disruption.consolidate_after)
     is_off = after_s is None or pool.spec.replicas is not None
     policy = NEVER if is_off else disruption.consolidation_policy
     expire_after = template.spec.expire_after or disruption.expire_after
-    ref = _template_ref(template.spec.node_class_ref)
-    node_class = None if ref.kind else found.objects["EC2NodeClass"].get(("", ref.name))
-    requirements, labels = _pool_requirements(found, pool, types)
+    ref = _convert_template_ref(template.spec.node_class_ref)
+    node_class = None if ref.kind else inventory.objects["EC2NodeClass"].get(("", ref.name))
+    requirements, labels = _convert_requirements(inventory, pool, types)
     spec = ProvisionerSpec(
-        annotations=template.metadata.annotations | _deadline(found, pool, template.spec),
+        annotations=template.metadata.annotations
+        | _deadline_annotation(inventory, pool, template.spec),
         taints=template.spec.taints,
         startup_taints=template.spec.startup_taints,
         requirements=requirements,
         kubelet_configuration=template.spec.kubelet or (node_class and node_class.spec.kubelet),
         provider_ref=ref,
         ttl_seconds_after_empty=after_s if policy == WHEN_EMPTY else None,
-        ttl_seconds_until_expired=_seconds(found, pool, "expireAfter", expire_after),
-        limits=_limits(found, pool),
+        ttl_seconds_until_expired=_parse_seconds(inventory, pool, "expireAfter", expire_after),
+        limits=_convert_limits(inventory, pool),
         weight=pool.spec.weight,
-        consolidation=Consolidation(enabled=policy in CONSOLIDATING),
+        consolidation=Consolidation(enabled=policy in CONSOLIDATING_POLICIES),
     )
     annotations = {
         names.CONVERTED_FROM: names.FROM_NODE_POOL,
         names.BUDGETS: msgspec.json.encode(disruption.budgets).decode(),
-        **_bounds(found, pool, types),
+        **_limit_annotations(inventory, pool, types),
     }
     if after_s:
         annotations[names.CONSOLIDATE_AFTER] = disruption.consolidate_after
-    meta = replace(pool.metadata, name=_provisioner_name(found, pool.name))
-    made = annotated(Provisioner(metadata=meta, spec=spec), annotations)
+    meta = replace(pool.metadata, name=_provisioner_name(inventory, pool.name))
+    converted = with_annotations(Provisioner(metadata=meta, spec=spec), annotations)
     labels |= template.metadata.labels | _class_labels(template.spec.node_class_ref)
-    return with_node_labels(made, labels | {names.NODE_POOL: pool.name})
+    return with_node_labels(converted, labels | {names.NODE_POOL: pool.name})
 
 
 def _class_labels(ref: TemplateRef) -> dict[str, str]:
@@ -141,170 +145,193 @@ def _class_labels(ref: TemplateRef) -> dict[str, str]:
     return {names.EC2_NODE_CLASS: ref.name} if ref.kind == v1.NODE_CLASSES.kind else {}
 
 
-def _report_unsupported(found: Inventory, pool: v1.NodePool) -> None:
+def _report_unsupported(inventory: Inventory, pool: v1.NodePool) -> None:
     policy = pool.spec.disruption.consolidation_policy
     if policy == "Balanced":
-        found.report(pool, "consolidationPolicy Balanced is planned as WhenEmptyOrUnderutilized")
-    elif policy not in {WHEN_EMPTY, *CONSOLIDATING}:
-        found.report(pool, f"consolidationPolicy {cut(policy)!r} is unknown: consolidation is off")
+        inventory.report(
+            pool, "consolidationPolicy Balanced is planned as WhenEmptyOrUnderutilized"
+        )
+    elif policy not in {WHEN_EMPTY, *CONSOLIDATING_POLICIES}:
+        inventory.report(
+            pool, f"consolidationPolicy {truncate_text(policy)!r} is unknown: consolidation is off"
+        )
 
 
-def _bounds(found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]) -> dict[str, str]:
-    """The annotations that ``policy.pool_bounds`` obeys."""
+def _limit_annotations(
+    inventory: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
+) -> dict[str, str]:
+    """Express ``minValues`` and ``limits.nodes`` as annotations."""
     pairs = []
-    for one in (one for one in pool.spec.template.spec.requirements if one.min_values):
-        if values_of(types, key := names.normalised(one.key)):
-            pairs.append(f"{key}={one.min_values}")
+    for req in (req for req in pool.spec.template.spec.requirements if req.min_values):
+        if get_label_values(types, key := names.normalize_label(req.key)):
+            pairs.append(f"{key}={req.min_values}")
         else:
-            found.report(pool, f"minValues of {cut(key)} is not applied: no known type has it")
+            inventory.report(
+                pool, f"minValues of {truncate_text(key)} is not applied: no known type has it"
+            )
     annotations = {names.MIN_VALUES: ",".join(pairs)} if pairs else {}
     if (limit := pool.spec.limits.get("nodes")) is not None:
         try:
-            most = resources.parse_resources({"nodes": limit})["nodes"]
+            max_nodes = resources.parse_resources({"nodes": limit})["nodes"]
         except QuantityError:
-            most = 0
-            found.report(pool, f"limits.nodes is {cut(str(limit))!r}, taken as 0: write a number")
-        annotations[names.MAX_NODES] = str(most)
+            max_nodes = 0
+            inventory.report(
+                pool, f"limits.nodes is {truncate_text(str(limit))!r}, taken as 0: write a number"
+            )
+        annotations[names.MAX_NODES] = str(max_nodes)
     return annotations
 
 
-def _limits(found: Inventory, pool: v1.NodePool) -> Limits | None:
+def _convert_limits(inventory: Inventory, pool: v1.NodePool) -> Limits | None:
     limits = {name: amount for name, amount in pool.spec.limits.items() if name != "nodes"}
     if pool.spec.replicas is not None:
         # A static pool replaces its own nodes, and does not grow for other pods.
-        nodes = (one for one in found.sorted(kinds.NODES) if _pool_of(one) == pool.name)
-        cpu = sum(capacity_of(one, None).get(resources.CPU, 0) for one in nodes)
+        nodes = (node for node in inventory.sorted(kinds.NODES) if _pool_name(node) == pool.name)
+        cpu = sum(effective_capacity(node, None).get(resources.CPU, 0) for node in nodes)
         limits[resources.CPU] = resources.render_amount(resources.CPU, cpu)
     return Limits(resources=limits) if limits else None
 
 
-def _template_ref(ref: TemplateRef) -> TemplateRef:
+def _convert_template_ref(ref: TemplateRef) -> TemplateRef:
     return TemplateRef(name=ref.name) if ref.kind in {"", v1.NODE_CLASSES.kind} else ref
 
 
-def _requirement(one: NodeSelectorRequirement) -> NodeSelectorRequirement:
+def _convert_requirement(req: NodeSelectorRequirement) -> NodeSelectorRequirement:
     """v1alpha5 has no Gte and Lte."""
-    bound = requirement.integer(one.values[0]) if len(one.values) == 1 else None
-    if bound is not None and one.operator == requirement.LESS_OR_EQUAL:
-        return NodeSelectorRequirement(one.key, requirement.LESS, (str(bound + 1),))
-    if bound == 0 and one.operator == requirement.GREATER_OR_EQUAL:
-        return NodeSelectorRequirement(one.key, requirement.EXISTS)
-    if bound is not None and one.operator == requirement.GREATER_OR_EQUAL:
-        return NodeSelectorRequirement(one.key, requirement.GREATER, (str(bound - 1),))
-    return NodeSelectorRequirement(one.key, one.operator, one.values)
+    bound = requirement.parse_int(req.values[0]) if len(req.values) == 1 else None
+    if bound is not None and req.operator == requirement.LESS_OR_EQUAL:
+        return NodeSelectorRequirement(req.key, requirement.LESS, (str(bound + 1),))
+    if bound == 0 and req.operator == requirement.GREATER_OR_EQUAL:
+        return NodeSelectorRequirement(req.key, requirement.EXISTS)
+    if bound is not None and req.operator == requirement.GREATER_OR_EQUAL:
+        return NodeSelectorRequirement(req.key, requirement.GREATER, (str(bound - 1),))
+    return NodeSelectorRequirement(req.key, req.operator, req.values)
 
 
-def _is_restricted(one: NodeSelectorRequirement) -> bool:
-    return bool(names.restricted_label_problem(names.normalised(one.key)))
+def _is_restricted(req: NodeSelectorRequirement) -> bool:
+    return bool(names.check_restricted_label(names.normalize_label(req.key)))
 
 
 def _is_unmodelled(key: str, types: Sequence[InstanceType]) -> bool:
     """True for a label that a cloud provider sets and that the engine does not derive."""
-    domain = names.domain_of(key)
-    is_providers = domain.startswith("karpenter.") and domain != names.KARPENTER_GROUP
-    is_providers = is_providers or key.startswith(names.AUTO_MODE_LABEL_PREFIX)
-    if not is_providers or key in names.PROVIDER_LABELS:
+    domain = names.label_domain(key)
+    is_provider_label = domain.startswith("karpenter.") and domain != names.KARPENTER_GROUP
+    is_provider_label = is_provider_label or key.startswith(names.AUTO_MODE_LABEL_PREFIX)
+    if not is_provider_label or key in names.PROVIDER_LABELS:
         return False
-    return bool(names.restricted_label_problem(key)) or any(key not in t.labels for t in types)
+    return bool(names.check_restricted_label(key)) or any(key not in t.labels for t in types)
 
 
 def _types_known_to_satisfy(
-    found: Inventory, pool: v1.NodePool, wanted: Requirement, types: Sequence[InstanceType]
+    inventory: Inventory, pool: v1.NodePool, parsed: Requirement, types: Sequence[InstanceType]
 ) -> tuple[str, ...]:
-    """Go by a type's own label, else by the pool's nodes of that type."""
-    nodes = (node for node in found.objects["Node"].values() if _pool_of(node) == pool.name)
+    """Use a type's own label if it has one, else the labels of the pool's nodes of that type."""
+    nodes = (node for node in inventory.objects["Node"].values() if _pool_name(node) == pool.name)
     labelled = (node.metadata.labels for node in nodes)
-    seen = {
+    matching_types = {
         labels.get(names.INSTANCE_TYPE)
         for labels in labelled
-        if wanted.allows(labels.get(wanted.key))
+        if parsed.allows(labels.get(parsed.key))
     }
-    may_lack = wanted.may_be_absent and not names.describes_type(wanted.key)
+    may_lack = parsed.may_be_absent and not names.is_instance_type_label(parsed.key)
     return tuple(
-        kind.name
-        for kind in types
+        instance_type.name
+        for instance_type in types
         if (
-            wanted.allows(kind.labels[wanted.key])
-            if wanted.key in kind.labels
-            else may_lack or kind.name in seen
+            parsed.allows(instance_type.labels[parsed.key])
+            if parsed.key in instance_type.labels
+            else may_lack or instance_type.name in matching_types
         )
     )
 
 
-def _pool_requirements(
-    found: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
+def _convert_requirements(
+    inventory: Inventory, pool: v1.NodePool, types: Sequence[InstanceType]
 ) -> tuple[tuple[NodeSelectorRequirement, ...], dict[str, str]]:
     """A key that v1alpha5 does not allow becomes a list of instance types, or a node label."""
     kept, labels = [], {}
-    given = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
-    for one in map(_requirement, pool.spec.template.spec.requirements):
+    implied_labels = _class_labels(pool.spec.template.spec.node_class_ref) | _EC2_DEFAULT_LABELS
+    for req in map(_convert_requirement, pool.spec.template.spec.requirements):
         try:
-            wanted = Requirement.of(one.key, one.operator, one.values)
+            parsed = Requirement.parse(req.key, req.operator, req.values)
         except RequirementError:
-            wanted = None  # the Provisioner is then invalid, and says why
-        if wanted is not None and wanted.allows(given.get(one.key)) and one.key in given:
-            labels[one.key] = given[one.key]
-        elif wanted is not None and _is_unmodelled(one.key, types):
-            values = _types_known_to_satisfy(found, pool, wanted, types) or ("none",)
-            if set(values) != {kind.name for kind in types}:
+            parsed = None  # validation of the Provisioner reports it
+        if (
+            parsed is not None
+            and parsed.allows(implied_labels.get(req.key))
+            and req.key in implied_labels
+        ):
+            labels[req.key] = implied_labels[req.key]
+        elif parsed is not None and _is_unmodelled(req.key, types):
+            values = _types_known_to_satisfy(inventory, pool, parsed, types) or ("none",)
+            if set(values) != {instance_type.name for instance_type in types}:
                 kept.append(NodeSelectorRequirement(names.INSTANCE_TYPE, requirement.IN, values))
-            labels |= {one.key: wanted.only_value} if wanted.only_value is not None else {}
-            found.report(pool, f"{one}: only instance types known to satisfy it are launched")
-        elif wanted is None or not _is_restricted(one):
-            kept.append(one)
-        elif wanted.only_value is not None:
-            labels[one.key] = wanted.only_value
+            labels |= {req.key: parsed.only_value} if parsed.only_value is not None else {}
+            inventory.report(pool, f"{req}: only instance types known to satisfy it are launched")
+        elif parsed is None or not _is_restricted(req):
+            kept.append(req)
+        elif parsed.only_value is not None:
+            labels[req.key] = parsed.only_value
         else:
-            found.report(pool, f"{one}: replacements are planned without this label")
+            inventory.report(pool, f"{req}: replacements are planned without this label")
     return tuple(kept), labels
 
 
-def _machine(found: Inventory, claim: v1.NodeClaim, store: Store) -> Machine:
+def _convert_node_claim(inventory: Inventory, claim: v1.NodeClaim, store: Store) -> Machine:
     spec, status = claim.spec, claim.status
-    owner = _provisioner_name(found, _pool_of(claim))
-    annotations = {names.CONVERTED_FROM: names.FROM_NODE_POOL} | _deadline(found, claim, spec)
+    owner = _provisioner_name(inventory, _pool_name(claim))
+    annotations = {names.CONVERTED_FROM: names.FROM_NODE_POOL} | _deadline_annotation(
+        inventory, claim, spec
+    )
     if (event := status.last_pod_event_time or claim.metadata.creation_timestamp) is not None:
         annotations[names.LAST_POD_EVENT] = rfc3339(event)
-    ttl_s = _seconds(found, claim, "expireAfter", spec.expire_after)
+    ttl_s = _parse_seconds(inventory, claim, "expireAfter", spec.expire_after)
     pool = store.provisioner(owner)
     if spec.expire_after and pool is not None and ttl_s != pool.spec.ttl_seconds_until_expired:
         annotations[names.EXPIRE_AFTER] = NEVER if ttl_s is None else spec.expire_after
-    conditions = (one for one in status.conditions if one.type in _CONDITIONS)
-    allowed = (one for one in spec.requirements if not _is_restricted(one))
-    made = Machine(
+    conditions = (
+        condition for condition in status.conditions if condition.type in _CONDITION_TYPES
+    )
+    allowed = (req for req in spec.requirements if not _is_restricted(req))
+    converted = Machine(
         metadata=claim.metadata,
         spec=MachineSpec(
             taints=spec.taints,
             startup_taints=spec.startup_taints,
-            requirements=tuple(map(_requirement, allowed)),
+            requirements=tuple(map(_convert_requirement, allowed)),
             resources=spec.resources,
             kubelet=spec.kubelet,
-            machine_template_ref=_template_ref(spec.node_class_ref),
+            machine_template_ref=_convert_template_ref(spec.node_class_ref),
         ),
         status=MachineStatus(
             node_name=status.node_name,
             provider_id=status.provider_id,
             capacity=status.capacity,
             allocatable=status.allocatable,
-            conditions=tuple(replace(one, type=_CONDITIONS[one.type]) for one in conditions),
+            conditions=tuple(
+                replace(condition, type=_CONDITION_TYPES[condition.type])
+                for condition in conditions
+            ),
         ),
     )
     labels = {**claim.metadata.labels, names.PROVISIONER_NAME: owner}
-    return with_meta(annotated(made, annotations), labels=labels)
+    return with_meta(with_annotations(converted, annotations), labels=labels)
 
 
-def _template(node_class: v1.EC2NodeClass) -> AWSNodeTemplate:
+def _convert_node_class(node_class: v1.EC2NodeClass) -> AWSNodeTemplate:
     spec, status = node_class.spec, node_class.status
-    # Windows2025 differs from Windows2022 only in its build label, which `Imported` carries.
-    alias, said = spec.alias, spec.family.replace("windows2025", "windows2022")
+    # Windows2025 differs from Windows2022 only in its build label, which is imported separately.
+    alias, family = spec.alias, spec.family.replace("windows2025", "windows2022")
     fields = {name: getattr(spec, name) for name in AWSNodeTemplateSpec.__struct_fields__}
-    fields["ami_family"] = next((one for one in AMI_FAMILIES if one.lower() == said), None)
+    fields["ami_family"] = next(
+        (known_family for known_family in AMI_FAMILIES if known_family.lower() == family), None
+    )
     for name, terms, resolved in (
         ("subnet_selector", spec.subnet_selector_terms, status.subnets),
         ("security_group_selector", spec.security_group_selector_terms, status.security_groups),
         ("ami_selector", () if alias else spec.ami_selector_terms, status.amis),
     ):
-        fields[name] = _selector(terms, (one.id for one in resolved or ()))
+        fields[name] = _convert_selector(terms, (item.id for item in resolved or ()))
     fields["block_device_mappings"] = tuple(
         BlockDeviceMapping(mapping.device_name, mapping.ebs)
         for mapping in spec.block_device_mappings
@@ -316,11 +343,11 @@ def _template(node_class: v1.EC2NodeClass) -> AWSNodeTemplate:
     )
 
 
-def _selector(terms: Sequence[v1.SelectorTerm], resolved: Iterable[str]) -> dict[str, str]:
-    """A selector has no alternatives, so several terms become the ids that they resolved to."""
+def _convert_selector(terms: Sequence[v1.SelectorTerm], resolved: Iterable[str]) -> dict[str, str]:
+    """A v1alpha1 selector has no OR, so several terms become the IDs that they resolved to."""
     if not terms:
         return {}
-    ids = sorted({*resolved, *(one.id for one in terms)} - {""})
+    ids = sorted({*resolved, *(term.id for term in terms)} - {""})
     if ids and (len(terms) > 1 or not terms[0].tags):
         return {"aws-ids": ",".join(ids)}
     return terms[0].tags or {"Name": terms[0].name or "*"}

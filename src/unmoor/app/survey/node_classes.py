@@ -1,6 +1,6 @@
-"""Collects what a plan's input says about each pool's new nodes, as ``node_class.Imported``.
+"""Derives the properties of each pool's new nodes from a plan's input.
 
-The sources are EC2NodeClass and EKS Auto Mode NodeClass fields that an AWSNodeTemplate lacks,
+The sources are the EC2NodeClass and EKS Auto Mode NodeClass fields that an AWSNodeTemplate lacks,
 the status of the class, and the pool's own nodes.
 """
 
@@ -14,43 +14,45 @@ from msgspec.structs import replace
 from unmoor.app.survey import offerings, v1
 from unmoor.app.survey.inventory import Inventory
 from unmoor.engine import node_classes
-from unmoor.engine.places import capacity_of
+from unmoor.engine.places import effective_capacity
 from unmoor.model import kinds, names, node_class, node_model, quantity, resources
-from unmoor.model.base import annotated, condition_of
+from unmoor.model.base import find_condition, with_annotations
 from unmoor.model.ec2_capacity import GIB
 from unmoor.model.instance import InstanceType
 from unmoor.model.machine import MACHINE_DRIFTED, READY
 from unmoor.model.node import Node
-from unmoor.model.node_class import WINDOWS_BUILDS, Imported, NodeClass
+from unmoor.model.node_class import WINDOWS_BUILDS, ImportedNodeClass, NodeClass
 from unmoor.model.node_template import AWSNodeTemplateStatus, Subnet
 from unmoor.model.provisioner import Provisioner
 from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.model.selection import Selection
 from unmoor.model.snapshot import View
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 
 AUTO_MODE_DISK_BYTES = 80 * GIB
 
 
-def subnets_in(found: Inventory) -> Iterator[Subnet]:
+def list_subnets(inventory: Inventory) -> Iterator[Subnet]:
     """Yield the subnets in the status of every node class."""
     for kind in (kinds.NODE_TEMPLATES.kind, v1.NODE_CLASSES.kind):
-        for template in found.objects[kind].values():
+        for template in inventory.objects[kind].values():
             yield from template.status.subnets or ()
 
 
 def annotate(
-    found: Inventory, view: View, provisioner: Provisioner, types: Sequence[InstanceType]
+    inventory: Inventory, view: View, provisioner: Provisioner, types: Sequence[InstanceType]
 ) -> Provisioner:
-    """Return the Provisioner with its ``Imported``. ``view`` has the adopted nodes."""
+    """Annotate the Provisioner with its node class data. ``view`` has the adopted nodes."""
     machines = view.machines_launched_by(provisioner.name)
-    nodes = [node for machine in machines for node in view.nodes_of(machine.provider_id)]
-    imported = _from_class(found, view, provisioner, nodes)
+    nodes = [
+        node for machine in machines for node in view.nodes_by_provider_id(machine.provider_id)
+    ]
+    imported = _from_class(inventory, view, provisioner, nodes)
     template = node_classes.find_template(view, provisioner)
-    converted = node_class.from_provisioner(_with(provisioner, imported), template)
+    converted = node_class.from_provisioner(_with_imported(provisioner, imported), template)
     if not any(subnet.zone for subnet in (imported.selection or Selection()).subnets):
-        imported = _in_node_zones(found, view, imported)
-    by_name = {kind.name: kind for kind in types}
+        imported = _restrict_to_node_zones(inventory, view, imported)
+    by_name = {instance_type.name: instance_type for instance_type in types}
     is_disk_unknown = template is None or converted.launch_template or _has_snapshot(converted)
     if is_disk_unknown and not imported.disk_bytes:
         default = AUTO_MODE_DISK_BYTES if imported.is_auto_mode else 0
@@ -63,60 +65,64 @@ def annotate(
     limits = node_classes.reported_volume_limits(view, nodes)
     imported = replace(imported, has_pod_eni=has_pod_eni, volume_limits=limits)
     converted = replace(converted, imported=imported)
-    measured = _measure(view, converted, nodes, by_name)
-    return _with(provisioner, replace(imported, allocatable=measured, sizing=converted.sizing))
+    measured = _measure_allocatable(view, converted, nodes, by_name)
+    return _with_imported(
+        provisioner, replace(imported, allocatable=measured, sizing=converted.sizing)
+    )
 
 
-def annotate_unread(found: Inventory, provisioner: Provisioner) -> Provisioner:
-    """For a cluster that unmoor runs: a template is not missing just because it was not read."""
-    if _was_read(found, kinds.NODE_TEMPLATES.kind) or provisioner.spec.provider is not None:
+def annotate_unread(inventory: Inventory, provisioner: Provisioner) -> Provisioner:
+    """Trust a managed cluster's node template if that kind was not in the input."""
+    if _was_read(inventory, kinds.NODE_TEMPLATES.kind) or provisioner.spec.provider is not None:
         return provisioner
-    return _with(provisioner, Imported(is_trusted=True))
+    return _with_imported(provisioner, ImportedNodeClass(is_trusted=True))
 
 
-def notes_on_unusable(view: View) -> Iterator[str]:
+def describe_unusable_pools(view: View) -> Iterator[str]:
     """Yield a note for each pool whose node class keeps it from launching."""
     for pool in view.sorted(kinds.PROVISIONERS):
         pool_class = node_classes.for_provisioner(view, pool)
         if pool_class.problem:
-            called = f"{pool.converted_from or kinds.PROVISIONERS.kind} {pool.name}"
-            yield f"{called} launches no nodes: {pool_class.problem}; {pool_class.remedy}"
+            pool_name = f"{pool.converted_from or kinds.PROVISIONERS.kind} {pool.name}"
+            yield f"{pool_name} launches no nodes: {pool_class.problem}; {pool_class.remedy}"
 
 
-def _with(provisioner: Provisioner, imported: Imported) -> Provisioner:
+def _with_imported(provisioner: Provisioner, imported: ImportedNodeClass) -> Provisioner:
     text = msgspec.json.encode(imported, order="sorted").decode()
-    return annotated(provisioner, {names.NODE_CLASS: text})
+    return with_annotations(provisioner, {names.NODE_CLASS: text})
 
 
-def _was_read(found: Inventory, kind: str) -> bool:
-    return kind in found.listed or bool(found.objects[kind])
+def _was_read(inventory: Inventory, kind: str) -> bool:
+    return kind in inventory.listed or bool(inventory.objects[kind])
 
 
 def _from_class(
-    found: Inventory, view: View, provisioner: Provisioner, nodes: Sequence[Node]
-) -> Imported:
+    inventory: Inventory, view: View, provisioner: Provisioner, nodes: Sequence[Node]
+) -> ImportedNodeClass:
     ref = provisioner.spec.provider_ref
     if provisioner.converted_from == names.FROM_NODE_GROUP:
         modes = {node.metadata.labels.get(names.COMPUTE_TYPE) for node in nodes}
-        return Imported(is_trusted=True, is_auto_mode=modes == {names.AUTO_MODE})
+        return ImportedNodeClass(is_trusted=True, is_auto_mode=modes == {names.AUTO_MODE})
     if not provisioner.converted_from or ref is None:
         template = node_classes.find_template(view, provisioner)
         if template is None:
-            return Imported(is_trusted=not _was_read(found, kinds.NODE_TEMPLATES.kind))
-        return Imported(selection=_selection(template.status))
+            return ImportedNodeClass(is_trusted=not _was_read(inventory, kinds.NODE_TEMPLATES.kind))
+        return ImportedNodeClass(selection=_selection_from_status(template.status))
     if ref.kind == v1.AUTO_MODE_CLASSES.kind:
-        return _from_auto_mode(found, ref.name)
-    return _from_ec2(found, ref.name) if provisioner.is_aws else Imported(is_trusted=True)
+        return _from_auto_mode(inventory, ref.name)
+    return (
+        _from_ec2(inventory, ref.name) if provisioner.is_aws else ImportedNodeClass(is_trusted=True)
+    )
 
 
-def _from_ec2(found: Inventory, name: str) -> Imported:
+def _from_ec2(inventory: Inventory, name: str) -> ImportedNodeClass:
     kind = v1.NODE_CLASSES.kind
-    ec2_class: v1.EC2NodeClass | None = found.objects[kind].get(("", name))
+    ec2_class: v1.EC2NodeClass | None = inventory.objects[kind].get(("", name))
     if ec2_class is None:
-        return Imported(is_trusted=True, problem=_missing(found, kind, name))
+        return ImportedNodeClass(is_trusted=True, problem=_missing_problem(inventory, kind, name))
     spec, status = ec2_class.spec, ec2_class.status
     problems = [
-        _unready(ec2_class),
+        _readiness_problem(ec2_class),
         *(
             f"status.{field} is empty"
             for field, listed in (
@@ -127,31 +133,35 @@ def _from_ec2(found: Inventory, name: str) -> Imported:
             if listed == ()
         ),
         *(
-            _bad_size(f"spec.blockDeviceMappings[{index}].ebs.volumeSize", mapping.ebs.volume_size)
+            _size_problem(
+                f"spec.blockDeviceMappings[{index}].ebs.volumeSize", mapping.ebs.volume_size
+            )
             for index, mapping in enumerate(spec.block_device_mappings)
             if mapping.ebs is not None
         ),
     ]
     problem = next(filter(None, problems), "")
     roots = (mapping.device_name for mapping in spec.block_device_mappings if mapping.root_volume)
-    return Imported(
+    return ImportedNodeClass(
         is_trusted=True,
         problem=problem and f"ec2nodeclass/{name}: {problem}",
-        selection=_selection(status),
+        selection=_selection_from_status(status),
         instance_store_policy=spec.instance_store_policy,
         root_device=next(roots, "") or "",
         windows_build=WINDOWS_BUILDS.get(spec.family.capitalize(), ""),
     )
 
 
-def _from_auto_mode(found: Inventory, name: str) -> Imported:
+def _from_auto_mode(inventory: Inventory, name: str) -> ImportedNodeClass:
     kind = v1.AUTO_MODE_CLASSES.kind
-    auto_class: v1.AutoModeClass | None = found.objects[kind].get(("", name))
+    auto_class: v1.AutoModeClass | None = inventory.objects[kind].get(("", name))
     if auto_class is None:
-        return Imported(is_trusted=True, is_auto_mode=True, problem=_missing(found, kind, name))
+        return ImportedNodeClass(
+            is_trusted=True, is_auto_mode=True, problem=_missing_problem(inventory, kind, name)
+        )
     size = auto_class.spec.ephemeral_storage.size or AUTO_MODE_DISK_BYTES
-    problem = _unready(auto_class) or _bad_size("spec.ephemeralStorage.size", size)
-    return Imported(
+    problem = _readiness_problem(auto_class) or _size_problem("spec.ephemeralStorage.size", size)
+    return ImportedNodeClass(
         is_trusted=True,
         is_auto_mode=True,
         problem=problem and f"nodeclass/{name}: {problem}",
@@ -159,37 +169,41 @@ def _from_auto_mode(found: Inventory, name: str) -> Imported:
     )
 
 
-def _missing(found: Inventory, kind: str, name: str) -> str:
-    """A class that cannot be decoded is reported as left out, and planned with defaults."""
-    is_broken = any((broken.ref.kind, broken.ref.name) == (kind, name) for broken in found.broken)
-    is_missing = _was_read(found, kind) and not is_broken
+def _missing_problem(inventory: Inventory, kind: str, name: str) -> str:
+    """A class that cannot be decoded is reported as skipped, and planned with defaults."""
+    is_broken = any(
+        (broken.ref.kind, broken.ref.name) == (kind, name) for broken in inventory.broken
+    )
+    is_missing = _was_read(inventory, kind) and not is_broken
     return f"{kind.lower()}/{name} does not exist" if is_missing else ""
 
 
-def _unready(obj: v1.EC2NodeClass | v1.AutoModeClass) -> str:
+def _readiness_problem(obj: v1.EC2NodeClass | v1.AutoModeClass) -> str:
     if obj.is_deleting:
         return "it is being deleted"
-    ready = condition_of(obj.status.conditions, READY)
+    ready = find_condition(obj.status.conditions, READY)
     if ready is None or ready.status != "False":
         return ""
-    return f"it is not ready ({cut(ready.reason)})" if ready.reason else "it is not ready"
+    return f"it is not ready ({truncate_text(ready.reason)})" if ready.reason else "it is not ready"
 
 
-def _bad_size(field: str, size: str | float | None) -> str:
+def _size_problem(field: str, size: str | float | None) -> str:
     if size is None or (quantity.is_quantity(size) and quantity.parse(size) > 0):
         return ""
-    return f"{field} is {cut(str(size))!r}, which is not a size"
+    return f"{field} is {truncate_text(str(size))!r}, which is not a size"
 
 
-def _selection(status: AWSNodeTemplateStatus) -> Selection | None:
+def _selection_from_status(status: AWSNodeTemplateStatus) -> Selection | None:
     if not status.subnets and not status.amis:
         return None
     return Selection(subnets=status.subnets or (), images=status.amis or ())
 
 
-def _in_node_zones(found: Inventory, view: View, imported: Imported) -> Imported:
+def _restrict_to_node_zones(
+    inventory: Inventory, view: View, imported: ImportedNodeClass
+) -> ImportedNodeClass:
     """A class with unknown subnets gets the zones of the nodes, not those of other classes."""
-    other_zones = {subnet.zone for subnet in subnets_in(found)} - {""}
+    other_zones = {subnet.zone for subnet in list_subnets(inventory)} - {""}
     if not other_zones:
         return imported
     zones = {node.metadata.labels.get(names.ZONE, "") for node in view.all(kinds.NODES).values()}
@@ -203,32 +217,38 @@ def _has_snapshot(converted: NodeClass) -> bool:
 
 
 def _smallest_disk(nodes: Sequence[Node], types: Mapping[str, InstanceType]) -> int:
-    """Nodes with an instance store do not count: theirs may not be the root volume's size."""
+    """Ignore nodes with an instance store, whose storage may not be the root volume's size."""
     sizes = []
     for node in nodes:
-        kind = types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
-        if kind and kind.data_sheet and not kind.data_sheet.instance_store_bytes:
-            sizes.append(capacity_of(node, None).get(EPHEMERAL_STORAGE, 0))
+        instance_type = types.get(node.metadata.labels.get(names.INSTANCE_TYPE, ""))
+        if (
+            instance_type
+            and instance_type.data_sheet
+            and not instance_type.data_sheet.instance_store_bytes
+        ):
+            sizes.append(effective_capacity(node, None).get(EPHEMERAL_STORAGE, 0))
     return min(filter(None, sizes), default=0)
 
 
-def _measure(
+def _measure_allocatable(
     view: View, converted: NodeClass, nodes: Sequence[Node], types: Mapping[str, InstanceType]
 ) -> dict[str, dict[str, int]]:
     """A resource that the class configures is only corrected downwards, by undrifted nodes."""
     by_type = offerings.group_by_type([node for node in nodes if node.is_initialized])
     listed = tuple(types[name] for name in by_type if name in types)
     configured, measured = _configured_resources(converted), {}
-    for kind in node_model.resolve_types(listed, converted, None, view.settings.aws):
-        reported = offerings.least_allocatable(kind, by_type[kind.name])
+    for instance_type in node_model.resolve_types(listed, converted, None, view.settings.aws):
+        reported = offerings.min_allocatable(instance_type, by_type[instance_type.name])
         if not reported:
             continue
-        current = [node for node in by_type[kind.name] if not _is_drifted(view, node)]
-        of_current = offerings.least_allocatable(kind, current) if configured else {}
-        for name in configured & kind.allocatable.keys():
-            modelled = kind.allocatable[name]
-            reported[name] = min(modelled, of_current.get(name, modelled))
-        measured[kind.name] = reported
+        undrifted = [node for node in by_type[instance_type.name] if not _is_drifted(view, node)]
+        undrifted_allocatable = (
+            offerings.min_allocatable(instance_type, undrifted) if configured else {}
+        )
+        for name in configured & instance_type.allocatable.keys():
+            modelled = instance_type.allocatable[name]
+            reported[name] = min(modelled, undrifted_allocatable.get(name, modelled))
+        measured[instance_type.name] = reported
     return measured
 
 
@@ -245,5 +265,5 @@ def _configured_resources(converted: NodeClass) -> set[str]:
 
 
 def _is_drifted(view: View, node: Node) -> bool:
-    machine = view.machine_of(node)
+    machine = view.machine_for_node(node)
     return machine is not None and machine.has(MACHINE_DRIFTED)

@@ -1,9 +1,8 @@
-"""A cluster without Karpenter's objects: a made-up Provisioner for each node group.
+"""Generates a Provisioner for each node group of a cluster without Karpenter objects.
 
-A group consolidates, and launches only what it has: its instance types, zones and capacity types,
-with the labels that all its nodes share and the taints that any of them has.
-
-Must not: adopt control-plane or serverless nodes.
+Each group has consolidation enabled and launches only its current instance types, zones and
+capacity types, with the labels that all of its nodes share and the taints that any has.
+Control-plane and serverless nodes are never adopted.
 """
 
 from __future__ import annotations
@@ -12,15 +11,15 @@ import re
 from collections.abc import Iterable, Sequence
 
 from unmoor.app.survey import adoption
-from unmoor.app.survey.inventory import AUTOSCALER_STATUS, Inventory, uid_for
+from unmoor.app.survey.inventory import AUTOSCALER_STATUS, Inventory, make_uid
 from unmoor.model import kinds, names
-from unmoor.model.base import ObjectMeta, annotated, with_meta
+from unmoor.model.base import ObjectMeta, with_annotations, with_meta
 from unmoor.model.machine import TemplateRef
 from unmoor.model.node import Node
 from unmoor.model.provisioner import Consolidation, Provisioner, ProvisionerSpec
 from unmoor.model.requirement import IN, NodeSelectorRequirement
 from unmoor.model.taint import Taint
-from unmoor.model.wording import counted, named
+from unmoor.model.wording import format_names, pluralize
 from unmoor.runtime.store import Store
 
 GROUP_LABELS = (
@@ -40,13 +39,13 @@ GROUP_LABELS = (
 UNGROUPED = "ungrouped"
 SERVERLESS_LABELS = {names.COMPUTE_TYPE: "fargate", "type": "virtual-kubelet"}
 CONTROL_PLANE_LABELS = ("node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master")
-_CLOUD_NAMES = (
+_CLOUD_GROUP_PATTERNS = (
     r"GROUP|eks-GROUP-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|aks-GROUP-[0-9]+-vmss|"
     r"eksctl-.*-nodegroup-GROUP-nodegroup-\w+"
 )
-_REQUIRED = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
+_REQUIREMENT_KEYS = (names.INSTANCE_TYPE, names.ZONE, names.CAPACITY_TYPE)
 _NOT_INHERITED = {
-    *_REQUIRED,
+    *_REQUIREMENT_KEYS,
     *names.LABEL_ALIASES,
     *(names.PROVIDER_LABELS - names.WELL_KNOWN_LABELS),
     names.HOSTNAME,
@@ -65,15 +64,15 @@ def with_standard_labels(node: Node) -> Node:
     """Add the capacity type, and the stable names of deprecated labels, where they are missing."""
     labels = node.metadata.labels
     added = {new: labels[old] for old, new in names.LABEL_ALIASES.items() if old in labels}
-    added[names.CAPACITY_TYPE] = names.capacity_type_in(labels)
+    added[names.CAPACITY_TYPE] = names.get_capacity_type(labels)
     return with_meta(node, labels=added | labels)
 
 
-def _grouped(nodes: Iterable[Node]) -> dict[str, list[Node]]:
+def _group_nodes(nodes: Iterable[Node]) -> dict[str, list[Node]]:
     groups: dict[str, list[Node]] = {}
     for node in filter(_is_worker, nodes):
-        said = next(filter(None, map(node.metadata.labels.get, GROUP_LABELS)), "")
-        groups.setdefault(_slug(said) or UNGROUPED, []).append(node)
+        label = next(filter(None, map(node.metadata.labels.get, GROUP_LABELS)), "")
+        groups.setdefault(_slug(label) or UNGROUPED, []).append(node)
     return groups
 
 
@@ -81,52 +80,58 @@ def _slug(text: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")
 
 
-def minimum_sizes(found: Inventory) -> dict[str, str]:
-    """Return the minimum size of each node's group, by node name, where the input has it.
+def minimum_sizes(inventory: Inventory) -> dict[str, str]:
+    """Return the minimum size of each node's group, by node name, if the input has it.
 
-    It is from cluster-autoscaler's status, as text or YAML. A group that is several in the cloud,
-    one for each zone, has the sum of theirs.
+    The source is cluster-autoscaler's status, as text or YAML. If a group is split per zone in the
+    cloud, the minimums are summed.
     """
-    called = re.findall(r"\b[Nn]ame: +(\S+)", found.autoscaler_status)
-    sizes = re.findall(r"\bminSize[=:] ?([0-9]{1,9})", found.autoscaler_status)
-    if len(called) != len(sizes) or not sizes:
+    cloud_names = re.findall(r"\b[Nn]ame: +(\S+)", inventory.autoscaler_status)
+    sizes = re.findall(r"\bminSize[=:] ?([0-9]{1,9})", inventory.autoscaler_status)
+    if len(cloud_names) != len(sizes) or not sizes:
         return {}
     minimums: dict[str, str] = {}
-    for group, nodes in _grouped(found.sorted(kinds.NODES)).items():
-        pairs = zip(called, sizes, strict=True)
-        if its := [int(size) for name, size in pairs if _is_called(name, group, nodes)]:
-            minimums |= {node.name: str(sum(its)) for node in nodes}
+    for group, nodes in _group_nodes(inventory.sorted(kinds.NODES)).items():
+        pairs = zip(cloud_names, sizes, strict=True)
+        if group_sizes := [
+            int(size) for name, size in pairs if _matches_cloud_group(name, group, nodes)
+        ]:
+            minimums |= {node.name: str(sum(group_sizes)) for node in nodes}
     return minimums
 
 
-def _is_called(in_cloud: str, group: str, nodes: Sequence[Node]) -> bool:
-    name = in_cloud.rpartition("/")[2]
-    if name.endswith("-grp") and any(one.name.startswith(name[:-3]) for one in nodes):
-        return True  # GKE shortens the name of the pool, but names nodes after the instance group
-    forms = _CLOUD_NAMES.replace("GROUP", group)
-    return name.startswith(f"{group}.") or re.fullmatch(forms, _slug(name)) is not None
+def _matches_cloud_group(cloud_name: str, group: str, nodes: Sequence[Node]) -> bool:
+    name = cloud_name.rpartition("/")[2]
+    if name.endswith("-grp") and any(node.name.startswith(name[:-3]) for node in nodes):
+        return True  # GKE truncates the pool name, but names nodes after the instance group
+    pattern = _CLOUD_GROUP_PATTERNS.replace("GROUP", group)
+    return name.startswith(f"{group}.") or re.fullmatch(pattern, _slug(name)) is not None
 
 
-def convert(found: Inventory, store: Store) -> str:
+def convert(inventory: Inventory, store: Store) -> str:
     """Adopt every worker node; return a note on what was assumed."""
-    groups, minimums, unknown = _grouped(store.sorted(kinds.NODES)), minimum_sizes(found), []
+    groups, minimums, unknown = (
+        _group_nodes(store.sorted(kinds.NODES)),
+        minimum_sizes(inventory),
+        [],
+    )
     for name, nodes in groups.items():
-        provisioner = _provisioner(name, nodes)
+        provisioner = _build_provisioner(name, nodes)
         saved = nodes[0].metadata.annotations.get(names.MIN_NODES)
-        if least := minimums.get(nodes[0].name, saved):
-            provisioner = annotated(provisioner, {names.MIN_NODES: least})
+        if minimum := minimums.get(nodes[0].name, saved):
+            provisioner = with_annotations(provisioner, {names.MIN_NODES: minimum})
         else:
             unknown.append(name)
-        adoption.put(store, provisioner)
+        adoption.overwrite(store, provisioner)
         for node in nodes:
-            up = dict.fromkeys((names.REGISTERED, names.INITIALIZED), names.TRUE)
+            ready_labels = dict.fromkeys((names.REGISTERED, names.INITIALIZED), names.TRUE)
             adoption.adopt_node(
-                store, with_meta(node, labels=node.metadata.labels | up), provisioner
+                store, with_meta(node, labels=node.metadata.labels | ready_labels), provisioner
             )
-    note = f"{counted(len(groups), 'node group')} inferred from labels, with consolidation on"
+    note = f"{pluralize(len(groups), 'node group')} inferred from labels, with consolidation on"
     if unknown:
-        note += f"; no minimum size is known for {named(tuple(unknown))}"
-        if not found.autoscaler_status:
+        note += f"; no minimum size is known for {format_names(tuple(unknown))}"
+        if not inventory.autoscaler_status:
             note += f" (add ConfigMap {AUTOSCALER_STATUS} with --from)"
     return note
 
@@ -137,24 +142,27 @@ def _is_worker(node: Node) -> bool:
     return is_machine and labels.keys().isdisjoint(CONTROL_PLANE_LABELS)
 
 
-def _provisioner(name: str, nodes: Sequence[Node]) -> Provisioner:
-    every = [node.metadata.labels for node in nodes]
+def _build_provisioner(name: str, nodes: Sequence[Node]) -> Provisioner:
+    label_sets = [node.metadata.labels for node in nodes]
     shared = {
         key: value
-        for key, value in every[0].items()
-        if key not in _NOT_INHERITED and all(labels.get(key) == value for labels in every)
+        for key, value in label_sets[0].items()
+        if key not in _NOT_INHERITED and all(labels.get(key) == value for labels in label_sets)
     }
     taints = {
-        one.identity: Taint(key=one.key, value=one.value, effect=one.effect)
+        taint.identity: Taint(key=taint.key, value=taint.value, effect=taint.effect)
         for node in nodes
-        for one in node.spec.taints
-        if not one.key.startswith(_TRANSIENT_TAINTS)
+        for taint in node.spec.taints
+        if not taint.key.startswith(_TRANSIENT_TAINTS)
     }
-    values = {key: sorted({labels.get(key, "unknown") for labels in every}) for key in _REQUIRED}
-    made = Provisioner(
+    values = {
+        key: sorted({labels.get(key, "unknown") for labels in label_sets})
+        for key in _REQUIREMENT_KEYS
+    }
+    provisioner = Provisioner(
         metadata=ObjectMeta(
             name=name,
-            uid=uid_for("Provisioner", name),
+            uid=make_uid("Provisioner", name),
             annotations={names.CONVERTED_FROM: names.FROM_NODE_GROUP},
         ),
         spec=ProvisionerSpec(
@@ -164,4 +172,4 @@ def _provisioner(name: str, nodes: Sequence[Node]) -> Provisioner:
             consolidation=Consolidation(enabled=True),
         ),
     )
-    return adoption.with_node_labels(made, shared)
+    return adoption.with_node_labels(provisioner, shared)

@@ -1,10 +1,9 @@
-"""Which instance types does a plan choose from, and at what prices?
+"""The instance types and prices that a plan chooses from.
 
-For a simulated cluster: those of ``unmoor run``. For any other, the catalogue is moved to
-the cluster's zones, and the nodes add their own types, labels and allocatable resources. With
-``--cloud``, the account's list takes the place of the catalogue.
-
-Must not: invent a price.
+A simulated cluster uses the same types as ``unmoor run``. For any other, the bundled catalog is
+mapped to the cluster's zones, and the nodes add their own types, labels and allocatable resources.
+``--cloud`` replaces the catalog with the account's list, and ``--prices`` may name a JSON list of
+types (docs/input.md). Prices are never guessed.
 """
 
 from __future__ import annotations
@@ -17,181 +16,208 @@ import click
 from msgspec.structs import replace
 
 from unmoor.app import price_books
-from unmoor.app.price_books import Offer
+from unmoor.app.price_books import PricedCatalog
 from unmoor.app.survey import type_file
 from unmoor.cloud import catalogue
-from unmoor.engine.places import capacity_of
+from unmoor.engine.places import effective_capacity
 from unmoor.model import names, resources
 from unmoor.model.instance import InstanceType, Offering
 from unmoor.model.node import Node
 from unmoor.model.node_template import Subnet
 from unmoor.model.prices import CAPACITY_TYPES, PriceBook
 from unmoor.model.quantity import QuantityError
-from unmoor.model.wording import counted, named
+from unmoor.model.wording import format_names, pluralize
 
 if TYPE_CHECKING:
-    from unmoor.app.survey.cloud_types import CloudTypes
+    from unmoor.app.survey.cloud_types import CloudCatalogReader
 
 UNKNOWN = "unknown"
-_OF_FAMILY = ("/instance-hypervisor", "/instance-cpu-manufacturer", "-in-transit-supported")
-"""Labels that the catalogue lacks and that all virtual sizes of a family share."""
+_FAMILY_LABEL_SUFFIXES = (
+    "/instance-hypervisor",
+    "/instance-cpu-manufacturer",
+    "-in-transit-supported",
+)
+"""Labels that the catalog lacks and that all non-metal sizes of a family share."""
 
 
-class ClusterOffer(Offer, frozen=True):
-    """``substitute_region``: the region that the prices are from, if the cluster is in another."""
+class ClusterCatalog(PricedCatalog, frozen=True):
+    """``substitute_region`` is the region of the prices, if the cluster is in another."""
 
     substitute_region: str = ""
 
 
-class Prices:
-    """What ``--prices`` and ``--cloud`` say; read before the cluster, so mistakes show at once."""
+class PriceSource:
+    """Parsed ``--prices`` and ``--cloud``; built before the cluster is read, to fail fast."""
 
-    def __init__(self, given: str = "", *, keeps_rest: bool = False, cloud: str = "") -> None:
-        """``given``: a list of instance types, or as for ``price_books.offer``. Raises Failure.
+    def __init__(self, spec: str = "", *, keep_rest: bool = False, cloud: str = "") -> None:
+        """``spec`` is a file of instance types or prices, or a percentage. Raises Failure.
 
-        ``cloud``: the provider whose types and prices replace the bundled catalogue.
+        ``cloud`` names the provider whose types and prices replace the bundled catalog.
         """
-        self._types = (type_file.read(given) if given else None) or ()
-        self._has_catalogue = keeps_rest or not self._types
+        self._types = (type_file.read_type_file(spec) if spec else None) or ()
+        self._uses_catalog = keep_rest or not self._types
         self._read_book = (
-            partial(price_books.book_of, "")
+            partial(price_books.load_price_book, "")
             if self._types
-            else partial(price_books.book_of, given, keeps_rest=keeps_rest)
+            else partial(price_books.load_price_book, spec, keep_rest=keep_rest)
         )
         self._book = self._read_book()
-        self._cloud: CloudTypes | None = None
-        if cloud and not self._has_catalogue:
+        self._cloud: CloudCatalogReader | None = None
+        if cloud and not self._uses_catalog:
             raise click.UsageError(
-                f"the instance types of {given} replace those of --cloud {cloud}: add --keep-rest "
+                f"the instance types of {spec} replace those of --cloud {cloud}: add --keep-rest "
                 "to use both"
             )
         if cloud:
             from unmoor.app.survey import cloud_types  # noqa: PLC0415 - imports asyncio
 
-            self._cloud = cloud_types.CloudTypes(cloud)
+            self._cloud = cloud_types.CloudCatalogReader(cloud)
 
-    def offer(
+    def build_catalog(
         self,
         nodes: Sequence[Node],
         *,
-        is_ours: bool,
+        is_managed: bool,
         subnets: Sequence[Subnet] = (),
         progress: Callable[[str], None] = lambda _: None,
-    ) -> tuple[ClusterOffer, list[str]]:
-        """Return what is on sale for a cluster with these nodes, and notes about the prices."""
-        is_simulated = is_ours and not any(node.provider_id.startswith("aws:") for node in nodes)
-        book, is_bundled = self._book, self._has_catalogue
+    ) -> tuple[ClusterCatalog, list[str]]:
+        """Return the instance types for a cluster with these nodes, and notes on the prices."""
+        is_simulated = is_managed and not any(node.provider_id.startswith("aws:") for node in nodes)
+        book, is_bundled = self._book, self._uses_catalog
         notes: list[str] = []
         zone_ids = _find_zones(nodes, subnets)
         zones = tuple(zone_ids)
         if self._cloud is not None:
             listing = self._cloud.read(nodes, progress)
-            base, is_simulated = _only_in_zones(listing.types, zones), False
+            base, is_simulated = _filter_zones(listing.types, zones), False
             book = self._read_book(base=listing.book)
             is_bundled = listing.book.name == catalogue.list_name()
             notes += listing.warnings
         elif is_simulated:
-            base = catalogue.ec2_types() if self._has_catalogue else ()
+            base = catalogue.ec2_types() if self._uses_catalog else ()
         else:
-            bundled = catalogue.all_ec2_types() if self._has_catalogue else ()
-            base = tuple(_in_zones(kind, zones) for kind in bundled)
+            bundled = catalogue.all_ec2_types() if self._uses_catalog else ()
+            base = tuple(_map_to_zones(instance_type, zones) for instance_type in bundled)
         if not is_simulated:
-            base = _for_cluster(base, nodes, zones)
-        by_name = {one.name: one for one in (*book.applied(base), *self._types)}
+            base = _add_node_types(base, nodes, zones)
+        by_name = {
+            instance_type.name: instance_type for instance_type in (*book.apply(base), *self._types)
+        }
         types = tuple(by_name[name] for name in sorted(by_name))
         if not is_simulated:
-            types = tuple(_labelled(types, nodes))
+            types = tuple(_add_node_labels(types, nodes))
             if any(zone_ids.values()):
-                types = tuple(_with_zone_ids(kind, zone_ids) for kind in types)
-        books = [one.price_book for one in self._types[:1]]
-        books += [book.full_name] if self._has_catalogue else []
+                types = tuple(_with_zone_ids(instance_type, zone_ids) for instance_type in types)
+        books = [instance_type.price_book for instance_type in self._types[:1]]
+        books += [book.full_name] if self._uses_catalog else []
         unpriced = [node for node in nodes if not _is_priced(node, by_name)]
-        notes += self._notes(types, unpriced)
+        notes += self._price_notes(types, unpriced)
         is_unknown = bool(nodes) and len(unpriced) == len(nodes)
-        home = catalogue.load().region if is_bundled and book.rest and not is_unknown else ""
-        away = tuple(region for region in _values(nodes, names.REGION) if home and region != home)
-        if away:
-            notes.append(f"catalogue prices are those of {home}, not of {named(away)}")
+        catalog_region = (
+            catalogue.load().region
+            if is_bundled and book.fallback_factor and not is_unknown
+            else ""
+        )
+        other_regions = tuple(
+            region
+            for region in _label_values(nodes, names.REGION)
+            if catalog_region and region != catalog_region
+        )
+        if other_regions:
+            notes.append(
+                f"catalogue prices are those of {catalog_region}, not of "
+                f"{format_names(other_regions)}"
+            )
         if is_bundled or self._cloud is not None:
             notes += self._windows_notes(nodes, by_name, book)
         name = UNKNOWN if is_unknown else ", the rest ".join(books)
-        return ClusterOffer(types, name, home if away else ""), notes
+        return ClusterCatalog(types, name, catalog_region if other_regions else ""), notes
 
     def _windows_notes(
         self, nodes: Sequence[Node], types: dict[str, InstanceType], book: PriceBook
     ) -> Iterator[str]:
         windows = [node for node in nodes if node.metadata.labels.get(names.OS) == names.WINDOWS]
-        if book.rest and (priced := sum(_is_priced(node, types) for node in windows)):
+        if book.fallback_factor and (priced := sum(_is_priced(node, types) for node in windows)):
             yield (
-                f"Linux prices are used for {counted(priced, 'Windows node')}: the Windows "
+                f"Linux prices are used for {pluralize(priced, 'Windows node')}: the Windows "
                 "license is in no cost or saving"
             )
 
-    def _notes(self, types: Sequence[InstanceType], unpriced: Sequence[Node]) -> Iterator[str]:
+    def _price_notes(
+        self, types: Sequence[InstanceType], unpriced: Sequence[Node]
+    ) -> Iterator[str]:
         if unpriced:
-            which = named(_values(unpriced, names.INSTANCE_TYPE)) or "no instance type label"
-            yield (
-                f"the price of {counted(len(unpriced), 'node')} is unknown ({which}) and in no "
-                "sum: give --prices FILE"
+            type_names = (
+                format_names(_label_values(unpriced, names.INSTANCE_TYPE))
+                or "no instance type label"
             )
-        if self._book.listed and (idle := self._book.idle(types)):
-            yield f"{self._book.name} prices what is not on sale: {named(idle)}"
+            yield (
+                f"the price of {pluralize(len(unpriced), 'node')} is unknown ({type_names}) and in "
+                "no sum: give --prices FILE"
+            )
+        if self._book.listed and (unused := self._book.unused_entries(types)):
+            yield f"{self._book.name} prices what is not on sale: {format_names(unused)}"
 
 
-def _values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
+def _label_values(nodes: Sequence[Node], label: str) -> tuple[str, ...]:
     return tuple(sorted({node.metadata.labels.get(label, "") for node in nodes} - {""}))
 
 
 def _is_priced(node: Node, types: dict[str, InstanceType]) -> bool:
     labels = node.metadata.labels
-    kind = types.get(labels.get(names.INSTANCE_TYPE, ""))
-    where = (labels.get(names.ZONE), names.capacity_type_in(labels))
-    sold = kind.offerings if kind is not None else ()
-    return any(one.price_usd_per_h for one in sold if (one.zone, one.capacity_type) == where)
+    instance_type = types.get(labels.get(names.INSTANCE_TYPE, ""))
+    key = (labels.get(names.ZONE), names.get_capacity_type(labels))
+    offerings = instance_type.offerings if instance_type is not None else ()
+    return any(
+        offering.price_usd_per_h
+        for offering in offerings
+        if (offering.zone, offering.capacity_type) == key
+    )
 
 
 def group_by_type(nodes: Sequence[Node]) -> dict[str, list[Node]]:
     """Group nodes by their instance type label."""
-    found: dict[str, list[Node]] = {}
+    groups: dict[str, list[Node]] = {}
     for node in nodes:
         if name := node.metadata.labels.get(names.INSTANCE_TYPE):
-            found.setdefault(name, []).append(node)
-    return found
+            groups.setdefault(name, []).append(node)
+    return groups
 
 
 def _find_zones(nodes: Sequence[Node], subnets: Sequence[Subnet]) -> dict[str, str]:
-    """The zones that have a node or a subnet, sorted, each with its id or ""."""
+    """Map each zone that has a node or a subnet to its zone ID or "", in sorted order."""
     labelled = (node.metadata.labels for node in nodes)
     pairs = {(labels.get(names.ZONE, ""), labels.get(names.ZONE_ID, "")) for labels in labelled}
     pairs |= {(subnet.zone, subnet.zone_id) for subnet in subnets}
     return {zone: zone_id for zone, zone_id in sorted(pairs) if zone}
 
 
-def _with_zone_ids(kind: InstanceType, zones: Mapping[str, str]) -> InstanceType:
+def _with_zone_ids(instance_type: InstanceType, zones: Mapping[str, str]) -> InstanceType:
     offerings = (
-        replace(offering, zone_id=zones.get(offering.zone, "")) for offering in kind.offerings
+        replace(offering, zone_id=zones.get(offering.zone, ""))
+        for offering in instance_type.offerings
     )
-    return replace(kind, offerings=tuple(offerings))
+    return replace(instance_type, offerings=tuple(offerings))
 
 
-def _for_cluster(
+def _add_node_types(
     listed: Sequence[InstanceType], nodes: Sequence[Node], zones: Sequence[str]
 ) -> tuple[InstanceType, ...]:
-    """Add the types that only nodes have. Their devices are learnt per pool (``node_classes``)."""
-    seen = group_by_type(nodes)
-    is_ec2 = any(one.name in seen for one in listed) or all(
+    """Add the types that only nodes have. Their devices are derived per pool, later."""
+    nodes_by_type = group_by_type(nodes)
+    is_ec2 = any(instance_type.name in nodes_by_type for instance_type in listed) or all(
         node.provider_id.startswith("aws:") for node in nodes
     )
-    types = {one.name: one for one in listed if is_ec2}
-    for name, those in seen.items():
-        labels = those[0].metadata.labels
+    types = {instance_type.name: instance_type for instance_type in listed if is_ec2}
+    for name, type_nodes in nodes_by_type.items():
+        labels = type_nodes[0].metadata.labels
         arch = labels.get(names.ARCH, "amd64")
         if name in types:
             continue
         bare = InstanceType(
             name=name,
             arch=arch,
-            capacity=capacity_of(those[0], None),
+            capacity=effective_capacity(type_nodes[0], None),
             allocatable={},
             offerings=tuple(
                 Offering(zone=z, capacity_type=c) for z in zones for c in CAPACITY_TYPES
@@ -202,73 +228,101 @@ def _for_cluster(
                 names.OS: labels.get(names.OS, "linux"),
             },
         )
-        least = least_allocatable(bare, those)
-        types[name] = replace(bare, allocatable={k: v for k, v in least.items() if "/" not in k})
+        allocatable = min_allocatable(bare, type_nodes)
+        types[name] = replace(
+            bare, allocatable={k: v for k, v in allocatable.items() if "/" not in k}
+        )
     return tuple(types.values())
 
 
-def _only_in_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[InstanceType, ...]:
+def _filter_zones(types: Sequence[InstanceType], zones: Sequence[str]) -> tuple[InstanceType, ...]:
     """Drop the offerings of other zones; none is added, as a cloud's list is complete."""
     return tuple(
-        replace(kind, offerings=tuple(o for o in kind.offerings if not zones or o.zone in zones))
-        for kind in types
+        replace(
+            instance_type,
+            offerings=tuple(o for o in instance_type.offerings if not zones or o.zone in zones),
+        )
+        for instance_type in types
     )
 
 
-def _in_zones(one: InstanceType, zones: Sequence[str]) -> InstanceType:
-    """A zone that the catalogue lacks gets the highest price of any that it has."""
-    rising = sorted(one.offerings, key=lambda sold: sold.price_usd_per_h or 0.0)
-    dearest = {sold.capacity_type: sold for sold in rising}
-    own = {(sold.zone, sold.capacity_type): sold for sold in rising}
+def _map_to_zones(instance_type: InstanceType, zones: Sequence[str]) -> InstanceType:
+    """A zone that the catalog lacks gets the highest price of the zones that it has."""
+    by_price = sorted(instance_type.offerings, key=lambda offering: offering.price_usd_per_h or 0.0)
+    most_expensive = {offering.capacity_type: offering for offering in by_price}
+    by_zone = {(offering.zone, offering.capacity_type): offering for offering in by_price}
     offerings = tuple(
-        own.get((zone, kind)) or replace(dearest[kind], zone=zone)
+        by_zone.get((zone, capacity_type)) or replace(most_expensive[capacity_type], zone=zone)
         for zone in zones
-        for kind in sorted(dearest)
+        for capacity_type in sorted(most_expensive)
     )
-    return replace(one, offerings=offerings or one.offerings)
+    return replace(instance_type, offerings=offerings or instance_type.offerings)
 
 
-def least_allocatable(known: InstanceType, nodes: Sequence[Node]) -> dict[str, int]:
-    """A resource that the catalogue does not promise counts only if every Ready node has it."""
-    least: dict[str, int] = {}
+def min_allocatable(instance_type: InstanceType, nodes: Sequence[Node]) -> dict[str, int]:
+    """Return the minimum allocatable resources of the nodes.
+
+    A resource that the catalog does not list counts only if every Ready node has it.
+    """
+    minimum: dict[str, int] = {}
     ready: list[dict[str, int]] = []
     for node in nodes:
         try:
             amounts = resources.parse_resources(node.status.allocatable)
         except QuantityError:
             continue
-        least |= {name: min(one, least.get(name, one)) for name, one in amounts.items() if one > 0}
+        minimum |= {
+            name: min(value, minimum.get(name, value))
+            for name, value in amounts.items()
+            if value > 0
+        }
         if node.is_ready and amounts:
             ready.append(amounts)
     return {
         name: amount
-        for name, amount in least.items()
-        if name in known.allocatable or all(one.get(name) for one in ready)
+        for name, amount in minimum.items()
+        if name in instance_type.allocatable or all(reported.get(name) for reported in ready)
     }
 
 
-def _labelled(types: Sequence[InstanceType], nodes: Sequence[Node]) -> Iterator[InstanceType]:
-    """Karpenter's providers describe a type by labels ``karpenter.*/instance-*`` on its nodes."""
-    seen = {
+def _add_node_labels(
+    types: Sequence[InstanceType], nodes: Sequence[Node]
+) -> Iterator[InstanceType]:
+    """Copy the ``karpenter.*/instance-*`` labels of the nodes to their instance types."""
+    labels_by_type = {
         name: {
             key: value
-            for key, value in max((node.metadata.labels for node in those), key=len).items()
-            if key.startswith("karpenter.") and ("/instance-" in key or names.describes_type(key))
+            for key, value in max((node.metadata.labels for node in type_nodes), key=len).items()
+            if key.startswith("karpenter.")
+            and ("/instance-" in key or names.is_instance_type_label(key))
         }
-        for name, those in group_by_type(nodes).items()
+        for name, type_nodes in group_by_type(nodes).items()
     }
     cpu_keys = sorted(
-        {key for one in seen.values() for key in one if key.endswith("/instance-cpu")}
+        {
+            key
+            for type_labels in labels_by_type.values()
+            for key in type_labels
+            if key.endswith("/instance-cpu")
+        }
     )
     families = {
-        name.partition(".")[0]: {key: one[key] for key in one if key.endswith(_OF_FAMILY)}
-        for name, one in seen.items()
-        if one and "metal" not in name
+        name.partition(".")[0]: {
+            key: type_labels[key] for key in type_labels if key.endswith(_FAMILY_LABEL_SUFFIXES)
+        }
+        for name, type_labels in labels_by_type.items()
+        if type_labels and "metal" not in name
     }
-    regions = _values(nodes, names.REGION)
+    regions = _label_values(nodes, names.REGION)
     region = {names.REGION: regions[0]} if regions else {}
-    for kind in types:
-        labels = dict.fromkeys(cpu_keys, str(kind.capacity.get(resources.CPU, 0) // 1000))
-        if "metal" not in kind.name:
-            labels |= families.get(kind.name.partition(".")[0], {})
-        yield replace(kind, labels=labels | seen.get(kind.name, {}) | kind.labels | region)
+    for instance_type in types:
+        labels = dict.fromkeys(cpu_keys, str(instance_type.capacity.get(resources.CPU, 0) // 1000))
+        if "metal" not in instance_type.name:
+            labels |= families.get(instance_type.name.partition(".")[0], {})
+        yield replace(
+            instance_type,
+            labels=labels
+            | labels_by_type.get(instance_type.name, {})
+            | instance_type.labels
+            | region,
+        )

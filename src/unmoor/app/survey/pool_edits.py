@@ -1,7 +1,4 @@
-"""``--set`` on a survey; in a NodePool's own fields, the NodePool is edited and converted again.
-
-Must not: map a field itself (``karpenter``).
-"""
+"""Applies ``--set`` to a snapshot. An edited NodePool is converted again."""
 
 from __future__ import annotations
 
@@ -13,9 +10,9 @@ from msgspec.structs import replace
 
 from unmoor.app.survey import adoption, karpenter, node_classes, v1
 from unmoor.app.survey.assembly import consolidation_hint
-from unmoor.app.survey.result import Survey
+from unmoor.app.survey.result import ClusterSnapshot
 from unmoor.lifecycle import disruption_conditions
-from unmoor.lifecycle.explaining.vocabulary import translated
+from unmoor.lifecycle.explaining.vocabulary import translate_report
 from unmoor.lifecycle.planning import what_if
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, provisioner
@@ -25,65 +22,69 @@ _V1ALPHA5_ONLY = {*provisioner.ProvisionerSpec.__struct_encode_fields__} - {"lim
 _NOT_V1 = re.compile(rf"metadata\.|spec\.(limits\.resources|{'|'.join(sorted(_V1ALPHA5_ONLY))})\b")
 
 
-def set_fields(world: Projection, survey: Survey, texts: Iterable[str]) -> None:
-    """As ``what_if.set_fields``, and ``nodepool/NAME.spec...`` by the fields of v1, those first.
+def set_fields(projection: Projection, snapshot: ClusterSnapshot, edits: Iterable[str]) -> None:
+    """Apply the edits, those to the v1 fields of ``nodepool/NAME`` first.
 
-    Raises WhatIfError, also for a value that a plan could not obey.
+    Raises WhatIfError, also for a value that a plan could not honor.
     """
-    read = survey.unconverted.sorted(v1.NODE_POOLS) if survey.unconverted else []
-    pools, others = {one.name: one for one in read}, []
-    for text in texts:
-        said = what_if.EDIT.fullmatch(text)
-        if said and text.lower().startswith("nodepool/") and not _NOT_V1.match(said["path"]):
-            given = said["object"].partition("/")[2].removesuffix(".nodepool")
-            name = what_if.one_of("nodepool", given, pools)
+    originals = snapshot.unconverted.sorted(v1.NODE_POOLS) if snapshot.unconverted else []
+    pools, others = {pool.name: pool for pool in originals}, []
+    for edit in edits:
+        match = what_if.EDIT_PATTERN.fullmatch(edit)
+        if match and edit.lower().startswith("nodepool/") and not _NOT_V1.match(match["path"]):
+            pool_arg = match["object"].partition("/")[2].removesuffix(".nodepool")
+            name = what_if.require_choice("nodepool", pool_arg, pools)
             pools[name] = what_if.with_field(
-                pools[name], said["path"], said["value"], f"nodepool/{name}"
+                pools[name], match["path"], match["value"], f"nodepool/{name}"
             )
         else:
-            others.append(text)
-    for old in (one for one in read if one != pools[one.name]):
-        _, known = _converted(survey, old)
-        made, problems = _converted(survey, pools[old.name])
-        if new := [one for one in problems if one not in known]:
-            raise what_if.WhatIfError(translated(world, new[0]))
-        world.put(made)
-        world.stamp()
-        world.mark(disruption_conditions.PARTS)
-    what_if.set_fields(world, others)
+            others.append(edit)
+    for old in (pool for pool in originals if pool != pools[pool.name]):
+        _, old_problems = _convert_pool(snapshot, old)
+        converted, problems = _convert_pool(snapshot, pools[old.name])
+        if new_problems := [problem for problem in problems if problem not in old_problems]:
+            raise what_if.WhatIfError(translate_report(projection, new_problems[0]))
+        projection.put(converted)
+        projection.backfill_hashes()
+        projection.update_conditions(disruption_conditions.CHECKS)
+    what_if.set_fields(projection, others)
 
 
-def edited(survey: Survey, texts: Collection[str]) -> Survey:
-    """Make the edits of ``set_fields`` in the survey's store, with the drift that they cause.
+def apply_edits(snapshot: ClusterSnapshot, edits: Collection[str]) -> ClusterSnapshot:
+    """Apply the edits to the snapshot's store, including the drift that they cause.
 
-    Return the survey with a note that says so. Raises WhatIfError.
+    Return the snapshot with a note about the edits. Raises WhatIfError.
     """
-    before = Projection(survey.store, survey.moment)
-    after = Projection(before, survey.moment)
-    set_fields(after, survey, texts)
+    before = Projection(snapshot.store, snapshot.moment)
+    after = Projection(before, snapshot.moment)
+    set_fields(after, snapshot, edits)
     for kind in kinds.KINDS.values():
-        for key, one in after.all(kind).items():
-            if one != before.all(kind).get(key):
-                # A projection takes the nodes of a running command for deleted.
-                deleted_at = survey.store.all(kind).get(key, one).metadata.deletion_timestamp
-                adoption.put(survey.store, with_meta(one, deletion_timestamp=deleted_at))
-    survey.store.configure(after.settings)
-    return replace(survey, notes=(f"what if {'; '.join(texts)}", *notes_after(survey, after)))
+        for key, obj in after.all(kind).items():
+            if obj != before.all(kind).get(key):
+                # A projection marks the nodes of a running command as deleted.
+                deleted_at = snapshot.store.all(kind).get(key, obj).metadata.deletion_timestamp
+                adoption.overwrite(snapshot.store, with_meta(obj, deletion_timestamp=deleted_at))
+    snapshot.store.configure(after.settings)
+    return replace(
+        snapshot, notes=(f"what if {'; '.join(edits)}", *remaining_notes(snapshot, after))
+    )
 
 
-def notes_after(survey: Survey, world: Projection) -> list[str]:
-    """Return the survey's notes without the hints that the edits of ``world`` have followed."""
-    pools = world.sorted(kinds.PROVISIONERS)
-    followed = {consolidation_hint(one.name) for one in pools if one.is_consolidation_enabled}
-    return [one for one in survey.notes if one not in followed]
+def remaining_notes(snapshot: ClusterSnapshot, projection: Projection) -> list[str]:
+    """Return the snapshot's notes, without the hints that the edits have made obsolete."""
+    pools = projection.sorted(kinds.PROVISIONERS)
+    obsolete = {consolidation_hint(pool.name) for pool in pools if pool.is_consolidation_enabled}
+    return [note for note in snapshot.notes if note not in obsolete]
 
 
-def _converted(survey: Survey, pool: v1.NodePool) -> tuple[provisioner.Provisioner, list[str]]:
-    """The Provisioner, and all that is wrong with it or was not carried over."""
-    assert survey.unconverted is not None
-    found = copy(survey.unconverted)
-    found.left_out = []
-    made = karpenter.provisioner_of(found, pool, survey.types)
-    made = node_classes.annotate(found, survey.store, made, survey.types)
-    reported = (f"{one.object}: {one.problem}" for one in found.left_out)
-    return made, [*reported, *map(str, provisioner.validate(made))]
+def _convert_pool(
+    snapshot: ClusterSnapshot, pool: v1.NodePool
+) -> tuple[provisioner.Provisioner, list[str]]:
+    """Return the Provisioner, and its validation and conversion problems."""
+    assert snapshot.unconverted is not None
+    inventory = copy(snapshot.unconverted)
+    inventory.skipped = []
+    converted = karpenter.convert_node_pool(inventory, pool, snapshot.types)
+    converted = node_classes.annotate(inventory, snapshot.store, converted, snapshot.types)
+    reported = (f"{skipped.object}: {skipped.problem}" for skipped in inventory.skipped)
+    return converted, [*reported, *map(str, provisioner.validate(converted))]

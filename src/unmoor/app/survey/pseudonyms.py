@@ -1,11 +1,4 @@
-"""Order-preserving pseudonyms: decisions break ties by name, so the order must survive.
-
-A name is replaced word by word, separators kept, so that names made of names still fit together
-(a pod's ephemeral claim, ``namespace/name``). A pseudonym is the word's rank among all words, so
-it cannot be reversed by hashing guesses.
-
-Must not: know where a text stands (``anonymising``).
-"""
+"""Order-preserving pseudonyms."""
 
 from __future__ import annotations
 
@@ -17,13 +10,20 @@ from string import ascii_lowercase, digits
 _WORD = re.compile(r"[^-./:,= ]+")
 _ALPHABET = digits + ascii_lowercase
 _PIVOT = "replacement"
-"""What a plan calls its new nodes: every word stays on its side of this one."""
+"""The name of a plan's new nodes. Every word keeps its sort position relative to it."""
 _FIRST_ADDRESS = IPv4Address("198.18.0.1")
-"""Of the range that RFC 2544 reserves for tests."""
+"""In the range that RFC 2544 reserves for tests."""
 
 
 class Pseudonyms:
-    """Used in two passes: until :meth:`assign`, each method notes its text and returns it."""
+    """Pseudonyms that preserve sort order, since decisions break ties by name.
+
+    Names are replaced word by word, so composed names (``namespace/name``, an ephemeral PVC) still
+    match. A pseudonym is the word's rank among all words, so hashing guesses cannot reverse it.
+
+    Works in two passes: until :meth:`assign`, each method records its input and returns it
+    unchanged.
+    """
 
     def __init__(self) -> None:
         """Start the first pass."""
@@ -34,27 +34,27 @@ class Pseudonyms:
 
     def name(self, text: str) -> str:
         """Return the pseudonym of any text."""
-        return self._of(self._names, text)
+        return self._look_up(self._names, text)
 
     def uid(self, text: str) -> str:
         """Return a UUID for a uid."""
-        return self._of(self._uids, text)
+        return self._look_up(self._uids, text)
 
     def address(self, text: str) -> str:
-        """Return an IP address for one; the wildcards stay."""
-        return text if text in {"0.0.0.0", "::"} else self._of(self._addresses, text)  # noqa: S104
+        """Return a substitute IP address; wildcard addresses are kept."""
+        return text if text in {"0.0.0.0", "::"} else self._look_up(self._addresses, text)  # noqa: S104
 
-    def _of(self, table: dict[str, str], text: str) -> str:
+    def _look_up(self, table: dict[str, str], text: str) -> str:
         if not text:
             return text
         return table[text] if self._is_assigned else table.setdefault(text, text)
 
     def assign(self) -> None:
-        """End the first pass; a text that was not noted raises KeyError from now on."""
+        """End the first pass. From now on, an unrecorded input raises KeyError."""
         words = sorted({word for text in self._names for word in _WORD.findall(text)})
-        width = len(_numeral(len(words)))
+        width = len(_to_base36(len(words)))
         ranks = {
-            word: ("n" if word < _PIVOT else "s") + _numeral(rank).zfill(width)
+            word: ("n" if word < _PIVOT else "s") + _to_base36(rank).zfill(width)
             for rank, word in enumerate(words)
         }
         self._names = {text: _WORD.sub(lambda word: ranks[word[0]], text) for text in self._names}
@@ -65,6 +65,6 @@ class Pseudonyms:
         self._is_assigned = True
 
 
-def _numeral(number: int) -> str:
-    rest, digit = divmod(number, len(_ALPHABET))
-    return (_numeral(rest) if rest else "") + _ALPHABET[digit]
+def _to_base36(number: int) -> str:
+    quotient, digit = divmod(number, len(_ALPHABET))
+    return (_to_base36(quotient) if quotient else "") + _ALPHABET[digit]

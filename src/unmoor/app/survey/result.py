@@ -1,7 +1,4 @@
-"""What reading a cluster yields: a store to decide on, and what is missing from it.
-
-Must not: read anything.
-"""
+"""The cluster snapshot."""
 
 from __future__ import annotations
 
@@ -19,11 +16,11 @@ from unmoor.runtime.store import Store
 if TYPE_CHECKING:
     from unmoor.app.survey.inventory import Inventory
 
-LEFT_OUT_SHOWN = 10
+MAX_SKIPPED_SHOWN = 10
 
 
-class Controller(StrEnum):
-    """What manages the cluster's nodes."""
+class NodeAutoscaler(StrEnum):
+    """The controller that manages the cluster's nodes."""
 
     UNMOOR = "unmoor"
     KARPENTER = "karpenter"
@@ -31,11 +28,12 @@ class Controller(StrEnum):
     NONE = "none"
 
 
-class LeftOut(msgspec.Struct, frozen=True, rename="camel"):
+class SkippedInput(msgspec.Struct, frozen=True, rename="camel"):
     """A part of the input that was not used.
 
-    ``position``: as in ``items[3]`` or ``line 7, column 2``. ``object``: as in ``pod/shop/cart-0``.
-    Either may be "". ``is_safe``: without it no node looks easier to remove than it is.
+    ``position`` is like ``items[3]`` or ``line 7, column 2``, and ``object`` like
+    ``pod/shop/cart-0``; either may be "". ``is_safe`` means that skipping it makes no node look
+    easier to remove.
     """
 
     file: str
@@ -50,8 +48,8 @@ class LeftOut(msgspec.Struct, frozen=True, rename="camel"):
         return "".join(char if char.isprintable() else "?" for char in text)
 
 
-class Unread(msgspec.Struct, frozen=True, rename="camel"):
-    """A kind that was not read, ``why`` not, and what that ``hides``; ``is_safe`` as in LeftOut."""
+class MissingKind(msgspec.Struct, frozen=True, rename="camel"):
+    """A kind that was not read, ``why``, and what it ``hides``. See SkippedInput.is_safe."""
 
     kind: str
     why: str
@@ -59,31 +57,32 @@ class Unread(msgspec.Struct, frozen=True, rename="camel"):
     is_safe: bool
 
     def __str__(self) -> str:
-        """One sentence."""
+        """Describe the missing kind in one sentence."""
         return f"no {self.kind} was read ({self.why}), which hides {self.hides}"
 
 
-class Survey(msgspec.Struct, frozen=True, kw_only=True):
-    """A cluster at one moment: ``Look(store.freeze(), moment)`` is ready for the methods.
+class ClusterSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+    """A cluster at one point in time, ready for the disruption methods.
 
-    ``source``: the files or the server. ``types``: what is on sale, as recorded in the store.
-    ``prices``: the name of the price book, or "unknown". ``notes``: assumptions that were made.
-    ``price_notes``: those of the notes that are about prices.
-    ``substitute_price_region``: the region that the prices are from, if the cluster is in another.
-    ``raw``: the JSON of each object by kind and key, if it was asked for.
-    ``is_one_namespace``: the pods look as if they were listed without ``-A``.
-    ``unconverted``: what was read, if NodePools were converted from it.
+    ``source``: the files or the server.
+    ``types``: the instance types, as recorded in the store.
+    ``prices``: the name of the price book, or "unknown".
+    ``notes``: the assumptions made; ``price_notes`` are those about prices.
+    ``substitute_price_region``: the region of the prices, if the cluster is in another.
+    ``raw``: the JSON of each object by kind and key, if requested.
+    ``is_one_namespace``: the pods appear to have been listed without ``-A``.
+    ``unconverted``: the inventory, if NodePools were converted from it.
     """
 
     store: Store
     moment: Moment
     source: str = ""
-    controller: Controller = Controller.UNMOOR
+    controller: NodeAutoscaler = NodeAutoscaler.UNMOOR
     types: tuple[InstanceType, ...] = ()
     prices: str = "unknown"
     substitute_price_region: str = ""
-    left_out: tuple[LeftOut, ...] = ()
-    unread: tuple[Unread, ...] = ()
+    left_out: tuple[SkippedInput, ...] = ()
+    unread: tuple[MissingKind, ...] = ()
     notes: tuple[str, ...] = ()
     price_notes: tuple[str, ...] = ()
     raw: Mapping[tuple[str, Key], msgspec.Raw] = {}
@@ -92,19 +91,19 @@ class Survey(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_safe(self) -> bool:
-        """True when nothing is missing that could forbid a command, so savings may be relied on."""
+        """Whether the savings are reliable: nothing that could block a command is missing."""
         if self.is_one_namespace:
             return False
-        return all(one.is_safe for one in self.unread) and all(one.is_safe for one in self.left_out)
+        return all(gap.is_safe for gap in self.unread) and all(gap.is_safe for gap in self.left_out)
 
     def warnings(self) -> list[str]:
-        """Return the lines to print with any result, the gravest first."""
+        """Return the lines to print with any result, worst first."""
         lines = [] if self.is_safe else ["the input is incomplete: no saving can be called safe"]
         lines += map(str, self.unread)
-        gravest = sorted(self.left_out, key=lambda one: one.is_safe)
-        lines += [f"left out: {one}" for one in gravest[:LEFT_OUT_SHOWN]]
-        if more := gravest[LEFT_OUT_SHOWN:]:
-            lines.append(f"left out: {len(more):,} more; -o json lists them")
+        worst_first = sorted(self.left_out, key=lambda gap: gap.is_safe)
+        lines += [f"left out: {gap}" for gap in worst_first[:MAX_SKIPPED_SHOWN]]
+        if omitted := worst_first[MAX_SKIPPED_SHOWN:]:
+            lines.append(f"left out: {len(omitted):,} more; -o json lists them")
         return [*lines, *self.notes]
 
     def summary(self) -> JSON:

@@ -1,7 +1,4 @@
-"""Anonymised forms of the structured texts that ``explain shutdown`` and ``check`` read.
-
-Must not: pass on free text. Each is parsed and written anew; ``name`` gives the pseudonyms.
-"""
+"""Anonymizes the structured shutdown values."""
 
 from __future__ import annotations
 
@@ -17,35 +14,35 @@ from unmoor.model.scheduling import KUBELET_PLUGINS, HostPathSource
 from unmoor.policy.shutdown import published, status, taint_record
 from unmoor.policy.shutdown.attach_detach import from_unique_name
 
-ANNOTATIONS = (names.SHUTDOWN_CONFIG, names.OUT_OF_SERVICE_RECORD)
-_MESSAGES = (status.TERMINATED_MESSAGE, status.REJECTED_MESSAGE, status.NOT_READY_MESSAGE)
+SHUTDOWN_ANNOTATIONS = (names.SHUTDOWN_CONFIG, names.OUT_OF_SERVICE_RECORD)
+_SHUTDOWN_MESSAGES = (status.TERMINATED_MESSAGE, status.REJECTED_MESSAGE, status.NOT_READY_MESSAGE)
 _WITHHELD = "the details are withheld"
 
 
-def message(text: object) -> str:
+def match_shutdown_message(text: object) -> str:
     """Return the kubelet's fixed shutdown message that ``text`` ends with, else ""."""
-    return next((one for one in _MESSAGES if str(text).endswith(one)), "")
+    return next((fixed for fixed in _SHUTDOWN_MESSAGES if str(text).endswith(fixed)), "")
 
 
-def annotation(key: str, value: str, name: Callable[[str], str]) -> str:
-    """Return the value of one of ``ANNOTATIONS``."""
+def anonymize_shutdown_annotation(key: str, value: str, rename: Callable[[str], str]) -> str:
+    """Anonymize the value of one of ``SHUTDOWN_ANNOTATIONS``."""
     node = Node(metadata=ObjectMeta(name="", annotations={key: value}))
-    if agent := published.of_node(node):
+    if agent := published.read_agent_annotation(node):
         error = agent.error and _WITHHELD
-        return published.encode(replace(agent, error=error, own_pod=name(agent.own_pod)))
-    if record := taint_record.record_of(node):
-        bare = replace(record, proof=_WITHHELD, workloads=(), cluster=name(record.cluster))
-        return msgspec.json.encode(bare).decode()
+        return published.encode(replace(agent, error=error, own_pod=rename(agent.own_pod)))
+    if record := taint_record.read_taint_record(node):
+        redacted = replace(record, proof=_WITHHELD, workloads=(), cluster=rename(record.cluster))
+        return msgspec.json.encode(redacted).decode()
     return ""
 
 
-def volume_in_use(text: str, name: Callable[[str], str]) -> str:
+def anonymize_volume_in_use(text: str, rename: Callable[[str], str]) -> str:
     """Return an entry of ``status.volumesInUse`` that still matches its PersistentVolume."""
     volume = from_unique_name(text)
-    return replace(volume, handle=name(volume.handle)).unique_name if volume else name(text)
+    return replace(volume, handle=rename(volume.handle)).unique_name if volume else rename(text)
 
 
-def host_path(text: str, name: Callable[[str], str]) -> str:
-    """Return a path; of a CSI plugin's directory the driver's name stays."""
+def anonymize_host_path(text: str, rename: Callable[[str], str]) -> str:
+    """Anonymize a path, keeping the driver name of a CSI plugin directory."""
     driver = HostPathSource(path=text).csi_driver
-    return KUBELET_PLUGINS + driver if driver else name(text)
+    return KUBELET_PLUGINS + driver if driver else rename(text)

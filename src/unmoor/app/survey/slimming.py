@@ -1,9 +1,7 @@
-"""Which fields go into a dump? Those that our structs read, and those that a replay needs.
+"""The allowlist of fields in a dump: those that the model reads or a replay needs.
 
-It is an allowlist: environment variables, commands, probes, managed fields, foreign annotations
-and any field that a later Kubernetes adds are dropped without being named.
-
-Must not: change a value that a decision depends on.
+Environment variables, commands, probes, managed fields, third-party annotations and any future
+Kubernetes field are dropped implicitly.
 """
 
 from __future__ import annotations
@@ -14,15 +12,15 @@ from typing import Any, TypeAlias
 import msgspec
 from msgspec import inspect
 
-from unmoor.app.survey.inventory import READ, Inventory
+from unmoor.app.survey.inventory import INPUT_KINDS, Inventory
 from unmoor.model import names, settings
 from unmoor.model.base import JSON, Object
 from unmoor.model.node_template import AWSNodeTemplateSpec
 from unmoor.model.storage import PersistentVolumeClaim
 from unmoor.model.workload import PodTemplate
 
-Shape: TypeAlias = "dict[str, Shape] | None"
-"""The fields to keep of an object, or of each in a list; None keeps all of a value."""
+FieldTree: TypeAlias = "dict[str, FieldTree] | None"
+"""The fields to keep of an object or of each list item; None keeps the whole value."""
 
 ANNOTATION_PREFIXES = (
     f"{names.KARPENTER_GROUP}/",
@@ -50,8 +48,8 @@ _SETTINGS = {
     setting.key
     for setting in settings.SETTINGS
     if setting.key in _AWS_SETTINGS or not setting.key.startswith("aws.")
-} - settings.NOT_YET
-_FOR_REPLAY: dict[str, dict[str, Any]] = {
+} - settings.UNUSED_KEYS
+_REPLAY_FIELDS: dict[str, dict[str, Any]] = {
     "Container": {"image": Any},
     "PodSpec": {"restartPolicy": Any, "preemptionPolicy": Any},
     "ConditionState": {"lastTransitionTime": Any},
@@ -67,54 +65,58 @@ _FOR_REPLAY: dict[str, dict[str, Any]] = {
     "PersistentVolumeSpec": dict.fromkeys(("capacity", "accessModes", "claimRef"), Any),
     "ProvisionerSpec": {"provider": AWSNodeTemplateSpec},
 }
-"""By struct: further fields, each with its type or its shape."""
+"""Extra fields by struct name, each with its type or its field tree."""
 
 
-def slim(found: Inventory, kind: str, obj: Object) -> JSON:
-    """Return an object as a dump holds it. The inventory must keep raw JSON."""
-    whole = _WHOLE.decode(found.raw[kind, obj.key])
-    struct: type = READ[kind].type
-    body = _pruned(whole, _shape(struct))
+def prune_object(inventory: Inventory, kind: str, obj: Object) -> JSON:
+    """Return an object as it is stored in a dump. The inventory must keep raw JSON."""
+    full = _FULL_DECODER.decode(inventory.raw[kind, obj.key])
+    struct: type = INPUT_KINDS[kind].type
+    body = _prune(full, _field_tree(struct))
     body["metadata"]["uid"] = obj.uid
     if obj.namespace:
         body["metadata"]["namespace"] = obj.namespace
     if kind == "ConfigMap":
-        body["data"] = {key: one for key, one in body.get("data", {}).items() if key in _SETTINGS}
-    return {"apiVersion": whole.get("apiVersion", READ[kind].api_version), "kind": kind, **body}
+        body["data"] = {key: item for key, item in body.get("data", {}).items() if key in _SETTINGS}
+    return {
+        "apiVersion": full.get("apiVersion", INPUT_KINDS[kind].api_version),
+        "kind": kind,
+        **body,
+    }
 
 
-_WHOLE = msgspec.json.Decoder(float_hook=float)
+_FULL_DECODER = msgspec.json.Decoder(float_hook=float)
 
 
 @cache
-def _shape(kind: Any) -> Shape:
-    return _shape_of(inspect.type_info(kind))
+def _field_tree(kind: Any) -> FieldTree:
+    return _build_field_tree(inspect.type_info(kind))
 
 
-def _shape_of(info: inspect.Type) -> Shape:
+def _build_field_tree(info: inspect.Type) -> FieldTree:
     if isinstance(info, inspect.UnionType):
-        return _shape_of(info.types[0])
+        return _build_field_tree(info.types[0])
     if isinstance(info, inspect.CollectionType):
-        return _shape_of(info.item_type)
+        return _build_field_tree(info.item_type)
     if not isinstance(info, inspect.StructType):
         return None
-    shape = {one.encode_name: _shape_of(one.type) for one in info.fields}
-    shape.pop("userData", None)  # often holds a bootstrap token
-    for name, more in _FOR_REPLAY.get(info.cls.__name__, {}).items():
-        shape[name] = more if isinstance(more, dict) else _shape(more)
-    return shape
+    tree = {field.encode_name: _build_field_tree(field.type) for field in info.fields}
+    tree.pop("userData", None)  # often holds a bootstrap token
+    for name, extra in _REPLAY_FIELDS.get(info.cls.__name__, {}).items():
+        tree[name] = extra if isinstance(extra, dict) else _field_tree(extra)
+    return tree
 
 
-def _pruned(value: Any, shape: Shape) -> Any:
-    if shape is None:
+def _prune(value: Any, tree: FieldTree) -> Any:
+    if tree is None:
         return value
     if isinstance(value, list):
-        return [_pruned(one, shape) for one in value if one is not None]
+        return [_prune(item, tree) for item in value if item is not None]
     if not isinstance(value, dict):
         return value
-    kept = {k: _pruned(v, shape[k]) for k, v in value.items() if k in shape and v is not None}
+    kept = {k: _prune(v, tree[k]) for k, v in value.items() if k in tree and v is not None}
     if isinstance(annotations := kept.get("annotations"), dict):
         kept["annotations"] = {
-            key: one for key, one in annotations.items() if key.startswith(ANNOTATION_PREFIXES)
+            key: item for key, item in annotations.items() if key.startswith(ANNOTATION_PREFIXES)
         }
     return kept

@@ -1,7 +1,4 @@
-"""The fields that plans read of NodePool, NodeClaim and EC2NodeClass, v1 and v1beta1 (spec 1.7).
-
-Must not: convert them (``karpenter``).
-"""
+"""The fields of NodePool, NodeClaim and EC2NodeClass (v1 and v1beta1) that plans read."""
 
 from __future__ import annotations
 
@@ -12,7 +9,7 @@ from msgspec import field
 from unmoor.model.base import Condition, Object, Struct
 from unmoor.model.kinds import Resource
 from unmoor.model.kubelet import KubeletConfiguration
-from unmoor.model.machine import MachineStatus, ResourceRequirements, TemplateRef
+from unmoor.model.machine import MachineResources, MachineStatus, TemplateRef
 from unmoor.model.names import AUTO_MODE_GROUP, AWS_GROUP, KARPENTER_GROUP
 from unmoor.model.node_template import (
     AWSNodeTemplateSpec,
@@ -27,18 +24,18 @@ VERSIONS = ("v1", "v1beta1")
 
 
 class FlexibleRequirement(NodeSelectorRequirement):
-    """A requirement, and how many values a launch must be able to choose from."""
+    """A requirement with ``minValues``."""
 
     min_values: int | None = None
 
 
 class NodeClaimSpec(Struct):
-    """Of a NodeClaim, and of a NodePool's template. ``kubelet``: v1beta1 only."""
+    """The spec of a NodeClaim or of a NodePool's template. ``kubelet``: v1beta1 only."""
 
     taints: tuple[Taint, ...] = ()
     startup_taints: tuple[Taint, ...] = ()
     requirements: tuple[FlexibleRequirement, ...] = ()
-    resources: ResourceRequirements = ResourceRequirements()
+    resources: MachineResources = MachineResources()
     kubelet: KubeletConfiguration | None = None
     node_class_ref: TemplateRef = TemplateRef()
     expire_after: str = ""
@@ -59,14 +56,14 @@ class NodeClaim(Object):
 
 
 class NodeClaimTemplate(Struct):
-    """What a NodePool's nodes are made from."""
+    """The template of a NodePool's NodeClaims."""
 
     metadata: TemplateMeta = TemplateMeta()
     spec: NodeClaimSpec = NodeClaimSpec()
 
 
 class NodePoolBudget(Struct):
-    """How many nodes may be disrupted at once; ``policy.budgets`` validates it."""
+    """Limits how many nodes may be disrupted at once. Validated when it is evaluated."""
 
     nodes: str | int | None = None
     schedule: str | None = None

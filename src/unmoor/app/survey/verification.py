@@ -1,6 +1,6 @@
-"""Does an anonymised dump plan as the cluster does? It is read back, and both are planned.
+"""Verifies that an anonymized dump yields the same plan as the original cluster.
 
-Must not: compare wording; only what is done, to which nodes and pods, and what it saves.
+It compares actions, nodes, pods and savings, not messages.
 """
 
 from __future__ import annotations
@@ -14,119 +14,130 @@ from msgspec.structs import replace
 from unmoor.app.cli.command import Failure
 from unmoor.app.survey import assembly, documents
 from unmoor.app.survey.inventory import Inventory
-from unmoor.app.survey.offerings import Prices
-from unmoor.app.survey.result import Survey
+from unmoor.app.survey.offerings import PriceSource
+from unmoor.app.survey.result import ClusterSnapshot
 from unmoor.lifecycle.planning.projection import Projection
-from unmoor.lifecycle.planning.sequence import Scope, Sequence
+from unmoor.lifecycle.planning.sequence import Planner, PlanScope
 from unmoor.model import kinds, names
 from unmoor.model.provisioner import Consolidation
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 
 
-class Proof(NamedTuple):
-    """How many commands were equal, and of which plan."""
+class VerificationResult(NamedTuple):
+    """The number of commands that matched, and the plan variant that they belong to."""
 
     commands: int
     plan: str
 
     def __str__(self) -> str:
-        """Say it for a person."""
+        """Describe what was compared."""
         if not self.commands:
             return "no node can go, so only the numbers of objects were compared"
-        compared = counted(self.commands, "command")
+        compared = pluralize(self.commands, "command")
         return f"{self.plan} is the same under pseudonyms ({compared} compared)"
 
 
-def survey_of(
-    text: bytes, prices: Prices, cluster_name: str, progress: Callable[[str], None]
-) -> Survey:
+def load_dump(
+    text: bytes, prices: PriceSource, cluster_name: str, progress: Callable[[str], None]
+) -> ClusterSnapshot:
     """Read the text of a dump as ``--from`` would."""
-    found = Inventory(progress=progress)
+    inventory = Inventory(progress=progress)
     with assembly.without_gc():
-        documents.read(text, "the dump", found)
-        return assembly.assemble(found, prices, cluster_name)
+        documents.read_documents(text, "the dump", inventory)
+        return assembly.assemble(inventory, prices, cluster_name)
 
 
-def compare(
-    original: Survey,
-    copy: Survey,
+def compare_plans(
+    original: ClusterSnapshot,
+    anonymized: ClusterSnapshot,
     rename: Callable[[str], str],
     steps: int | None = None,
     progress: Callable[[str], None] = lambda _: None,
-) -> Proof:
-    """Return what was compared, ``steps`` commands at most. Raises Failure at a difference.
+) -> VerificationResult:
+    """Compare up to ``steps`` commands. Raises Failure at the first difference.
 
-    ``rename``: from a name in ``original`` to that in ``copy``.
+    ``rename`` maps a name in ``original`` to its pseudonym in ``anonymized``.
     """
-    if _census(original) != _census(copy):
-        raise _differs("the number of objects")
-    if original.types != copy.types:
-        raise _differs("what is known of the instance types")
+    if _count_objects(original) != _count_objects(anonymized):
+        raise _mismatch_error("the number of objects")
+    if original.types != anonymized.types:
+        raise _mismatch_error("what is known of the instance types")
     count = 0
-    for what, edit in _PLANS.items():
+    for variant, edit in _PLAN_VARIANTS.items():
         pairs = zip_longest(
-            _commands(original, rename, steps, edit), _commands(copy, str, steps, edit)
+            _comparable_commands(original, rename, steps, edit),
+            _comparable_commands(anonymized, str, steps, edit),
         )
-        for count, (ours, theirs) in enumerate(pairs, start=1):
-            progress(f"comparing {what}: command {count}")
-            if ours != theirs:
-                raise _differs(f"command {count} of {what}")
+        for count, (expected, actual) in enumerate(pairs, start=1):
+            progress(f"comparing {variant}: command {count}")
+            if expected != actual:
+                raise _mismatch_error(f"command {count} of {variant}")
         if count:
-            return Proof(count, what)
-    return Proof(0, "")
+            return VerificationResult(count, variant)
+    return VerificationResult(0, "")
 
 
-def _consolidate(world: Projection) -> None:
-    for one in world.sorted(kinds.PROVISIONERS):
-        on = replace(
-            one.spec, consolidation=Consolidation(enabled=True), ttl_seconds_after_empty=None
+def _enable_consolidation(projection: Projection) -> None:
+    for provisioner in projection.sorted(kinds.PROVISIONERS):
+        spec = replace(
+            provisioner.spec,
+            consolidation=Consolidation(enabled=True),
+            ttl_seconds_after_empty=None,
         )
-        world.annotate(replace(one, spec=on), {names.BUDGETS: None, names.CONSOLIDATE_AFTER: None})
+        projection.annotate(
+            replace(provisioner, spec=spec), {names.BUDGETS: None, names.CONSOLIDATE_AFTER: None}
+        )
 
 
-def _expire(world: Projection) -> None:
-    for one in world.sorted(kinds.PROVISIONERS):
-        expired = replace(one, spec=replace(one.spec, ttl_seconds_until_expired=1))
-        world.annotate(expired, {names.BUDGETS: None})
-    world.pass_time(2)
+def _expire_all_nodes(projection: Projection) -> None:
+    for provisioner in projection.sorted(kinds.PROVISIONERS):
+        expired = replace(provisioner, spec=replace(provisioner.spec, ttl_seconds_until_expired=1))
+        projection.annotate(expired, {names.BUDGETS: None})
+    projection.advance_time(2)
 
 
-_PLANS: dict[str, Callable[[Projection], None]] = {
+_PLAN_VARIANTS: dict[str, Callable[[Projection], None]] = {
     "the plan": lambda _: None,
-    "the plan with consolidation on": _consolidate,
-    "the plan with all nodes expired": _expire,
+    "the plan with consolidation on": _enable_consolidation,
+    "the plan with all nodes expired": _expire_all_nodes,
 }
-"""Two empty plans prove nothing, so these are tried until one has a command."""
+"""Two empty plans prove nothing, so these are tried in order until one has a command."""
 
 
-def _differs(what: str) -> Failure:
+def _mismatch_error(subject: str) -> Failure:
     return Failure(
-        f"{what} differs under pseudonyms, so nothing was written: please report this; "
+        f"{subject} differs under pseudonyms, so nothing was written: please report this; "
         "--verify-steps 0 writes the dump anyway"
     )
 
 
-def _census(survey: Survey) -> list[int]:
-    return [len(survey.store.all(kind)) for kind in kinds.KINDS.values()]
+def _count_objects(snapshot: ClusterSnapshot) -> list[int]:
+    return [len(snapshot.store.all(kind)) for kind in kinds.KINDS.values()]
 
 
-def _commands(
-    survey: Survey,
+def _comparable_commands(
+    snapshot: ClusterSnapshot,
     rename: Callable[[str], str],
     steps: int | None,
     edit: Callable[[Projection], None],
 ) -> Iterator[object]:
-    world = Projection(survey.store.freeze(), survey.moment)
-    edit(world)
+    projection = Projection(snapshot.store.freeze(), snapshot.moment)
+    edit(projection)
 
-    def place(name: str) -> str:
-        return name if name in world.launched else rename(name)
+    def rename_node(name: str) -> str:
+        return name if name in projection.launched else rename(name)
 
-    for command in Sequence(world, Scope(steps=steps)):
+    for command in Planner(projection, PlanScope(steps=steps)):
         yield (
             command.method,
-            sorted(map(place, command.nodes)),
-            [(one.instance_types, one.zone, one.capacity_type) for one in command.replacements],
-            {tuple(map(rename, one.pod.split("/", 1))): place(one.to) for one in command.moves},
+            sorted(map(rename_node, command.nodes)),
+            [
+                (replacement.instance_types, replacement.zone, replacement.capacity_type)
+                for replacement in command.replacements
+            ],
+            {
+                tuple(map(rename, move.pod.split("/", 1))): rename_node(move.to)
+                for move in command.moves
+            },
             command.saving_per_hour,
         )

@@ -14,7 +14,7 @@ from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.model.moment import HOUR
 from unmoor.model.node_template import AMI, SecurityGroup, Subnet
-from unmoor.model.selection import Selection, Wish
+from unmoor.model.selection import Selection, SelectorTerms
 from unmoor.model.settings import Settings
 from unmoor.runtime.ports import Clock, PortError, Unreachable
 
@@ -55,7 +55,7 @@ class Discovery:
         self._free_addresses: dict[str, int] = {}
         self._full_until: dict[str, float] = {}
 
-    async def resolve(self, selectors: Wish) -> Selection:
+    async def resolve(self, selectors: SelectorTerms) -> Selection:
         """Return what the selectors match, at most ``cadence.discoveryMemory`` old.
 
         Subnets with the most free addresses come first. An instance type launches with the first
@@ -63,7 +63,7 @@ class Discovery:
         """
         return await self._resolve(selectors, allow_stale=False)
 
-    async def resolve_for_launch(self, selectors: Wish) -> Selection:
+    async def resolve_for_launch(self, selectors: SelectorTerms) -> Selection:
         """Like ``resolve``, but use the last good result where a refresh fails."""
         return await self._resolve(selectors, allow_stale=True)
 
@@ -89,14 +89,14 @@ class Discovery:
         avoid_s = self._settings().cadence.stock_out_memory_s
         self._full_until[subnet_id] = self._clock.now().after(avoid_s)
 
-    async def _resolve(self, selectors: Wish, *, allow_stale: bool) -> Selection:
+    async def _resolve(self, selectors: SelectorTerms, *, allow_stale: bool) -> Selection:
         async def get(
-            find: Callable[[Any], Awaitable[tuple[Any, ...]]], query: str | Mapping[str, str]
+            lookup: Callable[[Any], Awaitable[tuple[Any, ...]]], query: str | Mapping[str, str]
         ) -> tuple[Any, ...]:
             if not query:
                 return ()  # Without a filter, EC2 would return everything in the account.
-            key = (find.__name__, query if isinstance(query, str) else frozenset(query.items()))
-            return await self._get(key, partial(find, query), allow_stale=allow_stale)
+            key = (lookup.__name__, query if isinstance(query, str) else frozenset(query.items()))
+            return await self._get(key, partial(lookup, query), allow_stale=allow_stale)
 
         if selectors.is_launch_template:
             amis = ()

@@ -1,4 +1,4 @@
-"""Classifies AWS error codes, and words each error with its IAM action and remedy."""
+"""Classifies AWS error codes, and adds the IAM action and a remedy to each message."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from http import HTTPStatus
 
 from unmoor.runtime.ports import CloudError, CloudErrorKind, Unreachable
 
-STOCK_OUT = frozenset(
+INSUFFICIENT_CAPACITY = frozenset(
     {
         "InsufficientInstanceCapacity",
         "UnfulfillableCapacity",
@@ -20,7 +20,7 @@ STOCK_OUT = frozenset(
 QUOTA = frozenset({"VcpuLimitExceeded", "MaxSpotInstanceCountExceeded", "MaxFleetCountExceeded"})
 SUBNET_FULL = "InsufficientFreeAddressesInSubnet"
 NO_SPOT_ROLE = "AuthFailure.ServiceLinkedRoleCreationNotPermitted"
-NO_CAPACITY = STOCK_OUT | QUOTA | {SUBNET_FULL, NO_SPOT_ROLE}
+NO_CAPACITY = INSUFFICIENT_CAPACITY | QUOTA | {SUBNET_FULL, NO_SPOT_ROLE}
 THROTTLED = frozenset(
     {
         "RequestLimitExceeded",

@@ -12,7 +12,7 @@ from unmoor.cloud import choice
 from unmoor.cloud.aws import launch_templates, tags, user_data
 from unmoor.cloud.aws.cluster import ClusterInfo
 from unmoor.cloud.aws.launch_templates import LaunchTemplate, SharedSettings
-from unmoor.engine.pricing import TYPES_PER_MACHINE_MAX, Choice, is_special
+from unmoor.engine.pricing import MAX_INSTANCE_TYPES, OfferingChoice, is_exotic
 from unmoor.model import names, resources
 from unmoor.model.aws_settings import AWSSettings
 from unmoor.model.base import JSON
@@ -43,7 +43,7 @@ class LaunchInputs(msgspec.Struct, frozen=True, kw_only=True):
     has_own_prices: bool = False
 
 
-class Fleet(msgspec.Struct, frozen=True, kw_only=True):
+class FleetRequest(msgspec.Struct, frozen=True, kw_only=True):
     """One CreateFleet call without its client token. ``overrides``: as sent, by offering."""
 
     capacity_type: str
@@ -53,26 +53,26 @@ class Fleet(msgspec.Struct, frozen=True, kw_only=True):
     security_groups: tuple[str, ...]
 
 
-def plan(inputs: LaunchInputs) -> list[Fleet]:
+def plan_fleets(inputs: LaunchInputs) -> list[FleetRequest]:
     """Return the fleets to try in order: spot, then on-demand. Raises CloudError("invalid")."""
     choices = _select(inputs)
     on_demand = [option for option in choices if option.offering.capacity_type == names.ON_DEMAND]
-    max_spot_price = min((option.order[0] for option in on_demand), default=inf)
+    max_spot_price = min((option.sort_key[0] for option in on_demand), default=inf)
     spot = [
         option
         for option in choices
-        if option.offering.capacity_type == names.SPOT and option.order[0] <= max_spot_price
+        if option.offering.capacity_type == names.SPOT and option.sort_key[0] <= max_spot_price
     ]
     return [_build(inputs, _cheapest_types(group)) for group in (spot, on_demand) if group]
 
 
-def _select(inputs: LaunchInputs) -> list[Choice]:
+def _select(inputs: LaunchInputs) -> list[OfferingChoice]:
     """Return the offerings that may be launched, cheapest first."""
     request = inputs.request
     try:
         choices = [
             option
-            for option in choice.suitable(inputs.types, request)
+            for option in choice.find_matching_offerings(inputs.types, request)
             if option.offering.is_available and option.offering.zone in inputs.subnets
         ]
     except RequirementError as error:
@@ -88,16 +88,16 @@ def _select(inputs: LaunchInputs) -> list[Choice]:
         )
     avoided = frozenset(request.avoid)
     choices = [option for option in choices if option.name not in avoided] or choices
-    choices = [option for option in choices if not is_special(option.type)] or choices
-    return sorted(choices, key=lambda option: option.order)
+    choices = [option for option in choices if not is_exotic(option.type)] or choices
+    return sorted(choices, key=lambda option: option.sort_key)
 
 
-def _cheapest_types(choices: Sequence[Choice]) -> list[Choice]:
-    kept = list(dict.fromkeys(option.type.name for option in choices))[:TYPES_PER_MACHINE_MAX]
+def _cheapest_types(choices: Sequence[OfferingChoice]) -> list[OfferingChoice]:
+    kept = list(dict.fromkeys(option.type.name for option in choices))[:MAX_INSTANCE_TYPES]
     return [option for option in choices if option.type.name in kept]
 
 
-def _build(inputs: LaunchInputs, choices: Sequence[Choice]) -> Fleet:
+def _build(inputs: LaunchInputs, choices: Sequence[OfferingChoice]) -> FleetRequest:
     request, capacity_type = inputs.request, choices[0].offering.capacity_type
     templates: dict[str, LaunchTemplate] = {}
     by_template: dict[str, list[JSON]] = {}
@@ -137,7 +137,7 @@ def _build(inputs: LaunchInputs, choices: Sequence[Choice]) -> Fleet:
         **_allocation_strategy(capacity_type, has_own_prices=inputs.has_own_prices),
         **({"Context": request.node_class.context} if request.node_class.context else {}),
     }
-    return Fleet(
+    return FleetRequest(
         capacity_type=capacity_type,
         parameters=parameters,
         templates=tuple(templates.values()),
@@ -157,8 +157,8 @@ def _allocation_strategy(capacity_type: str, *, has_own_prices: bool) -> JSON:
 
 
 def _with_templates(
-    inputs: LaunchInputs, choices: Sequence[Choice]
-) -> Iterator[tuple[Choice, str, LaunchTemplate | None]]:
+    inputs: LaunchInputs, choices: Sequence[OfferingChoice]
+) -> Iterator[tuple[OfferingChoice, str, LaunchTemplate | None]]:
     """Pair each offering with its launch template's name, and its content unless user-managed."""
     request, capacity_type = inputs.request, choices[0].offering.capacity_type
     node_class = request.node_class
@@ -182,7 +182,7 @@ def _with_templates(
 
     for option in choices:
         labels = request.labels | option.type.labels
-        if image := next((ami for wanted, ami in images if wanted.allows(labels)), ""):
+        if image := next((ami for requirements, ami in images if requirements.allows(labels)), ""):
             yield option, *build(image, option.type.capacity[resources.PODS])
 
 
@@ -212,16 +212,17 @@ def _shared_tags(inputs: LaunchInputs) -> dict[str, str]:
 
 
 def _check_tags(instance_tags: Mapping[str, str], node_class: str) -> None:
-    where = f"awsnodetemplate/{node_class}: spec.tags, or aws.tags"
+    location = f"awsnodetemplate/{node_class}: spec.tags, or aws.tags"
     if len(instance_tags) > MAX_TAGS:
         excess = len(instance_tags) - MAX_TAGS
         problem = f"an instance would have {len(instance_tags)} tags, and EC2 allows {MAX_TAGS}"
-        raise CloudError("invalid", f"{where}: {problem}; remove {excess}")
+        raise CloudError("invalid", f"{location}: {problem}; remove {excess}")
     for key, value in instance_tags.items():
         is_too_long = len(key) > MAX_TAG_KEY_CHARS or len(value) > MAX_TAG_VALUE_CHARS
         if is_too_long or key.lower().startswith("aws:"):
             raise CloudError(
                 "invalid",
-                f"{where}: EC2 rejects tag {key[:40]!r}; use a key of at most {MAX_TAG_KEY_CHARS} "
-                f"characters without the prefix aws:, and a value of at most {MAX_TAG_VALUE_CHARS}",
+                f"{location}: EC2 rejects tag {key[:40]!r}; use a key of at most "
+                f"{MAX_TAG_KEY_CHARS} characters without the prefix aws:, and a value of at most "
+                f"{MAX_TAG_VALUE_CHARS}",
             )

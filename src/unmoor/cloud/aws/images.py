@@ -159,7 +159,7 @@ def _read_requirements(image: JSON) -> Iterator[NodeSelectorRequirement]:
     """Yield the image's architecture, and its tags that are well-known labels."""
     yield _require(names.ARCH, ARCHITECTURES[image["Architecture"]])
     image_tags = tags.from_api(image.get("Tags", ()))
-    labels = {names.normalised(key): value for key, value in sorted(image_tags.items())}
+    labels = {names.normalize_label(key): value for key, value in sorted(image_tags.items())}
     for key, value in sorted(labels.items()):
         if key in names.WELL_KNOWN_LABELS and key != names.ARCH:
             yield _require(key, value)

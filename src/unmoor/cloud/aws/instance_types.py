@@ -15,7 +15,7 @@ import structlog
 from unmoor.cloud import catalogue
 from unmoor.cloud.aws import pricing
 from unmoor.cloud.aws.client import AwsClient
-from unmoor.cloud.ec2_specs import ARCHITECTURES, TypeSpec, parse_description
+from unmoor.cloud.ec2_specs import ARCHITECTURES, InstanceTypeSpec, parse_description
 from unmoor.model.instance import InstanceType
 from unmoor.model.moment import HOUR, MINUTE
 from unmoor.model.settings import Settings
@@ -171,7 +171,7 @@ class InstanceTypeProvider:
                 )
         return tuple(types)
 
-    async def _fetch_specs(self) -> Mapping[str, TypeSpec]:
+    async def _fetch_specs(self) -> Mapping[str, InstanceTypeSpec]:
         descriptions = await self._client.paginate(
             DESCRIBE_TYPES,
             "InstanceTypes",

@@ -15,7 +15,7 @@ from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.cluster import AWS_SCHEME
-from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, price_at
+from unmoor.model.instance import CloudInstance, InstanceState, InstanceType, price_for_labels
 from unmoor.runtime.ports import CloudError, PortError
 
 MAX_FILTER_VALUES = 200
@@ -135,7 +135,7 @@ class Instances:
         accepted = {
             item["InstanceId"]
             for item in response.get("TerminatingInstances", ())
-            if InstanceState(item["CurrentState"]["Name"]).is_going
+            if InstanceState(item["CurrentState"]["Name"]).is_terminating
         }
         return {
             instance_id: CloudError("failed", f"EC2 did not start to terminate {instance_id}")
@@ -169,7 +169,7 @@ def with_type_details(
     """Add the labels, capacity and price that follow from the instance's type."""
     if instance_type is None:
         return instance
-    labels = choice.labels_of(
+    labels = choice.build_labels(
         instance_type, zone=instance.zone, capacity_type=instance.capacity_type, extra=labels
     )
     return msgspec.structs.replace(
@@ -177,6 +177,6 @@ def with_type_details(
         labels=labels,
         capacity=dict(instance_type.capacity),
         allocatable=dict(instance_type.allocatable),
-        price_usd_per_h=price_at({instance_type.name: instance_type}, labels),
+        price_usd_per_h=price_for_labels({instance_type.name: instance_type}, labels),
         price_book=instance_type.book_of(instance.capacity_type),
     )

@@ -13,7 +13,7 @@ from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.model.base import JSON
 from unmoor.model.interruption import Interruption, InterruptionKind
-from unmoor.model.validation import cut
+from unmoor.model.validation import truncate_text
 from unmoor.runtime.ports import CloudError
 
 MAX_MESSAGES = 10
@@ -115,8 +115,8 @@ class AwsInterruptions:
     async def _call(self, action: str, queue: str, **parameters: Any) -> JSON:
         try:
             if queue not in self._urls:
-                found = await self._client.call("sqs:GetQueueUrl", QueueName=queue)
-                self._urls[queue] = found["QueueUrl"]
+                response = await self._client.call("sqs:GetQueueUrl", QueueName=queue)
+                self._urls[queue] = response["QueueUrl"]
             return await self._client.call(action, QueueUrl=self._urls[queue], **parameters)
         except AwsError as error:
             if error.code not in _MISSING_QUEUE:
@@ -124,9 +124,9 @@ class AwsInterruptions:
             self._urls.pop(queue, None)
             raise CloudError(
                 "failed",
-                f'SQS queue "{cut(queue)}" does not exist in {self._client.region}, or the '
-                "controller's role may not use it; create it (see `unmoor infra aws`) or correct "
-                "aws.interruptionQueueName",
+                f'SQS queue "{truncate_text(queue)}" does not exist in {self._client.region}, or '
+                "the controller's role may not use it; create it (see `unmoor infra aws`) or "
+                "correct aws.interruptionQueueName",
             ) from None
 
 
@@ -137,13 +137,15 @@ def parse_message(message_id: str, body: str) -> Interruption:
     try:
         kind, instance_ids, detail, event = _decode(body)
     except (ValueError, RecursionError, msgspec.DecodeError) as error:
-        return Interruption(id=message_id, kind=InterruptionKind.MALFORMED, detail=cut(str(error)))
+        return Interruption(
+            id=message_id, kind=InterruptionKind.MALFORMED, detail=truncate_text(str(error))
+        )
     return Interruption(
         id=message_id,
         kind=kind,
         instance_ids=instance_ids,
         sent_at=_parse_time(event.time),
-        detail=cut(detail),
+        detail=truncate_text(detail),
     )
 
 

@@ -1,15 +1,15 @@
-"""Launches at most one instance for a launch token, whatever response is lost.
+"""Launches at most one instance per launch token, even if responses are lost.
 
 EC2 honours a client token only for identical parameters, spends it even when the fleet launches
 nothing, and may not show a new instance for minutes. So:
 
 * The launch token is also an instance tag, which is looked up before every launch.
 * The n-th fleet of a launch has the client token ``hash(launch token, n)``. Fleet n + 1 is sent
-  only after EC2 has answered that fleet n launched nothing. A restarted process starts at 0, and
-  gets either the earlier answer or a parameter mismatch.
-* A rejected call is no such answer: EC2 has no record of it, so its repeat may launch.
+only after EC2 has reported that fleet n launched nothing. A restarted process starts at 0, and gets
+either the earlier response or a parameter mismatch.
+* A rejected call is no such report: EC2 has no record of it, so a retry may launch.
 * A mismatch means that an earlier call reached EC2. Only the tag is checked from then on.
-* Every other error keeps the launch token, except for a lack of capacity.
+* Every other error keeps the launch token, except for insufficient capacity.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from unmoor.cloud.aws import errors
 from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.discovery import Discovery
 from unmoor.cloud.aws.errors import AwsError
-from unmoor.cloud.aws.fleet import Fleet
+from unmoor.cloud.aws.fleet import FleetRequest
 from unmoor.cloud.aws.instances import Instances, provider_id
 from unmoor.cloud.aws.launch_templates import LaunchTemplates
 from unmoor.model.base import JSON
@@ -43,7 +43,7 @@ log = structlog.get_logger()
 
 @dataclass
 class _TokenState:
-    """What this process knows about a launch token. Losing it costs time only.
+    """In-memory state of a launch token. Losing it costs time only.
 
     ``spent``: fleets that launched nothing. ``unanswered``: the fleet whose response was lost.
     """
@@ -51,7 +51,7 @@ class _TokenState:
     used_at: float
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     spent: int = 0
-    unanswered: Fleet | None = None
+    unanswered: FleetRequest | None = None
     mismatch_at: float | None = None
     instance: CloudInstance | None = None
 
@@ -76,7 +76,7 @@ class Launcher:
         self._tokens: dict[str, _TokenState] = {}
 
     async def launch(
-        self, request: LaunchRequest, plan: Callable[[], Awaitable[Sequence[Fleet]]]
+        self, request: LaunchRequest, plan: Callable[[], Awaitable[Sequence[FleetRequest]]]
     ) -> CloudInstance:
         """Return the token's instance. ``plan`` is called only if there is none yet."""
         state = self._state(request.token)
@@ -116,36 +116,38 @@ class Launcher:
         self,
         request: LaunchRequest,
         state: _TokenState,
-        plan: Callable[[], Awaitable[Sequence[Fleet]]],
+        plan: Callable[[], Awaitable[Sequence[FleetRequest]]],
     ) -> CloudInstance:
         fleets = list(await plan())
         if (resent := state.unanswered) is not None:
             others = [fleet for fleet in fleets if fleet.capacity_type != resent.capacity_type]
             fleets = [resent, *others]
-        sold_out: list[OfferingName] = []
+        unavailable: list[OfferingName] = []
         failures: list[JSON] = []
         for fleet in fleets:
             try:
                 response = await self._create_fleet(request, state, fleet)
             except AwsError as error:
-                if rejected := self._record_stock_outs(fleet, [{"ErrorCode": error.code}]):
-                    error.sold_out = (*sold_out, *rejected)
+                if rejected := self._record_capacity_errors(fleet, [{"ErrorCode": error.code}]):
+                    error.sold_out = (*unavailable, *rejected)
                 raise
             failures = response.get("Errors", [])
-            sold_out += self._record_stock_outs(fleet, failures)
-            if result := _launched(response):
-                instance = self._instance(request, fleet, result, tuple(sold_out))
+            unavailable += self._record_capacity_errors(fleet, failures)
+            if result := _launched_result(response):
+                instance = self._instance(request, fleet, result, tuple(unavailable))
                 self._discovery.record_launch(instance.subnet, request.requests.get(PODS, 1))
                 return instance
             if not failures or not _codes(failures) <= errors.NO_CAPACITY:
                 raise _fleet_error(failures)
-            if _codes(failures) - errors.STOCK_OUT:
+            if _codes(failures) - errors.INSUFFICIENT_CAPACITY:
                 problem = _fleet_error(failures).message
                 log.warning("fleet launched no instance", machine=request.machine, problem=problem)
         message = _fleet_error(failures).message
-        raise CloudError("insufficient-capacity", message, sold_out=tuple(sold_out))
+        raise CloudError("insufficient-capacity", message, sold_out=tuple(unavailable))
 
-    async def _create_fleet(self, request: LaunchRequest, state: _TokenState, fleet: Fleet) -> JSON:
+    async def _create_fleet(
+        self, request: LaunchRequest, state: _TokenState, fleet: FleetRequest
+    ) -> JSON:
         """Send a fleet; if a launch template has disappeared, recreate it and retry once."""
         response: JSON = {}
         for is_retry in (False, True):
@@ -162,11 +164,11 @@ class Launcher:
                     raise
                 continue
             is_missing = _codes(response.get("Errors", [])) & errors.TEMPLATE_NOT_FOUND
-            if _launched(response) or not (is_missing and fleet.templates):
+            if _launched_result(response) or not (is_missing and fleet.templates):
                 break
         return response
 
-    async def _send(self, request: LaunchRequest, state: _TokenState, fleet: Fleet) -> JSON:
+    async def _send(self, request: LaunchRequest, state: _TokenState, fleet: FleetRequest) -> JSON:
         token = hashlib.sha256(f"{request.token}/{state.spent}".encode()).hexdigest()
         state.unanswered = fleet
         try:
@@ -178,23 +180,29 @@ class Launcher:
                 state.unanswered = None
             raise
         state.unanswered = None
-        state.spent += not _launched(response)
+        state.spent += not _launched_result(response)
         return response
 
-    def _record_stock_outs(self, fleet: Fleet, failures: Sequence[JSON]) -> list[OfferingName]:
+    def _record_capacity_errors(
+        self, fleet: FleetRequest, failures: Sequence[JSON]
+    ) -> list[OfferingName]:
         """Return the offerings without capacity. An error without an override applies to all."""
-        sold_out: dict[OfferingName, None] = {}
+        unavailable: dict[OfferingName, None] = {}
         for failure in failures:
             if failure.get("ErrorCode") not in errors.NO_CAPACITY:
                 continue
             for offering, override in _matching_overrides(fleet, failure):
-                sold_out[offering] = None
+                unavailable[offering] = None
                 if failure["ErrorCode"] == errors.SUBNET_FULL:
                     self._discovery.mark_full(override["SubnetId"])
-        return list(sold_out)
+        return list(unavailable)
 
     def _instance(
-        self, request: LaunchRequest, fleet: Fleet, result: JSON, sold_out: tuple[OfferingName, ...]
+        self,
+        request: LaunchRequest,
+        fleet: FleetRequest,
+        result: JSON,
+        unavailable: tuple[OfferingName, ...],
     ) -> CloudInstance:
         """Build the instance from the response: DescribeInstances may not show it yet."""
         matches = _matching_overrides(fleet, result)
@@ -214,11 +222,11 @@ class Launcher:
             subnet=override["SubnetId"],
             security_groups=fleet.security_groups,
             launched_at=self._clock.now().wall,
-            sold_out=sold_out,
+            sold_out=unavailable,
         )
 
 
-def _launched(response: JSON) -> JSON | None:
+def _launched_result(response: JSON) -> JSON | None:
     """Return the result that has an instance. It means success, whatever errors come with it."""
     return next((item for item in response.get("Instances", ()) if item.get("InstanceIds")), None)
 
@@ -227,7 +235,7 @@ def _codes(failures: Sequence[JSON]) -> set[str]:
     return {failure.get("ErrorCode", "") for failure in failures}
 
 
-def _matching_overrides(fleet: Fleet, result: JSON) -> list[tuple[OfferingName, JSON]]:
+def _matching_overrides(fleet: FleetRequest, result: JSON) -> list[tuple[OfferingName, JSON]]:
     """Return the overrides that agree with the one that a result or an error echoes."""
     echoed = result.get("LaunchTemplateAndOverrides", {}).get("Overrides", {})
     keys = echoed.keys() & {"InstanceType", "SubnetId", "AvailabilityZone"}
@@ -239,14 +247,14 @@ def _matching_overrides(fleet: Fleet, result: JSON) -> list[tuple[OfferingName, 
 
 
 def _fleet_error(failures: Sequence[JSON]) -> CloudError:
-    """Report the failure that most needs action: other errors, then quotas, then stock-outs."""
+    """Report the most actionable failure: other errors, then quotas, then capacity."""
     if not failures:
         return CloudError("failed", "ec2:CreateFleet returned neither an instance nor an error")
     failure = min(
         failures,
         key=lambda item: (
             item.get("ErrorCode") in errors.NO_CAPACITY,
-            item.get("ErrorCode") in errors.STOCK_OUT,
+            item.get("ErrorCode") in errors.INSUFFICIENT_CAPACITY,
         ),
     )
     code, message = failure.get("ErrorCode", ""), failure.get("ErrorMessage", "")

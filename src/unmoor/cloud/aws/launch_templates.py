@@ -15,7 +15,7 @@ from unmoor.cloud.aws.client import AwsClient
 from unmoor.cloud.aws.errors import AwsError
 from unmoor.model import names, quantity
 from unmoor.model.base import JSON, without_nulls
-from unmoor.model.ec2_capacity import GIB, family_named
+from unmoor.model.ec2_capacity import GIB, get_family
 from unmoor.model.moment import MINUTE
 from unmoor.model.node_class import NodeClass
 from unmoor.model.node_template import CUSTOM_AMI_FAMILY, BlockDevice, BlockDeviceMapping
@@ -79,7 +79,7 @@ def build(shared: SharedSettings, image: str, user_data: str, capacity_type: str
 def _mappings(node_class: NodeClass) -> Sequence[BlockDeviceMapping]:
     if node_class.block_device_mappings or node_class.ami_family == CUSTOM_AMI_FAMILY:
         return node_class.block_device_mappings
-    family = family_named(node_class.ami_family)
+    family = get_family(node_class.ami_family)
     return [
         BlockDeviceMapping(
             device_name=device,

@@ -20,7 +20,7 @@ from unmoor.cloud.plugins import CloudContext
 from unmoor.model.cluster import AWS_SCHEME
 from unmoor.model.instance import CloudInstance, InstanceType, LaunchRequest
 from unmoor.model.node_model import resolve_types
-from unmoor.model.selection import Selection, Wish, empty_selectors
+from unmoor.model.selection import Selection, SelectorTerms, find_empty_selectors
 from unmoor.runtime.ports import Clock, CloudError, PortError
 
 log = structlog.get_logger()
@@ -68,18 +68,22 @@ class AwsCloud:
         instance = await self._launcher.launch(request, lambda: self._plan(request))
         try:
             await self.instance_types()
-            zone = await self._zone_of(instance, request)
+            zone = await self._select_zone_subnets(instance, request)
         except CloudError as error:
             raise CloudError(error.kind, error.message, keeps_token=True) from None
         listed = tuple(filter(None, [self._by_name.get(instance.instance_type)]))
         resolved = resolve_types(listed, request.node_class, zone, self._context.settings().aws)
         return instances.with_type_details(instance, next(iter(resolved), None), request.labels)
 
-    async def _zone_of(self, instance: CloudInstance, request: LaunchRequest) -> Selection:
+    async def _select_zone_subnets(
+        self, instance: CloudInstance, request: LaunchRequest
+    ) -> Selection:
         """Select the subnets of the instance's zone, which give its zone id label."""
         selectors = request.node_class.selectors
-        found = await self._discovery.resolve_for_launch(selectors) if selectors else Selection()
-        return Selection(subnets=tuple(s for s in found.subnets if s.zone == instance.zone))
+        selection = (
+            await self._discovery.resolve_for_launch(selectors) if selectors else Selection()
+        )
+        return Selection(subnets=tuple(s for s in selection.subnets if s.zone == instance.zone))
 
     async def get(self, provider_id: str) -> CloudInstance:
         """Return one instance. Its state does not depend on the instance types being available."""
@@ -101,13 +105,13 @@ class AwsCloud:
         """Return the region's instance types, with the user's prices applied."""
         listed, book = await self._types.list(), self._context.price_book
         if listed is not self._listed:
-            self._listed, self._priced = listed, book.applied(listed) if book else listed
+            self._listed, self._priced = listed, book.apply(listed) if book else listed
             self._by_name = {instance_type.name: instance_type for instance_type in self._priced}
         return self._priced
 
-    async def discover(self, wish: Wish) -> Selection:
+    async def discover(self, terms: SelectorTerms) -> Selection:
         """Return what a node template's selectors match."""
-        return await self._discovery.resolve(wish)
+        return await self._discovery.resolve(terms)
 
     def interruptions(self, clock: Clock) -> AwsInterruptions:
         """Return the interruptions port."""
@@ -131,7 +135,7 @@ class AwsCloud:
             except PortError as error:
                 log.warning("unused launch templates were not deleted", problem=str(error))
 
-    async def _plan(self, request: LaunchRequest) -> tuple[fleet.Fleet, ...]:
+    async def _plan(self, request: LaunchRequest) -> tuple[fleet.FleetRequest, ...]:
         node_class, selectors = request.node_class, request.node_class.selectors
         if selectors is None:
             raise CloudError(
@@ -140,7 +144,7 @@ class AwsCloud:
                 "Provisioner to an existing AWSNodeTemplate",
             )
         selection = await self._discovery.resolve_for_launch(selectors)
-        if fields := empty_selectors(selectors, selection):
+        if fields := find_empty_selectors(selectors, selection):
             raise CloudError(
                 "invalid",
                 f"awsnodetemplate/{node_class.name}: {', '.join(fields)} matches nothing; "
@@ -152,7 +156,7 @@ class AwsCloud:
         inputs = fleet.LaunchInputs(
             request=request,
             types=resolve_types(
-                choice.named_types(types, request), node_class, selection, settings
+                choice.filter_requested_types(types, request), node_class, selection, settings
             ),
             selection=selection,
             subnets=self._discovery.pick_subnets(selection),
@@ -162,4 +166,4 @@ class AwsCloud:
             aws=settings,
             has_own_prices=book is not None and bool(book.listed),
         )
-        return tuple(fleet.plan(inputs))
+        return tuple(fleet.plan_fleets(inputs))

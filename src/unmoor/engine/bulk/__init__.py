@@ -1,10 +1,6 @@
-"""The same answers as the oracle's, for whole clusters: classes, integer rows, numpy in bulk.
+"""The numpy implementation of the reference scheduler, for whole clusters.
 
-Equal pods are one class, equal requirements one shape, equal selections one tally. What does not
-depend on how full things are is asked once for each pair of them; what does is compared for all
-places at once by conditions that never refuse what the oracle accepts, and the one that is chosen
-is then judged exactly.
-
-May import: the oracle's own words and judgements, numpy.
-Must not: know a rule that the oracle does not know.
+Equal pods, requirements and selectors are interned. Checks that do not depend on usage run once per
+pair. The others run on all nodes at once, as prefilters without false negatives, and the chosen
+node is then checked exactly. The package has no scheduling rules of its own.
 """

@@ -1,10 +1,11 @@
-"""What the fast engine found, in the words of the plan.
+"""The bin packer: the reference scheduler's algorithm, scaled to whole clusters.
 
-Reasons are worked out when somebody reads them: the oracle is then put where the fast engine ended,
-and asked. Until then they cost nothing. Equal pods share one, and there is an end to it: the oracle
-looks at every pod there is for each of them.
+It has the same queue, node order and machine narrowing, and no rules of its own. Identical pods are
+handled as one class, nodes are filtered as arrays, and an unschedulable class is retried only after
+a machine is added or a relevant count changes.
 
-Must not: change what was found.
+Failure reasons are computed lazily, by running the reference scheduler on the final state. That
+scans every pod, so identical pods share a diagnosis and the total work is capped.
 """
 
 from __future__ import annotations
@@ -14,209 +15,230 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from unmoor.engine import blame, oracle
-from unmoor.engine.bulk.fleet import Machine
-from unmoor.engine.bulk.prices import Prices
-from unmoor.engine.defaulted import with_all_types
-from unmoor.engine.plan import NewMachine, Plan
-from unmoor.engine.pricing import cheapest_of
-from unmoor.engine.refusal import Refusal, Refusals
-from unmoor.engine.scene import Template
-from unmoor.engine.wish import Wish
+from unmoor.engine.bulk.fleet import PackedMachine
+from unmoor.engine.bulk.prices import PriceIndex
+from unmoor.engine.defaulted import without_type_defaults
+from unmoor.engine.plan import NewMachine, SchedulingResult
+from unmoor.engine.pricing import cheapest_offering
+from unmoor.engine.refusal import FilterFailure, FilterFailures
+from unmoor.engine.scene import MachineTemplate
+from unmoor.engine.wish import PodInfo
 from unmoor.model import names
 from unmoor.model.base import Key
 from unmoor.model.instance import InstanceType
 from unmoor.model.requirement import Requirements
 
 if TYPE_CHECKING:
-    from unmoor.engine.bulk.crowd import Ask
-    from unmoor.engine.bulk.greedy import Greedy
+    from unmoor.engine.bulk.crowd import EquivalenceClass
+    from unmoor.engine.bulk.greedy import BinPacker
 
-LOOKS_MAX = 500_000
-"""So many looks at pods, places and types are spent on the reasons of one plan, 7 us each; the
-first is worked out whatever it takes."""
-PROVISIONER_LOOKS = 10
-"""As long as so many looks it takes to hear what a provisioner says, its types aside."""
+MAX_DIAGNOSIS_COST = 500_000
+"""Caps the pod, node and type checks (about 7 us each) spent on one result's reasons. The first
+diagnosis always runs.
+"""
+PROVISIONER_DIAGNOSIS_COST = 10
+"""The cost of diagnosing one provisioner, excluding its types."""
 
 
-class Explainer:
-    """The oracle, put where the fast engine ended."""
+class Diagnoser:
+    """Diagnoses unschedulable pods with the reference scheduler, on the packer's final state."""
 
-    def __init__(self, greedy: Greedy) -> None:
-        """``greedy``: one that has run, and that runs no more."""
-        self._greedy = greedy
-        self._known = dict(greedy.refused)
-        self._left = {pod.key: (pod, level) for pod, level in greedy.queue}
-        self._run: oracle.Run | None = None
-        self._of_class: dict[int, tuple[Refusal, ...]] = {}
+    def __init__(self, packer: BinPacker) -> None:
+        """Take a packer that has finished and will not run again."""
+        self._packer = packer
+        self._invalid = dict(packer.invalid)
+        self._unplaced = {pod.key: (pod, relaxation) for pod, relaxation in packer.queue}
+        self._cached_reference: oracle.ReferenceScheduler | None = None
+        self._by_class: dict[int, tuple[FilterFailure, ...]] = {}
 
-    def itself(self) -> Explainer:
-        """Return this one: for reasons that are always asked of the same."""
+    def get_self(self) -> Diagnoser:
+        """Return self, for use as a constant factory."""
         return self
 
-    def looks(self, key: Key) -> int:
-        """How many looks it takes to say why this pod has no place."""
-        if key in self._known or self._ask(key).number in self._of_class:
+    def estimate_cost(self, key: Key) -> int:
+        """Return the cost of diagnosing this pod; 0 if it is cached."""
+        if key in self._invalid or self._get_class(key).number in self._by_class:
             return 0
-        return _looks(self._replayed, self._ask(key))
+        return _estimate_cost(self._reference, self._get_class(key))
 
-    def of(self, key: Key) -> tuple[Refusal, ...]:
-        """Return the reasons on the best destination."""
-        if key in self._known:
-            return self._known[key]
-        ask = self._ask(key)
-        if ask.number not in self._of_class:
-            self._of_class[ask.number] = self._replayed.explain(ask.wish)
-        return self._of_class[ask.number]
+    def diagnose(self, key: Key) -> tuple[FilterFailure, ...]:
+        """Return the failures of the nearest destinations."""
+        if key in self._invalid:
+            return self._invalid[key]
+        pod_class = self._get_class(key)
+        if pod_class.number not in self._by_class:
+            self._by_class[pod_class.number] = self._reference.explain(pod_class.pod_info)
+        return self._by_class[pod_class.number]
 
-    def destinations(self, key: Key) -> tuple[list[Refusals], list[Refusals]]:
-        """Return the reasons of every node, and of every provisioner or else the pod's own."""
-        if key not in self._left:
-            return [], [self._known[key]]
-        nodes, offers = self._replayed.destinations(self._ask(key).wish)
-        if not nodes and not offers:
-            return [], [self.of(key)]
-        return [one for one in nodes if one], [one for one in offers if one]
+    def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
+        """Return the failures of every node, and of every provisioner or else of the pod itself."""
+        if key not in self._unplaced:
+            return [], [self._invalid[key]]
+        nodes, provisioners = self._reference.destinations(self._get_class(key).pod_info)
+        if not nodes and not provisioners:
+            return [], [self.diagnose(key)]
+        return [failures for failures in nodes if failures], [
+            failures for failures in provisioners if failures
+        ]
 
-    def _ask(self, key: Key) -> Ask:
-        return self._greedy.crowd.ask(*self._left[key])
+    def _get_class(self, key: Key) -> EquivalenceClass:
+        return self._packer.classes.get(*self._unplaced[key])
 
     @property
-    def _replayed(self) -> oracle.Run:
-        if self._run is None:
-            self._run = _replayed(self._greedy)
-        return self._run
+    def _reference(self) -> oracle.ReferenceScheduler:
+        if self._cached_reference is None:
+            self._cached_reference = _to_reference(self._packer)
+        return self._cached_reference
 
 
-class Reasons(Mapping[Key, tuple[Refusal, ...]]):
-    """Why each pod that is left has no place; asked for one by one, and remembered.
+class LazyFailures(Mapping[Key, tuple[FilterFailure, ...]]):
+    """The failures of each unschedulable pod, computed on access and cached.
 
-    () once ``looks_max`` is reached: a later plan says it, if that one is asked first.
+    Returns () once ``max_cost`` is spent; a later result can diagnose that pod if it is read first.
     """
 
     def __init__(
         self,
         keys: Iterable[Key],
-        explainer: Callable[[], Explainer],
-        looks_max: int = LOOKS_MAX,
+        get_diagnoser: Callable[[], Diagnoser],
+        max_cost: int = MAX_DIAGNOSIS_COST,
     ) -> None:
-        """``keys``: who has no place. ``explainer``: who knows why, once somebody asks."""
+        """Take the unschedulable pods' keys; ``get_diagnoser`` is called on access."""
         self._keys = dict.fromkeys(keys)
-        self._explainer = explainer
-        self._found: dict[Key, tuple[Refusal, ...]] = {}
-        self._looks, self._looks_max = 0, looks_max
+        self._get_diagnoser = get_diagnoser
+        self._cache: dict[Key, tuple[FilterFailure, ...]] = {}
+        self._spent, self._max_cost = 0, max_cost
 
-    def __getitem__(self, key: Key) -> tuple[Refusal, ...]:
-        """The reasons on the best destination."""
+    def __getitem__(self, key: Key) -> tuple[FilterFailure, ...]:
+        """Return the failures of the nearest destinations."""
         if key not in self._keys:
             raise KeyError(key)
-        if key not in self._found:
-            explainer = self._explainer()
-            looks = explainer.looks(key)
-            if looks and self._looks and self._looks + looks > self._looks_max:
+        if key not in self._cache:
+            diagnoser = self._get_diagnoser()
+            cost = diagnoser.estimate_cost(key)
+            if cost and self._spent and self._spent + cost > self._max_cost:
                 return ()
-            self._looks += looks
-            self._found[key] = explainer.of(key)
-        return self._found[key]
+            self._spent += cost
+            self._cache[key] = diagnoser.diagnose(key)
+        return self._cache[key]
 
-    def destinations(self, key: Key) -> tuple[list[Refusals], list[Refusals]]:
-        """Return :meth:`Explainer.destinations`, whatever it takes."""
-        return self._explainer().destinations(key)
+    def destinations(self, key: Key) -> tuple[list[FilterFailures], list[FilterFailures]]:
+        """Return :meth:`Diagnoser.destinations`, regardless of the budget."""
+        return self._get_diagnoser().destinations(key)
 
-    def begin_anew(self) -> None:
-        """Have as many looks again for those that were not asked for yet."""
-        self._looks = 0
+    def reset_budget(self) -> None:
+        """Reset the budget for the pods that are not diagnosed yet."""
+        self._spent = 0
 
     def __iter__(self) -> Iterator[Key]:
-        """Pods that are refused themselves first, then those that found no place."""
+        """Iterate over invalid pods first, then those that did not fit."""
         return iter(self._keys)
 
     def __len__(self) -> int:
-        """How many pods have no place."""
+        """Return the number of unschedulable pods."""
         return len(self._keys)
 
     def __eq__(self, other: object) -> bool:
-        """Equal to any mapping with the same reasons."""
+        """Compare equal to any mapping with the same failures."""
         return isinstance(other, Mapping) and dict(self) == dict(other)
 
     __hash__ = None  # type: ignore[assignment]
 
 
-def once_more(plan: Plan) -> Plan:
-    """Return the plan as it was answered, for the same question."""
-    if isinstance(plan.refused, Reasons):
-        plan.refused.begin_anew()
-    return plan
+def reuse_result(result: SchedulingResult) -> SchedulingResult:
+    """Return a cached result with its diagnosis budget reset."""
+    if isinstance(result.unschedulable, LazyFailures):
+        result.unschedulable.reset_budget()
+    return result
 
 
-def _looks(run: oracle.Run, ask: Ask) -> int:
-    """How many looks the oracle takes: everybody is looked at once for each question, and all types
-    of a provisioner for each way to suit it.
-    """
-    wish = ask.wish
-    questions = 1 + len(wish.spreads) + sum(map(len, wish.near)) + len(wish.apart)
-    questions += sum(term.selection.has(wish.pod) for term in run.watched)
-    looks = questions * sum(1 + len(site.pods) for site in run.sites)
-    meant = blame.meant_by(wish, run.scene.templates)
-    return looks + sum(_looks_at_offer(one, wish) for one in meant)
+def _estimate_cost(scheduler: oracle.ReferenceScheduler, pod_class: EquivalenceClass) -> int:
+    """Count every pod once per constraint, and a provisioner's types once per alternative."""
+    pod_info = pod_class.pod_info
+    constraints = (
+        1
+        + len(pod_info.spreads)
+        + sum(map(len, pod_info.pod_affinity))
+        + len(pod_info.pod_anti_affinity)
+    )
+    constraints += sum(term.pod_selector.matches_pod(pod_info.pod) for term in scheduler.watched)
+    cost = constraints * sum(1 + len(node.pods) for node in scheduler.nodes)
+    templates = blame.filter_selected_templates(pod_info, scheduler.state.templates)
+    return cost + sum(_estimate_template_cost(template, pod_info) for template in templates)
 
 
-def _looks_at_offer(template: Template, wish: Wish) -> int:
-    """What its defaults leave out is looked at, too."""
-    wider = with_all_types(template) or template
+def _estimate_template_cost(template: MachineTemplate, pod_info: PodInfo) -> int:
+    """Types excluded by the provisioner's defaults count too."""
+    wider = without_type_defaults(template) or template
     undefined = names.PROVIDER_LABELS
-    ways = sum(wider.requirements.compatible(way, undefined=undefined) for way in wish.ways)
-    return PROVISIONER_LOOKS + ways * len(wider.types)
+    alternatives = sum(
+        wider.requirements.is_compatible(alternative, undefined=undefined)
+        for alternative in pod_info.alternatives
+    )
+    return PROVISIONER_DIAGNOSIS_COST + alternatives * len(wider.types)
 
 
-def _replayed(greedy: Greedy) -> oracle.Run:
-    run = oracle.Run(greedy.scene, [greedy.ground.site(at) for at in range(greedy.ground.count)])
-    run.opened = [machine.as_opened(greedy.types) for machine in greedy.fleet.all]
-    run.remaining |= greedy.remaining
-    run.watched = greedy.watched
-    return run
+def _to_reference(packer: BinPacker) -> oracle.ReferenceScheduler:
+    scheduler = oracle.ReferenceScheduler(
+        packer.state, [packer.existing.get_node(index) for index in range(packer.existing.count)]
+    )
+    scheduler.machines = [
+        machine.to_pending_machine(packer.types) for machine in packer.machines.all
+    ]
+    scheduler.remaining |= packer.remaining
+    scheduler.watched = packer.watched
+    return scheduler
 
 
-def answer(
-    greedy: Greedy, prices: Prices, explainer: Callable[[], Explainer] | None = None
-) -> Plan:
-    """Return the plan.
+def build_result(
+    packer: BinPacker, prices: PriceIndex, get_diagnoser: Callable[[], Diagnoser] | None = None
+) -> SchedulingResult:
+    """Build the result of a finished run.
 
-    ``explainer``: who says why pods have no place, if ``greedy`` is to run again.
+    Pass ``get_diagnoser`` if ``packer`` will run again.
     """
-    if explainer is None:
-        explainer = Explainer(greedy).itself
-    left = {pod.key: None for pod, _ in greedy.queue}
-    themselves = [key for key in greedy.refused if key not in left]
-    return Plan(
-        placements=greedy.placements,
+    if get_diagnoser is None:
+        get_diagnoser = Diagnoser(packer).get_self
+    unplaced = {pod.key: None for pod, _ in packer.queue}
+    invalid = [key for key in packer.invalid if key not in unplaced]
+    return SchedulingResult(
+        placements=packer.placements,
         machines=tuple(
-            _machine(one, greedy.columns, prices) for one in greedy.fleet.all if not one.is_started
+            _to_new_machine(machine, packer.columns, prices)
+            for machine in packer.machines.all
+            if not machine.is_in_flight
         ),
-        refused=Reasons([*themselves, *left], explainer),
-        given_up=greedy.given_up,
+        unschedulable=LazyFailures([*invalid, *unplaced], get_diagnoser),
+        relaxed=packer.relaxed,
     )
 
 
-def _machine(machine: Machine, columns: Sequence[str], prices: Prices) -> NewMachine:
-    _, cheapest = prices.of(machine.shape)
-    chosen = prices.asked_for(machine.shape, machine.flags).tolist()
+def _to_new_machine(
+    machine: PackedMachine, columns: Sequence[str], prices: PriceIndex
+) -> NewMachine:
+    _, cheapest = prices.rank(machine.req_group)
+    chosen = prices.select_for_launch(machine.req_group, machine.flags).tolist()
     price = float(cheapest[chosen[0]])
-    asked = set(machine.base.daemons)
-    for ask in machine.asks:
-        asked |= ask.wish.requests.keys()
-    amounts = dict(zip(columns, machine.row.tolist(), strict=True))
+    requested = set(machine.base.daemon_overhead)
+    for pod_class in machine.pod_classes:
+        requested |= pod_class.pod_info.requests.keys()
+    amounts = dict(zip(columns, machine.requests.tolist(), strict=True))
     return NewMachine(
         name=machine.name,
         provisioner=machine.base.provisioner,
-        requirements=machine.shape.requirements,
-        instance_types=tuple(prices.names[at] for at in chosen),
-        requests={name: amounts[name] for name in columns if name in asked},
+        requirements=machine.req_group.requirements,
+        instance_types=tuple(prices.names[index] for index in chosen),
+        requests={name: amounts[name] for name in columns if name in requested},
         pods=tuple(pod.key for pod in machine.pods),
         price_usd_per_h=None if price == inf else price,
-        price_book=_book(prices.types.all[chosen[0]], machine.shape.requirements),
+        price_book=_find_price_book(prices.types.all[chosen[0]], machine.req_group.requirements),
     )
 
 
-def _book(one: InstanceType, requirements: Requirements) -> str:
-    """Whose prices those of its cheapest offering are, looked up only where there are several."""
-    return cheapest_of(one, requirements).book if one.spot_book else one.price_book
+def _find_price_book(instance_type: InstanceType, requirements: Requirements) -> str:
+    """Return the price book of the cheapest offering; searched only if the type has several."""
+    return (
+        cheapest_offering(instance_type, requirements).price_book
+        if instance_type.spot_book
+        else instance_type.price_book
+    )

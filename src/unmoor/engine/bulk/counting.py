@@ -1,7 +1,4 @@
-"""Who is counted where: makes the tallies that a class asks for, and keeps them up to date.
-
-Must not: decide where a pod goes.
-"""
+"""Creates the topology groups that pod classes need, and keeps their counts current."""
 
 from __future__ import annotations
 
@@ -10,390 +7,472 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, 
 import msgspec
 import numpy as np
 
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.fleet import Fleet, Machine
-from unmoor.engine.bulk.ground import Ground, taints_tolerated
-from unmoor.engine.bulk.hints import Hint, Index, People, held_mark, hint_of, marks_of
-from unmoor.engine.bulk.layout import Layout, NearTally, SpreadTally
-from unmoor.engine.bulk.numbering import Domains
-from unmoor.engine.bulk.presence import Presence
-from unmoor.engine.bulk.shapes import Flags, Shapes
-from unmoor.engine.bulk.tallies import NOTHING, Book, Counts, Share, Tally, Weight
-from unmoor.engine.company import counts_in
-from unmoor.engine.persons import Person
-from unmoor.engine.selection import Term, content_of
-from unmoor.engine.wish import Spread, Wish
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.fleet import NewMachines, PackedMachine
+from unmoor.engine.bulk.ground import ExistingNodes, match_tolerations
+from unmoor.engine.bulk.hints import (
+    IndexKey,
+    SelectorIndex,
+    SignatureIndex,
+    anti_affinity_index_key,
+    pod_index_keys,
+    selector_index_key,
+)
+from unmoor.engine.bulk.layout import AffinityState, SpreadState, TopologyFilter
+from unmoor.engine.bulk.numbering import TopologyDomains
+from unmoor.engine.bulk.presence import MachinePresence
+from unmoor.engine.bulk.shapes import Flags, RequirementGroups
+from unmoor.engine.bulk.tallies import (
+    NO_CONTRIBUTION,
+    Contribution,
+    Counts,
+    TopologyGroup,
+    TopologyGroups,
+    WeightFunc,
+)
+from unmoor.engine.company import is_domain_eligible
+from unmoor.engine.persons import PodSignature
+from unmoor.engine.selection import AffinityTerm, content_key
+from unmoor.engine.wish import PodInfo, SpreadConstraint
 from unmoor.model import names, taint
 
 
-class Counting:
-    """The tallies of one simulation."""
+class TopologyTracker:
+    """The topology groups of one simulation."""
 
-    def __init__(self, ground: Ground, shapes: Shapes, fleet: Fleet) -> None:
-        """Know who is on the standing nodes, and who of them keeps others away."""
-        self._ground = ground
-        self._shapes = shapes
-        self._fleet = fleet
-        self._book = Book()
-        self._domains: dict[str, Domains] = {}
-        self._everywhere: Flags = np.ones(ground.count, dtype=bool)
-        self._standing: dict[int, Flags] = {}
-        self._known_holds: set[Hashable] = set()
-        self._holders: Index[tuple[Term, _Told]] = Index()
-        """Terms that keep others away; each is counted once a class meets it."""
-        self._met: dict[int, tuple[Tally, ...]] = {}
-        """Everybody, by number, and the tallies that count them."""
-        self._people = People()
-        self._tallies: Index[Tally] = Index()
-        self._watched: Index[Term]
-        self._gone: Counts = np.zeros(0, dtype=np.int64)
-        self._left: dict[int, dict[int, int]] = {}
-        """By person: from which rows it is gone, and how often it was there."""
-        self.live: list[Tally] = []
-        for person, _, _ in ground.people.values():
-            self.meet(person)
+    def __init__(
+        self, existing: ExistingNodes, req_groups: RequirementGroups, machines: NewMachines
+    ) -> None:
+        """Register the signatures on the existing nodes, with their anti-affinity terms."""
+        self._existing = existing
+        self._req_groups = req_groups
+        self._machines = machines
+        self._groups = TopologyGroups()
+        self._domains: dict[str, TopologyDomains] = {}
+        self._all_nodes: Flags = np.ones(existing.count, dtype=bool)
+        self._eligible_nodes: dict[int, Flags] = {}
+        self._seen_terms: set[Hashable] = set()
+        self._anti_affinity_terms: SelectorIndex[tuple[AffinityTerm, _GroupSpec]] = SelectorIndex()
+        """A term's group is created only when it selects a pod class."""
+        self._groups_by_signature: dict[int, tuple[TopologyGroup, ...]] = {}
+        """The groups that count each registered signature, by signature id."""
+        self._signatures = SignatureIndex()
+        self._group_index: SelectorIndex[TopologyGroup] = SelectorIndex()
+        self._watched: SelectorIndex[AffinityTerm]
+        self._removed_nodes: Counts = np.zeros(0, dtype=np.int64)
+        self._removed_pods: dict[int, dict[int, int]] = {}
+        """Pod counts on removed nodes, by signature id and node index."""
+        self.active: list[TopologyGroup] = []
+        for signature, _, _ in existing.signatures.values():
+            self.register(signature)
 
-    def begin(self, watched: Iterable[Term]) -> None:
-        """Begin a simulation with standing nodes and started machines as they were.
+    def begin(self, watched: Iterable[AffinityTerm]) -> None:
+        """Start a simulation from the initial nodes and in-flight machines.
 
-        ``watched``: whom the pods to be placed are spread among (``company.watched_by``).
+        ``watched`` are the spread selectors of the pods to place.
         """
-        self._watched = Index()
-        self._watching: dict[int, tuple[Term, ...]] = {}
+        self._watched = SelectorIndex()
+        self._watched_by_profile: dict[int, tuple[AffinityTerm, ...]] = {}
         for term in watched:
-            self._watched.add(hint_of(term.selection), term)
-        self._gone = np.array(list(self._ground.gone), dtype=np.int64)
-        self._left = {}
-        for at, people in self._ground.gone.items():
-            for person, times in people:
-                self._left.setdefault(person.number, {})[at] = times
-        self._put: dict[int, dict[int, int]] = {}
-        self._on: dict[int, dict[Machine, int]] = {}
+            self._watched.add(selector_index_key(term.pod_selector), term)
+        self._removed_nodes = np.array(list(self._existing.removed), dtype=np.int64)
+        self._removed_pods = {}
+        for index, signatures in self._existing.removed.items():
+            for signature, count in signatures:
+                self._removed_pods.setdefault(signature.number, {})[index] = count
+        self._placed_on_nodes: dict[int, dict[int, int]] = {}
+        self._placed_on_machines: dict[int, dict[PackedMachine, int]] = {}
 
     def undo(self) -> None:
-        """Count as before the simulation began."""
-        for machine, _ in self._fleet.changed():
-            for number, share in machine.shares.items():
-                self._book.all[number].replace(share, NOTHING)
-        for tally in self.live:
-            self._count_placed(tally, -1)
-            self._count_gone(tally, 1)
-            tally.is_live = False
-        self.live = []
+        """Restore the counts from before the simulation."""
+        for machine, _ in self._machines.changed():
+            for number, contribution in machine.contributions.items():
+                self._groups.all[number].replace(contribution, NO_CONTRIBUTION)
+        for group in self.active:
+            self._count_placed(group, -1)
+            self._count_removed(group, 1)
+            group.is_active = False
+        self.active = []
 
-    def renew(self, person: Person, rows: Mapping[int, int]) -> Iterator[int]:
-        """Count so many more of a person, or fewer, in these rows; yield the tallies' numbers."""
-        for tally in self._met[person.number]:
-            weight = tally.weight(person)
-            codes, listed = self._ground.codes(tally.domains), self._standing[tally.number]
-            for at, more in rows.items():
-                if listed[at] and codes[at] >= 0:
-                    tally.add(int(codes[at]), weight * more)
-            yield tally.number
+    def update_signature(self, signature: PodSignature, deltas: Mapping[int, int]) -> Iterator[int]:
+        """Adjust a signature's counts by ``deltas``, keyed by node index; yield the groups' ids."""
+        for group in self._groups_by_signature[signature.number]:
+            weight = group.weight(signature)
+            domain_ids, eligible = (
+                self._existing.domain_ids(group.domains),
+                self._eligible_nodes[group.number],
+            )
+            for index, delta in deltas.items():
+                if eligible[index] and domain_ids[index] >= 0:
+                    group.add(int(domain_ids[index]), weight * delta)
+            yield group.number
 
-    def domains(self, key: str) -> Domains:
+    def domains(self, key: str) -> TopologyDomains:
         """Return the domains of a label."""
-        found = self._domains.get(key)
-        if found is None:
-            found = self._domains[key] = Domains(key)
-        return found
+        domains = self._domains.get(key)
+        if domains is None:
+            domains = self._domains[key] = TopologyDomains(key)
+        return domains
 
-    def meet(self, person: Person) -> None:
-        """Count a person where it matters from now on, and whom it keeps away."""
-        if person.number not in self._met:
-            self._register(person)
-            if person.holds:
-                self._hold(person)
+    def register(self, signature: PodSignature) -> None:
+        """Start tracking a signature and its anti-affinity terms."""
+        if signature.number not in self._groups_by_signature:
+            self._index_signature(signature)
+            if signature.anti_affinity:
+                self._register_anti_affinity(signature)
 
-    def _register(self, person: Person) -> None:
-        self._met[person.number] = ()
-        for tally in self._tallies.near(_marks(person)) if len(self._tallies) else ():
-            self._count_person(tally, person)
-        self._people.add(person)
+    def _index_signature(self, signature: PodSignature) -> None:
+        self._groups_by_signature[signature.number] = ()
+        for group in (
+            self._group_index.lookup(_signature_index_keys(signature))
+            if len(self._group_index)
+            else ()
+        ):
+            self._add_if_selected(group, signature)
+        self._signatures.add(signature)
 
-    def _count_person(self, tally: Tally, person: Person) -> None:
-        weight = tally.weigh(person)
+    def _add_if_selected(self, group: TopologyGroup, signature: PodSignature) -> None:
+        weight = group.compute_weight(signature)
         if weight:
-            tally.people[person.number] = (person, weight)
-            self._met[person.number] += (tally,)
+            group.signatures[signature.number] = (signature, weight)
+            self._groups_by_signature[signature.number] += (group,)
 
-    def _hold(self, person: Person) -> None:
-        for term, content in zip(person.holds, person.held, strict=True):
-            if content not in self._known_holds:
-                self._known_holds.add(content)
-                told = _Told(("holds", content), term.key, _holds(content), held_mark(content))
-                self._holders.add(hint_of(term.selection), (term, told))
+    def _register_anti_affinity(self, signature: PodSignature) -> None:
+        for term, content in zip(
+            signature.anti_affinity, signature.anti_affinity_keys, strict=True
+        ):
+            if content not in self._seen_terms:
+                self._seen_terms.add(content)
+                spec = _GroupSpec(
+                    ("holds", content),
+                    term.key,
+                    _anti_affinity_weight(content),
+                    anti_affinity_index_key(content),
+                )
+                self._anti_affinity_terms.add(selector_index_key(term.pod_selector), (term, spec))
 
     @property
-    def holders(self) -> int:
-        """How many different terms keep others away."""
-        return len(self._holders)
+    def anti_affinity_count(self) -> int:
+        """The number of distinct anti-affinity terms."""
+        return len(self._anti_affinity_terms)
 
-    def layout(self, ask: Ask, potential: dict[str, tuple[int, ...]]) -> Layout:
-        """Return what others have to say to a class."""
-        wish = ask.wish
+    def build_filter(
+        self, pod_class: EquivalenceClass, potential: dict[str, tuple[int, ...]]
+    ) -> TopologyFilter:
+        """Build the topology filter of a class."""
+        pod_info = pod_class.pod_info
         spreads = [
-            SpreadTally(
-                one,
-                self._spread(wish, one),
-                one.selection.has(wish.pod),
-                potential.get(one.key, ()),
+            SpreadState(
+                spread,
+                self._spread_group(pod_info, spread),
+                spread.pod_selector.matches_pod(pod_info.pod),
+                potential.get(spread.key, ()),
             )
-            for one in wish.spreads
+            for spread in pod_info.spreads
         ]
-        near = [
-            NearTally(
-                tuple(self._near(group, term) for term in group),
-                all(term.selection.has(wish.pod) for term in group),
+        pod_affinity = [
+            AffinityState(
+                tuple(self._affinity_group(terms, term) for term in terms),
+                all(term.pod_selector.matches_pod(pod_info.pod) for term in terms),
             )
-            for group in wish.near
+            for terms in pod_info.pod_affinity
         ]
-        apart = [self._apart(term) for term in wish.apart]
-        marks = marks_of(wish.pod)
-        apart += [
-            self._tally(told)
-            for term, told in self._holders.near(marks)
-            if term.selection.has(wish.pod)
+        pod_anti_affinity = [self._selector_group(term) for term in pod_info.pod_anti_affinity]
+        index_keys = pod_index_keys(pod_info.pod)
+        pod_anti_affinity += [
+            self._get_group(spec)
+            for term, spec in self._anti_affinity_terms.lookup(index_keys)
+            if term.pod_selector.matches_pod(pod_info.pod)
         ]
-        return Layout(spreads, near, apart)
+        return TopologyFilter(spreads, pod_affinity, pod_anti_affinity)
 
-    def with_watched(self, layout: Layout, watched: Iterable[Term]) -> Layout:
-        """Return the same as machines to come are asked about it."""
-        return layout.with_watched(self._apart(term) for term in watched)
+    def with_watched(
+        self, topology: TopologyFilter, watched: Iterable[AffinityTerm]
+    ) -> TopologyFilter:
+        """Extend a filter for use on pending machines."""
+        return topology.with_watched(self._selector_group(term) for term in watched)
 
-    def watched(self, ask: Ask) -> tuple[Term, ...]:
-        """Return among whom others are to be spread, and of whom the class is one."""
-        found = self._watching.get(ask.role)
-        if found is None:
-            near = self._watched.near(marks_of(ask.wish.pod))
-            found = tuple(term for term in near if term.selection.has(ask.wish.pod))
-            self._watching[ask.role] = found
-        return found
+    def get_watched_terms(self, pod_class: EquivalenceClass) -> tuple[AffinityTerm, ...]:
+        """Return the watched terms that select this class."""
+        terms = self._watched_by_profile.get(pod_class.profile_id)
+        if terms is None:
+            candidates = self._watched.lookup(pod_index_keys(pod_class.pod_info.pod))
+            terms = tuple(
+                term for term in candidates if term.pod_selector.matches_pod(pod_class.pod_info.pod)
+            )
+            self._watched_by_profile[pod_class.profile_id] = terms
+        return terms
 
-    def listed(self, tally: Tally) -> Flags:
-        """Return which standing nodes count."""
-        return self._standing[tally.number]
+    def eligible_nodes(self, group: TopologyGroup) -> Flags:
+        """Return which existing nodes count for the group."""
+        return self._eligible_nodes[group.number]
 
-    def counted_on(self, tally: Tally) -> Counts:
-        """Return how many of whom it counts are on each node, whether the node counts or not."""
-        found = np.zeros(self._ground.count, dtype=np.int64)
-        for number, (_, weight) in tally.people.items():
-            if number in self._ground.people:
-                _, nodes, times = self._ground.people[number]
-                found[nodes] += weight * times
-        return found
+    def count_by_node(self, group: TopologyGroup) -> Counts:
+        """Return the group's pod count on each node, eligible or not."""
+        counts = np.zeros(self._existing.count, dtype=np.int64)
+        for number, (_, weight) in group.signatures.items():
+            if number in self._existing.signatures:
+                _, nodes, pods = self._existing.signatures[number]
+                counts[nodes] += weight * pods
+        return counts
 
-    def follow(self, layout: Layout) -> None:
-        """Keep up to date what matters to a class, from now on."""
-        for tally in (*layout.tallies, *layout.watched):
-            if not tally.is_live:
-                self._enter(tally)
+    def activate(self, topology: TopologyFilter) -> None:
+        """Keep the filter's groups current from now on."""
+        for group in (*topology.groups, *topology.watched):
+            if not group.is_active:
+                self._activate_group(group)
 
-    def _spread(self, wish: Wish, spread: Spread) -> Tally:
-        keys = tuple(sorted({spread.key, *(one.key for one in wish.spreads if one.is_hard)}))
-        spec = wish.pod.spec
-        asked = content_of((spec.node_selector, wish.terms))
+    def _spread_group(self, pod_info: PodInfo, spread: SpreadConstraint) -> TopologyGroup:
+        keys = tuple(
+            sorted({spread.key, *(other.key for other in pod_info.spreads if other.is_hard)})
+        )
+        spec = pod_info.pod.spec
+        affinity_key = content_key((spec.node_selector, pod_info.required_terms))
         content = (
             "spread",
             spread.key,
-            spread.selection.content,
+            spread.pod_selector.content,
             keys,
-            asked if spread.honors_affinity else b"",
-            content_of(wish.tolerations) if spread.honors_taints else b"",
+            affinity_key if spread.honors_affinity else b"",
+            content_key(pod_info.tolerations) if spread.honors_taints else b"",
         )
 
-        def weight(person: Person) -> int:
-            return int(spread.counts(person.sample))
+        def weight(signature: PodSignature) -> int:
+            return int(spread.counts(signature.sample))
 
-        return self._tally(
-            _Told(
+        return self._get_group(
+            _GroupSpec(
                 content,
                 spread.key,
                 weight,
-                hint_of(spread.selection),
-                counts=lambda: self._counts(wish, spread, keys, asked),
-                presence=lambda: self._presence(wish, spread, keys),
+                selector_index_key(spread.pod_selector),
+                eligible_nodes=lambda: self._find_eligible_nodes(
+                    pod_info, spread, keys, affinity_key
+                ),
+                presence=lambda: self._build_presence(pod_info, spread, keys),
                 keys=frozenset(keys),
             )
         )
 
-    def _counts(self, wish: Wish, spread: Spread, keys: Iterable[str], asked: bytes) -> Flags:
-        ground = self._ground
-        counts = self._everywhere.copy()
+    def _find_eligible_nodes(
+        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str], affinity_key: bytes
+    ) -> Flags:
+        existing = self._existing
+        eligible = self._all_nodes.copy()
         for key in keys:
-            counts &= ground.codes(self.domains(key)) >= 0
+            eligible &= existing.domain_ids(self.domains(key)) >= 0
         if spread.honors_affinity:
-            counts &= ground.is_wanted(wish, asked)
+            eligible &= existing.match_node_affinity(pod_info, affinity_key)
         if spread.honors_taints:
-            counts &= taints_tolerated(ground, wish)
-        return counts
+            eligible &= match_tolerations(existing, pod_info)
+        return eligible
 
-    def _presence(self, wish: Wish, spread: Spread, keys: Iterable[str]) -> Presence:
-        ways = [(self._shapes.way(way), way) for way in wish.asked]
-        is_choosy = spread.honors_affinity and all(len(way) for _, way in ways)
+    def _build_presence(
+        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
+    ) -> MachinePresence:
+        alternatives = [
+            (self._req_groups.intern_alternative(alternative), alternative)
+            for alternative in pod_info.spread_alternatives
+        ]
+        is_selective = spread.honors_affinity and all(
+            len(alternative) for _, alternative in alternatives
+        )
 
-        def suits_shape(number: int) -> bool:
-            return any(self._shapes.meets(self._shapes.all[number], at, way) for at, way in ways)
+        def matches_req_group(number: int) -> bool:
+            return any(
+                self._req_groups.overlaps(self._req_groups.all[number], index, alternative)
+                for index, alternative in alternatives
+            )
 
-        return Presence(
+        return MachinePresence(
             self.domains(spread.key),
             [self.domains(key) for key in keys],
-            (lambda base: taint.tolerates_all(wish.tolerations, base.taints))
+            (lambda base: taint.tolerates_all(pod_info.tolerations, base.taints))
             if spread.honors_taints
             else None,
-            suits_shape if is_choosy else None,
-            lambda domain: counts_in(wish, spread, domain),
+            matches_req_group if is_selective else None,
+            lambda domain: is_domain_eligible(pod_info, spread, domain),
         )
 
-    def _near(self, group: tuple[Term, ...], term: Term) -> Tally:
-        listed = sorted((one.selection.content for one in group), key=repr)
-        content = ("near", term.key, tuple(listed))
+    def _affinity_group(self, terms: tuple[AffinityTerm, ...], term: AffinityTerm) -> TopologyGroup:
+        selectors = sorted((member.pod_selector.content for member in terms), key=repr)
+        content = ("near", term.key, tuple(selectors))
 
-        def weight(person: Person) -> int:
-            return int(all(one.selection.has(person.sample) for one in group))
+        def weight(signature: PodSignature) -> int:
+            return int(all(member.pod_selector.matches_pod(signature.sample) for member in terms))
 
-        return self._tally(_Told(content, term.key, weight, hint_of(group[0].selection)))
+        return self._get_group(
+            _GroupSpec(content, term.key, weight, selector_index_key(terms[0].pod_selector))
+        )
 
-    def _apart(self, term: Term) -> Tally:
-        selection = term.selection
+    def _selector_group(self, term: AffinityTerm) -> TopologyGroup:
+        selector = term.pod_selector
 
-        def weight(person: Person) -> int:
-            return int(selection.has(person.sample))
+        def weight(signature: PodSignature) -> int:
+            return int(selector.matches_pod(signature.sample))
 
-        content = ("near", term.key, (selection.content,))
-        return self._tally(_Told(content, term.key, weight, hint_of(selection)))
+        content = ("near", term.key, (selector.content,))
+        return self._get_group(_GroupSpec(content, term.key, weight, selector_index_key(selector)))
 
-    def _tally(self, told: _Told) -> Tally:
-        domains = self.domains(told.key)
-        tally, is_new = self._book.of(
-            told.content, lambda number: Tally(number, domains, told.weight, told.presence())
+    def _get_group(self, spec: _GroupSpec) -> TopologyGroup:
+        domains = self.domains(spec.key)
+        group, is_new = self._groups.get_or_create(
+            spec.content,
+            lambda number: TopologyGroup(number, domains, spec.weight, spec.presence()),
         )
         if is_new:
-            tally.keys = told.keys or tally.keys
-            self._tallies.add(told.hint, tally)
-            self._standing[tally.number] = told.counts() if told.counts else self._everywhere
-            tally.hint = told.hint
-            for person in self._people.near(told.hint):
-                self._count_person(tally, person)
-            at_first = self._ground.people
-            people = [at_first[one] for one in tally.people if one in at_first]
-            codes, listed = self._ground.codes(domains), self._standing[tally.number]
-            tally.count_standing(codes, listed, people)
-            for key in sorted(tally.keys - {names.HOSTNAME}):
-                self._fleet.where(self.domains(key))
-        return tally
+            group.keys = spec.keys or group.keys
+            self._group_index.add(spec.index_key, group)
+            self._eligible_nodes[group.number] = (
+                spec.eligible_nodes() if spec.eligible_nodes else self._all_nodes
+            )
+            group.index_key = spec.index_key
+            for signature in self._signatures.lookup(spec.index_key):
+                self._add_if_selected(group, signature)
+            initial = self._existing.signatures
+            signatures = [initial[number] for number in group.signatures if number in initial]
+            domain_ids, eligible = (
+                self._existing.domain_ids(domains),
+                self._eligible_nodes[group.number],
+            )
+            group.count_existing(domain_ids, eligible, signatures)
+            for key in sorted(group.keys - {names.HOSTNAME}):
+                self._machines.domain_table(self.domains(key))
+        return group
 
-    def _enter(self, tally: Tally) -> None:
-        """Count what has happened since the simulation began."""
-        tally.is_live = True
-        self.live.append(tally)
-        if tally.presence is not None:
-            tally.presence.begin(self._fleet)
-        self._count_gone(tally, -1)
-        self._count_placed(tally, 1)
-        machines: dict[Machine, None] = {}
-        for number in self._counted_among(self._on, tally):
-            for machine, times in self._on[number].items():
-                counted = machine.counted.get(tally.number, 0)
-                machine.counted[tally.number] = counted + tally.people[number][1] * times
+    def _activate_group(self, group: TopologyGroup) -> None:
+        """Catch the group up with the changes since the simulation began."""
+        group.is_active = True
+        self.active.append(group)
+        if group.presence is not None:
+            group.presence.begin(self._machines)
+        self._count_removed(group, -1)
+        self._count_placed(group, 1)
+        machines: dict[PackedMachine, None] = {}
+        for number in self._filter_counted(self._placed_on_machines, group):
+            for machine, count in self._placed_on_machines[number].items():
+                counted = machine.pod_counts.get(group.number, 0)
+                machine.pod_counts[group.number] = counted + group.signatures[number][1] * count
                 machines[machine] = None
         for machine in machines:
-            self._update(machine, tally)
+            self._update(machine, group)
 
-    def _counted_among(self, some: Collection[int], tally: Tally) -> list[int]:
-        """Those of these persons whom it counts; the shorter list is gone through."""
-        if len(some) < len(tally.people):
-            return [number for number in some if number in tally.people]
-        return [number for number in tally.people if number in some]
+    def _filter_counted(self, signature_ids: Collection[int], group: TopologyGroup) -> list[int]:
+        """Return the signature ids that the group counts, iterating over the smaller collection."""
+        if len(signature_ids) < len(group.signatures):
+            return [number for number in signature_ids if number in group.signatures]
+        return [number for number in group.signatures if number in signature_ids]
 
-    def _count_placed(self, tally: Tally, sign: int) -> None:
-        self._count_where(self._put, tally, sign)
+    def _count_placed(self, group: TopologyGroup, sign: int) -> None:
+        self._apply_counts(self._placed_on_nodes, group, sign)
 
-    def _count_gone(self, tally: Tally, sign: int) -> None:
-        codes, listed = self._ground.codes(tally.domains), self._standing[tally.number]
-        if tally.presence is not None and len(self._gone):
-            lying = codes[self._gone[listed[self._gone]]]
-            tally.add_sites(lying[lying >= 0], sign)
-        self._count_where(self._left, tally, sign)
+    def _count_removed(self, group: TopologyGroup, sign: int) -> None:
+        domain_ids, eligible = (
+            self._existing.domain_ids(group.domains),
+            self._eligible_nodes[group.number],
+        )
+        if group.presence is not None and len(self._removed_nodes):
+            removed_domains = domain_ids[self._removed_nodes[eligible[self._removed_nodes]]]
+            group.add_nodes(removed_domains[removed_domains >= 0], sign)
+        self._apply_counts(self._removed_pods, group, sign)
 
-    def _count_where(self, where: Mapping[int, dict[int, int]], tally: Tally, sign: int) -> None:
-        """Count those whom it counts where they are: so often, by person and row."""
-        codes, listed = self._ground.codes(tally.domains), self._standing[tally.number]
-        for number in self._counted_among(where, tally):
-            weight = sign * tally.people[number][1]
-            for at, times in where[number].items():
-                if listed[at] and (domain := codes.item(at)) >= 0:
-                    tally.add(domain, weight * times)
-
-    def _where(self, machine: Machine, key: str) -> tuple[int, ...]:
-        if key == names.HOSTNAME:
-            return (machine.host,)
-        found = machine.where.get(key)
-        return machine.shape.domains(self.domains(key), machine.flags) if found is None else found
-
-    def _update(self, machine: Machine, tally: Tally) -> None:
-        share: Share = NOTHING
-        pods = machine.counted[tally.number]
-        where = self._where(machine, tally.domains.key)
-        if pods and where and (tally.presence is None or tally.presence.has(machine)):
-            share = (where, pods)
-        before = machine.shares.get(tally.number, NOTHING)
-        if share != before:
-            tally.replace(before, share)
-            machine.shares[tally.number] = share
-
-    def put_standing(self, at: int, person: Person) -> None:
-        """Count a pod on a standing node."""
-        self.meet(person)
-        nodes = self._put.setdefault(person.number, {})
-        nodes[at] = nodes.get(at, 0) + 1
-        for tally in self._that_count(person):
-            domain = self._ground.codes(tally.domains).item(at)
-            if domain >= 0 and self._standing[tally.number][at]:
-                tally.add(domain, tally.weight(person))
-
-    def put_on(
-        self, machine: Machine, person: Person, narrowed: Collection[str], *, is_reshaped: bool
+    def _apply_counts(
+        self, counts: Mapping[int, dict[int, int]], group: TopologyGroup, sign: int
     ) -> None:
-        """Count a pod on a machine, and the others anew where the machine was narrowed down.
+        """Apply pod counts, keyed by signature id and node index, to the group."""
+        domain_ids, eligible = (
+            self._existing.domain_ids(group.domains),
+            self._eligible_nodes[group.number],
+        )
+        for number in self._filter_counted(counts, group):
+            weight = sign * group.signatures[number][1]
+            for index, count in counts[number].items():
+                if eligible[index] and (domain := domain_ids.item(index)) >= 0:
+                    group.add(domain, weight * count)
 
-        ``narrowed``: labels of which it may have fewer values than before.
+    def _machine_domains(self, machine: PackedMachine, key: str) -> tuple[int, ...]:
+        if key == names.HOSTNAME:
+            return (machine.host_id,)
+        cached = machine.domains.get(key)
+        return (
+            machine.req_group.domains(self.domains(key), machine.flags)
+            if cached is None
+            else cached
+        )
+
+    def _update(self, machine: PackedMachine, group: TopologyGroup) -> None:
+        contribution: Contribution = NO_CONTRIBUTION
+        pods = machine.pod_counts[group.number]
+        domain_ids = self._machine_domains(machine, group.domains.key)
+        if pods and domain_ids and (group.presence is None or group.presence.is_eligible(machine)):
+            contribution = (domain_ids, pods)
+        before = machine.contributions.get(group.number, NO_CONTRIBUTION)
+        if contribution != before:
+            group.replace(before, contribution)
+            machine.contributions[group.number] = contribution
+
+    def record_on_node(self, index: int, signature: PodSignature) -> None:
+        """Count a pod on an existing node."""
+        self.register(signature)
+        nodes = self._placed_on_nodes.setdefault(signature.number, {})
+        nodes[index] = nodes.get(index, 0) + 1
+        for group in self._active_groups(signature):
+            domain = self._existing.domain_ids(group.domains).item(index)
+            if domain >= 0 and self._eligible_nodes[group.number][index]:
+                group.add(domain, group.weight(signature))
+
+    def record_on_machine(
+        self,
+        machine: PackedMachine,
+        signature: PodSignature,
+        narrowed: Collection[str],
+        *,
+        requirements_changed: bool,
+    ) -> None:
+        """Count a pod on a machine, and recount its other pods if the machine was narrowed.
+
+        ``narrowed``: the labels whose possible values may have shrunk.
         """
-        self.meet(person)
-        machines = self._on.setdefault(person.number, {})
+        self.register(signature)
+        machines = self._placed_on_machines.setdefault(signature.number, {})
         machines[machine] = machines.get(machine, 0) + 1
-        for tally in self._that_count(person):
-            counted = machine.counted.get(tally.number, 0)
-            machine.counted[tally.number] = counted + tally.weight(person)
-            self._update(machine, tally)
-        for number in machine.counted if narrowed or is_reshaped else ():
-            tally = self._book.all[number]
-            if (is_reshaped and tally.is_choosy) or not tally.keys.isdisjoint(narrowed):
-                self._update(machine, tally)
+        for group in self._active_groups(signature):
+            counted = machine.pod_counts.get(group.number, 0)
+            machine.pod_counts[group.number] = counted + group.weight(signature)
+            self._update(machine, group)
+        for number in machine.pod_counts if narrowed or requirements_changed else ():
+            group = self._groups.all[number]
+            if (
+                requirements_changed and group.depends_on_requirements
+            ) or not group.keys.isdisjoint(narrowed):
+                self._update(machine, group)
 
-    def _that_count(self, person: Person) -> Iterable[Tally]:
-        return [tally for tally in self._met[person.number] if tally.is_live]
+    def _active_groups(self, signature: PodSignature) -> Iterable[TopologyGroup]:
+        return [group for group in self._groups_by_signature[signature.number] if group.is_active]
 
 
-class _Told(msgspec.Struct, frozen=True):
-    """What a tally is to count. ``hint``: a mark that all whom it counts have."""
+class _GroupSpec(msgspec.Struct, frozen=True):
+    """What a topology group counts. Every counted pod has ``index_key``."""
 
     content: Hashable
     key: str
-    weight: Weight
-    hint: Hint
-    counts: Callable[[], Flags] | None = None
-    presence: Callable[[], Presence | None] = lambda: None
+    weight: WeightFunc
+    index_key: IndexKey
+    eligible_nodes: Callable[[], Flags] | None = None
+    presence: Callable[[], MachinePresence | None] = lambda: None
     keys: frozenset[str] = frozenset()
 
 
-def _marks(person: Person) -> tuple[Hint, ...]:
-    """What a person may be found by: its labels, and whom it keeps away."""
-    return (*marks_of(person.sample), *map(held_mark, person.held))
+def _signature_index_keys(signature: PodSignature) -> tuple[IndexKey, ...]:
+    """Return the keys of a signature's labels and anti-affinity terms."""
+    return (
+        *pod_index_keys(signature.sample),
+        *map(anti_affinity_index_key, signature.anti_affinity_keys),
+    )
 
 
-def _holds(content: Hashable) -> Weight:
-    def weight(person: Person) -> int:
-        return person.held.count(content)
+def _anti_affinity_weight(content: Hashable) -> WeightFunc:
+    def weight(signature: PodSignature) -> int:
+        return signature.anti_affinity_keys.count(content)
 
     return weight

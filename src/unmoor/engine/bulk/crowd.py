@@ -1,12 +1,8 @@
-"""Pods as classes: who is equal in everything that decides where a pod may go, and who is counted.
+"""Groups pods into equivalence classes: pods with identical scheduling constraints.
 
-A class has all that its pods want at one level of giving up. Classes that differ in size only, that
-is in what their containers ask for and hold, play the same role.
-
-As with API objects (``model.base``), ``gc=False`` keeps them out of the cyclic collector, which
-would go through all of them again and again.
-
-Must not: place anybody.
+A class has one relaxation level. Classes that differ only in size (container requests and host
+ports) share a profile. ``gc=False`` keeps the structs out of the cyclic collector, which would
+otherwise scan them repeatedly.
 """
 
 from __future__ import annotations
@@ -18,174 +14,185 @@ from operator import attrgetter
 import msgspec
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.numbering import Numbering
-from unmoor.engine.bulk.shapes import Amounts, amounts
-from unmoor.engine.persons import Person
-from unmoor.engine.requests import Requests
-from unmoor.engine.scene import Place, Scene, Started, Template
-from unmoor.engine.selection import content_of
-from unmoor.engine.sites import Tenants
-from unmoor.engine.wish import OF_SIZE, Wish, outline_of, with_size
+from unmoor.engine.bulk.numbering import Interner
+from unmoor.engine.bulk.shapes import Amounts, to_array
+from unmoor.engine.persons import PodSignature
+from unmoor.engine.requests import RequestsCache
+from unmoor.engine.scene import ClusterState, InFlightMachine, MachineTemplate, StateNode
+from unmoor.engine.selection import content_key
+from unmoor.engine.sites import PodUsageCache
+from unmoor.engine.wish import SIZE_FIELDS, PodInfo, build_base_info, with_size
 from unmoor.model import resources
 from unmoor.model.pod import Pod, PodSpec
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
 
-_OF_NO_ACCOUNT = frozenset(
+_IGNORED_FIELDS = frozenset(
     ("node_name", "priority", "priority_class_name", "termination_grace_period_seconds")
 )
-"""Fields of a pod's spec that decide nothing about where it may go."""
-_SIZES: Callable[[PodSpec], tuple[object, ...]] = attrgetter(*OF_SIZE)
-_PARTS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(
+"""Pod spec fields that do not affect where a pod fits."""
+_GET_SIZE_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(*SIZE_FIELDS)
+_GET_OTHER_FIELDS: Callable[[PodSpec], tuple[object, ...]] = attrgetter(
     *(
         name
         for name in PodSpec.__struct_fields__
-        if name not in _OF_NO_ACCOUNT and name not in OF_SIZE
+        if name not in _IGNORED_FIELDS and name not in SIZE_FIELDS
     )
 )
 
 
-class Role(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """All that classes of the same level have in common that differ in size only.
+class PodProfile(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """What classes of one relaxation level share when they differ only in size.
 
-    ``outline``: their wish without size; ``kind``: the number of its wants of a node.
+    ``base_info`` omits the size; ``node_filter_id`` identifies the inputs of the node filters.
     """
 
     number: int
-    outline: Wish
-    person: Person
-    kind: int
+    base_info: PodInfo
+    signature: PodSignature
+    node_filter_id: int
 
 
-class Ask(msgspec.Struct, frozen=True, gc=False, kw_only=True):
-    """A class at one level. ``row``: its requests; ``role``, ``kind``: the numbers of these."""
+class EquivalenceClass(msgspec.Struct, frozen=True, gc=False, kw_only=True):
+    """Identical pods at one relaxation level. ``requests`` is ordered by resource column."""
 
     number: int
-    role: int
-    wish: Wish
-    person: Person
-    kind: int
-    row: Amounts
-    asked: tuple[tuple[int, int], ...]
-    """The same as columns and amounts, without what it does not ask for."""
+    profile_id: int
+    pod_info: PodInfo
+    signature: PodSignature
+    node_filter_id: int
+    requests: Amounts
+    nonzero_requests: tuple[tuple[int, int], ...]
+    """``requests`` as (column, amount) pairs, without zeros."""
     is_too_large: bool
 
 
-class Crowd:
-    """All classes and persons of one simulation."""
+class EquivalenceClasses:
+    """The equivalence classes and pod signatures of one simulation."""
 
     def __init__(
-        self, view: View, columns: Sequence[str], known: Tenants, *, has_soft_taints: bool
+        self,
+        view: View,
+        columns: Sequence[str],
+        usage_cache: PodUsageCache,
+        *,
+        has_soft_taints: bool,
     ) -> None:
-        """``columns``: the resources that matter, in the order of the amounts.
-
-        ``known``: what was found out about pods.
-        """
-        self._requests = known.requests
-        self.persons = known.persons_in(view)
+        """Start empty. ``columns`` are the resource names, in array order."""
+        self._requests = usage_cache.requests
+        self.signatures = usage_cache.get_signatures(view)
         self.view = view
         self._columns = columns
         self._has_soft_taints = has_soft_taints
-        self._classes: Numbering[Hashable] = Numbering()
-        self._parts: Numbering[Hashable] = Numbering()
-        self._part_of: list[int] = []
-        self._seen: dict[Hashable, int] = {}
-        self._numbers: dict[int, int] = {}
-        self._asks: dict[tuple[int, int], Ask] = {}
-        self._roles: dict[tuple[int, int], Role] = {}
-        self._kinds: Numbering[Hashable] = Numbering()
+        self._class_ids: Interner[Hashable] = Interner()
+        self._profile_ids: Interner[Hashable] = Interner()
+        self._profile_by_class: list[int] = []
+        self._by_identity: dict[Hashable, int] = {}
+        self._id_by_pod: dict[int, int] = {}
+        self._classes: dict[tuple[int, int], EquivalenceClass] = {}
+        self._profiles: dict[tuple[int, int], PodProfile] = {}
+        self._node_filter_ids: Interner[Hashable] = Interner()
 
-    def look(self, view: View) -> None:
-        """Go by this view from now on; it says the same of namespaces and storage."""
+    def set_view(self, view: View) -> None:
+        """Switch to a view that has the same namespaces and storage."""
         self.view = view
 
-    def number_of(self, pod: Pod) -> int:
-        """Return the number of the pod's class."""
-        found = self._numbers.get(id(pod))
-        if found is None:
-            found = self._numbers[id(pod)] = self._number(pod)
-        return found
+    def get_id(self, pod: Pod) -> int:
+        """Return the id of the pod's class, independent of relaxation."""
+        class_id = self._id_by_pod.get(id(pod))
+        if class_id is None:
+            class_id = self._id_by_pod[id(pod)] = self._intern(pod)
+        return class_id
 
-    def _number(self, pod: Pod) -> int:
+    def _intern(self, pod: Pod) -> int:
         spec = pod.spec
-        parts, sizes = (pod.metadata.labels, *_PARTS(spec)), _SIZES(spec)
-        # Parts that are the same object are equal; the pods keep them alive as long as we look.
-        own = (pod.namespace, _itself(pod), pod.is_deleting)
-        face = (*own, *map(id, parts))
-        part = self._seen.get(face)
-        if part is None:
-            part = self._seen[face] = self._parts.of((*own, content_of(parts)))
-        face = (part, *map(id, sizes))
-        found = self._seen.get(face)
-        if found is None:
-            found = self._seen[face] = self._classes.of((part, content_of(sizes)))
-            if found == len(self._part_of):
-                self._part_of.append(part)
-        return found
+        fields, sizes = (pod.metadata.labels, *_GET_OTHER_FIELDS(spec)), _GET_SIZE_FIELDS(spec)
+        # Identical objects are equal, and the pods keep them alive, so ids are not reused.
+        metadata = (pod.namespace, _ephemeral_identity(pod), pod.is_deleting)
+        identity = (*metadata, *map(id, fields))
+        profile_id = self._by_identity.get(identity)
+        if profile_id is None:
+            profile_id = self._by_identity[identity] = self._profile_ids.intern(
+                (*metadata, content_key(fields))
+            )
+        identity = (profile_id, *map(id, sizes))
+        class_id = self._by_identity.get(identity)
+        if class_id is None:
+            class_id = self._by_identity[identity] = self._class_ids.intern(
+                (profile_id, content_key(sizes))
+            )
+            if class_id == len(self._profile_by_class):
+                self._profile_by_class.append(profile_id)
+        return class_id
 
-    def ask(self, pod: Pod, level: int) -> Ask:
-        """Return the class of a pod that has given up ``level`` preferences."""
-        key = (self.number_of(pod), level)
-        found = self._asks.get(key)
-        if found is None:
-            found = self._asks[key] = self._make(pod, level)
-        return found
+    def get(self, pod: Pod, relaxation: int) -> EquivalenceClass:
+        """Return the class of a pod after ``relaxation`` preferences are dropped."""
+        key = (self.get_id(pod), relaxation)
+        pod_class = self._classes.get(key)
+        if pod_class is None:
+            pod_class = self._classes[key] = self._build_class(pod, relaxation)
+        return pod_class
 
-    def _make(self, pod: Pod, level: int) -> Ask:
-        role = self._role(pod, level)
-        wish = with_size(role.outline, pod, self._requests)
-        limit = resources.AMOUNT_LIMIT
-        row = amounts([wish.requests], self._columns)[0]
-        return Ask(
-            number=len(self._asks),
-            role=role.number,
-            wish=wish,
-            person=role.person,
-            kind=role.kind,
-            row=row,
-            asked=tuple((column, one) for column, one in enumerate(row.tolist()) if one > 0),
-            is_too_large=any(amount >= limit for amount in wish.requests.values()),
+    def _build_class(self, pod: Pod, relaxation: int) -> EquivalenceClass:
+        profile = self._get_profile(pod, relaxation)
+        pod_info = with_size(profile.base_info, pod, self._requests)
+        limit = resources.MAX_AMOUNT
+        requests = to_array([pod_info.requests], self._columns)[0]
+        return EquivalenceClass(
+            number=len(self._classes),
+            profile_id=profile.number,
+            pod_info=pod_info,
+            signature=profile.signature,
+            node_filter_id=profile.node_filter_id,
+            requests=requests,
+            nonzero_requests=tuple(
+                (column, amount) for column, amount in enumerate(requests.tolist()) if amount > 0
+            ),
+            is_too_large=any(amount >= limit for amount in pod_info.requests.values()),
         )
 
-    def _role(self, pod: Pod, level: int) -> Role:
-        key = (self._part_of[self.number_of(pod)], level)
-        found = self._roles.get(key)
-        if found is None:
-            outline = outline_of(pod, self.view, level, has_soft_taints=self._has_soft_taints)
-            found = self._roles[key] = Role(
-                number=len(self._roles),
-                outline=outline,
-                person=self.person(pod),
-                kind=self._kinds.of(content_of(judge.asked_of_a_node(outline))),
+    def _get_profile(self, pod: Pod, relaxation: int) -> PodProfile:
+        key = (self._profile_by_class[self.get_id(pod)], relaxation)
+        profile = self._profiles.get(key)
+        if profile is None:
+            base_info = build_base_info(
+                pod, self.view, relaxation, has_soft_taints=self._has_soft_taints
             )
-        return found
+            profile = self._profiles[key] = PodProfile(
+                number=len(self._profiles),
+                base_info=base_info,
+                signature=self.get_signature(pod),
+                node_filter_id=self._node_filter_ids.intern(
+                    content_key(judge.pod_filter_inputs(base_info))
+                ),
+            )
+        return profile
 
-    def person(self, pod: Pod) -> Person:
-        """Return what others see of a pod."""
-        return self.persons.of(pod, self.view)
+    def get_signature(self, pod: Pod) -> PodSignature:
+        """Return the pod's signature."""
+        return self.signatures.for_pod(pod, self.view)
 
-    def numbers_on(self, place: Place) -> list[int]:
-        """Return the person's number for each pod of a place."""
-        return self.persons.on(place, self.view)
+    def get_signature_ids(self, state_node: StateNode) -> list[int]:
+        """Return the signature id of each pod on the node."""
+        return self.signatures.for_node(state_node, self.view)
 
 
-def _itself(pod: Pod) -> tuple[str, str, bool] | None:
-    """A pod with a volume of its own is like no other, not even like one that had its name."""
+def _ephemeral_identity(pod: Pod) -> tuple[str, str, bool] | None:
+    """A pod with an ephemeral volume is unique, even among pods that had the same name."""
     volumes = pod.spec.volumes
-    is_one = volumes and any(one.ephemeral is not None for one in volumes)
-    return (pod.name, pod.uid, bool(pod.node_name)) if is_one else None
+    is_unique = volumes and any(volume.ephemeral is not None for volume in volumes)
+    return (pod.name, pod.uid, bool(pod.node_name)) if is_unique else None
 
 
-def columns_of(scene: Scene, pods: Iterable[Pod], known: Requests) -> tuple[str, ...]:
-    """Every resource that somebody asks for, sorted.
-
-    ``known``: what others were found to ask; what these ``pods`` ask is found out.
-    """
+def collect_resource_names(
+    state: ClusterState, pods: Iterable[Pod], requests_cache: RequestsCache
+) -> tuple[str, ...]:
+    """Return every requested resource name, sorted. Adds ``pods`` to ``requests_cache``."""
     for pod in pods:
         with suppress(QuantityError):
-            known.of(pod)
-    found = {resources.CPU, resources.MEMORY, resources.PODS} | known.names
-    bases: list[Template | Started] = [*scene.templates, *scene.started]
+            requests_cache.get(pod)
+    resource_names = {resources.CPU, resources.MEMORY, resources.PODS} | requests_cache.names
+    bases: list[MachineTemplate | InFlightMachine] = [*state.templates, *state.in_flight]
     for base in bases:
-        found |= base.daemons.keys()
-    return tuple(sorted(found))
+        resource_names |= base.daemon_overhead.keys()
+    return tuple(sorted(resource_names))

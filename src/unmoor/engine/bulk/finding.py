@@ -1,103 +1,119 @@
-"""The first standing node that takes a class: a few likely ones are looked at first, then all.
+"""First-fit search over the existing nodes.
 
-The first few nodes with room are remembered for each size of pod: those before anybody is placed,
-and within a simulation those found last. While pods are placed room only goes, so no other node can
-come to stand before them.
-
-Must not: choose between nodes other than by their order.
+The first few nodes with capacity are cached per pod size, both for the initial state and within a
+simulation, and are tried before a full scan. Capacity only shrinks while pods are placed, so no
+earlier node can become feasible.
 """
 
 from __future__ import annotations
 
 from typing import TypeAlias
 
-from unmoor.engine.bulk.counting import Counting
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.ground import Ground
-from unmoor.engine.bulk.layout import Layout
+from unmoor.engine.bulk.counting import TopologyTracker
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.ground import ExistingNodes
+from unmoor.engine.bulk.layout import TopologyFilter
 from unmoor.engine.bulk.tallies import Counts
 
-HEAD = 6
-"""So many rows are remembered, and looked at one by one before all are looked at together."""
-FEW = 32
-"""So many rows with room are asked first whether others let the pod in: mostly one of them does."""
-NONE = -1
-_Size: TypeAlias = tuple[int, tuple[tuple[int, int], ...]]
-"""``Ask.kind`` and ``Ask.asked``: classes that agree in these have room in the same rows."""
+HEAD_SIZE = 6
+"""The number of cached nodes that are tried one by one before a full scan."""
+FIRST_BATCH_SIZE = 32
+"""Topology is checked on this many nodes first, since one of them usually passes."""
+NO_NODE = -1
+_SizeKey: TypeAlias = tuple[int, tuple[tuple[int, int], ...]]
+"""Classes with the same node filter id and requests fit on the same nodes."""
 
 
-class Finder:
-    """Looks for rows of one ground."""
+class FirstFit:
+    """Finds feasible existing nodes in their order."""
 
-    def __init__(self, ground: Ground, counting: Counting) -> None:
-        """Remember nothing yet."""
-        self._ground = ground
-        self._counting = counting
-        self._heads: dict[_Size, list[int]] = {}
-        self._latest: dict[_Size, list[int]] = {}
+    def __init__(self, existing: ExistingNodes, tracker: TopologyTracker) -> None:
+        """Start with empty caches."""
+        self._existing = existing
+        self._tracker = tracker
+        self._heads: dict[_SizeKey, list[int]] = {}
+        self._current_heads: dict[_SizeKey, list[int]] = {}
 
-    def forget(self) -> None:
-        """Remember nothing: nodes have other pods than before."""
+    def invalidate(self) -> None:
+        """Drop the cached nodes after their pods have changed."""
         self._heads.clear()
 
     def undo(self) -> None:
-        """Be as before the simulation."""
-        self._latest.clear()
+        """Restore the state from before the simulation."""
+        self._current_heads.clear()
 
-    def first(self, ask: Ask, layout: Layout) -> int:
-        """Return the first row that takes the pod, NONE where no row does."""
-        size = (ask.kind, ask.asked)
-        head = self._latest.get(size)
+    def find_first(self, pod_class: EquivalenceClass, topology: TopologyFilter) -> int:
+        """Return the index of the first feasible node, or NO_NODE."""
+        size = (pod_class.node_filter_id, pod_class.nonzero_requests)
+        head = self._current_heads.get(size)
         if head is None:
-            head = self.head(ask)
-        for at in head:
-            if self._lets(at, ask, layout):
-                return at
-        if len(head) < HEAD:
-            return NONE
-        rows = self._ground.candidates(ask, head[0])
-        self._latest[size] = rows[:HEAD].tolist()
-        return self._among(rows, ask, layout)
+            head = self.get_head(pod_class)
+        for index in head:
+            if self._passes_pod_filters(index, pod_class, topology):
+                return index
+        if len(head) < HEAD_SIZE:
+            return NO_NODE
+        indices = self._existing.find_candidates(pod_class, head[0])
+        self._current_heads[size] = indices[:HEAD_SIZE].tolist()
+        return self._first_among(indices, pod_class, topology)
 
-    def every(self, ask: Ask, layout: Layout) -> Counts:
-        """Return all rows that may take the pod, but for what it holds (``holds``)."""
-        rows = self._ground.candidates(ask, 0)
-        for domains in layout.domains if len(rows) else ():
-            rows = rows[layout.lets(domains, self._ground.codes(domains)[rows])]
-        return rows
+    def find_all(self, pod_class: EquivalenceClass, topology: TopologyFilter) -> Counts:
+        """Return all nodes that pass every filter except ``can_reserve``."""
+        indices = self._existing.find_candidates(pod_class, 0)
+        for domains in topology.domains if len(indices) else ():
+            indices = indices[
+                topology.filter_domains(domains, self._existing.domain_ids(domains)[indices])
+            ]
+        return indices
 
-    def holds(self, at: int, ask: Ask) -> bool:
-        """Return whether nothing that the pod holds is in the way there."""
-        return self._ground.is_free(at, ask) and self._ground.has_volume_room(at, ask)
+    def can_reserve(self, index: int, pod_class: EquivalenceClass) -> bool:
+        """Check exclusive resources and volume limits on the node."""
+        return self._existing.has_no_conflicts(index, pod_class) and self._existing.can_attach(
+            index, pod_class
+        )
 
-    def head(self, ask: Ask) -> list[int]:
-        """Return the first rows with room before anybody is placed."""
-        size = (ask.kind, ask.asked)
+    def get_head(self, pod_class: EquivalenceClass) -> list[int]:
+        """Return the first nodes that fit the class before any pod is placed."""
+        size = (pod_class.node_filter_id, pod_class.nonzero_requests)
         if size not in self._heads:
-            self._heads[size] = self._ground.had_room(ask).nonzero()[0][:HEAD].tolist()
+            self._heads[size] = (
+                self._existing.fit_initially(pod_class).nonzero()[0][:HEAD_SIZE].tolist()
+            )
         return self._heads[size]
 
-    def takes(self, at: int, ask: Ask, layout: Layout) -> bool:
-        """Return whether this row takes the pod."""
-        return bool(self._ground.may_use(ask)[at]) and self._lets(at, ask, layout)
+    def fits(self, index: int, pod_class: EquivalenceClass, topology: TopologyFilter) -> bool:
+        """Check all filters on one node."""
+        return bool(self._existing.filter_nodes(pod_class)[index]) and self._passes_pod_filters(
+            index, pod_class, topology
+        )
 
-    def _lets(self, at: int, ask: Ask, layout: Layout) -> bool:
-        ground = self._ground
-        if not ground.takes(at, ask):
+    def _passes_pod_filters(
+        self, index: int, pod_class: EquivalenceClass, topology: TopologyFilter
+    ) -> bool:
+        existing = self._existing
+        if not existing.fits(index, pod_class):
             return False
-        for domains in layout.domains:
-            if not layout.lets_into(domains, ground.codes(domains).item(at)):
+        for domains in topology.domains:
+            if not topology.allows_domain(domains, existing.domain_ids(domains).item(index)):
                 return False
-        return self.holds(at, ask)
+        return self.can_reserve(index, pod_class)
 
-    def _among(self, rows: Counts, ask: Ask, layout: Layout) -> int:
-        """Return the first of these rows, all with room, that takes the pod."""
-        ground = self._ground
-        for some in (rows[:FEW], rows[FEW:]):
-            left = some
-            for domains in layout.domains if len(left) else ():
-                left = left[layout.lets(domains, ground.codes(domains)[left])]
-            for at in left.tolist():
-                if ground.is_free(at, ask) and ground.has_volume_room(at, ask):
-                    return int(at)
-        return NONE
+    def _first_among(
+        self, indices: Counts, pod_class: EquivalenceClass, topology: TopologyFilter
+    ) -> int:
+        """Return the first of these nodes, which all have capacity, that passes the other
+        filters.
+        """
+        existing = self._existing
+        for batch in (indices[:FIRST_BATCH_SIZE], indices[FIRST_BATCH_SIZE:]):
+            feasible = batch
+            for domains in topology.domains if len(feasible) else ():
+                feasible = feasible[
+                    topology.filter_domains(domains, existing.domain_ids(domains)[feasible])
+                ]
+            for index in feasible.tolist():
+                if existing.has_no_conflicts(index, pod_class) and existing.can_attach(
+                    index, pod_class
+                ):
+                    return int(index)
+        return NO_NODE

@@ -1,116 +1,132 @@
-"""What a machine to come turns into if a pod goes there: exactly what the oracle's ``fit`` says.
-
-Must not: choose a machine, or change one.
-"""
+"""Fits a pod class onto a pending machine, with the same result as the reference scheduler."""
 
 from __future__ import annotations
 
 import numpy as np
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.counting import Counting
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.fleet import Machine
-from unmoor.engine.bulk.layout import Layout
-from unmoor.engine.bulk.shapes import Flags, Shape, Shapes
+from unmoor.engine.bulk.counting import TopologyTracker
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.fleet import PackedMachine
+from unmoor.engine.bulk.layout import TopologyFilter
+from unmoor.engine.bulk.shapes import Flags, RequirementGroup, RequirementGroups
 from unmoor.engine.company import NEW_HOST
-from unmoor.engine.held import collisions
-from unmoor.engine.scene import Started, Template
+from unmoor.engine.held import find_conflicts
+from unmoor.engine.scene import InFlightMachine, MachineTemplate
 from unmoor.engine.volumes import count_by_driver
 from unmoor.model import names
 from unmoor.model.requirement import Requirements
 
 
-class Fitting:
-    """Judges classes on machines to come."""
+class MachineFitter:
+    """Filters pod classes against pending machines."""
 
-    def __init__(self, shapes: Shapes, counting: Counting) -> None:
-        """Know nobody."""
-        self._shapes = shapes
-        self._types = shapes.types
-        self._counting = counting
+    def __init__(self, req_groups: RequirementGroups, tracker: TopologyTracker) -> None:
+        """Start with empty caches."""
+        self._req_groups = req_groups
+        self._types = req_groups.types
+        self._tracker = tracker
         self._tolerated: dict[tuple[int, int], bool] = {}
-        self._ways: dict[int, tuple[tuple[int, Requirements], ...]] = {}
+        self._alternatives: dict[int, tuple[tuple[int, Requirements], ...]] = {}
 
-    def suits_any(self, ask: Ask) -> bool:
-        """Return whether the class asks nothing of a machine but room."""
-        return any(not len(way) for way in ask.wish.ways)
+    def is_unconstrained(self, pod_class: EquivalenceClass) -> bool:
+        """Check whether the class has an alternative without any requirements."""
+        return any(not len(alternative) for alternative in pod_class.pod_info.alternatives)
 
-    def ways(self, ask: Ask) -> tuple[tuple[int, Requirements], ...]:
-        """Return the alternatives of the class, numbered."""
-        found = self._ways.get(ask.role)
-        if found is None:
-            found = tuple((self._shapes.way(way), way) for way in ask.wish.ways)
-            self._ways[ask.role] = found
-        return found
+    def get_alternatives(self, pod_class: EquivalenceClass) -> tuple[tuple[int, Requirements], ...]:
+        """Return the class's requirement sets with their ids."""
+        cached = self._alternatives.get(pod_class.profile_id)
+        if cached is None:
+            cached = tuple(
+                (self._req_groups.intern_alternative(alternative), alternative)
+                for alternative in pod_class.pod_info.alternatives
+            )
+            self._alternatives[pod_class.profile_id] = cached
+        return cached
 
-    def tolerates(self, ask: Ask, base: Template | Started) -> bool:
-        """Return whether the class puts up with what every such machine has."""
-        key = (ask.kind, id(base))
-        found = self._tolerated.get(key)
-        if found is None:
-            found = not judge.base_refusals(ask.wish, base)
-            self._tolerated[key] = found
-        return found
+    def tolerates(
+        self, pod_class: EquivalenceClass, base: MachineTemplate | InFlightMachine
+    ) -> bool:
+        """Check that the class tolerates the taints of this template or machine."""
+        key = (pod_class.node_filter_id, id(base))
+        is_tolerated = self._tolerated.get(key)
+        if is_tolerated is None:
+            is_tolerated = not judge.filter_machine_base(pod_class.pod_info, base)
+            self._tolerated[key] = is_tolerated
+        return is_tolerated
 
-    def may_be_on(self, ask: Ask, base: Template | Started) -> bool:
-        """Return whether such a machine takes the class, whatever its type, while it is empty."""
-        return self.tolerates(ask, base) and not collisions(ask.wish.held, base.held)
+    def passes_base_filters(
+        self, pod_class: EquivalenceClass, base: MachineTemplate | InFlightMachine
+    ) -> bool:
+        """Check taints and the DaemonSets' exclusive resources, which apply to every type."""
+        return self.tolerates(pod_class, base) and not find_conflicts(
+            pod_class.pod_info.exclusive_resources, base.exclusive_resources
+        )
 
-    def fit(self, ask: Ask, layout: Layout, machine: Machine) -> tuple[Shape, Flags] | None:
-        """Exactly what the oracle's ``fit`` says."""
-        if not self.tolerates(ask, machine.base):
+    def fit(
+        self, pod_class: EquivalenceClass, topology: TopologyFilter, machine: PackedMachine
+    ) -> tuple[RequirementGroup, Flags] | None:
+        """Return the machine's narrowed requirements and types with the pod, or None."""
+        if not self.tolerates(pod_class, machine.base):
             return None
-        if ask.wish.held and collisions(ask.wish.held, machine.held):
+        if pod_class.pod_info.exclusive_resources and find_conflicts(
+            pod_class.pod_info.exclusive_resources, machine.exclusive_resources
+        ):
             return None
-        room = machine.flags & self._types.have_room(machine.row + ask.row)
-        if ask.wish.needs:
-            counts = count_by_driver((*machine.needs, *ask.wish.needs))
-            room &= self._types.can_attach(machine.base.volume_limits, counts)
-        if not np.count_nonzero(room):
+        fitting = machine.flags & self._types.fit(machine.requests + pod_class.requests)
+        if pod_class.pod_info.volumes:
+            counts = count_by_driver((*machine.volumes, *pod_class.pod_info.volumes))
+            fitting &= self._types.can_attach(machine.base.volume_limits, counts)
+        if not np.count_nonzero(fitting):
             return None
-        for number, way in self.ways(ask):
-            shape = self._shapes.with_way(machine.shape, number, way)
-            if shape is None:
+        for number, alternative in self.get_alternatives(pod_class):
+            req_group = self._req_groups.intersect(machine.req_group, number, alternative)
+            if req_group is None:
                 continue
-            flags: Flags = room & shape.types
-            found = (shape, flags) if np.count_nonzero(flags) else None
-            for domains in layout.domains:
-                if found is not None:
-                    found = self._in_a_domain(layout, machine, found, domains.key)
-            if found is not None:
-                return found
+            flags: Flags = fitting & req_group.types
+            narrowed = (req_group, flags) if np.count_nonzero(flags) else None
+            for domains in topology.domains:
+                if narrowed is not None:
+                    narrowed = self._narrow_to_domains(topology, machine, narrowed, domains.key)
+            if narrowed is not None:
+                return narrowed
         return None
 
-    def _in_a_domain(
-        self, layout: Layout, machine: Machine, so_far: tuple[Shape, Flags], key: str
-    ) -> tuple[Shape, Flags] | None:
-        shape, flags = so_far
-        domains = self._counting.domains(key)
+    def _narrow_to_domains(
+        self,
+        topology: TopologyFilter,
+        machine: PackedMachine,
+        current: tuple[RequirementGroup, Flags],
+        key: str,
+    ) -> tuple[RequirementGroup, Flags] | None:
+        req_group, flags = current
+        domains = self._tracker.domains(key)
         is_host = key == names.HOSTNAME
-        numbers = (machine.host,) if is_host else self.values(key, shape, flags)
+        numbers = (machine.host_id,) if is_host else self.possible_domains(key, req_group, flags)
         if not numbers:
-            return None if layout.needs_domain(key) else so_far
-        allowed = layout.allowed(domains)
-        kept = [one for one in numbers if allowed[one]]
+            return None if topology.requires_label(key) else current
+        allowed = topology.allowed(domains)
+        kept = [domain for domain in numbers if allowed[domain]]
         if not kept:
             return None
-        pins = layout.pins(key)
-        if is_host or (len(kept) == len(numbers) and not pins):
-            return so_far
-        kept.sort(key=lambda one: layout.rank(key, one, domains.names[one]))
-        choices = [(one,) for one in kept] if pins else [tuple(kept)]
+        must_pin = topology.must_pin(key)
+        if is_host or (len(kept) == len(numbers) and not must_pin):
+            return current
+        kept.sort(key=lambda domain: topology.rank(key, domain, domains.names[domain]))
+        choices = [(domain,) for domain in kept] if must_pin else [tuple(kept)]
         for choice in choices:
-            values = tuple(sorted(domains.names[one] for one in choice))
-            narrowed = self._shapes.in_domains(shape, key, values)
-            left: Flags = flags & narrowed.types
-            if np.count_nonzero(left):
-                return narrowed, left
+            values = tuple(sorted(domains.names[domain] for domain in choice))
+            narrowed = self._req_groups.narrow_to_domains(req_group, key, values)
+            remaining: Flags = flags & narrowed.types
+            if np.count_nonzero(remaining):
+                return narrowed, remaining
         return None
 
-    def values(self, key: str, shape: Shape, flags: Flags) -> tuple[int, ...]:
-        """Return the domains of a label in which a machine that is yet to be opened may lie."""
-        domains = self._counting.domains(key)
+    def possible_domains(
+        self, key: str, req_group: RequirementGroup, flags: Flags
+    ) -> tuple[int, ...]:
+        """Return the domains of a label that a machine not yet added could be in."""
+        domains = self._tracker.domains(key)
         if key == names.HOSTNAME:
-            return (domains.of(NEW_HOST),)
-        return shape.domains(domains, flags)
+            return (domains.intern(NEW_HOST),)
+        return req_group.domains(domains, flags)

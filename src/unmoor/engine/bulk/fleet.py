@@ -1,9 +1,7 @@
-"""Machines to come as rows: what each may still become, and how much room that leaves at most.
+"""New and in-flight machines as arrays, with an upper bound on their free resources.
 
-``bound`` is the most of each resource that any of a machine's types would leave, each resource for
-itself: what it refuses, every type refuses.
-
-Must not: judge; whoever picks a machine by its bound asks exactly before putting a pod there.
+``max_free`` is the per-resource maximum over a machine's types. A pod that exceeds it fits no type;
+a pod within it still needs an exact check.
 """
 
 from __future__ import annotations
@@ -14,255 +12,266 @@ from copy import copy
 
 import numpy as np
 
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.numbering import Domains
-from unmoor.engine.bulk.shapes import Amounts, Flags, Shape, Types
-from unmoor.engine.bulk.tallies import Counts, Share
-from unmoor.engine.held import Held
-from unmoor.engine.scene import Started, Template
-from unmoor.engine.sites import Opened
-from unmoor.engine.volumes import Need
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.numbering import TopologyDomains
+from unmoor.engine.bulk.shapes import Amounts, Flags, InstanceTypeTable, RequirementGroup
+from unmoor.engine.bulk.tallies import Contribution, Counts
+from unmoor.engine.held import ExclusiveResource
+from unmoor.engine.scene import InFlightMachine, MachineTemplate
+from unmoor.engine.sites import PendingMachine
+from unmoor.engine.volumes import VolumeRequirement
 from unmoor.model.pod import Pod
 
-_NUMBERS = 2**32
-"""More than there are machines: pods first, then the number, in one integer."""
-_NONE = 2**62
+_POD_COUNT_FACTOR = 2**32
+"""Exceeds any machine index, so that pod count and index pack into one sort key."""
+_EXCLUDED = 2**62
 
 
-BITS = 62
-"""So many domains fit into one integer, which is much faster to compare than a row of flags."""
+MAX_BITSET_DOMAINS = 62
+"""This many domains fit into one integer, which compares much faster than a row of flags."""
 
 
-def bits_of(domains: Iterable[int]) -> int:
-    """Return the integer that stands for these domains; those from BITS on are left out."""
-    return sum(1 << one for one in domains if one < BITS)
+def to_bitset(domains: Iterable[int]) -> int:
+    """Return the domains as a bitset, dropping ids from MAX_BITSET_DOMAINS on."""
+    return sum(1 << domain for domain in domains if domain < MAX_BITSET_DOMAINS)
 
 
-class Machine:
-    """One machine to come.
+class PackedMachine:
+    """A new or in-flight machine during bin packing.
 
-    ``flags``: the types that it may still be. ``may_be``: those that it could be with other pods of
-    the same kinds, as far as the limits go.
+    ``flags`` are its remaining instance types. ``allowed_types`` are those that limits would permit
+    if its pods were swapped for others of a different size.
     """
 
     def __init__(
-        self, name: str, base: Template | Started, shape: Shape, flags: Flags, row: Amounts
+        self,
+        name: str,
+        base: MachineTemplate | InFlightMachine,
+        req_group: RequirementGroup,
+        flags: Flags,
+        requests: Amounts,
     ) -> None:
-        """Start without pods; ``row``: what DaemonSets ask."""
+        """Start without pods; ``requests`` is the DaemonSet overhead."""
         self.name = name
         self.base = base
-        self.shape = shape
+        self.req_group = req_group
         self.flags = flags
-        self.may_be = flags
-        self.row = row
-        self.asks: list[Ask] = []
+        self.allowed_types = flags
+        self.requests = requests
+        self.pod_classes: list[EquivalenceClass] = []
         self.pods: list[Pod] = []
-        self.held: list[Held] = list(base.held)
-        self.needs: tuple[Need, ...] = ()
-        self.counted: dict[int, int] = {}
-        self.shares: dict[int, Share] = {}
-        self.where: dict[str, tuple[int, ...]] = {}
-        self.host = 0
-        self.is_gone = False
+        self.exclusive_resources: list[ExclusiveResource] = list(base.exclusive_resources)
+        self.volumes: tuple[VolumeRequirement, ...] = ()
+        self.pod_counts: dict[int, int] = {}
+        self.contributions: dict[int, Contribution] = {}
+        self.domains: dict[str, tuple[int, ...]] = {}
+        self.host_id = 0
+        self.is_removed = False
 
-    def copy(self) -> Machine:
-        """Return one that can be filled without this one noticing."""
-        found = copy(self)
-        found.asks, found.pods, found.held = list(self.asks), list(self.pods), list(self.held)
-        found.counted, found.shares = dict(self.counted), dict(self.shares)
-        found.where = dict(self.where)
-        return found
+    def copy(self) -> PackedMachine:
+        """Return a copy that can take pods independently."""
+        clone = copy(self)
+        clone.pod_classes, clone.pods, clone.exclusive_resources = (
+            list(self.pod_classes),
+            list(self.pods),
+            list(self.exclusive_resources),
+        )
+        clone.pod_counts, clone.contributions = dict(self.pod_counts), dict(self.contributions)
+        clone.domains = dict(self.domains)
+        return clone
 
     @property
-    def is_started(self) -> bool:
-        """It exists already."""
-        return isinstance(self.base, Started)
+    def is_in_flight(self) -> bool:
+        """Whether the Machine object already exists."""
+        return isinstance(self.base, InFlightMachine)
 
-    def as_opened(self, types: Types) -> Opened:
-        """Return the same in the oracle's words."""
-        opened = Opened(self.name, self.base, types.chosen(self.flags))
-        for ask, pod in zip(self.asks, self.pods, strict=True):
-            opened.put(ask.wish, self.shape.requirements, opened.types)
-            opened.pods[-1] = pod
-        return opened
+    def to_pending_machine(self, types: InstanceTypeTable) -> PendingMachine:
+        """Convert to the reference scheduler's representation."""
+        pending = PendingMachine(self.name, self.base, types.select(self.flags))
+        for pod_class, pod in zip(self.pod_classes, self.pods, strict=True):
+            pending.add_pod(pod_class.pod_info, self.req_group.requirements, pending.types)
+            pending.pods[-1] = pod
+        return pending
 
 
-class Fleet:
-    """The machines of one simulation, in the order in which they were opened.
+class NewMachines:
+    """The machines of one simulation, in the order in which they were added.
 
-    Started ones come first, and are there again after ``undo``.
+    In-flight machines come first, and remain after ``undo``.
     """
 
-    def __init__(self, types: Types, columns: int) -> None:
+    def __init__(self, types: InstanceTypeTable, columns: int) -> None:
         """Start without machines."""
         self.types = types
-        self.all: list[Machine] = []
-        self.started = 0
-        self.bound: Amounts = np.zeros((columns, 16), dtype=np.int64)
-        """By resource, of each machine: what lies together is compared faster."""
+        self.all: list[PackedMachine] = []
+        self.in_flight_count = 0
+        self.max_free: Amounts = np.zeros((columns, 16), dtype=np.int64)
+        """By resource, then machine, so that comparisons run over contiguous memory."""
         self.order: Counts = np.zeros(16, dtype=np.int64)
-        """Fewest pods first, the oldest of equals."""
-        self.shapes: Counts = np.zeros(16, dtype=np.int64)
-        self.hosts: Counts = np.zeros(16, dtype=np.int64)
-        self.bases: Counts = np.zeros(16, dtype=np.int64)
-        self.known_bases: list[Template | Started] = []
-        """What the numbers in ``bases`` stand for."""
-        self.reshaped = 0
-        """So often a machine's shape has changed."""
-        self.changes: Counter[str] = Counter()
-        """So often it has changed, by label, where a machine may lie."""
-        self.times = 0
-        """So often machines have been taken away, or put back as they were."""
-        self._base_numbers: dict[int, int] = {}
-        self._tables: dict[str, tuple[Domains, Flags]] = {}
+        """Sort keys: fewest pods first, then oldest."""
+        self.req_group_ids: Counts = np.zeros(16, dtype=np.int64)
+        self.host_ids: Counts = np.zeros(16, dtype=np.int64)
+        self.base_ids: Counts = np.zeros(16, dtype=np.int64)
+        self.bases: list[MachineTemplate | InFlightMachine] = []
+        """Indexed by ``base_ids``."""
+        self.requirement_changes = 0
+        """How often any machine's requirement group has changed."""
+        self.domain_changes: Counter[str] = Counter()
+        """By label, how often any machine's possible domains have changed."""
+        self.generation = 0
+        """Incremented when machines are removed or restored."""
+        self._id_by_base: dict[int, int] = {}
+        self._tables: dict[str, tuple[TopologyDomains, Flags]] = {}
         self._bits: dict[str, Counts] = {}
-        self._before: dict[int, Machine] = {}
+        self._saved: dict[int, PackedMachine] = {}
 
     def __len__(self) -> int:
-        """How many there are."""
+        """Return the number of machines."""
         return len(self.all)
 
     @property
-    def new(self) -> int:
-        """How many of them do not exist yet."""
-        return len(self.all) - self.started
+    def new_count(self) -> int:
+        """The number of machines that are not in flight."""
+        return len(self.all) - self.in_flight_count
 
-    def open(self, machine: Machine) -> int:
-        """Take one in; return its row."""
-        at = len(self.all)
+    def add(self, machine: PackedMachine) -> int:
+        """Add a machine and return its index."""
+        index = len(self.all)
         self.all.append(machine)
-        self.started += machine.is_started
-        if at >= len(self.order):
+        self.in_flight_count += machine.is_in_flight
+        if index >= len(self.order):
             self._grow()
-        self.hosts[at] = machine.host
-        self.bases[at] = self.base_of(machine)
-        self.refresh(at)
-        return at
+        self.host_ids[index] = machine.host_id
+        self.base_ids[index] = self.get_base_id(machine)
+        self.refresh(index)
+        return index
 
-    def own(self, at: int) -> Machine:
-        """Return a machine that may be changed until ``undo``."""
-        machine = self.all[at]
-        if at < self.started and at not in self._before:
-            self._before[at] = machine
-            machine = self.all[at] = machine.copy()
+    def get_mutable(self, index: int) -> PackedMachine:
+        """Return a machine to modify; an in-flight one is copied, for ``undo``."""
+        machine = self.all[index]
+        if index < self.in_flight_count and index not in self._saved:
+            self._saved[index] = machine
+            machine = self.all[index] = machine.copy()
         return machine
 
-    def take_away(self, names: Collection[str]) -> None:
-        """Simulate without these started machines, until ``undo``."""
-        for at in range(self.started if names else 0):
-            if self.all[at].name in names:
-                machine = self.own(at)
-                machine.is_gone = True
-                self.times += 1
+    def remove(self, names: Collection[str]) -> None:
+        """Remove these in-flight machines until ``undo``."""
+        for index in range(self.in_flight_count if names else 0):
+            if self.all[index].name in names:
+                machine = self.get_mutable(index)
+                machine.is_removed = True
+                self.generation += 1
                 machine.flags = np.zeros_like(machine.flags)
-                self.refresh(at)
+                self.refresh(index)
 
     @property
-    def gone(self) -> list[int]:
-        """The rows of the machines that are not there in this simulation."""
-        return [at for at in self._before if self.all[at].is_gone]
+    def removed(self) -> list[int]:
+        """The indices of the machines removed in this simulation."""
+        return [index for index in self._saved if self.all[index].is_removed]
 
-    def changed(self) -> list[tuple[Machine, Machine | None]]:
-        """Return the machines that are not as at first, with what they were; None if new."""
-        found: list[tuple[Machine, Machine | None]] = []
-        found += [(self.all[at], before) for at, before in self._before.items()]
-        found += [(machine, None) for machine in self.all[self.started :]]
-        return found
+    def changed(self) -> list[tuple[PackedMachine, PackedMachine | None]]:
+        """Return each changed machine with its original, or None if it is new."""
+        pairs: list[tuple[PackedMachine, PackedMachine | None]] = []
+        pairs += [(self.all[index], before) for index, before in self._saved.items()]
+        pairs += [(machine, None) for machine in self.all[self.in_flight_count :]]
+        return pairs
 
     def undo(self) -> None:
-        """Be as before the simulation: only started machines are there, as at first."""
-        self.times += bool(self.new or self._before)
-        del self.all[self.started :]
-        for at, machine in self._before.items():
-            self.all[at] = machine
-            machine.where.clear()
-            self.refresh(at)
-        self._before = {}
+        """Drop the new machines and restore the in-flight ones."""
+        self.generation += bool(self.new_count or self._saved)
+        del self.all[self.in_flight_count :]
+        for index, machine in self._saved.items():
+            self.all[index] = machine
+            machine.domains.clear()
+            self.refresh(index)
+        self._saved = {}
 
-    def base_of(self, machine: Machine) -> int:
-        """Return the number of what it began as."""
+    def get_base_id(self, machine: PackedMachine) -> int:
+        """Return the id of the machine's template or in-flight machine."""
         key = id(machine.base)
-        if key not in self._base_numbers:
-            self._base_numbers[key] = len(self.known_bases)
-            self.known_bases.append(machine.base)
-        return self._base_numbers[key]
+        if key not in self._id_by_base:
+            self._id_by_base[key] = len(self.bases)
+            self.bases.append(machine.base)
+        return self._id_by_base[key]
 
     def _grow(self) -> None:
-        more = len(self.order)
-        self.bound = np.pad(self.bound, ((0, 0), (0, more)))
-        self.order = np.pad(self.order, (0, more))
-        self.shapes = np.pad(self.shapes, (0, more))
-        self.hosts = np.pad(self.hosts, (0, more))
-        self.bases = np.pad(self.bases, (0, more))
+        padding = len(self.order)
+        self.max_free = np.pad(self.max_free, ((0, 0), (0, padding)))
+        self.order = np.pad(self.order, (0, padding))
+        self.req_group_ids = np.pad(self.req_group_ids, (0, padding))
+        self.host_ids = np.pad(self.host_ids, (0, padding))
+        self.base_ids = np.pad(self.base_ids, (0, padding))
         for key, (domains, table) in self._tables.items():
-            self._tables[key] = (domains, np.pad(table, ((0, more), (0, 0))))
-            self._bits[key] = np.pad(self._bits[key], (0, more))
+            self._tables[key] = (domains, np.pad(table, ((0, padding), (0, 0))))
+            self._bits[key] = np.pad(self._bits[key], (0, padding))
 
-    def refresh(self, at: int) -> list[str]:
-        """Work out a row anew, after its machine has changed; return the labels that have."""
-        machine = self.all[at]
-        self.bound[:, at] = self.types.largest(machine.flags) - machine.row
+    def refresh(self, index: int) -> list[str]:
+        """Recompute a machine's array entries; return the labels whose domains changed."""
+        machine = self.all[index]
+        self.max_free[:, index] = self.types.max_allocatable(machine.flags) - machine.requests
         changed = []
-        self.order[at] = len(machine.pods) * _NUMBERS + at
-        if self.shapes[at] != machine.shape.number:
-            self.shapes[at] = machine.shape.number
-            self.reshaped += 1
+        self.order[index] = len(machine.pods) * _POD_COUNT_FACTOR + index
+        if self.req_group_ids[index] != machine.req_group.number:
+            self.req_group_ids[index] = machine.req_group.number
+            self.requirement_changes += 1
         for key, (domains, table) in self._tables.items():
-            found = machine.shape.domains(domains, machine.flags)
-            if machine.where.get(key) == found:
+            domain_ids = machine.req_group.domains(domains, machine.flags)
+            if machine.domains.get(key) == domain_ids:
                 continue
-            machine.where[key] = found
+            machine.domains[key] = domain_ids
             changed.append(key)
-            self.changes[key] += 1
-            if table.shape[1] < domains.room:
-                table = np.pad(table, ((0, 0), (0, domains.room - table.shape[1])))  # noqa: PLW2901
+            self.domain_changes[key] += 1
+            if table.shape[1] < domains.capacity:
+                table = np.pad(table, ((0, 0), (0, domains.capacity - table.shape[1])))  # noqa: PLW2901
                 self._tables[key] = (domains, table)
-            table[at] = False
-            table[at, list(found)] = True
-            self._bits[key][at] = bits_of(found)
+            table[index] = False
+            table[index, list(domain_ids)] = True
+            self._bits[key][index] = to_bitset(domain_ids)
         return changed
 
-    def domains(self, key: str) -> Domains:
-        """Return the domains of a label that machines are looked at by."""
+    def domains(self, key: str) -> TopologyDomains:
+        """Return the domains of a tracked label."""
         return self._tables[key][0]
 
-    def where(self, domains: Domains) -> Flags:
-        """Return machines by domains: in which each may still lie."""
-        found = self._tables.get(domains.key)
-        if found is None:
-            table = np.zeros((len(self.order), domains.room), dtype=bool)
+    def domain_table(self, domains: TopologyDomains) -> Flags:
+        """Return the table of machines by possible domains, and track this label from now on."""
+        entry = self._tables.get(domains.key)
+        if entry is None:
+            table = np.zeros((len(self.order), domains.capacity), dtype=bool)
             self._tables[domains.key] = (domains, table)
             self._bits[domains.key] = np.zeros(len(self.order), dtype=np.int64)
-            for at in range(len(self.all)):
-                self.refresh(at)
-            found = self._tables[domains.key]
-        return found[1][: len(self.all)]
+            for index in range(len(self.all)):
+                self.refresh(index)
+            entry = self._tables[domains.key]
+        return entry[1][: len(self.all)]
 
-    def may_lie(self, domains: Domains, allowed: Flags, *, or_nowhere: bool) -> Flags:
-        """Return which machines may lie in an allowed domain; or, if that will do, in none."""
-        where = self.where(domains)
-        if domains.room > BITS:
-            found: Flags = np.any(where & allowed[: where.shape[1]], axis=1)
-            return found | ~np.any(where, axis=1) if or_nowhere else found
+    def match_domains(
+        self, domains: TopologyDomains, allowed: Flags, *, or_unlabeled: bool
+    ) -> Flags:
+        """Return which machines can be in an allowed domain or, with ``or_unlabeled``, in none."""
+        table = self.domain_table(domains)
+        if domains.capacity > MAX_BITSET_DOMAINS:
+            mask: Flags = np.any(table & allowed[: table.shape[1]], axis=1)
+            return mask | ~np.any(table, axis=1) if or_unlabeled else mask
         bits = self._bits[domains.key][: len(self.all)]
-        wanted = int.from_bytes(np.packbits(allowed, bitorder="little").tobytes(), "little")
-        flags: Flags = (bits & wanted) != 0
-        return flags | (bits == 0) if or_nowhere else flags
+        allowed_bits = int.from_bytes(np.packbits(allowed, bitorder="little").tobytes(), "little")
+        flags: Flags = (bits & allowed_bits) != 0
+        return flags | (bits == 0) if or_unlabeled else flags
 
-    def has_room(self, ask: Ask) -> Flags:
-        """Return which machines may have room; never false where one has."""
-        count, found = len(self.all), None
-        for column, amount in ask.asked:
-            enough: Flags = self.bound[column, :count] >= amount
-            found = enough if found is None else np.logical_and(found, enough, out=found)
-        return np.ones(count, dtype=bool) if found is None else found
+    def may_fit(self, pod_class: EquivalenceClass) -> Flags:
+        """Return which machines may have capacity; there are no false negatives."""
+        count, mask = len(self.all), None
+        for column, amount in pod_class.nonzero_requests:
+            enough: Flags = self.max_free[column, :count] >= amount
+            mask = enough if mask is None else np.logical_and(mask, enough, out=mask)
+        return np.ones(count, dtype=bool) if mask is None else mask
 
     def emptiest_first(self, flags: Flags) -> Iterator[int]:
-        """Yield the rows of these machines, those with fewest pods first, the oldest of equals."""
-        order = np.where(flags, self.order[: len(self.all)], _NONE)
+        """Yield the indices of the flagged machines, fewest pods first, then oldest."""
+        order = np.where(flags, self.order[: len(self.all)], _EXCLUDED)
         while True:
-            at = int(order.argmin())
-            if order[at] == _NONE:
+            index = int(order.argmin())
+            if order[index] == _EXCLUDED:
                 return
-            yield at
-            order[at] = _NONE
+            yield index
+            order[index] = _EXCLUDED

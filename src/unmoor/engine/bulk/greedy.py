@@ -1,11 +1,4 @@
-"""Where do these pods go? The oracle's answer, found for whole clusters.
-
-The same queue, the same order of places, the same narrowing of machines. What is saved is asking
-the same thing twice: equal pods ask as one class, nodes are refused in bulk, and a class that found
-no place is not tried again until a machine was opened or a count that matters has changed.
-
-Must not: know a rule that the oracle does not know.
-"""
+"""The bin packer."""
 
 from __future__ import annotations
 
@@ -16,389 +9,462 @@ import numpy as np
 
 from unmoor.engine import judge, oracle
 from unmoor.engine.bulk import improve
-from unmoor.engine.bulk.answers import answer
-from unmoor.engine.bulk.counting import Counting
-from unmoor.engine.bulk.crowd import Ask, Crowd, columns_of
-from unmoor.engine.bulk.finding import NONE, Finder
-from unmoor.engine.bulk.fitting import Fitting
-from unmoor.engine.bulk.fleet import Fleet, Machine
-from unmoor.engine.bulk.ground import Ground
-from unmoor.engine.bulk.layout import Layout
-from unmoor.engine.bulk.numbering import Verdicts, first_rows
-from unmoor.engine.bulk.prices import Prices
-from unmoor.engine.bulk.shapes import Amounts, Flags, Market, Shape, Shapes, amounts
-from unmoor.engine.bulk.spreading import Spreading
-from unmoor.engine.company import watched_by
-from unmoor.engine.plan import Plan, name_of
-from unmoor.engine.refusal import Refusal
-from unmoor.engine.scene import Scene, Started, Template
-from unmoor.engine.selection import Term
-from unmoor.engine.sites import Tenants
-from unmoor.engine.turns import in_turn
-from unmoor.engine.volumes import claims_of, count_by_driver
-from unmoor.engine.wish import levels_of
+from unmoor.engine.bulk.answers import build_result
+from unmoor.engine.bulk.counting import TopologyTracker
+from unmoor.engine.bulk.crowd import EquivalenceClass, EquivalenceClasses, collect_resource_names
+from unmoor.engine.bulk.finding import NO_NODE, FirstFit
+from unmoor.engine.bulk.fitting import MachineFitter
+from unmoor.engine.bulk.fleet import NewMachines, PackedMachine
+from unmoor.engine.bulk.ground import ExistingNodes
+from unmoor.engine.bulk.layout import TopologyFilter
+from unmoor.engine.bulk.numbering import MemoizedPredicate, index_by_name
+from unmoor.engine.bulk.prices import PriceIndex
+from unmoor.engine.bulk.shapes import (
+    Amounts,
+    Flags,
+    InstanceTypeCache,
+    RequirementGroup,
+    RequirementGroups,
+    to_array,
+)
+from unmoor.engine.bulk.spreading import ApproximateScorer
+from unmoor.engine.company import collect_watched_terms
+from unmoor.engine.plan import SchedulingResult, placeholder_name
+from unmoor.engine.refusal import FilterFailure
+from unmoor.engine.scene import ClusterState, InFlightMachine, MachineTemplate
+from unmoor.engine.selection import AffinityTerm
+from unmoor.engine.sites import PodUsageCache
+from unmoor.engine.turns import nominated_pods_in_order
+from unmoor.engine.volumes import count_by_driver, get_claim_names
+from unmoor.engine.wish import max_relaxation
 from unmoor.model import names, resources
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 
-Potential = tuple[tuple[str, tuple[int, ...]], ...]
-"""Where machines may yet be opened: labels, and domains of each, sorted."""
+PotentialDomainIds = tuple[tuple[str, tuple[int, ...]], ...]
+"""By label, the sorted domains in which new machines could be launched."""
 
 
 def solve(
-    scene: Scene,
+    state: ClusterState,
     pods: Iterable[Pod],
     *,
-    is_improved: bool = False,
-    market: Market | None = None,
-    tenants: Tenants | None = None,
-) -> Plan:
-    """Place ``pods`` as the oracle does. Never raises for what a pod says.
+    optimize: bool = False,
+    type_cache: InstanceTypeCache | None = None,
+    usage_cache: PodUsageCache | None = None,
+) -> SchedulingResult:
+    """Place ``pods`` as the reference scheduler does. Never raises for an invalid pod.
 
-    ``is_improved``: let the machines become cheaper where that is in nobody's way (``improve``).
+    With ``optimize``, the cost optimizer runs afterwards.
     """
-    asked = list(pods)
-    greedy = Greedy(scene, asked, market, tenants)
-    greedy.begin(asked)
-    greedy.run()
-    prices = Prices(greedy.types)
-    if is_improved:
-        greedy.placements = improve.improved(greedy.fleet, prices, greedy.placements)
-    return answer(greedy, prices)
+    pending = list(pods)
+    packer = BinPacker(state, pending, type_cache, usage_cache)
+    packer.begin(pending)
+    packer.run()
+    prices = PriceIndex(packer.types)
+    if optimize:
+        packer.placements = improve.optimize_costs(packer.machines, prices, packer.placements)
+    return build_result(packer, prices)
 
 
-class Greedy:
-    """One simulation."""
+class BinPacker:
+    """Runs one simulation at a time on a cluster state."""
 
     def __init__(
         self,
-        scene: Scene,
+        state: ClusterState,
         pods: list[Pod],
-        market: Market | None = None,
-        tenants: Tenants | None = None,
+        type_cache: InstanceTypeCache | None = None,
+        usage_cache: PodUsageCache | None = None,
     ) -> None:
-        """Turn the scene into rows. ``pods``: whom it may be asked about, those on nodes aside."""
-        self.scene = scene
-        known = self.tenants = tenants or Tenants()
-        occupancies = [*map(known.on, scene.places)]
-        self.columns = columns_of(scene, pods, known.requests)
-        self.has_soft_taints = scene.has_soft_taints
-        self.crowd = Crowd(scene.view, self.columns, known, has_soft_taints=self.has_soft_taints)
-        self.ground = Ground(occupancies, self.columns, self.crowd, known)
-        bases: list[Template | Started] = [*scene.templates, *scene.started]
-        self.types = (market or Market()).types(bases, self.columns)
-        self.shapes = Shapes(self.types)
-        self.fleet = Fleet(self.types, len(self.columns))
-        self.counting = Counting(self.ground, self.shapes, self.fleet)
-        self.fitting = Fitting(self.shapes, self.counting)
-        self.finder = Finder(self.ground, self.counting)
-        self.templates = [one for one in scene.templates if one.machines_max != 0]
+        """Convert the state to arrays. ``pods`` are the unbound pods that may be scheduled."""
+        self.state = state
+        usage = self.usage_cache = usage_cache or PodUsageCache()
+        node_usages = [*map(usage.for_node, state.nodes)]
+        self.columns = collect_resource_names(state, pods, usage.requests)
+        self.has_soft_taints = state.has_soft_taints
+        self.classes = EquivalenceClasses(
+            state.view, self.columns, usage, has_soft_taints=self.has_soft_taints
+        )
+        self.existing = ExistingNodes(node_usages, self.columns, self.classes, usage)
+        bases: list[MachineTemplate | InFlightMachine] = [*state.templates, *state.in_flight]
+        self.types = (type_cache or InstanceTypeCache()).get_table(bases, self.columns)
+        self.req_groups = RequirementGroups(self.types)
+        self.machines = NewMachines(self.types, len(self.columns))
+        self.tracker = TopologyTracker(self.existing, self.req_groups, self.machines)
+        self.fitter = MachineFitter(self.req_groups, self.tracker)
+        self.first_fit = FirstFit(self.existing, self.tracker)
+        self.templates = [template for template in state.templates if template.max_machines != 0]
         self.flags = {id(base): self.types.flags(base.types) for base in bases}
-        self.daemons = {id(base): amounts([base.daemons], self.columns)[0] for base in bases}
-        self._layouts: dict[Hashable, tuple[int, Layout]] = {}
-        self._potentials: dict[int, Potential] = {}
-        self._suited: dict[int, Verdicts] = {}
+        self.daemon_overhead = {
+            id(base): to_array([base.daemon_overhead], self.columns)[0] for base in bases
+        }
+        self._filters_by_profile: dict[Hashable, tuple[int, TopologyFilter]] = {}
+        self._potential_domains: dict[int, PotentialDomainIds] = {}
+        self._compatibility: dict[int, MemoizedPredicate] = {}
         self._capacity: dict[str, Amounts] = {}
-        self._own: dict[int, tuple[Refusal, ...]] = {}
-        self._spread_among: dict[int, tuple[tuple[Hashable, Term], ...]] = {}
-        for one in scene.started:
-            self.fleet.open(self._next(one, one.name))
+        self._pod_failures: dict[int, tuple[FilterFailure, ...]] = {}
+        self._spread_terms: dict[int, tuple[tuple[Hashable, AffinityTerm], ...]] = {}
+        for machine in state.in_flight:
+            self.machines.add(self._new_machine(machine, machine.name))
 
     def begin(
-        self, pods: Iterable[Pod], gone: Collection[str] = (), spreading: Spreading | None = None
+        self,
+        pods: Iterable[Pod],
+        removed: Collection[str] = (),
+        scorer: ApproximateScorer | None = None,
     ) -> None:
-        """``gone``: started machines that are not there; ``spreading``: who chooses a node."""
-        self.spreading = spreading
-        self.fleet.take_away(gone)
-        self.refused: dict[Key, tuple[Refusal, ...]] = {}
-        asked = self._sorted(pods)
-        self.queue = deque((pod, 0) for pod, _ in asked)
-        self.watched = self._watched(ask for _, ask in asked)
-        self.counting.begin(self.watched)
-        self.remaining = {one.provisioner: dict(one.remaining) for one in self.templates}
-        self._made: Counter[str] = Counter()
-        self._labelled = 0
-        self.attempts: list[tuple[Ask, int]] = []
+        """Start a simulation without the ``removed`` in-flight machines; ``scorer`` picks nodes."""
+        self.scorer = scorer
+        self.machines.remove(removed)
+        self.invalid: dict[Key, tuple[FilterFailure, ...]] = {}
+        ordered = self._sort_valid(pods)
+        self.queue = deque((pod, 0) for pod, _ in ordered)
+        self.watched = self._collect_watched(pod_class for _, pod_class in ordered)
+        self.tracker.begin(self.watched)
+        self.remaining = {
+            template.provisioner: dict(template.remaining) for template in self.templates
+        }
+        self._machine_counts: Counter[str] = Counter()
+        self._label_additions = 0
+        self.attempts: list[tuple[EquivalenceClass, int]] = []
         self.placements: dict[Key, str] = {}
-        self.given_up: dict[Key, tuple[str, ...]] = {}
-        self._now: dict[int, tuple[int, Layout]] = {}
-        self._wide: dict[int, tuple[Layout, Layout]] = {}
+        self.relaxed: dict[Key, tuple[str, ...]] = {}
+        self._active_filters: dict[int, tuple[int, TopologyFilter]] = {}
+        self._machine_filters: dict[int, tuple[TopologyFilter, TopologyFilter]] = {}
 
     def undo(self) -> None:
-        """Be as before the simulation began: nobody is placed."""
-        self.counting.undo()
-        self.finder.undo()
-        self.fleet.undo()
-        self.ground.undo()
+        """Restore the state from before the simulation."""
+        self.tracker.undo()
+        self.first_fit.undo()
+        self.machines.undo()
+        self.existing.undo()
 
     def run(self) -> None:
-        """Run the queue down; who is left in it has no place."""
-        if self.scene.promised:
-            self._keep_promises()
+        """Process the queue; the pods left in it are unschedulable."""
+        if self.state.nominations:
+            self._place_nominated()
         queue, failed = self.queue, 0
-        stuck: dict[int, tuple[int, int, int]] = {}
+        failed_at: dict[int, tuple[int, int, int]] = {}
         while queue and failed < len(queue):
-            pod, level = queue.popleft()
-            ask = self.crowd.ask(pod, level)
-            known = stuck.get(ask.number)
-            is_stuck = known is not None and known == self._stamp(ask)
-            if not is_stuck and self._place(ask, pod):
+            pod, relaxation = queue.popleft()
+            pod_class = self.classes.get(pod, relaxation)
+            last_key = failed_at.get(pod_class.number)
+            is_unchanged = last_key is not None and last_key == self._retry_key(pod_class)
+            if not is_unchanged and self._place(pod_class, pod):
                 failed = 0
                 continue
-            stuck[ask.number] = self._stamp(ask)
-            if level < levels_of(pod, has_soft_taints=self.has_soft_taints):
-                queue.append((pod, level + 1))
+            failed_at[pod_class.number] = self._retry_key(pod_class)
+            if relaxation < max_relaxation(pod, has_soft_taints=self.has_soft_taints):
+                queue.append((pod, relaxation + 1))
                 failed = 0
             else:
-                queue.append((pod, level))
+                queue.append((pod, relaxation))
                 failed += 1
 
-    def _keep_promises(self) -> None:
-        """Put where they were promised to go all who may; one may make way for another."""
-        promised = self.scene.promised
-        rows = first_rows(place.name for place in self.ground.places)
-        started = first_rows(machine.name for machine in self.fleet.all)
+    def _place_nominated(self) -> None:
+        """Place nominated pods where they still fit, in rounds: one pod may unblock another."""
+        nominations = self.state.nominations
+        node_indices = index_by_name(state_node.name for state_node in self.existing.state_nodes)
+        machine_indices = index_by_name(machine.name for machine in self.machines.all)
         pods = {pod.key: pod for pod, _ in self.queue}
-        waiting = [pods[key] for key in in_turn(pods, promised)]
-        for _ in range(oracle.ROUNDS_KEPT_MAX):
-            places = ((pod, promised[pod.key]) for pod in waiting)
+        waiting = [pods[key] for key in nominated_pods_in_order(pods, nominations)]
+        for _ in range(oracle.MAX_NOMINATION_ROUNDS):
+            targets = ((pod, nominations[pod.key]) for pod in waiting)
             waiting = [
                 pod
-                for pod, name in places
-                if not self._is_kept(pod, rows.get(name), started.get(name))
+                for pod, name in targets
+                if not self._try_nomination(pod, node_indices.get(name), machine_indices.get(name))
             ]
-        self.queue = deque(one for one in self.queue if one[0].key not in self.placements)
+        self.queue = deque(entry for entry in self.queue if entry[0].key not in self.placements)
 
-    def _is_kept(self, pod: Pod, row: int | None, started: int | None) -> bool:
-        """Put it there at the least cost to what it prefers. A row comes before a machine."""
-        if row is None and started is None:
+    def _try_nomination(self, pod: Pod, node_index: int | None, machine_index: int | None) -> bool:
+        """Place the pod on its nominee with the least relaxation. A node wins over a machine."""
+        if node_index is None and machine_index is None:
             return False
-        for level in range(levels_of(pod, has_soft_taints=self.has_soft_taints) + 1):
-            ask = self.crowd.ask(pod, level)
-            if ask.is_too_large or self._is_taken(ask):
+        for relaxation in range(max_relaxation(pod, has_soft_taints=self.has_soft_taints) + 1):
+            pod_class = self.classes.get(pod, relaxation)
+            if pod_class.is_too_large or self._is_claim_in_use(pod_class):
                 continue
-            layout = self.layout(ask)
-            if row is not None:
-                if self.finder.takes(row, ask, layout):
-                    return self._stand(row, ask, pod)
-            elif started is not None and self._fill(started, ask, pod, self._watching(ask, layout)):
+            topology = self.get_topology(pod_class)
+            if node_index is not None:
+                if self.first_fit.fits(node_index, pod_class, topology):
+                    return self._add_to_node(node_index, pod_class, pod)
+            elif machine_index is not None and self._try_machine(
+                machine_index, pod_class, pod, self._with_watched(pod_class, topology)
+            ):
                 return True
         return False
 
-    def _sorted(self, pods: Iterable[Pod]) -> list[tuple[Pod, Ask]]:
-        """Those that may run at all, the largest first."""
-        found = []
-        order_of = self.spreading.order_of if self.spreading else oracle.order_of
+    def _sort_valid(self, pods: Iterable[Pod]) -> list[tuple[Pod, EquivalenceClass]]:
+        """Return the valid pods, largest first, and record the invalid ones."""
+        entries = []
+        sort_key = self.scorer.queue_key if self.scorer else oracle.queue_key
         for pod in pods:
-            ask = self.crowd.ask(pod, 0)
-            if (own := self._own.get(ask.number)) is None:
-                own = self._own[ask.number] = judge.own_refusals(ask.wish)
-            if own:
-                self.refused[pod.key] = own
+            pod_class = self.classes.get(pod, 0)
+            if (failures := self._pod_failures.get(pod_class.number)) is None:
+                failures = self._pod_failures[pod_class.number] = judge.prefilter_pod(
+                    pod_class.pod_info
+                )
+            if failures:
+                self.invalid[pod.key] = failures
             else:
-                found.append((order_of(pod, ask.wish), pod, ask))
-        return [(pod, ask) for _, pod, ask in sorted(found, key=lambda one: one[0])]
+                entries.append((sort_key(pod, pod_class.pod_info), pod, pod_class))
+        return [
+            (pod, pod_class) for _, pod, pod_class in sorted(entries, key=lambda entry: entry[0])
+        ]
 
-    def _watched(self, asks: Iterable[Ask]) -> tuple[Term, ...]:
-        """As ``company.watched_by``, each role being asked once."""
-        found: dict[Hashable, Term] = {}
-        for ask in asks:
-            if (terms := self._spread_among.get(ask.role)) is None:
-                terms = tuple((one.content, one) for one in watched_by((ask.wish,)))
-                self._spread_among[ask.role] = terms
+    def _collect_watched(self, pod_classes: Iterable[EquivalenceClass]) -> tuple[AffinityTerm, ...]:
+        """Equivalent to ``collect_watched_terms``, evaluated once per profile."""
+        by_content: dict[Hashable, AffinityTerm] = {}
+        for pod_class in pod_classes:
+            if (terms := self._spread_terms.get(pod_class.profile_id)) is None:
+                terms = tuple(
+                    (term.content, term) for term in collect_watched_terms((pod_class.pod_info,))
+                )
+                self._spread_terms[pod_class.profile_id] = terms
             for content, term in terms:
-                found.setdefault(content, term)
-        return tuple(found.values())
+                by_content.setdefault(content, term)
+        return tuple(by_content.values())
 
-    def _stamp(self, ask: Ask) -> tuple[int, int, int]:
-        """While this stays, a class that found no place finds none."""
-        return (len(self.fleet) + self._labelled, self.counting.holders, self.layout(ask).version)
-
-    def layout(self, ask: Ask) -> Layout:
-        """Return what others have to say to a class, kept up to date from now on."""
-        known = self._now.get(ask.number)
-        if known is None or known[0] != self.counting.holders:
-            self.counting.meet(ask.person)
-            holders = self.counting.holders
-            potential = self._potentials.get(ask.number)
-            if potential is None:
-                potential = self._potentials[ask.number] = self._potential(ask)
-            role = (ask.role, potential)
-            kept = self._layouts.get(role)
-            if kept is None or kept[0] != holders:
-                layout = self.counting.layout(ask, dict(potential))
-                kept = self._layouts[role] = (holders, layout)
-            self.counting.follow(kept[1])
-            known = self._now[ask.number] = (holders, kept[1])
-        return known[1]
-
-    def _watching(self, ask: Ask, layout: Layout) -> Layout:
-        """What machines to come are asked with: they are narrowed down for who is watched."""
-        known = self._wide.get(id(layout))
-        if known is None or known[0] is not layout:
-            watched = self.counting.watched(ask)
-            wide = self.counting.with_watched(layout, watched) if watched else layout
-            self.counting.follow(wide)
-            known = self._wide[id(layout)] = (layout, wide)
-        return known[1]
-
-    def _potential(self, ask: Ask) -> Potential:
-        """Where a machine for this class may yet be opened, by the keys that it is spread over."""
-        keys = sorted({spread.key for spread in ask.wish.spreads})
-        found: dict[str, set[int]] = {}
-        for shape, flags in self.openings(ask) if keys else ():
-            for key in keys:
-                found.setdefault(key, set()).update(self.fitting.values(key, shape, flags))
-        return tuple((key, tuple(sorted(numbers))) for key, numbers in sorted(found.items()))
-
-    def openings(self, ask: Ask) -> Iterator[tuple[Shape, Flags]]:
-        """Yield what a machine for this class may be opened as, whatever the limits leave."""
-        for template in () if ask.is_too_large else self.templates:
-            base = self.shapes.of(template.requirements)
-            row = self.daemons[id(template)] + ask.row
-            for way in ask.wish.musts if self.fitting.may_be_on(ask, template) else ():
-                shape = self.shapes.with_way(base, self.shapes.way(way), way)
-                if shape is not None:
-                    flags = self.flags[id(template)] & shape.types & self.types.have_room(row)
-                    if flags.any():
-                        yield shape, flags
-
-    def _place(self, ask: Ask, pod: Pod) -> bool:
-        if ask.is_too_large or self._is_taken(ask):
-            self.attempts.append((ask, NONE))
-            return False
-        layout = self.layout(ask)
-        if self._place_standing(ask, pod, layout):
-            return True
-        layout = self._watching(ask, layout)
-        return self._place_opened(ask, pod, layout) or self._place_new(ask, pod, layout)
-
-    def _is_taken(self, ask: Ask) -> bool:
-        """A claim that is for one pod only may have one already, wherever that pod is."""
-        if not ask.wish.needs:
-            return False
-        wanted = [need.claim for need in ask.wish.needs if need.is_exclusive]
-        namespace = ask.wish.pod.namespace
-        return any(
-            self.ground.is_claimed(namespace, claim)
-            or any(
-                pod.namespace == namespace and claim in claims_of(pod)
-                for machine in self.fleet.all
-                for pod in machine.pods
-            )
-            for claim in wanted
+    def _retry_key(self, pod_class: EquivalenceClass) -> tuple[int, int, int]:
+        """A class that did not fit cannot fit until this value changes."""
+        return (
+            len(self.machines) + self._label_additions,
+            self.tracker.anti_affinity_count,
+            self.get_topology(pod_class).version,
         )
 
-    def _place_standing(self, ask: Ask, pod: Pod, layout: Layout) -> bool:
-        if self.spreading is not None:
-            at = self.spreading.choose(ask, pod, layout)
+    def get_topology(self, pod_class: EquivalenceClass) -> TopologyFilter:
+        """Return the class's topology filter, whose counts are kept current from now on."""
+        active = self._active_filters.get(pod_class.number)
+        if active is None or active[0] != self.tracker.anti_affinity_count:
+            self.tracker.register(pod_class.signature)
+            term_count = self.tracker.anti_affinity_count
+            potential = self._potential_domains.get(pod_class.number)
+            if potential is None:
+                potential = self._potential_domains[pod_class.number] = (
+                    self._find_potential_domains(pod_class)
+                )
+            cache_key = (pod_class.profile_id, potential)
+            cached = self._filters_by_profile.get(cache_key)
+            if cached is None or cached[0] != term_count:
+                topology = self.tracker.build_filter(pod_class, dict(potential))
+                cached = self._filters_by_profile[cache_key] = (term_count, topology)
+            self.tracker.activate(cached[1])
+            active = self._active_filters[pod_class.number] = (term_count, cached[1])
+        return active[1]
+
+    def _with_watched(
+        self, pod_class: EquivalenceClass, topology: TopologyFilter
+    ) -> TopologyFilter:
+        """Add the watched terms, for which pending machines are pinned to a domain."""
+        cached = self._machine_filters.get(id(topology))
+        if cached is None or cached[0] is not topology:
+            watched = self.tracker.get_watched_terms(pod_class)
+            extended = self.tracker.with_watched(topology, watched) if watched else topology
+            self.tracker.activate(extended)
+            cached = self._machine_filters[id(topology)] = (topology, extended)
+        return cached[1]
+
+    def _find_potential_domains(self, pod_class: EquivalenceClass) -> PotentialDomainIds:
+        """Return the domains where a machine for this class could be launched, by spread key."""
+        keys = sorted({spread.key for spread in pod_class.pod_info.spreads})
+        by_key: dict[str, set[int]] = {}
+        for req_group, flags in self.launch_options(pod_class) if keys else ():
+            for key in keys:
+                by_key.setdefault(key, set()).update(
+                    self.fitter.possible_domains(key, req_group, flags)
+                )
+        return tuple((key, tuple(sorted(numbers))) for key, numbers in sorted(by_key.items()))
+
+    def launch_options(
+        self, pod_class: EquivalenceClass
+    ) -> Iterator[tuple[RequirementGroup, Flags]]:
+        """Yield the requirements and types of each possible new machine, ignoring limits."""
+        for template in () if pod_class.is_too_large else self.templates:
+            base = self.req_groups.intern(template.requirements)
+            requests = self.daemon_overhead[id(template)] + pod_class.requests
+            for alternative in (
+                pod_class.pod_info.strict_alternatives
+                if self.fitter.passes_base_filters(pod_class, template)
+                else ()
+            ):
+                req_group = self.req_groups.intersect(
+                    base, self.req_groups.intern_alternative(alternative), alternative
+                )
+                if req_group is not None:
+                    flags = self.flags[id(template)] & req_group.types & self.types.fit(requests)
+                    if flags.any():
+                        yield req_group, flags
+
+    def _place(self, pod_class: EquivalenceClass, pod: Pod) -> bool:
+        if pod_class.is_too_large or self._is_claim_in_use(pod_class):
+            self.attempts.append((pod_class, NO_NODE))
+            return False
+        topology = self.get_topology(pod_class)
+        if self._place_on_existing(pod_class, pod, topology):
+            return True
+        topology = self._with_watched(pod_class, topology)
+        return self._place_on_pending(pod_class, pod, topology) or self._place_on_new(
+            pod_class, pod, topology
+        )
+
+    def _is_claim_in_use(self, pod_class: EquivalenceClass) -> bool:
+        """Check whether any pod already uses one of the class's ReadWriteOncePod claims."""
+        if not pod_class.pod_info.volumes:
+            return False
+        claims = [need.claim for need in pod_class.pod_info.volumes if need.is_exclusive]
+        namespace = pod_class.pod_info.pod.namespace
+        return any(
+            self.existing.is_claimed(namespace, claim)
+            or any(
+                pod.namespace == namespace and claim in get_claim_names(pod)
+                for machine in self.machines.all
+                for pod in machine.pods
+            )
+            for claim in claims
+        )
+
+    def _place_on_existing(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        if self.scorer is not None:
+            index = self.scorer.choose(pod_class, pod, topology)
         else:
-            at = self.finder.first(ask, layout) if self.ground.count else NONE
-        self.attempts.append((ask, at))
-        return at != NONE and self._stand(at, ask, pod)
+            index = (
+                self.first_fit.find_first(pod_class, topology) if self.existing.count else NO_NODE
+            )
+        self.attempts.append((pod_class, index))
+        return index != NO_NODE and self._add_to_node(index, pod_class, pod)
 
-    def _stand(self, at: int, ask: Ask, pod: Pod) -> bool:
-        self.ground.put(at, ask)
-        self.counting.put_standing(at, ask.person)
-        return self._promised(ask, pod, self.ground.places[at].name)
+    def _add_to_node(self, index: int, pod_class: EquivalenceClass, pod: Pod) -> bool:
+        self.existing.add_pod(index, pod_class)
+        self.tracker.record_on_node(index, pod_class.signature)
+        return self._record_placement(pod_class, pod, self.existing.state_nodes[index].name)
 
-    def _place_opened(self, ask: Ask, pod: Pod, layout: Layout) -> bool:
-        count = len(self.fleet)
+    def _place_on_pending(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        count = len(self.machines)
         if not count:
             return False
-        found = self.fleet.has_room(ask)
-        if not self.fitting.suits_any(ask):
-            found &= self.suit(ask)
-        for domains in layout.domains:
-            allowed = layout.allowed(domains)
+        mask = self.machines.may_fit(pod_class)
+        if not self.fitter.is_unconstrained(pod_class):
+            mask &= self.compatible_machines(pod_class)
+        for domains in topology.domains:
+            allowed = topology.allowed(domains)
             if domains.key == names.HOSTNAME:
-                found &= allowed[self.fleet.hosts[:count]]
+                mask &= allowed[self.machines.host_ids[:count]]
                 continue
-            or_nowhere = not layout.needs_domain(domains.key)
-            found &= self.fleet.may_lie(domains, allowed, or_nowhere=or_nowhere)
-        return any(self._fill(at, ask, pod, layout) for at in self.fleet.emptiest_first(found))
+            or_unlabeled = not topology.requires_label(domains.key)
+            mask &= self.machines.match_domains(domains, allowed, or_unlabeled=or_unlabeled)
+        return any(
+            self._try_machine(index, pod_class, pod, topology)
+            for index in self.machines.emptiest_first(mask)
+        )
 
-    def _fill(self, at: int, ask: Ask, pod: Pod, layout: Layout) -> bool:
-        """Let the machine take the pod, if it can."""
-        became = self.fitting.fit(ask, layout, self.fleet.all[at])
-        if became is None:
+    def _try_machine(
+        self, index: int, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
+        """Add the pod to the machine if it fits."""
+        fit = self.fitter.fit(pod_class, topology, self.machines.all[index])
+        if fit is None:
             return False
-        machine = self.fleet.own(at)
-        self._put(at, machine, ask, pod, became)
-        return self._promised(ask, pod, machine.name)
+        machine = self.machines.get_mutable(index)
+        self._add_to_machine(index, machine, pod_class, pod, fit)
+        return self._record_placement(pod_class, pod, machine.name)
 
-    def suit(self, ask: Ask) -> Flags:
-        """Return which machines could become what the pod wants, shape by shape."""
-        verdicts = self._suited.get(ask.kind)
-        if verdicts is None:
+    def compatible_machines(self, pod_class: EquivalenceClass) -> Flags:
+        """Return which machines have requirements compatible with the class."""
+        predicate = self._compatibility.get(pod_class.node_filter_id)
+        if predicate is None:
 
-            def suits(number: int) -> bool:
-                shape = self.shapes.all[number]
-                ways = self.fitting.ways(ask)
-                return any(self.shapes.with_way(shape, at, way) is not None for at, way in ways)
+            def is_compatible(number: int) -> bool:
+                req_group = self.req_groups.all[number]
+                alternatives = self.fitter.get_alternatives(pod_class)
+                return any(
+                    self.req_groups.intersect(req_group, index, alternative) is not None
+                    for index, alternative in alternatives
+                )
 
-            verdicts = self._suited[ask.kind] = Verdicts(suits)
-        return verdicts.of(self.fleet.shapes[: len(self.fleet)])
+            predicate = self._compatibility[pod_class.node_filter_id] = MemoizedPredicate(
+                is_compatible
+            )
+        return predicate.test_all(self.machines.req_group_ids[: len(self.machines)])
 
-    def _place_new(self, ask: Ask, pod: Pod, layout: Layout) -> bool:
+    def _place_on_new(
+        self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter
+    ) -> bool:
         for template in self.templates:
-            is_enough = self._made[template.provisioner] == template.machines_max
-            if is_enough or not self.fitting.tolerates(ask, template):
+            is_at_max = self._machine_counts[template.provisioner] == template.max_machines
+            if is_at_max or not self.fitter.tolerates(pod_class, template):
                 continue
-            machine = self._next(template, name_of(self.fleet.new))
-            became = self.fitting.fit(ask, layout, machine)
-            if became is not None:
-                at = self.fleet.open(machine)
-                self._put(at, machine, ask, pod, became)
-                self._spend(template, machine.flags)
-                self._made[template.provisioner] += 1
-                return self._promised(ask, pod, machine.name)
+            machine = self._new_machine(template, placeholder_name(self.machines.new_count))
+            fit = self.fitter.fit(pod_class, topology, machine)
+            if fit is not None:
+                index = self.machines.add(machine)
+                self._add_to_machine(index, machine, pod_class, pod, fit)
+                self._subtract_limits(template, machine.flags)
+                self._machine_counts[template.provisioner] += 1
+                return self._record_placement(pod_class, pod, machine.name)
         return False
 
-    def _next(self, base: Template | Started, name: str) -> Machine:
+    def _new_machine(self, base: MachineTemplate | InFlightMachine, name: str) -> PackedMachine:
         flags = self.flags[id(base)].copy()
-        if isinstance(base, Template):
-            for resource, most in self.remaining[base.provisioner].items():
-                flags &= self._capacity_of(resource) <= most
-        shape = self.shapes.of(base.requirements)
-        machine = Machine(name, base, shape, flags, self.daemons[id(base)])
-        machine.host = self.counting.domains(names.HOSTNAME).of(name)
+        if isinstance(base, MachineTemplate):
+            for resource, remaining in self.remaining[base.provisioner].items():
+                flags &= self._get_capacities(resource) <= remaining
+        req_group = self.req_groups.intern(base.requirements)
+        machine = PackedMachine(name, base, req_group, flags, self.daemon_overhead[id(base)])
+        machine.host_id = self.tracker.domains(names.HOSTNAME).intern(name)
         return machine
 
-    def _capacity_of(self, resource: str) -> Amounts:
-        if (found := self._capacity.get(resource)) is None:
-            listed = [one.capacity.get(resource, 0) for one in self.types.all]
-            found = self._capacity[resource] = np.array(listed, dtype=np.int64)
-        return found
+    def _get_capacities(self, resource: str) -> Amounts:
+        if (cached := self._capacity.get(resource)) is None:
+            capacities = [
+                instance_type.capacity.get(resource, 0) for instance_type in self.types.all
+            ]
+            cached = self._capacity[resource] = np.array(capacities, dtype=np.int64)
+        return cached
 
-    def _spend(self, template: Template, flags: Flags) -> None:
+    def _subtract_limits(self, template: MachineTemplate, flags: Flags) -> None:
         limits = self.remaining[template.provisioner]
         for name in limits:
-            largest = int(self._capacity_of(name)[flags].max())
+            largest = int(self._get_capacities(name)[flags].max())
             limits[name] = resources.subtract({name: limits[name]}, {name: largest})[name]
 
-    def _put(
-        self, at: int, machine: Machine, ask: Ask, pod: Pod, became: tuple[Shape, Flags]
+    def _add_to_machine(
+        self,
+        index: int,
+        machine: PackedMachine,
+        pod_class: EquivalenceClass,
+        pod: Pod,
+        fit: tuple[RequirementGroup, Flags],
     ) -> None:
-        is_reshaped = became[0] is not machine.shape
-        self._labelled += is_reshaped and became[0].has_more_labels(machine.shape)
-        machine.shape, machine.flags = became
-        # What the first pod has left of the types is counted against the limits.
+        requirements_changed = fit[0] is not machine.req_group
+        self._label_additions += requirements_changed and fit[0].adds_custom_labels(
+            machine.req_group
+        )
+        machine.req_group, machine.flags = fit
+        # Limits are charged for the types that remain after the first pod.
         if not machine.pods and self.remaining.get(machine.base.provisioner):
-            machine.may_be = machine.flags
-        if ask.wish.needs:
-            machine.needs += ask.wish.needs
-            limits, counts = machine.base.volume_limits, count_by_driver(machine.needs)
-            machine.may_be = machine.may_be & self.types.can_attach(limits, counts)
-        machine.row = machine.row + ask.row
-        machine.asks.append(ask)
+            machine.allowed_types = machine.flags
+        if pod_class.pod_info.volumes:
+            machine.volumes += pod_class.pod_info.volumes
+            limits, counts = machine.base.volume_limits, count_by_driver(machine.volumes)
+            machine.allowed_types = machine.allowed_types & self.types.can_attach(limits, counts)
+        machine.requests = machine.requests + pod_class.requests
+        machine.pod_classes.append(pod_class)
         machine.pods.append(pod)
-        machine.held += ask.wish.held
-        narrowed = self.fleet.refresh(at)
-        self.counting.put_on(machine, ask.person, narrowed, is_reshaped=is_reshaped)
+        machine.exclusive_resources += pod_class.pod_info.exclusive_resources
+        narrowed = self.machines.refresh(index)
+        self.tracker.record_on_machine(
+            machine, pod_class.signature, narrowed, requirements_changed=requirements_changed
+        )
 
-    def _promised(self, ask: Ask, pod: Pod, where: str) -> bool:
-        self.placements[pod.key] = where
-        if ask.wish.given_up:
-            self.given_up[pod.key] = ask.wish.given_up
+    def _record_placement(self, pod_class: EquivalenceClass, pod: Pod, destination: str) -> bool:
+        self.placements[pod.key] = destination
+        if pod_class.pod_info.relaxed:
+            self.relaxed[pod.key] = pod_class.pod_info.relaxed
         return True

@@ -1,7 +1,4 @@
-"""Standing nodes as rows: what is free, who is there, and which of them a kind of pod may use.
-
-Must not: know machines that are not there yet.
-"""
+"""Existing nodes as arrays: free resources, pod signatures and node filter results."""
 
 from __future__ import annotations
 
@@ -12,281 +9,303 @@ from typing import TypeAlias
 import numpy as np
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.crowd import Ask, Crowd
-from unmoor.engine.bulk.numbering import Domains, Numbering
-from unmoor.engine.bulk.shapes import Amounts, Flags, amounts
+from unmoor.engine.bulk.crowd import EquivalenceClass, EquivalenceClasses
+from unmoor.engine.bulk.numbering import Interner, TopologyDomains
+from unmoor.engine.bulk.shapes import Amounts, Flags, to_array
 from unmoor.engine.bulk.tallies import Counts
-from unmoor.engine.held import collisions
-from unmoor.engine.persons import Person
-from unmoor.engine.scene import Place
-from unmoor.engine.sites import Occupancy, Standing, Tenants
-from unmoor.engine.volumes import claims_of
-from unmoor.engine.wish import Wish
+from unmoor.engine.held import find_conflicts
+from unmoor.engine.persons import PodSignature
+from unmoor.engine.scene import StateNode
+from unmoor.engine.sites import ExistingNode, NodeUsage, PodUsageCache
+from unmoor.engine.volumes import get_claim_names
+from unmoor.engine.wish import PodInfo
 from unmoor.model import taint
 from unmoor.model.node_selector import FIELD_NAME
 from unmoor.model.resources import Resources
 from unmoor.model.taint import Taint
 
-Listed: TypeAlias = tuple[Person, Counts, Counts]
-"""A person, the rows where it is, and how many of it are there."""
+SignatureCounts: TypeAlias = tuple[PodSignature, Counts, Counts]
+"""A signature, the indices of the nodes that have such pods, and the count on each."""
 
 
-class Ground:
-    """The standing nodes, in the order in which they are tried."""
+class ExistingNodes:
+    """The existing nodes, in the order in which they are tried."""
 
     def __init__(
-        self, there: Sequence[Occupancy], columns: Sequence[str], crowd: Crowd, known: Tenants
+        self,
+        usages: Sequence[NodeUsage],
+        columns: Sequence[str],
+        classes: EquivalenceClasses,
+        usage_cache: PodUsageCache,
     ) -> None:
-        """Look at each node once. ``known``: what was found out about pods."""
-        self.places = [one.place for one in there]
-        self.count = len(there)
-        self.sites: dict[int, Standing] = {}
-        """The nodes whose host ports or volumes were asked about, by row: mostly a few."""
-        self._known = known
-        self.gone: dict[int, tuple[tuple[Person, int], ...]] = {}
-        """Rows that are not there in this simulation, and who was on them."""
-        self._before: dict[int, Amounts] = {}
-        """What was free, by row, where pods have been placed."""
-        self._emptier: dict[int, Standing] = {}
-        self._to_come: dict[int, list[Wish]] = {}
-        """Pods placed on a node that nobody has looked at since."""
+        """Build the arrays in one pass over the nodes."""
+        self.state_nodes = [usage.state_node for usage in usages]
+        self.count = len(usages)
+        self.nodes: dict[int, ExistingNode] = {}
+        """Built lazily, by index, for the few nodes whose host ports or volumes are checked."""
+        self._usage_cache = usage_cache
+        self.removed: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
+        """The nodes removed in this simulation, with their signatures and pod counts."""
+        self._saved_free: dict[int, Amounts] = {}
+        """The original free resources of nodes that received pods."""
+        self._saved_nodes: dict[int, ExistingNode] = {}
+        self._deferred_pods: dict[int, list[PodInfo]] = {}
+        """Placed pods that are not yet applied to ``nodes``."""
         self._claims: dict[tuple[str, str], set[int]] | None = None
-        self._crowd = crowd
+        self._classes = classes
         self._columns = columns
-        self.free = np.asfortranarray(amounts([one.free for one in there], columns))
-        """Column by column: all rows are asked about one after the other."""
-        self._free_at_first = self.free.copy(order="F")
-        """The same before anybody is placed."""
-        overdrawn = [_is_overdrawn(one.free) for one in there]
-        self._is_overdrawn: Flags = np.array(overdrawn, dtype=bool).reshape(self.count)
-        self.is_open: Flags = ~self._is_overdrawn
-        self._on: dict[int, tuple[tuple[Person, int], ...]] = {}
-        self._codes: dict[str, Counts] = {}
-        self._labels: dict[str, Counts] = {}
-        self._kinds: dict[int, Flags] = {}
-        self._wanted: dict[bytes, Flags] = {}
+        self.free = np.asfortranarray(to_array([usage.free for usage in usages], columns))
+        """Column-major, since one resource is compared across all nodes at a time."""
+        self._initial_free = self.free.copy(order="F")
+        overcommitted = [_is_overcommitted(usage.free) for usage in usages]
+        self._is_overcommitted: Flags = np.array(overcommitted, dtype=bool).reshape(self.count)
+        self.is_usable: Flags = ~self._is_overcommitted
+        self._signatures_by_node: dict[int, tuple[tuple[PodSignature, int], ...]] = {}
+        self._domain_ids: dict[str, Counts] = {}
+        self._label_ids: dict[str, Counts] = {}
+        self._filter_results: dict[int, Flags] = {}
+        self._affinity_results: dict[bytes, Flags] = {}
         self._groups: dict[tuple[frozenset[str], bool], tuple[Counts, Counts]] = {}
-        self.people = _people(self.places, crowd)
-        self._grounds = _numbers([*map(judge.shown_by, self.places)])
+        self.signatures = _index_signatures(self.state_nodes, classes)
+        self._node_key_ids = _intern_all([*map(judge.node_filter_inputs, self.state_nodes)])
 
-    def renew(self, sites: Mapping[int, Standing], *, have_other_volumes: bool) -> None:
-        """Have these in their rows from now on: the same nodes with other pods.
+    def update_nodes(self, nodes: Mapping[int, ExistingNode], *, volumes_changed: bool) -> None:
+        """Replace nodes with versions that differ only in their pods.
 
-        ``have_other_volumes``: pods with volumes are among those who have come or gone.
+        ``volumes_changed``: an added or removed pod has volumes.
         """
-        rows = np.array(list(sites), dtype=np.int64)
-        for at, site in sites.items():
-            self.sites[at], self.places[at] = site, site.place
-            self._on.pop(at, None)
-        free = amounts([site.free for site in sites.values()], self._columns)
-        self.free[rows] = self._free_at_first[rows] = free
-        self._is_overdrawn[rows] = [_is_overdrawn(site.free) for site in sites.values()]
-        self.is_open[rows] = ~self._is_overdrawn[rows]
-        if have_other_volumes:
+        indices = np.array(list(nodes), dtype=np.int64)
+        for index, node in nodes.items():
+            self.nodes[index], self.state_nodes[index] = node, node.state_node
+            self._signatures_by_node.pop(index, None)
+        free = to_array([node.free for node in nodes.values()], self._columns)
+        self.free[indices] = self._initial_free[indices] = free
+        self._is_overcommitted[indices] = [_is_overcommitted(node.free) for node in nodes.values()]
+        self.is_usable[indices] = ~self._is_overcommitted[indices]
+        if volumes_changed:
             self._claims = None
 
-    def list_anew(self, person: Person, rows: Mapping[int, int]) -> None:
-        """Have so many more of a person in these rows than before, or fewer."""
-        where: dict[int, int] = {}
-        if person.number in self.people:
-            _, at_first, times = self.people[person.number]
-            where = dict(zip(at_first.tolist(), times.tolist(), strict=True))
-        for at, more in rows.items():
-            where[at] = where.get(at, 0) + more
-        left = {at: count for at, count in where.items() if count}
-        self.people[person.number] = _listed(person, left)
+    def update_signature(self, signature: PodSignature, deltas: Mapping[int, int]) -> None:
+        """Adjust a signature's pod counts by ``deltas``, keyed by node index."""
+        by_node: dict[int, int] = {}
+        if signature.number in self.signatures:
+            _, indices, counts = self.signatures[signature.number]
+            by_node = dict(zip(indices.tolist(), counts.tolist(), strict=True))
+        for index, delta in deltas.items():
+            by_node[index] = by_node.get(index, 0) + delta
+        nonzero = {index: count for index, count in by_node.items() if count}
+        self.signatures[signature.number] = _to_signature_counts(signature, nonzero)
 
-    def codes(self, domains: Domains) -> Counts:
-        """Return the domain of each node, -1 where it has no such label."""
-        found = self._codes.get(domains.key)
-        if found is None:
-            values = [place.labels.get(domains.key) for place in self.places]
-            listed = [-1 if value is None else domains.of(value) for value in values]
-            found = self._codes[domains.key] = np.array(listed, dtype=np.int64)
-        return found
+    def domain_ids(self, domains: TopologyDomains) -> Counts:
+        """Return each node's domain id, -1 if it lacks the label."""
+        cached = self._domain_ids.get(domains.key)
+        if cached is None:
+            values = [state_node.labels.get(domains.key) for state_node in self.state_nodes]
+            ids = [-1 if value is None else domains.intern(value) for value in values]
+            cached = self._domain_ids[domains.key] = np.array(ids, dtype=np.int64)
+        return cached
 
-    def may_use(self, ask: Ask) -> Flags:
-        """Return which nodes the pod may use, however full they are and whoever is there."""
-        found = self._kinds.get(ask.kind)
-        if found is None:
-            firsts, group = self._alike(ask.wish, with_taints=True)
-            answers = [not judge.node_refusals(ask.wish, place) for place in firsts]
-            found = self._kinds[ask.kind] = np.array(answers, dtype=bool)[group]
-        return found
+    def filter_nodes(self, pod_class: EquivalenceClass) -> Flags:
+        """Return which nodes pass the filters that do not depend on other pods."""
+        mask = self._filter_results.get(pod_class.node_filter_id)
+        if mask is None:
+            representatives, group = self._group_equivalent(pod_class.pod_info, with_taints=True)
+            results = [
+                not judge.filter_node(pod_class.pod_info, state_node)
+                for state_node in representatives
+            ]
+            mask = self._filter_results[pod_class.node_filter_id] = np.array(results, dtype=bool)[
+                group
+            ]
+        return mask
 
-    def is_wanted(self, wish: Wish, content: bytes) -> Flags:
-        """Return which nodes the pod asks for, preferences and taints aside."""
-        found = self._wanted.get(content)
-        if found is None:
-            firsts, group = self._alike(wish, with_taints=False)
-            answers = [judge.is_wanted(wish, place) for place in firsts]
-            found = self._wanted[content] = np.array(answers, dtype=bool)[group]
-        return found
+    def match_node_affinity(self, pod_info: PodInfo, cache_key: bytes) -> Flags:
+        """Return which nodes match the pod's node selector and required node affinity."""
+        mask = self._affinity_results.get(cache_key)
+        if mask is None:
+            representatives, group = self._group_equivalent(pod_info, with_taints=False)
+            results = [
+                judge.matches_node_affinity(pod_info, state_node) for state_node in representatives
+            ]
+            mask = self._affinity_results[cache_key] = np.array(results, dtype=bool)[group]
+        return mask
 
-    def _alike(self, wish: Wish, *, with_taints: bool) -> tuple[list[Place], Counts]:
-        """Group the nodes by what the wish looks at: one node of each group, each row's group."""
-        keys = frozenset(judge.labels_looked_at(wish))
+    def _group_equivalent(
+        self, pod_info: PodInfo, *, with_taints: bool
+    ) -> tuple[list[StateNode], Counts]:
+        """Group nodes by what the filters read; return one node per group and each node's group."""
+        keys = frozenset(judge.filter_label_keys(pod_info))
         if FIELD_NAME in keys:
-            return self.places, np.arange(self.count)
+            return self.state_nodes, np.arange(self.count)
         if (keys, with_taints) not in self._groups:
-            code = self._grounds if with_taints else np.zeros(self.count, dtype=np.int64)
-            for values in map(self._values, sorted(keys)):
+            code = self._node_key_ids if with_taints else np.zeros(self.count, dtype=np.int64)
+            for values in map(self._get_label_ids, sorted(keys)):
                 _, code = np.unique(code * self.count + values, return_inverse=True)
             self._groups[keys, with_taints] = (np.unique(code, return_index=True)[1], code)
-        firsts, group = self._groups[keys, with_taints]
-        return [self.places[at] for at in firsts.tolist()], group
+        representatives, group = self._groups[keys, with_taints]
+        return [self.state_nodes[index] for index in representatives.tolist()], group
 
-    def _values(self, key: str) -> Counts:
-        found = self._labels.get(key)
-        if found is None:
-            found = _numbers([place.labels.get(key) for place in self.places])
-            self._labels[key] = found
-        return found
+    def _get_label_ids(self, key: str) -> Counts:
+        ids = self._label_ids.get(key)
+        if ids is None:
+            ids = _intern_all([state_node.labels.get(key) for state_node in self.state_nodes])
+            self._label_ids[key] = ids
+        return ids
 
-    def candidates(self, ask: Ask, start: int) -> Counts:
-        """Return which rows from ``start`` on may take the pod, as labels, taints and room go."""
-        found = self.may_use(ask)[start:] & self.is_open[start:]
-        for column, amount in ask.asked:
-            found &= self.free[start:, column] >= amount
-        return found.nonzero()[0] + start
+    def find_candidates(self, pod_class: EquivalenceClass, start: int) -> Counts:
+        """Return the indices from ``start`` on that pass the node filters and have capacity."""
+        mask = self.filter_nodes(pod_class)[start:] & self.is_usable[start:]
+        for column, amount in pod_class.nonzero_requests:
+            mask &= self.free[start:, column] >= amount
+        return mask.nonzero()[0] + start
 
-    def had_room(self, ask: Ask) -> Flags:
-        """Return the same as it was before the simulation: it has become no more since."""
-        found: Flags = self.may_use(ask) & ~self._is_overdrawn
-        for column, amount in ask.asked:
-            found &= self._free_at_first[:, column] >= amount
-        return found
+    def fit_initially(self, pod_class: EquivalenceClass) -> Flags:
+        """Return which nodes fit the class before the simulation; capacity only shrinks since."""
+        mask: Flags = self.filter_nodes(pod_class) & ~self._is_overcommitted
+        for column, amount in pod_class.nonzero_requests:
+            mask &= self._initial_free[:, column] >= amount
+        return mask
 
-    def kept_room(self, rows: Sequence[int], asked: Amounts) -> Flags:
-        """Return for each of these rows whether what is asked of it fitted before the simulation.
+    def fit_initially_at(self, indices: Sequence[int], requests: Amounts) -> Flags:
+        """Return whether each node had capacity for its row of ``requests`` before the simulation.
 
-        ``asked``: row by row; which nodes may be used has to be known.
+        Node filters are not checked.
         """
-        at = np.array(rows, dtype=np.int64)
-        fits = (self._free_at_first[at] >= asked) | (asked <= 0)
-        return np.asarray(fits.all(axis=1) & ~self._is_overdrawn[at])
+        index = np.array(indices, dtype=np.int64)
+        fits = (self._initial_free[index] >= requests) | (requests <= 0)
+        return np.asarray(fits.all(axis=1) & ~self._is_overcommitted[index])
 
-    def takes(self, at: int, ask: Ask) -> bool:
-        """Return whether one row is open and has room now."""
-        if not self.is_open[at]:
+    def fits(self, index: int, pod_class: EquivalenceClass) -> bool:
+        """Check that the node is usable and has capacity now."""
+        if not self.is_usable[index]:
             return False
-        for column, amount in ask.asked:  # noqa: SIM110 - a generator doubles the time
-            if self.free.item(at, column) < amount:
+        for column, amount in pod_class.nonzero_requests:  # noqa: SIM110 - a generator doubles the time
+            if self.free.item(index, column) < amount:
                 return False
         return True
 
-    def is_free(self, at: int, ask: Ask) -> bool:
-        """True when nobody on the node holds what the pod would hold."""
-        return not ask.wish.held or not collisions(ask.wish.held, self.site(at).held)
-
-    def has_volume_room(self, at: int, ask: Ask) -> bool:
-        """True when the node can attach what the pod needs."""
-        needs, room = ask.wish.needs, self.places[at].volume_room
-        if not needs or not room or not any(need.driver for need in needs):
-            return True
-        site = self.site(at)
-        return not judge.attach_refusals(needs, site.attached, site.place.volume_room)
-
-    def take_away(self, rows: Iterable[int]) -> None:
-        """Simulate without these nodes and their pods, until ``undo``."""
-        for at in rows:
-            self.is_open[at] = False
-            self.gone[at] = self._people_on(at)
-
-    def _people_on(self, at: int) -> tuple[tuple[Person, int], ...]:
-        found = self._on.get(at)
-        if found is None:
-            people = Counter(self._crowd.numbers_on(self.places[at]))
-            known = self._crowd.persons.all
-            found = tuple((known[number], times) for number, times in people.items())
-            self._on[at] = found
-        return found
-
-    def undo(self) -> None:
-        """Be as before the simulation."""
-        for at, free in self._before.items():
-            self.free[at] = free
-        self.sites |= self._emptier
-        for at in self.gone:
-            self.is_open[at] = not self._is_overdrawn[at]
-        self._before, self._emptier, self._to_come, self.gone = {}, {}, {}, {}
-
-    def is_claimed(self, namespace: str, claim: str) -> bool:
-        """True when a pod on a standing node uses this claim."""
-        if self._claims is None:
-            self._claims = {}
-            for at, place in enumerate(self.places):
-                for pod in place.pods:
-                    for one in claims_of(pod) if pod.spec.volumes else ():
-                        self._claims.setdefault((pod.namespace, one), set()).add(at)
-        if any(at not in self.gone for at in self._claims.get((namespace, claim), ())):
-            return True
-        return any(
-            pod.namespace == namespace and claim in claims_of(pod)
-            for at in self._before
-            for pod in self.site(at).pods
+    def has_no_conflicts(self, index: int, pod_class: EquivalenceClass) -> bool:
+        """Check that no pod on the node uses the class's exclusive resources."""
+        return not pod_class.pod_info.exclusive_resources or not find_conflicts(
+            pod_class.pod_info.exclusive_resources, self.get_node(index).exclusive_resources
         )
 
-    def put(self, at: int, ask: Ask) -> None:
-        """Promise room on a node."""
-        if at not in self._before:
-            self._before[at] = self.free[at].copy()
-        self._to_come.setdefault(at, []).append(ask.wish)
-        self.free[at] -= ask.row
+    def can_attach(self, index: int, pod_class: EquivalenceClass) -> bool:
+        """Check that the node can attach the class's volumes."""
+        needs, limits = pod_class.pod_info.volumes, self.state_nodes[index].volume_limits
+        if not needs or not limits or not any(need.driver for need in needs):
+            return True
+        node = self.get_node(index)
+        return not judge.filter_volume_limits(needs, node.attached, node.state_node.volume_limits)
 
-    def site(self, at: int) -> Standing:
-        """Return a node with all that has been promised away on it."""
-        if at not in self.sites:
-            self.sites[at] = Standing(self.places[at], self._crowd.view, self._known)
-        to_come = self._to_come.pop(at, ())
-        if to_come and at not in self._emptier:
-            self._emptier[at] = self.sites[at]
-            self.sites[at] = self.sites[at].copy()
-        for wish in to_come:
-            self.sites[at].put(wish)
-        return self.sites[at]
+    def remove(self, indices: Iterable[int]) -> None:
+        """Remove these nodes and their pods until ``undo``."""
+        for index in indices:
+            self.is_usable[index] = False
+            self.removed[index] = self._get_signatures(index)
+
+    def _get_signatures(self, index: int) -> tuple[tuple[PodSignature, int], ...]:
+        cached = self._signatures_by_node.get(index)
+        if cached is None:
+            counts = Counter(self._classes.get_signature_ids(self.state_nodes[index]))
+            signatures = self._classes.signatures.all
+            cached = tuple((signatures[number], count) for number, count in counts.items())
+            self._signatures_by_node[index] = cached
+        return cached
+
+    def undo(self) -> None:
+        """Restore the state from before the simulation."""
+        for index, free in self._saved_free.items():
+            self.free[index] = free
+        self.nodes |= self._saved_nodes
+        for index in self.removed:
+            self.is_usable[index] = not self._is_overcommitted[index]
+        self._saved_free, self._saved_nodes, self._deferred_pods, self.removed = {}, {}, {}, {}
+
+    def is_claimed(self, namespace: str, claim: str) -> bool:
+        """Check whether a pod on an existing node uses this claim."""
+        if self._claims is None:
+            self._claims = {}
+            for index, state_node in enumerate(self.state_nodes):
+                for pod in state_node.pods:
+                    for claim_name in get_claim_names(pod) if pod.spec.volumes else ():
+                        self._claims.setdefault((pod.namespace, claim_name), set()).add(index)
+        if any(index not in self.removed for index in self._claims.get((namespace, claim), ())):
+            return True
+        return any(
+            pod.namespace == namespace and claim in get_claim_names(pod)
+            for index in self._saved_free
+            for pod in self.get_node(index).pods
+        )
+
+    def add_pod(self, index: int, pod_class: EquivalenceClass) -> None:
+        """Reserve capacity for a pod on a node."""
+        if index not in self._saved_free:
+            self._saved_free[index] = self.free[index].copy()
+        self._deferred_pods.setdefault(index, []).append(pod_class.pod_info)
+        self.free[index] -= pod_class.requests
+
+    def get_node(self, index: int) -> ExistingNode:
+        """Return the node with all placed pods applied."""
+        if index not in self.nodes:
+            self.nodes[index] = ExistingNode(
+                self.state_nodes[index], self._classes.view, self._usage_cache
+            )
+        deferred = self._deferred_pods.pop(index, ())
+        if deferred and index not in self._saved_nodes:
+            self._saved_nodes[index] = self.nodes[index]
+            self.nodes[index] = self.nodes[index].copy()
+        for pod_info in deferred:
+            self.nodes[index].add_pod(pod_info)
+        return self.nodes[index]
 
 
-def _is_overdrawn(free: Resources) -> bool:
+def _is_overcommitted(free: Resources) -> bool:
     return min(free.values(), default=0) < 0
 
 
-def taints_tolerated(ground: Ground, wish: Wish) -> Flags:
-    """Return the nodes with no taint that keeps the pod out, for a spread that honours taints."""
-    known: dict[tuple[Taint, ...], bool] = {}
-    found = np.ones(ground.count, dtype=bool)
-    for at, place in enumerate(ground.places):
-        taints = place.taints
+def match_tolerations(existing: ExistingNodes, pod_info: PodInfo) -> Flags:
+    """Return which nodes have only tolerated taints, for ``nodeTaintsPolicy: Honor``."""
+    tolerated: dict[tuple[Taint, ...], bool] = {}
+    mask = np.ones(existing.count, dtype=bool)
+    for index, state_node in enumerate(existing.state_nodes):
+        taints = state_node.taints
         if taints:
-            if taints not in known:
-                known[taints] = taint.tolerates_all(wish.tolerations, taints)
-            found[at] = known[taints]
-    return found
+            if taints not in tolerated:
+                tolerated[taints] = taint.tolerates_all(pod_info.tolerations, taints)
+            mask[index] = tolerated[taints]
+    return mask
 
 
-def _numbers(values: Sequence[object]) -> Counts:
-    numbering: Numbering[object] = Numbering()
-    return np.array([numbering.of(one) for one in values], dtype=np.int64)
+def _intern_all(values: Sequence[object]) -> Counts:
+    interner: Interner[object] = Interner()
+    return np.array([interner.intern(value) for value in values], dtype=np.int64)
 
 
-def _people(places: Sequence[Place], crowd: Crowd) -> dict[int, Listed]:
-    """Everybody by number."""
-    known = crowd.persons.all
-    numbers = [number for place in places for number in crowd.numbers_on(place)]
+def _index_signatures(
+    state_nodes: Sequence[StateNode], classes: EquivalenceClasses
+) -> dict[int, SignatureCounts]:
+    """Return the pod counts of every signature, by signature id."""
+    signatures = classes.signatures.all
+    numbers = [
+        number for state_node in state_nodes for number in classes.get_signature_ids(state_node)
+    ]
     if not numbers:
         return {}
-    count = len(places)
-    rows = np.repeat(np.arange(count), [len(place.pods) for place in places])
-    pairs, times = np.unique(np.array(numbers) * count + rows, return_counts=True)
-    people, rows = np.divmod(pairs, count)
-    starts = np.flatnonzero(np.diff(people, prepend=-1))
-    ends = [*starts[1:].tolist(), len(people)]
+    count = len(state_nodes)
+    indices = np.repeat(np.arange(count), [len(state_node.pods) for state_node in state_nodes])
+    pairs, counts = np.unique(np.array(numbers) * count + indices, return_counts=True)
+    signature_ids, indices = np.divmod(pairs, count)
+    starts = np.flatnonzero(np.diff(signature_ids, prepend=-1))
+    ends = [*starts[1:].tolist(), len(signature_ids)]
     return {
-        number: (known[number], rows[start:end], times[start:end])
-        for number, start, end in zip(people[starts].tolist(), starts.tolist(), ends, strict=True)
+        number: (signatures[number], indices[start:end], counts[start:end])
+        for number, start, end in zip(
+            signature_ids[starts].tolist(), starts.tolist(), ends, strict=True
+        )
     }
 
 
-def _listed(person: Person, where: Mapping[int, int]) -> Listed:
-    rows, times = list(where), list(where.values())
-    return person, np.array(rows, dtype=np.int64), np.array(times, dtype=np.int64)
+def _to_signature_counts(signature: PodSignature, by_node: Mapping[int, int]) -> SignatureCounts:
+    indices, counts = list(by_node), list(by_node.values())
+    return signature, np.array(indices, dtype=np.int64), np.array(counts, dtype=np.int64)

@@ -1,9 +1,7 @@
-"""Who can be meant at all? A selector that names a label is asked only about those who have it.
+"""Indexes pods and selectors by label, to avoid matching every selector against every pod.
 
-With a thousand applications, each spread among its own pods, nearly nobody means anybody: to ask
-each selector about each pod would be a million questions with the answer no.
-
-Must not: decide who is meant. What has no hint is always asked.
+With a thousand applications that each spread their own pods, nearly all of a million matches would
+fail. The index only narrows the candidates; a selector without an index key is always evaluated.
 """
 
 from __future__ import annotations
@@ -11,117 +9,123 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from typing import Generic, NamedTuple, TypeAlias, TypeVar
 
-from unmoor.engine.persons import Person
-from unmoor.engine.selection import Selection
+from unmoor.engine.persons import PodSignature
+from unmoor.engine.selection import PodSelector
 from unmoor.model.pod import Pod
 
 T = TypeVar("T")
-Hint = Hashable
-ANYBODY: Hint = None
-_ByValue: TypeAlias = dict[str, Person | list[Person]]
-"""Most values of a label are of one person alone, who is no list: that is less to go through."""
+IndexKey = Hashable
+MATCH_ALL: IndexKey = None
+_ByValue: TypeAlias = dict[str, PodSignature | list[PodSignature]]
+"""Most label values have a single signature, which is stored without a list."""
 
 
-class Label(NamedTuple):
-    """The mark of a label; ``namespace`` None: in whichever."""
+class LabelKey(NamedTuple):
+    """The index key of a label; ``namespace`` None means any."""
 
     namespace: str | None
     key: str
     value: str
 
 
-def hint_of(selection: Selection) -> Hint:
-    """Return a mark that everybody whom ``selection`` means has; ANYBODY where none is sure."""
-    named, selector = selection.namespaces, selection.selector
+def selector_index_key(pod_selector: PodSelector) -> IndexKey:
+    """Return a key that every selected pod has, or MATCH_ALL if there is none."""
+    namespaces, selector = pod_selector.namespaces, pod_selector.selector
     if selector is None:
-        return ANYBODY
-    sure = dict(selector.match_labels)
-    for one in selector.match_expressions:
-        if one.operator == "In" and len(one.values) == 1:
-            sure.setdefault(one.key, one.values[0])
-    if not sure:
-        return ANYBODY
-    key = min(sure)
-    namespace = next(iter(named)) if named is not None and len(named) == 1 else None
-    return Label(namespace, key, sure[key])
+        return MATCH_ALL
+    required = dict(selector.match_labels)
+    for expression in selector.match_expressions:
+        if expression.operator == "In" and len(expression.values) == 1:
+            required.setdefault(expression.key, expression.values[0])
+    if not required:
+        return MATCH_ALL
+    key = min(required)
+    namespace = next(iter(namespaces)) if namespaces is not None and len(namespaces) == 1 else None
+    return LabelKey(namespace, key, required[key])
 
 
-def marks_of(pod: Pod) -> tuple[Hint, ...]:
-    """Return every mark that a pod has."""
+def pod_index_keys(pod: Pod) -> tuple[IndexKey, ...]:
+    """Return every index key of a pod."""
     labels = pod.metadata.labels.items()
-    named = ((pod.namespace, key, value) for key, value in labels)
-    return (ANYBODY, *named, *((None, key, value) for key, value in labels))
+    namespaced = ((pod.namespace, key, value) for key, value in labels)
+    return (MATCH_ALL, *namespaced, *((None, key, value) for key, value in labels))
 
 
-def held_mark(content: Hashable) -> Hint:
-    """Return the mark of those who hold a term of this content."""
+def anti_affinity_index_key(content: Hashable) -> IndexKey:
+    """Return the key of the pods that have this anti-affinity term."""
     return ("holds", content)
 
 
-class Index(Generic[T]):
-    """Things by hint."""
+class SelectorIndex(Generic[T]):
+    """Items by index key."""
 
     def __init__(self) -> None:
-        """Hold nothing."""
-        self._by_hint: dict[Hint, list[tuple[int, T]]] = {}
+        """Start empty."""
+        self._by_key: dict[IndexKey, list[tuple[int, T]]] = {}
         self._count = 0
 
-    def add(self, hint: Hint, one: T) -> None:
-        """Take something in."""
-        self._by_hint.setdefault(hint, []).append((self._count, one))
+    def add(self, index_key: IndexKey, item: T) -> None:
+        """Add an item."""
+        self._by_key.setdefault(index_key, []).append((self._count, item))
         self._count += 1
 
     def __len__(self) -> int:
-        """How many things there are."""
+        """Return the number of items."""
         return self._count
 
-    def near(self, hints: Iterable[Hint]) -> list[T]:
-        """Return all that have one of these hints, in the order in which they came."""
-        found = [entry for hint in dict.fromkeys(hints) for entry in self._by_hint.get(hint, ())]
-        return [one for _, one in sorted(found, key=lambda entry: entry[0])]
+    def lookup(self, index_keys: Iterable[IndexKey]) -> list[T]:
+        """Return the items with any of these keys, in insertion order."""
+        entries = [
+            entry
+            for index_key in dict.fromkeys(index_keys)
+            for entry in self._by_key.get(index_key, ())
+        ]
+        return [item for _, item in sorted(entries, key=lambda entry: entry[0])]
 
 
-class People:
-    """Everybody, by the labels that selectors name: a label that none names costs nothing."""
+class SignatureIndex:
+    """Pod signatures by label. A label is indexed only once a selector uses it."""
 
     def __init__(self) -> None:
-        """Know nobody."""
-        self._in: dict[str | None, list[Person]] = {None: []}
-        """By namespace, and under None everybody."""
-        self._holders: dict[Hint, list[Person]] = {}
+        """Start empty."""
+        self._by_namespace: dict[str | None, list[PodSignature]] = {None: []}
+        """None holds all signatures."""
+        self._by_term: dict[IndexKey, list[PodSignature]] = {}
         self._by_label: dict[str | None, dict[str, _ByValue]] = {}
-        """By namespace and key, as far as somebody has asked."""
+        """By namespace and label key, built on demand."""
 
-    def add(self, person: Person) -> None:
-        """Take somebody in."""
-        for content in dict.fromkeys(person.held) if person.held else ():
-            self._holders.setdefault(held_mark(content), []).append(person)
-        for namespace in (person.sample.namespace, None):
-            self._in.setdefault(namespace, []).append(person)
+    def add(self, signature: PodSignature) -> None:
+        """Add a signature."""
+        for content in (
+            dict.fromkeys(signature.anti_affinity_keys) if signature.anti_affinity_keys else ()
+        ):
+            self._by_term.setdefault(anti_affinity_index_key(content), []).append(signature)
+        for namespace in (signature.sample.namespace, None):
+            self._by_namespace.setdefault(namespace, []).append(signature)
             if namespace in self._by_label:
-                for key, found in self._by_label[namespace].items():
-                    _enter(found, key, person)
+                for key, by_value in self._by_label[namespace].items():
+                    _add_by_value(by_value, key, signature)
 
-    def near(self, hint: Hint) -> list[Person]:
-        """Return all who have this mark, in the order in which they came."""
-        if hint is ANYBODY:
-            return self._in[None]
-        if not isinstance(hint, Label):
-            return self._holders.get(hint, [])
-        by_key = self._by_label.setdefault(hint.namespace, {})
-        if hint.key not in by_key:
-            found = by_key[hint.key] = {}
-            for person in self._in.get(hint.namespace, ()):
-                _enter(found, hint.key, person)
-        these = by_key[hint.key].get(hint.value, [])
-        return these if isinstance(these, list) else [these]
+    def lookup(self, index_key: IndexKey) -> list[PodSignature]:
+        """Return the signatures with this key, in insertion order."""
+        if index_key is MATCH_ALL:
+            return self._by_namespace[None]
+        if not isinstance(index_key, LabelKey):
+            return self._by_term.get(index_key, [])
+        by_key = self._by_label.setdefault(index_key.namespace, {})
+        if index_key.key not in by_key:
+            by_value = by_key[index_key.key] = {}
+            for signature in self._by_namespace.get(index_key.namespace, ()):
+                _add_by_value(by_value, index_key.key, signature)
+        matches = by_key[index_key.key].get(index_key.value, [])
+        return matches if isinstance(matches, list) else [matches]
 
 
-def _enter(found: _ByValue, key: str, person: Person) -> None:
-    value = person.sample.metadata.labels.get(key)
+def _add_by_value(by_value: _ByValue, key: str, signature: PodSignature) -> None:
+    value = signature.sample.metadata.labels.get(key)
     if value is not None:
-        before = found.setdefault(value, person)
+        before = by_value.setdefault(value, signature)
         if isinstance(before, list):
-            before.append(person)
-        elif before is not person:
-            found[value] = [before, person]
+            before.append(signature)
+        elif before is not signature:
+            by_value[value] = [before, signature]

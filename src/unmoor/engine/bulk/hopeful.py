@@ -1,12 +1,9 @@
-"""Which nodes can certainly not be emptied? Answered for all of them at once, before any is tried.
+"""Finds the nodes that certainly cannot be emptied, for all nodes at once.
 
-A node stays when one of its pods can go nowhere, whatever becomes of the others: because of the pod
-itself, because no other node and no machine to come has what it asks for, or because wherever it
-could go it would be one too many of those whom it is spread among. Others can make such domains
-fuller, and the emptiest one fuller only by as many as are moved; so what is refused here, the
-simulation refuses, too.
-
-Must not: refuse what might be placed. What is not refused here is only hoped for.
+A node is unremovable if one of its pods fits nowhere, wherever the others go: the pod is invalid,
+no other node or new machine fits it, or every domain with capacity would exceed maxSkew. Other
+moved pods can raise the minimum domain only by their own number, so the full simulation would fail
+too. A node that is not reported may still be unremovable.
 """
 
 from __future__ import annotations
@@ -17,268 +14,330 @@ import msgspec
 import numpy as np
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.greedy import Greedy
-from unmoor.engine.bulk.ground import Ground
-from unmoor.engine.bulk.layout import SpreadTally
-from unmoor.engine.bulk.numbering import Domains
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.greedy import BinPacker
+from unmoor.engine.bulk.ground import ExistingNodes
+from unmoor.engine.bulk.layout import SpreadState
+from unmoor.engine.bulk.numbering import TopologyDomains
 from unmoor.engine.bulk.shapes import Flags
 from unmoor.engine.bulk.tallies import Counts
-from unmoor.engine.refusal import Constraint, Refusal
-from unmoor.engine.wish import levels_of
+from unmoor.engine.refusal import Constraint, FilterFailure
+from unmoor.engine.wish import max_relaxation
 from unmoor.model import names
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 
-DOMAINS_MAX = 64
-"""What pods are spread over more of (hosts, mostly) is left to the simulation."""
-HEADS = 2
-"""A pod whose own node is gone has a place left when it has so many with room."""
-_MORE_THAN_ANY = 2**40
-_NOWHERE = Refusal(
+MAX_DOMAINS = 64
+"""Spread constraints with more domains (usually hostnames) are left to the simulation."""
+MIN_FEASIBLE_NODES = 2
+"""With this many feasible nodes, one remains when the pod's own node is removed."""
+_INFINITY = 2**40
+_NO_CAPACITY = FilterFailure(
     Constraint.RESOURCES,
     "",
     "no other node has what it asks for, nor would any machine that could come",
 )
 
 
-class Stuck(msgspec.Struct, frozen=True):
-    """A pod that keeps its node from going, and why."""
+class BlockingPod(msgspec.Struct, frozen=True):
+    """A pod that prevents the removal of its node, and why."""
 
     pod: Key
-    refusal: Refusal
+    failure: FilterFailure
 
 
-class _Class(msgspec.Struct, gc=False):
-    """A class of pods that would have to move, and what was found out about it.
+class _ClassState(msgspec.Struct, gc=False):
+    """A class of reschedulable pods and its cached evaluation.
 
-    ``rows``: where it is, with the first such pod there. ``stuck``: on which of them it is, None:
-    not known. ``ask``: what was asked last; ``witnesses``: rows with room for it, a few in each
-    domain that it is spread over; ``tallies``: those that were asked. While these counts and the
-    room of these rows stay, whoever was not stuck is not.
+    ``pods_by_node``: the first such pod on each node.
+    ``blocked``: the failures by node index; None if not evaluated.
+    ``pod_class``: the relaxation level evaluated last.
+    ``feasible``: a few nodes with capacity in each spread domain.
+    ``group_ids``: the topology groups that were read.
+
+    An unblocked pod stays so while those groups and the capacity of those nodes are unchanged.
     """
 
     sample: Pod
-    rows: dict[int, Pod]
-    stuck: dict[int, Refusal] | None = None
-    ask: Ask | None = None
-    witnesses: tuple[int, ...] = ()
-    tallies: frozenset[int] = frozenset()
+    pods_by_node: dict[int, Pod]
+    blocked: dict[int, FilterFailure] | None = None
+    pod_class: EquivalenceClass | None = None
+    feasible: tuple[int, ...] = ()
+    group_ids: frozenset[int] = frozenset()
 
 
-class Lookout:
-    """Which rows cannot be emptied, kept while nothing but pods comes and goes.
+class UnremovableNodes:
+    """Tracks unremovable nodes while only pods change.
 
-    A class is asked about again when a witness has no room any more, when it is counted by a tally
-    that has changed, or, where it was stuck, when a row with other pods has room for it.
+    A class is reevaluated when one of its feasible nodes fills up, when one of its topology groups
+    changes, or, if it was blocked, when a changed node has capacity for it.
     """
 
     def __init__(self) -> None:
-        """Know nothing."""
-        self._classes: dict[int, _Class] = {}
-        self._known: dict[int, list[int]] = {}
-        self._movers: dict[int, int] = {}
+        """Start empty."""
+        self._classes: dict[int, _ClassState] = {}
+        self._classes_by_node: dict[int, list[int]] = {}
+        self._pod_counts: dict[int, int] = {}
 
-    def knows(self, row: int) -> bool:
-        """True when it is known who would have to move from there."""
-        return row in self._known
+    def is_tracked(self, node_index: int) -> bool:
+        """Check whether the node's pods have been added."""
+        return node_index in self._classes_by_node
 
-    def look(self, greedy: Greedy, rows: Collection[int]) -> dict[int, Stuck]:
-        """Return which of these rows, all known, cannot be emptied; between simulations only."""
-        greedy.begin(())
+    def evaluate(self, packer: BinPacker, indices: Collection[int]) -> dict[int, BlockingPod]:
+        """Return which of these tracked nodes are unremovable. Call only between simulations."""
+        packer.begin(())
         try:
-            asked = _Filter(greedy, self._movers)
-            for one in self._classes.values():
-                if one.stuck is None:
-                    asked.about(one)
+            evaluator = _Evaluator(packer, self._pod_counts)
+            for entry in self._classes.values():
+                if entry.blocked is None:
+                    evaluator.evaluate(entry)
         finally:
-            greedy.undo()
-        found = ((row, self._first_stuck(row)) for row in rows)
-        return {row: stuck for row, stuck in found if stuck is not None}
+            packer.undo()
+        results = ((node_index, self._first_blocking_pod(node_index)) for node_index in indices)
+        return {node_index: blocking for node_index, blocking in results if blocking is not None}
 
-    def add(self, greedy: Greedy, row: int, pods: Sequence[Pod]) -> None:
-        """Know who would have to move from a row, until it is said to have other pods."""
-        self._movers[row] = len(pods)
-        numbers = self._known[row] = []
+    def add(self, packer: BinPacker, node_index: int, pods: Sequence[Pod]) -> None:
+        """Track a node's reschedulable pods until ``update`` reports a change to it."""
+        self._pod_counts[node_index] = len(pods)
+        numbers = self._classes_by_node[node_index] = []
         for pod in pods:
-            number = greedy.crowd.number_of(pod)
-            one = self._classes.get(number)
-            if one is None:
-                one = self._classes[number] = _Class(pod, {})
-            if row in one.rows:
+            number = packer.classes.get_id(pod)
+            entry = self._classes.get(number)
+            if entry is None:
+                entry = self._classes[number] = _ClassState(pod, {})
+            if node_index in entry.pods_by_node:
                 continue
-            one.rows[row] = pod
+            entry.pods_by_node[node_index] = pod
             numbers.append(number)
-            one.stuck = None if one.tallies or len(one.witnesses) < HEADS else one.stuck
+            entry.blocked = (
+                None
+                if entry.group_ids or len(entry.feasible) < MIN_FEASIBLE_NODES
+                else entry.blocked
+            )
 
-    def follow(self, greedy: Greedy, rows: Collection[int], counts: Collection[int]) -> None:
-        """Know that these rows have other pods by now, and these tallies other counts."""
-        changed = sorted(rows)
-        for row in changed:
-            for number in self._known.pop(row, ()):
-                self._forget(number, row)
-            self._movers.pop(row, None)
-        for one in self._classes.values():
-            if not one.tallies.isdisjoint(counts) or self._may_differ(greedy, one, changed):
-                one.stuck = None
-        for one in self._without_witnesses(greedy.ground, set(changed)):
-            one.stuck = None
+    def update(
+        self, packer: BinPacker, indices: Collection[int], group_ids: Collection[int]
+    ) -> None:
+        """Invalidate what depends on these changed nodes and topology groups."""
+        changed = sorted(indices)
+        for node_index in changed:
+            for number in self._classes_by_node.pop(node_index, ()):
+                self._untrack(number, node_index)
+            self._pod_counts.pop(node_index, None)
+        for entry in self._classes.values():
+            if not entry.group_ids.isdisjoint(group_ids) or self._may_be_unblocked(
+                packer, entry, changed
+            ):
+                entry.blocked = None
+        for entry in self._lost_feasible_node(packer.existing, set(changed)):
+            entry.blocked = None
 
-    def _forget(self, number: int, row: int) -> None:
-        one = self._classes[number]
-        gone = one.rows.pop(row)
-        if one.stuck:
-            one.stuck.pop(row, None)
-        if not one.rows:
+    def _untrack(self, number: int, node_index: int) -> None:
+        entry = self._classes[number]
+        removed = entry.pods_by_node.pop(node_index)
+        if entry.blocked:
+            entry.blocked.pop(node_index, None)
+        if not entry.pods_by_node:
             del self._classes[number]
-        elif one.sample is gone:
-            one.sample = next(iter(one.rows.values()))
+        elif entry.sample is removed:
+            entry.sample = next(iter(entry.pods_by_node.values()))
 
     @staticmethod
-    def _may_differ(greedy: Greedy, one: _Class, rows: list[int]) -> bool:
-        """True when somebody who was stuck may not be any more."""
-        if not one.stuck or one.ask is None:
-            return False  # what is wrong with the pod itself stays wrong
-        if one.tallies or not set(one.witnesses).isdisjoint(rows):
+    def _may_be_unblocked(packer: BinPacker, entry: _ClassState, indices: list[int]) -> bool:
+        """Check whether the changes may unblock the class."""
+        if not entry.blocked or entry.pod_class is None:
+            return False  # An invalid pod stays invalid.
+        if entry.group_ids or not set(entry.feasible).isdisjoint(indices):
             return True
-        return bool(greedy.ground.had_room(one.ask)[rows].any())
+        return bool(packer.existing.fit_initially(entry.pod_class)[indices].any())
 
-    def _without_witnesses(self, ground: Ground, rows: Collection[int]) -> Iterator[_Class]:
-        """Yield the classes of which a witness has no room any more."""
+    def _lost_feasible_node(
+        self, existing: ExistingNodes, indices: Collection[int]
+    ) -> Iterator[_ClassState]:
+        """Yield the classes for which a recorded feasible node has no capacity any more."""
         pairs = [
-            (one, one.ask.row, at)
-            for one in self._classes.values()
-            if one.stuck is not None and one.ask is not None
-            for at in one.witnesses
-            if at in rows
+            (entry, entry.pod_class.requests, index)
+            for entry in self._classes.values()
+            if entry.blocked is not None and entry.pod_class is not None
+            for index in entry.feasible
+            if index in indices
         ]
         if pairs:
-            asked, at = np.stack([row for _, row, _ in pairs]), [at for _, _, at in pairs]
-            lost = np.flatnonzero(~ground.kept_room(at, asked))
+            requests, index = (
+                np.stack([request for _, request, _ in pairs]),
+                [index for _, _, index in pairs],
+            )
+            lost = np.flatnonzero(~existing.fit_initially_at(index, requests))
             yield from (pairs[number][0] for number in lost.tolist())
 
-    def _first_stuck(self, row: int) -> Stuck | None:
-        """Of several pods the first by name, in whatever order they were met."""
-        stuck = [
-            Stuck(one.rows[row].key, one.stuck[row])
-            for one in map(self._classes.__getitem__, self._known[row])
-            if one.stuck and row in one.stuck
+    def _first_blocking_pod(self, node_index: int) -> BlockingPod | None:
+        """Pick the first pod by name, so that the result is independent of order."""
+        blocked = [
+            BlockingPod(entry.pods_by_node[node_index].key, entry.blocked[node_index])
+            for entry in map(self._classes.__getitem__, self._classes_by_node[node_index])
+            if entry.blocked and node_index in entry.blocked
         ]
-        return min(stuck, key=lambda each: each.pod, default=None)
+        return min(blocked, key=lambda blocking: blocking.pod, default=None)
 
 
-class _Filter:
-    """One look; ``movers``: by row, how many pods would have to go."""
+class _Evaluator:
+    """One evaluation pass. ``pod_counts`` has the reschedulable pods by node index."""
 
-    def __init__(self, greedy: Greedy, movers: Mapping[int, int]) -> None:
-        self._greedy = greedy
-        self._movers = movers
+    def __init__(self, packer: BinPacker, pod_counts: Mapping[int, int]) -> None:
+        self._packer = packer
+        self._pod_counts = pod_counts
 
-    def about(self, one: _Class) -> None:
-        """Find out where it is stuck with every preference; of those rows, where without any."""
-        greedy, pod = self._greedy, one.sample
-        ask = greedy.crowd.ask(pod, 0)
-        if own := judge.own_refusals(ask.wish):
-            one.stuck, one.ask = dict.fromkeys(one.rows, own[0]), None
+    def evaluate(self, entry: _ClassState) -> None:
+        """Find the nodes where the class is blocked, first with all preferences, then with none."""
+        packer, pod = self._packer, entry.sample
+        pod_class = packer.classes.get(pod, 0)
+        if failures := judge.prefilter_pod(pod_class.pod_info):
+            entry.blocked, entry.pod_class = dict.fromkeys(entry.pods_by_node, failures[0]), None
             return
-        one.ask, one.stuck = ask, self._asked(ask, list(one.rows))
-        if one.stuck and (ask.wish.preference is not None or greedy.has_soft_taints):
-            last = levels_of(pod, has_soft_taints=greedy.has_soft_taints)
-            one.ask = greedy.crowd.ask(pod, last)
-            one.stuck = self._asked(one.ask, list(one.stuck))
-        spreads = self._spreads(one.ask)
-        one.tallies = frozenset(each.tally.number for each in spreads)
-        one.witnesses = self._witnesses(one.ask, spreads)
+        entry.pod_class, entry.blocked = (
+            pod_class,
+            self._find_blocked(pod_class, list(entry.pods_by_node)),
+        )
+        if entry.blocked and (
+            pod_class.pod_info.preferred_term is not None or packer.has_soft_taints
+        ):
+            last = max_relaxation(pod, has_soft_taints=packer.has_soft_taints)
+            entry.pod_class = packer.classes.get(pod, last)
+            entry.blocked = self._find_blocked(entry.pod_class, list(entry.blocked))
+        spreads = self._spreads(entry.pod_class)
+        entry.group_ids = frozenset(spread.group.number for spread in spreads)
+        entry.feasible = self._sample_feasible(entry.pod_class, spreads)
 
-    def _asked(self, ask: Ask, rows: list[int]) -> dict[int, Refusal]:
-        head = self._greedy.finder.head(ask)
-        homeless = [row for row in rows if set(head[:HEADS]) <= {row}]
-        found = dict.fromkeys([] if homeless and self._may_open(ask) else homeless, _NOWHERE)
-        left = np.array([row for row in rows if row not in found], dtype=np.int64)
-        for one in self._spreads(ask) if len(left) else ():
-            stuck = left[~self._has_domain(ask, one, left)]
-            words = "wherever there is room, it is one too many"
-            refusal = Refusal(Constraint.SPREAD, one.spread.key, words)
-            found |= dict.fromkeys(stuck.tolist(), refusal)
-        return found
+    def _find_blocked(
+        self, pod_class: EquivalenceClass, indices: list[int]
+    ) -> dict[int, FilterFailure]:
+        head = self._packer.first_fit.get_head(pod_class)
+        without_node = [
+            node_index for node_index in indices if set(head[:MIN_FEASIBLE_NODES]) <= {node_index}
+        ]
+        failures = dict.fromkeys(
+            [] if without_node and self._fits_machine(pod_class) else without_node, _NO_CAPACITY
+        )
+        remaining = np.array(
+            [node_index for node_index in indices if node_index not in failures], dtype=np.int64
+        )
+        for spread in self._spreads(pod_class) if len(remaining) else ():
+            blocked = remaining[~self._has_valid_domain(pod_class, spread, remaining)]
+            message = "wherever there is room, it is one too many"
+            failure = FilterFailure(Constraint.SPREAD, spread.spread.key, message)
+            failures |= dict.fromkeys(blocked.tolist(), failure)
+        return failures
 
-    def _spreads(self, ask: Ask) -> list[SpreadTally]:
-        is_spread = any(one.is_hard for one in ask.wish.spreads)
-        return [*filter(self._counts, self._greedy.layout(ask).spreads if is_spread else ())]
+    def _spreads(self, pod_class: EquivalenceClass) -> list[SpreadState]:
+        is_spread = any(spread.is_hard for spread in pod_class.pod_info.spreads)
+        return [
+            *filter(
+                self._is_checkable,
+                self._packer.get_topology(pod_class).spreads if is_spread else (),
+            )
+        ]
 
-    def _witnesses(self, ask: Ask, spreads: Sequence[SpreadTally]) -> tuple[int, ...]:
-        """Rows that have room: one more in each domain than may be the pod's own."""
-        rows = self._greedy.finder.head(ask)[:HEADS]
-        had_room = np.flatnonzero(self._greedy.ground.had_room(ask)) if spreads else rows
-        for one in spreads:
-            codes = self._greedy.ground.codes(one.tally.domains)[had_room]
-            for code in np.unique(codes).tolist():
-                rows += had_room[codes == code][:HEADS].tolist()
-        return tuple(dict.fromkeys(rows))
+    def _sample_feasible(
+        self, pod_class: EquivalenceClass, spreads: Sequence[SpreadState]
+    ) -> tuple[int, ...]:
+        """Return nodes with capacity: per domain, enough that one is not the pod's own."""
+        indices = self._packer.first_fit.get_head(pod_class)[:MIN_FEASIBLE_NODES]
+        fitting = (
+            np.flatnonzero(self._packer.existing.fit_initially(pod_class)) if spreads else indices
+        )
+        for spread in spreads:
+            domain_ids = self._packer.existing.domain_ids(spread.group.domains)[fitting]
+            for domain_id in np.unique(domain_ids).tolist():
+                indices += fitting[domain_ids == domain_id][:MIN_FEASIBLE_NODES].tolist()
+        return tuple(dict.fromkeys(indices))
 
-    def _counts(self, one: SpreadTally) -> bool:
-        """Spread at each level of giving up, over few domains, and counted on the same nodes."""
-        is_same = not (one.spread.honors_taints and self._greedy.has_soft_taints)
-        return one.spread.is_hard and is_same and one.tally.domains.room <= DOMAINS_MAX
+    def _is_checkable(self, spread: SpreadState) -> bool:
+        """Check for a hard constraint with few domains, whose nodes do not depend on relaxation."""
+        is_same = not (spread.spread.honors_taints and self._packer.has_soft_taints)
+        return spread.spread.is_hard and is_same and spread.group.domains.capacity <= MAX_DOMAINS
 
-    def _may_open(self, ask: Ask) -> bool:
-        """True when a machine may come, or has been started, that takes the pod."""
-        greedy = self._greedy
-        return any(True for _ in greedy.openings(ask)) or bool(self._started(ask).any())
+    def _fits_machine(self, pod_class: EquivalenceClass) -> bool:
+        """Check whether a new or in-flight machine may fit the class."""
+        packer = self._packer
+        return any(True for _ in packer.launch_options(pod_class)) or bool(
+            self._match_in_flight(pod_class).any()
+        )
 
-    def _started_in(self, ask: Ask, domains: Domains) -> set[int]:
-        """In which domains a started machine may lie that takes the pod."""
-        shapes = self._greedy.shapes
-        found: set[int] = set()
+    def _in_flight_domains(self, pod_class: EquivalenceClass, domains: TopologyDomains) -> set[int]:
+        """Return the possible domains of the in-flight machines that may fit the class."""
+        req_groups = self._packer.req_groups
+        domain_ids: set[int] = set()
         seen: set[tuple[int, int, bytes]] = set()
         is_host = domains.key == names.HOSTNAME
-        for at in np.flatnonzero(self._started(ask)).tolist():
-            machine = self._greedy.fleet.all[at]
-            kind = (machine.host if is_host else -1, machine.shape.number, machine.flags.tobytes())
-            for way in ask.wish.musts if kind not in seen else ():
-                shape = shapes.with_way(machine.shape, shapes.way(way), way)
-                if shape is not None:
-                    flags = machine.flags & shape.types
-                    found.update((machine.host,) if is_host else shape.domains(domains, flags))
-            seen.add(kind)
-        return found
+        for index in np.flatnonzero(self._match_in_flight(pod_class)).tolist():
+            machine = self._packer.machines.all[index]
+            key = (
+                machine.host_id if is_host else -1,
+                machine.req_group.number,
+                machine.flags.tobytes(),
+            )
+            for alternative in pod_class.pod_info.strict_alternatives if key not in seen else ():
+                req_group = req_groups.intersect(
+                    machine.req_group, req_groups.intern_alternative(alternative), alternative
+                )
+                if req_group is not None:
+                    flags = machine.flags & req_group.types
+                    domain_ids.update(
+                        (machine.host_id,) if is_host else req_group.domains(domains, flags)
+                    )
+            seen.add(key)
+        return domain_ids
 
-    def _started(self, ask: Ask) -> Flags:
-        """Return which started machines may take the pod; never false where one does."""
-        greedy = self._greedy
-        if not len(greedy.fleet):
+    def _match_in_flight(self, pod_class: EquivalenceClass) -> Flags:
+        """Return which in-flight machines may fit the class; there are no false negatives."""
+        packer = self._packer
+        if not len(packer.machines):
             return np.zeros(0, dtype=bool)
-        tolerated = [greedy.fitting.tolerates(ask, one.base) for one in greedy.fleet.all]
-        found: Flags = greedy.fleet.has_room(ask) & greedy.suit(ask) & np.array(tolerated)
-        return found
+        tolerated = [
+            packer.fitter.tolerates(pod_class, machine.base) for machine in packer.machines.all
+        ]
+        mask: Flags = (
+            packer.machines.may_fit(pod_class)
+            & packer.compatible_machines(pod_class)
+            & np.array(tolerated)
+        )
+        return mask
 
-    def _has_domain(self, ask: Ask, one: SpreadTally, rows: Counts) -> Flags:
-        """Return for which rows there is a domain with a place, and few enough of its like."""
-        ground, counting, tally = self._greedy.ground, self._greedy.counting, one.tally
-        tally.grow()
-        codes, room = ground.codes(tally.domains), tally.domains.room
-        had_room, listed = ground.had_room(ask), counting.listed(tally) & (codes >= 0)
-        left = counting.counted_on(tally)[rows]
-        mine, at = codes[rows], np.arange(len(rows))
-        is_counted = listed[rows]
-        pods = np.repeat(tally.certain[None, :room], len(rows), axis=0)
-        pods[at, mine] -= np.where(is_counted, left, 0)
-        sites = np.repeat(tally.sites[None, :room], len(rows), axis=0)
-        sites[at, mine] -= is_counted
-        present = sites > 0
-        if tally.presence is not None and len(self._greedy.fleet):
-            # A started machine lies nowhere else until somebody is put there, and only movers are.
-            movers = np.array([self._movers[row] for row in rows.tolist()])
-            present |= tally.presence.numbers()[None, :room] > movers[:, None]
-        present[:, list(one.potential)] = True
-        # Those who move along can raise the emptiest domain by as many as they are, and lower none.
-        others = left - min(tally.weight(ask.person), 1)
-        least = np.where(present, pods, _MORE_THAN_ANY).min(axis=1) + np.maximum(others, 0)
-        few = pods + int(one.is_counted) <= (least + one.spread.max_skew)[:, None]
-        places = np.bincount(codes[had_room & (codes >= 0)], minlength=room)
-        places = np.repeat(places[None, :], len(rows), axis=0)
-        places[at, mine] -= had_room[rows] & (mine >= 0)
-        has_place = places > 0
-        has_place[:, list(one.potential)] = True
-        has_place[:, sorted(self._started_in(ask, tally.domains))] = True
-        return np.asarray((few & has_place).any(axis=1))
+    def _has_valid_domain(
+        self, pod_class: EquivalenceClass, spread: SpreadState, indices: Counts
+    ) -> Flags:
+        """Return, per removed node, whether some domain has capacity and stays within maxSkew."""
+        existing, tracker, group = self._packer.existing, self._packer.tracker, spread.group
+        group.grow()
+        domain_ids, size = existing.domain_ids(group.domains), group.domains.capacity
+        fitting, eligible = (
+            existing.fit_initially(pod_class),
+            tracker.eligible_nodes(group) & (domain_ids >= 0),
+        )
+        removed_pods = tracker.count_by_node(group)[indices]
+        own_domain, index = domain_ids[indices], np.arange(len(indices))
+        is_counted = eligible[indices]
+        pods = np.repeat(group.certain[None, :size], len(indices), axis=0)
+        pods[index, own_domain] -= np.where(is_counted, removed_pods, 0)
+        node_counts = np.repeat(group.node_counts[None, :size], len(indices), axis=0)
+        node_counts[index, own_domain] -= is_counted
+        present = node_counts > 0
+        if group.presence is not None and len(self._packer.machines):
+            # An in-flight machine leaves a domain only when it gets a pod, so each moved pod can
+            # take at most one away.
+            pod_counts = np.array([self._pod_counts[node_index] for node_index in indices.tolist()])
+            present |= group.presence.count_by_domain()[None, :size] > pod_counts[:, None]
+        present[:, list(spread.potential)] = True
+        # The other moved pods can raise the minimum by at most their number, and lower nothing.
+        others = removed_pods - min(group.weight(pod_class.signature), 1)
+        min_count = np.where(present, pods, _INFINITY).min(axis=1) + np.maximum(others, 0)
+        within_skew = (
+            pods + int(spread.selects_self) <= (min_count + spread.spread.max_skew)[:, None]
+        )
+        feasible = np.bincount(domain_ids[fitting & (domain_ids >= 0)], minlength=size)
+        feasible = np.repeat(feasible[None, :], len(indices), axis=0)
+        feasible[index, own_domain] -= fitting[indices] & (own_domain >= 0)
+        has_capacity = feasible > 0
+        has_capacity[:, list(spread.potential)] = True
+        has_capacity[:, sorted(self._in_flight_domains(pod_class, group.domains))] = True
+        return np.asarray((within_skew & has_capacity).any(axis=1))

@@ -1,12 +1,9 @@
-"""Cheaper machines for the same plan: pods that differ in size only change places.
+"""Lowers the cost of new machines by swapping pods that differ only in size.
 
-Two pods that are equal in everything but what they request are in nobody's way more in the other's
-place than in their own: whoever counts one counts the other. So the greedy plan stays feasible
-whichever of them is where, as long as there is room, and the machines may be chosen for it. For
-each kind of pod and each pair of sizes, those that gain most by changing are exchanged, as long as
-the two machines together become cheaper. A plan is never dearer afterwards.
-
-Must not: change who is where in any way that others could notice; change a started machine.
+Such pods are interchangeable for every topology constraint, so the greedy result stays feasible as
+long as the requests fit. For each set of interchangeable pods and each pair of sizes, the pods with
+the largest gain are swapped while the two machines get cheaper in total. The cost never rises, and
+in-flight machines are not changed.
 """
 
 from __future__ import annotations
@@ -17,253 +14,284 @@ from typing import NamedTuple
 
 import numpy as np
 
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.fleet import Fleet, Machine
-from unmoor.engine.bulk.prices import Ladder, Numbers, Prices
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.fleet import NewMachines, PackedMachine
+from unmoor.engine.bulk.prices import Numbers, PriceIndex, PriceList
 from unmoor.engine.bulk.shapes import Amounts, Costs, Flags
-from unmoor.engine.selection import content_of
+from unmoor.engine.selection import content_key
 from unmoor.model.base import Key
 
-ROUNDS = 3
-"""So many times over all kinds of pods at most; a round without a gain is the last."""
-PAIRS_LEAST, PAIRS_MOST, PODS_PER_PAIR = 100, 2_500, 4
-"""So many pairs of sizes are looked at in all, more for more pods: looking takes as long as a share
-of the planning itself. The kinds with the most pods come first."""
-ENTRIES_MOST = 1_000_000
-"""So many prices are held at once: of each pod of a kind, in each of their sizes."""
-GAIN_LEAST_USD_PER_H = 1e-9
-"""Less than this is a matter of rounding."""
+MAX_ROUNDS = 3
+"""A round covers all swap groups; the first round without a gain is the last."""
+MIN_PAIRS, MAX_PAIRS, PODS_PER_PAIR = 100, 2_500, 4
+"""Bounds on the size pairs examined, which grow with the pod count so that optimizing stays a
+fraction of the solve time. The largest groups go first.
+"""
+MAX_TABLE_ENTRIES = 1_000_000
+"""Caps the cost table of one group: pods times distinct sizes."""
+MIN_GAIN_USD_PER_H = 1e-9
+"""Smaller gains are rounding noise."""
 _FINITE = np.finfo(np.float64).max
 
 
-class Slot(NamedTuple):
-    """Where a pod of some kind is: it is the ``number``-th pod of a machine."""
+class PodSlot(NamedTuple):
+    """The position of a pod: the ``number``-th pod of a machine."""
 
     machine: int
     number: int
 
 
-class Improving:
-    """The machines of a plan, while pods change places."""
+class CostOptimizer:
+    """Tracks the requests and costs of new machines while pods are swapped."""
 
-    def __init__(self, fleet: Fleet, prices: Prices) -> None:
-        """Look at those that do not exist yet."""
-        machines = self.machines = [one for one in fleet.all if not one.is_started]
-        self._fleet = fleet
+    def __init__(self, all_machines: NewMachines, prices: PriceIndex) -> None:
+        """Select the new machines; in-flight ones are left alone."""
+        machines = self.machines = [
+            machine for machine in all_machines.all if not machine.is_in_flight
+        ]
+        self._all_machines = all_machines
         self._prices = prices
-        self.rows: Amounts = np.array([one.row for one in machines], dtype=np.int64)
-        self._choices: dict[Hashable, Flags] = {}
-        self._allowed = [self._may_be(one) for one in machines]
-        self._ladders: list[Ladder] = []
-        self._groups = self._grouped()
-        self.costs = self.cost(np.arange(len(machines)), self.rows)
+        self.requests: Amounts = np.array(
+            [machine.requests for machine in machines], dtype=np.int64
+        )
+        self._allowed_cache: dict[Hashable, Flags] = {}
+        self._allowed = [self._find_allowed_types(machine) for machine in machines]
+        self._price_lists: list[PriceList] = []
+        self._groups = self._group_by_price_list()
+        self.costs = self.cost(np.arange(len(machines)), self.requests)
 
-    def _may_be(self, machine: Machine) -> Flags:
-        """The types that it may become without being anywhere where it could not be before."""
-        asked = (machine.shape.number, machine.may_be.tobytes(), *machine.where.items())
-        found = self._choices.get(asked)
-        if found is None:
-            found = machine.may_be & machine.shape.types
-            for key, where in machine.where.items():
-                found &= machine.shape.only_in(self._fleet.domains(key), where)
-            self._choices[asked] = found
-        return found
+    def _find_allowed_types(self, machine: PackedMachine) -> Flags:
+        """Return the types that the machine may use without reaching a new topology domain."""
+        cache_key = (
+            machine.req_group.number,
+            machine.allowed_types.tobytes(),
+            *machine.domains.items(),
+        )
+        allowed = self._allowed_cache.get(cache_key)
+        if allowed is None:
+            allowed = machine.allowed_types & machine.req_group.types
+            for key, domain_ids in machine.domains.items():
+                allowed &= machine.req_group.types_confined_to(
+                    self._all_machines.domains(key), domain_ids
+                )
+            self._allowed_cache[cache_key] = allowed
+        return allowed
 
-    def _grouped(self) -> Numbers:
-        """Machines of equal choice share a price list."""
+    def _group_by_price_list(self) -> Numbers:
+        """Give machines with the same allowed types a shared price list."""
         numbers: dict[tuple[int, bytes], int] = {}
-        listed = []
+        group_ids = []
         for machine, flags in zip(self.machines, self._allowed, strict=True):
-            key = (machine.shape.number, flags.tobytes())
+            key = (machine.req_group.number, flags.tobytes())
             if key not in numbers:
                 numbers[key] = len(numbers)
-                self._ladders.append(self._prices.ladder(machine.shape, flags))
-            listed.append(numbers[key])
-        return np.array(listed, dtype=np.int64)
+                self._price_lists.append(self._prices.build_price_list(machine.req_group, flags))
+            group_ids.append(numbers[key])
+        return np.array(group_ids, dtype=np.int64)
 
-    def cost(self, machines: Numbers, rows: Amounts) -> Costs:
-        """Return what machines with these requests would cost; infinite where no type has room."""
-        found = np.full(len(machines), np.inf)
+    def cost(self, machines: Numbers, requests: Amounts) -> Costs:
+        """Return the cost of the machines with these requests; infinite if no type fits."""
+        costs = np.full(len(machines), np.inf)
         groups = self._groups[machines]
         for group in sorted(set(groups.tolist())):
-            here = np.flatnonzero(groups == group)
-            found[here] = self._ladders[group].costs_of(rows[here])
-        return found
+            members = np.flatnonzero(groups == group)
+            costs[members] = self._price_lists[group].lookup(requests[members])
+        return costs
 
     def run(self) -> bool:
-        """Exchange pods until nothing is gained; return whether anything was."""
-        roles = sorted(_roles(self.machines), key=len, reverse=True)
-        pods = sum(map(len, roles))
-        left, is_better = min(PAIRS_LEAST + pods // PODS_PER_PAIR, PAIRS_MOST), False
-        for _ in range(ROUNDS):
+        """Swap pods until nothing is gained; return whether the cost dropped."""
+        groups = sorted(_find_swap_groups(self.machines), key=len, reverse=True)
+        pods = sum(map(len, groups))
+        pairs_left, is_improved = min(MIN_PAIRS + pods // PODS_PER_PAIR, MAX_PAIRS), False
+        for _ in range(MAX_ROUNDS):
             has_gained = False
-            for slots in roles:
-                if left <= 0:
+            for slots in groups:
+                if pairs_left <= 0:
                     break
-                role = Peers(self, slots)
-                has_gained |= role.improve(left)
-                left -= role.pairs
-            is_better |= has_gained
+                group = SwapGroup(self, slots)
+                has_gained |= group.improve(pairs_left)
+                pairs_left -= group.pairs
+            is_improved |= has_gained
             if not has_gained:
                 break
-        return is_better
+        return is_improved
 
-    def swap(self, swaps: list[tuple[Slot, Slot]], change: Amounts) -> Numbers:
-        """Let pods of different machines change places; return the machines, none of them twice.
+    def swap(self, swaps: list[tuple[PodSlot, PodSlot]], change: Amounts) -> Numbers:
+        """Swap pods between machines, each machine at most once; return the machines' indices.
 
-        ``change``: what the first machine of each swap is asked more than before.
+        ``change`` is the increase in requests on the first machine of each swap.
         """
-        for here, there in swaps:
-            one, other = self.machines[here.machine], self.machines[there.machine]
-            ask, pod = one.asks[here.number], one.pods[here.number]
-            one.asks[here.number] = other.asks[there.number]
-            one.pods[here.number] = other.pods[there.number]
-            other.asks[there.number], other.pods[there.number] = ask, pod
-        firsts = [here.machine for here, _ in swaps]
-        seconds = [there.machine for _, there in swaps]
-        self.rows[firsts] += change
-        self.rows[seconds] -= change
+        for source, target in swaps:
+            first, second = self.machines[source.machine], self.machines[target.machine]
+            pod_class, pod = first.pod_classes[source.number], first.pods[source.number]
+            first.pod_classes[source.number] = second.pod_classes[target.number]
+            first.pods[source.number] = second.pods[target.number]
+            second.pod_classes[target.number], second.pods[target.number] = pod_class, pod
+        firsts = [source.machine for source, _ in swaps]
+        seconds = [target.machine for _, target in swaps]
+        self.requests[firsts] += change
+        self.requests[seconds] -= change
         both = np.array(firsts + seconds)
-        self.costs[both] = self.cost(both, self.rows[both])
+        self.costs[both] = self.cost(both, self.requests[both])
         return both
 
-    def settle(self) -> None:
-        """Tell the machines what they ask now, and what they may be."""
-        for machine, row, flags in zip(self.machines, self.rows, self._allowed, strict=True):
-            machine.row = row
-            machine.flags = flags & self._prices.types.have_room(row)
+    def commit(self) -> None:
+        """Write the final requests and instance types back to the machines."""
+        for machine, request, flags in zip(
+            self.machines, self.requests, self._allowed, strict=True
+        ):
+            machine.requests = request
+            machine.flags = flags & self._prices.types.fit(request)
 
 
-class Peers:
-    """Pods that differ in size only, and what each of their machines would cost with another size.
+class SwapGroup:
+    """Pods that differ only in size, with the cost of each one's machine for every size.
 
-    ``pairs``: so many pairs of sizes were looked at.
+    ``pairs`` is the number of size pairs examined.
     """
 
-    def __init__(self, improving: Improving, slots: list[Slot]) -> None:
-        """Find the sizes; where there are too many for a table, those with the most pods."""
-        self._all = improving
-        rows = [improving.machines[slot.machine].asks[slot.number].row for slot in slots]
-        names = [row.tobytes() for row in rows]
-        known = dict(zip(names, rows, strict=True))
-        most = max(ENTRIES_MOST // len(slots), 2)
-        kept = [name for name, _ in Counter(names).most_common(most)]
-        numbers = {name: at for at, name in enumerate(sorted(kept))}
-        self._sizes: Amounts = np.array([known[name] for name in numbers])
+    def __init__(self, optimizer: CostOptimizer, slots: list[PodSlot]) -> None:
+        """Collect the distinct sizes; if the table would be too large, only the most common."""
+        self._optimizer = optimizer
+        requests = [
+            optimizer.machines[slot.machine].pod_classes[slot.number].requests for slot in slots
+        ]
+        names = [request.tobytes() for request in requests]
+        by_name = dict(zip(names, requests, strict=True))
+        max_sizes = max(MAX_TABLE_ENTRIES // len(slots), 2)
+        kept = [name for name, _ in Counter(names).most_common(max_sizes)]
+        numbers = {name: index for index, name in enumerate(sorted(kept))}
+        self._sizes: Amounts = np.array([by_name[name] for name in numbers])
         self._slots = [slot for slot, name in zip(slots, names, strict=True) if name in numbers]
         self._machines: Numbers = np.array([slot.machine for slot in self._slots])
-        self._current: Numbers = np.array([numbers[one] for one in names if one in numbers])
-        self._more: Costs = np.empty((len(self._slots), len(numbers)))
+        self._current: Numbers = np.array([numbers[name] for name in names if name in numbers])
+        self._cost_deltas: Costs = np.empty((len(self._slots), len(numbers)))
         self.pairs = 0
 
     def improve(self, pairs: int) -> bool:
-        """Exchange pods of two sizes, for so many pairs of sizes at most; return if it helped."""
-        ones, others = np.triu_indices(len(self._sizes), 1)
-        self.pairs = min(pairs, len(ones))
+        """Swap pods for at most ``pairs`` size pairs; return whether the cost dropped."""
+        firsts, seconds = np.triu_indices(len(self._sizes), 1)
+        self.pairs = min(pairs, len(firsts))
         if not self.pairs:
             return False
-        self._look_at(np.arange(len(self._slots)))
-        at, is_better = 0, False
+        self._update_deltas(np.arange(len(self._slots)))
+        index, is_improved = 0, False
         while True:
-            least = self._least()
-            gains = (least + least.T)[ones[at : self.pairs], others[at : self.pairs]]
-            promising = np.flatnonzero(gains <= -GAIN_LEAST_USD_PER_H)
+            min_deltas = self._min_deltas()
+            gains = (min_deltas + min_deltas.T)[
+                firsts[index : self.pairs], seconds[index : self.pairs]
+            ]
+            promising = np.flatnonzero(gains <= -MIN_GAIN_USD_PER_H)
             if not len(promising):
-                return is_better
-            at += int(promising[0])
-            is_better |= self._exchange(int(ones[at]), int(others[at]))
-            at += 1
+                return is_improved
+            index += int(promising[0])
+            is_improved |= self._exchange(int(firsts[index]), int(seconds[index]))
+            index += 1
 
-    def _look_at(self, slots: Numbers) -> None:
-        """Work out what their machines would cost more; infinite where that is not known."""
+    def _update_deltas(self, slots: Numbers) -> None:
+        """Recompute the cost change of these slots for each size; infinite if unknown."""
         machines, count = self._machines[slots], len(self._sizes)
-        bare = self._all.rows[machines] - self._sizes[self._current[slots]]
-        rows = (bare[:, None, :] + self._sizes).reshape(len(slots) * count, -1)
-        after = self._all.cost(np.repeat(machines, count), rows).reshape(-1, count)
-        before = self._all.costs[machines][:, None]
-        self._more[slots] = np.where(before < np.inf, after - np.minimum(before, _FINITE), np.inf)
+        without_pod = self._optimizer.requests[machines] - self._sizes[self._current[slots]]
+        requests = (without_pod[:, None, :] + self._sizes).reshape(len(slots) * count, -1)
+        after = self._optimizer.cost(np.repeat(machines, count), requests).reshape(-1, count)
+        before = self._optimizer.costs[machines][:, None]
+        self._cost_deltas[slots] = np.where(
+            before < np.inf, after - np.minimum(before, _FINITE), np.inf
+        )
 
-    def _least(self) -> Costs:
-        """By size now and size instead: what it costs more where it costs the least."""
+    def _min_deltas(self) -> Costs:
+        """Return the lowest cost change by current size and new size."""
         order = np.argsort(self._current, kind="stable")
         sizes, starts = np.unique(self._current[order], return_index=True)
-        found = np.full((len(self._sizes), len(self._sizes)), np.inf)
-        found[sizes] = np.minimum.reduceat(self._more[order], starts, axis=0)
-        return found
+        deltas = np.full((len(self._sizes), len(self._sizes)), np.inf)
+        deltas[sizes] = np.minimum.reduceat(self._cost_deltas[order], starts, axis=0)
+        return deltas
 
-    def _exchange(self, one: int, other: int) -> bool:
-        """Exchange pods of two sizes where both machines together become cheaper."""
-        ones, others = (np.flatnonzero(self._current == size) for size in (one, other))
-        more = self._more[ones, other], self._more[others, one]
-        order = [np.argsort(costs, kind="stable").tolist() for costs in more]
+    def _exchange(self, first_size: int, second_size: int) -> bool:
+        """Swap pods of two sizes wherever the two machines get cheaper in total."""
+        firsts, seconds = (
+            np.flatnonzero(self._current == size) for size in (first_size, second_size)
+        )
+        deltas = self._cost_deltas[firsts, second_size], self._cost_deltas[seconds, first_size]
+        order = [np.argsort(costs, kind="stable").tolist() for costs in deltas]
         touched: set[int] = set()
         pairs: list[tuple[int, int]] = []
-        for at, to in zip(*order, strict=False):
-            if more[0][at] + more[1][to] > -GAIN_LEAST_USD_PER_H:
+        for first, second in zip(*order, strict=False):
+            if deltas[0][first] + deltas[1][second] > -MIN_GAIN_USD_PER_H:
                 break
-            here, there = int(ones[at]), int(others[to])
-            pairing = {self._slots[here].machine, self._slots[there].machine}
+            source, target = int(firsts[first]), int(seconds[second])
+            pairing = {self._slots[source].machine, self._slots[target].machine}
             if touched & pairing or len(pairing) == 1:
                 continue
             touched |= pairing
-            pairs.append((here, there))
+            pairs.append((source, target))
         if not pairs:
             return False
-        swaps = [(self._slots[here], self._slots[there]) for here, there in pairs]
-        machines = self._all.swap(swaps, self._sizes[other] - self._sizes[one])
-        self._current[[here for here, _ in pairs]] = other
-        self._current[[there for _, there in pairs]] = one
-        self._look_at(np.flatnonzero(np.isin(self._machines, machines)))
+        swaps = [(self._slots[source], self._slots[target]) for source, target in pairs]
+        machines = self._optimizer.swap(swaps, self._sizes[second_size] - self._sizes[first_size])
+        self._current[[source for source, _ in pairs]] = second_size
+        self._current[[target for _, target in pairs]] = first_size
+        self._update_deltas(np.flatnonzero(np.isin(self._machines, machines)))
         return True
 
 
-def _roles(machines: list[Machine]) -> Iterator[list[Slot]]:
-    """Slots whose pods differ in size only; pods that hold something, or have volumes, stay."""
-    found: dict[Hashable, list[Slot]] = {}
-    contents: dict[int, Hashable] = {}
-    for at, machine in enumerate(machines):
-        for number, ask in enumerate(machine.asks):
-            if ask.wish.held or ask.wish.needs:
+def _find_swap_groups(machines: list[PackedMachine]) -> Iterator[list[PodSlot]]:
+    """Yield groups of swappable slots. Pods with volumes or exclusive resources stay."""
+    groups: dict[Hashable, list[PodSlot]] = {}
+    keys: dict[int, Hashable] = {}
+    for index, machine in enumerate(machines):
+        for number, pod_class in enumerate(machine.pod_classes):
+            if pod_class.pod_info.exclusive_resources or pod_class.pod_info.volumes:
                 continue
-            if ask.role not in contents:
-                contents[ask.role] = _role(ask)
-            found.setdefault(contents[ask.role], []).append(Slot(at, number))
-    yield from (slots for slots in found.values() if len(slots) > 1)
+            if pod_class.profile_id not in keys:
+                keys[pod_class.profile_id] = _swap_key(pod_class)
+            groups.setdefault(keys[pod_class.profile_id], []).append(PodSlot(index, number))
+    yield from (slots for slots in groups.values() if len(slots) > 1)
 
 
-def _role(ask: Ask) -> Hashable:
-    wish = ask.wish
+def _swap_key(pod_class: EquivalenceClass) -> Hashable:
+    pod_info = pod_class.pod_info
     spreads = tuple(
         (
-            one.key,
-            one.selection.content,
-            one.max_skew,
-            one.min_domains,
-            one.is_hard,
-            one.honors_affinity,
-            one.honors_taints,
+            spread.key,
+            spread.pod_selector.content,
+            spread.max_skew,
+            spread.min_domains,
+            spread.is_hard,
+            spread.honors_affinity,
+            spread.honors_taints,
         )
-        for one in wish.spreads
+        for spread in pod_info.spreads
     )
-    near = tuple(tuple(term.content for term in group) for group in wish.near)
-    apart = tuple(term.content for term in wish.apart)
-    given_up = content_of(wish.given_up)
-    return (ask.person.number, ask.kind, spreads, near, apart, wish.level, given_up)
+    pod_affinity = tuple(tuple(term.content for term in group) for group in pod_info.pod_affinity)
+    pod_anti_affinity = tuple(term.content for term in pod_info.pod_anti_affinity)
+    relaxed = content_key(pod_info.relaxed)
+    return (
+        pod_class.signature.number,
+        pod_class.node_filter_id,
+        spreads,
+        pod_affinity,
+        pod_anti_affinity,
+        pod_info.relaxation,
+        relaxed,
+    )
 
 
-def improved(fleet: Fleet, prices: Prices, placements: dict[Key, str]) -> dict[Key, str]:
-    """Let the machines of a plan become cheaper; return who is where then, in the order to create.
+def optimize_costs(
+    all_machines: NewMachines, prices: PriceIndex, placements: dict[Key, str]
+) -> dict[Key, str]:
+    """Make the new machines cheaper; return the updated placements in creation order.
 
-    A pod that has changed its place is created when the other would have been.
+    A swapped pod takes its counterpart's position in the order.
     """
-    improving = Improving(fleet, prices)
+    optimizer = CostOptimizer(all_machines, prices)
     slots = [
         (pod.key, machine, number)
-        for machine in improving.machines
+        for machine in optimizer.machines
         for number, pod in enumerate(machine.pods)
     ]
-    if not improving.run():
+    if not optimizer.run():
         return placements
-    improving.settle()
-    instead = {key: machine.pods[number].key for key, machine, number in slots}
-    return {instead.get(key, key): where for key, where in placements.items()}
+    optimizer.commit()
+    swapped = {key: machine.pods[number].key for key, machine, number in slots}
+    return {swapped.get(key, key): destination for key, destination in placements.items()}

@@ -1,9 +1,7 @@
-"""What others have to say to one class, as tallies: where they let it go, domain by domain.
+"""The topology spread and inter-pod affinity filter of one pod class.
 
-The counterpart of ``company``, which counts anew for each pod; here the counts are kept, and what
-follows from them is kept as long as they stand.
-
-Must not: put anybody anywhere.
+The reference scheduler recounts for every pod. Here the counts are incremental, and derived results
+are cached until a count changes.
 """
 
 from __future__ import annotations
@@ -13,188 +11,194 @@ from collections.abc import Iterable
 import msgspec
 import numpy as np
 
-from unmoor.engine.bulk.numbering import Domains
+from unmoor.engine.bulk.numbering import TopologyDomains
 from unmoor.engine.bulk.shapes import Flags
-from unmoor.engine.bulk.tallies import Counts, Tally
-from unmoor.engine.wish import Spread
+from unmoor.engine.bulk.tallies import Counts, TopologyGroup
+from unmoor.engine.wish import SpreadConstraint
 
 
-class SpreadTally(msgspec.Struct, frozen=True):
-    """One constraint and its tally. ``potential``: domains where a machine may yet be opened."""
+class SpreadState(msgspec.Struct, frozen=True):
+    """A spread constraint and its counts. ``potential``: domains open to new machines."""
 
-    spread: Spread
-    tally: Tally
-    is_counted: bool
-    """The pod itself is one of those that are counted."""
+    spread: SpreadConstraint
+    group: TopologyGroup
+    selects_self: bool
     potential: tuple[int, ...]
 
     @property
     def version(self) -> int:
-        """It changes whenever it may have changed who is where, or where anybody may be."""
-        presence = self.tally.presence
-        return self.tally.version + (0 if presence is None else presence.version)
+        """A value that changes whenever the counts or the eligible domains may have changed."""
+        presence = self.group.presence
+        return self.group.version + (0 if presence is None else presence.version)
 
 
-class NearTally(msgspec.Struct, frozen=True):
-    """One group of affinity terms; ``is_own``: the pod is one of those whom it looks for."""
+class AffinityState(msgspec.Struct, frozen=True):
+    """The counts of a set of affinity terms; ``selects_self``: the pod matches them."""
 
-    tallies: tuple[Tally, ...]
-    is_own: bool
+    groups: tuple[TopologyGroup, ...]
+    selects_self: bool
 
     @property
-    def may_begin(self) -> bool:
-        """Nobody is there whom the pod could join, and it is itself one whom it looks for."""
-        return self.is_own and not any(tally.total for tally in self.tallies)
+    def can_bootstrap(self) -> bool:
+        """Whether the pod can be the first: no matching pod exists, and it matches itself."""
+        return self.selects_self and not any(group.total for group in self.groups)
 
 
-class Layout:
-    """Everything that others have to say to one class, or to several of one role."""
+class TopologyFilter:
+    """The topology constraints of one class, or of several that share a profile."""
 
     def __init__(
         self,
-        spreads: Iterable[SpreadTally],
-        near: Iterable[NearTally],
-        apart: Iterable[Tally],
-        watched: Iterable[Tally] = (),
+        spreads: Iterable[SpreadState],
+        pod_affinity: Iterable[AffinityState],
+        pod_anti_affinity: Iterable[TopologyGroup],
+        watched: Iterable[TopologyGroup] = (),
     ) -> None:
-        """``apart``: whom the class keeps away from, and those who keep it away.
+        """Combine the groups. ``pod_anti_affinity`` covers both directions.
 
-        ``watched``: those among whom others are spread, and of whom the class is one.
+        ``watched`` are other pods' spread groups that select this class.
         """
         self.watched = tuple(watched)
         self.spreads = tuple(spreads)
-        self.near = tuple(near)
-        self.apart = tuple(apart)
-        self.tallies = (
-            *(one.tally for one in self.spreads),
-            *(tally for group in self.near for tally in group.tallies),
-            *self.apart,
+        self.pod_affinity = tuple(pod_affinity)
+        self.pod_anti_affinity = tuple(pod_anti_affinity)
+        self.groups = (
+            *(spread.group for spread in self.spreads),
+            *(group for affinity in self.pod_affinity for group in affinity.groups),
+            *self.pod_anti_affinity,
         )
-        presences = (one.tally.presence for one in self.spreads)
-        self._presences = [one for one in presences if one is not None]
-        by_key = {one.domains.key: one.domains for one in (*self.tallies, *self.watched)}
+        presences = (spread.group.presence for spread in self.spreads)
+        self._presences = [presence for presence in presences if presence is not None]
+        by_key = {group.domains.key: group.domains for group in (*self.groups, *self.watched)}
         self.domains = tuple(by_key[key] for key in sorted(by_key))
-        self._needed = {one.tally.domains.key for one in self.spreads}
-        self._needed |= {tally.domains.key for group in self.near for tally in group.tallies}
-        self._pinned = {one.tally.domains.key for one in self.spreads}
-        self._pinned |= {tally.domains.key for tally in self.watched}
-        self._kept: dict[str, tuple[int, Flags]] = {}
-        self._least: dict[int, tuple[int, int]] = {}
+        self._required_keys = {spread.group.domains.key for spread in self.spreads}
+        self._required_keys |= {
+            group.domains.key for affinity in self.pod_affinity for group in affinity.groups
+        }
+        self._pinned_keys = {spread.group.domains.key for spread in self.spreads}
+        self._pinned_keys |= {group.domains.key for group in self.watched}
+        self._allowed_cache: dict[str, tuple[int, Flags]] = {}
+        self._min_count_cache: dict[int, tuple[int, int]] = {}
 
-    def with_watched(self, watched: Iterable[Tally]) -> Layout:
-        """Return the same for machines to come: on standing nodes it does not matter."""
-        return Layout(self.spreads, self.near, self.apart, watched)
+    def with_watched(self, watched: Iterable[TopologyGroup]) -> TopologyFilter:
+        """Return the filter for pending machines; ``watched`` does not affect existing nodes."""
+        return TopologyFilter(self.spreads, self.pod_affinity, self.pod_anti_affinity, watched)
 
     @property
     def version(self) -> int:
-        """It changes whenever an answer may have."""
-        found = 0
-        for tally in self.tallies:
-            found += tally.version
+        """A value that changes whenever a result may have changed."""
+        total = 0
+        for group in self.groups:
+            total += group.version
         for presence in self._presences:
-            found += presence.version
-        return found
+            total += presence.version
+        return total
 
-    def needs_domain(self, key: str) -> bool:
-        """True when a node without the label will not do."""
-        return key in self._needed
+    def requires_label(self, key: str) -> bool:
+        """Check whether a node must have this label."""
+        return key in self._required_keys
 
-    def pins(self, key: str) -> bool:
-        """True when a machine that takes the pod must lie in one known domain."""
-        if key in self._pinned:
+    def must_pin(self, key: str) -> bool:
+        """Check whether a machine must be pinned to a single domain to take the pod."""
+        if key in self._pinned_keys:
             return True
         return any(
-            group.may_begin and any(tally.domains.key == key for tally in group.tallies)
-            for group in self.near
+            affinity.can_bootstrap and any(group.domains.key == key for group in affinity.groups)
+            for affinity in self.pod_affinity
         )
 
     def rank(self, key: str, domain: int, name: str) -> tuple[int, str]:
-        """The domain with the fewest pods first, as the first spread constraint counts them."""
-        for tally in (*(one.tally for one in self.spreads), *self.watched):
-            if tally.domains.key == key:
-                tally.grow()
-                return (tally.most_in(domain), name)
+        """Rank domains by fewest pods, as counted by the first spread constraint on this key."""
+        for group in (*(spread.group for spread in self.spreads), *self.watched):
+            if group.domains.key == key:
+                group.grow()
+                return (group.max_count(domain), name)
         return (0, name)
 
-    def allowed(self, domains: Domains) -> Flags:
-        """Return in which domains nobody minds the pod."""
-        version = self.version + domains.room
-        found = self._kept.get(domains.key)
-        if found is None or found[0] != version:
+    def allowed(self, domains: TopologyDomains) -> Flags:
+        """Return the mask of domains that satisfy all constraints."""
+        version = self.version + domains.capacity
+        cached = self._allowed_cache.get(domains.key)
+        if cached is None or cached[0] != version:
             self._grow(domains)
-            flags = self._let(domains, slice(None), np.ones(domains.room, dtype=bool))
-            found = self._kept[domains.key] = (version, flags)
-        return found[1]
+            flags = self._apply_constraints(
+                domains, slice(None), np.ones(domains.capacity, dtype=bool)
+            )
+            cached = self._allowed_cache[domains.key] = (version, flags)
+        return cached[1]
 
-    def lets(self, domains: Domains, where: Counts) -> Flags:
-        """Return for each of these domains whether nobody minds the pod there.
-
-        -1 stands for a node without the label.
-        """
-        if domains.room < len(where):  # many nodes in few domains: each domain is asked once
-            found = self.allowed(domains)[where]
+    def filter_domains(self, domains: TopologyDomains, domain_ids: Counts) -> Flags:
+        """Return whether each domain satisfies all constraints; -1 is a node without the label."""
+        if domains.capacity < len(
+            domain_ids
+        ):  # Many nodes in few domains: evaluate each domain once.
+            mask = self.allowed(domains)[domain_ids]
         else:
             self._grow(domains)
-            found = self._let(domains, where, where >= 0)
-        found[where < 0] = not self.needs_domain(domains.key)
-        return found
+            mask = self._apply_constraints(domains, domain_ids, domain_ids >= 0)
+        mask[domain_ids < 0] = not self.requires_label(domains.key)
+        return mask
 
-    def lets_into(self, domains: Domains, domain: int) -> bool:
-        """Return the same for a single domain."""
+    def allows_domain(self, domains: TopologyDomains, domain: int) -> bool:
+        """Check a single domain."""
         if domain < 0:
-            return not self.needs_domain(domains.key)
+            return not self.requires_label(domains.key)
         self._grow(domains)
-        for at, one in enumerate(self.spreads):
-            tally = one.tally
-            is_here = tally.domains is domains
-            if is_here and tally.most_in(domain) > self._most(at):
+        for index, spread in enumerate(self.spreads):
+            group = spread.group
+            is_same_key = group.domains is domains
+            if is_same_key and group.max_count(domain) > self._max_allowed(index):
                 return False
-        for group in self.near:
-            for tally in () if group.may_begin else group.tallies:
-                if tally.domains is domains and not tally.certain[domain] > 0:
+        for affinity in self.pod_affinity:
+            for group in () if affinity.can_bootstrap else affinity.groups:
+                if group.domains is domains and not group.certain[domain] > 0:
                     return False
-        return not any(tally.most_in(domain) for tally in self.apart if tally.domains is domains)
+        return not any(
+            group.max_count(domain) for group in self.pod_anti_affinity if group.domains is domains
+        )
 
-    def _grow(self, domains: Domains) -> None:
-        for tally in self.tallies:
-            if tally.domains is domains:
-                tally.grow()
+    def _grow(self, domains: TopologyDomains) -> None:
+        for group in self.groups:
+            if group.domains is domains:
+                group.grow()
 
-    def _let(
-        self, domains: Domains, where: Counts | slice[None, None, None], found: Flags
+    def _apply_constraints(
+        self, domains: TopologyDomains, domain_ids: Counts | slice[None, None, None], mask: Flags
     ) -> Flags:
-        for at, one in enumerate(self.spreads):
-            if one.tally.domains is domains:
-                found &= one.tally.most(where) <= self._most(at)
-        for group in self.near:
-            for tally in () if group.may_begin else group.tallies:
-                if tally.domains is domains:
-                    found &= tally.certain[where] > 0
-        for tally in self.apart:
-            if tally.domains is domains:
-                found &= tally.most(where) == 0
-        return found
+        for index, spread in enumerate(self.spreads):
+            if spread.group.domains is domains:
+                mask &= spread.group.max_counts(domain_ids) <= self._max_allowed(index)
+        for affinity in self.pod_affinity:
+            for group in () if affinity.can_bootstrap else affinity.groups:
+                if group.domains is domains:
+                    mask &= group.certain[domain_ids] > 0
+        for group in self.pod_anti_affinity:
+            if group.domains is domains:
+                mask &= group.max_counts(domain_ids) == 0
+        return mask
 
-    def _most(self, at: int) -> int:
-        """So many there may be where the pod goes, as a spread constraint has it."""
-        one = self.spreads[at]
-        return one.spread.max_skew + self._emptiest(at) - int(one.is_counted)
+    def _max_allowed(self, index: int) -> int:
+        """Return the most pods that the target domain may already have under a spread
+        constraint.
+        """
+        spread = self.spreads[index]
+        return spread.spread.max_skew + self._min_count(index) - int(spread.selects_self)
 
-    def _emptiest(self, at: int) -> int:
-        """How many pods the emptiest domain of a spread constraint has."""
-        one = self.spreads[at]
-        found, version = self._least.get(at), one.version
-        if found is None or found[0] != version:
-            found = self._least[at] = (version, _least(one))
-        return found[1]
+    def _min_count(self, index: int) -> int:
+        """Return the global minimum of a spread constraint."""
+        spread = self.spreads[index]
+        cached, version = self._min_count_cache.get(index), spread.version
+        if cached is None or cached[0] != version:
+            cached = self._min_count_cache[index] = (version, _compute_min_count(spread))
+        return cached[1]
 
 
-def _least(one: SpreadTally) -> int:
-    certain = one.tally.certain
-    if not all(map(certain.item, one.potential)):
-        return 0  # Nothing is emptier.
-    present = one.tally.present()
-    for domain in one.potential:
+def _compute_min_count(spread: SpreadState) -> int:
+    certain = spread.group.certain
+    if not all(map(certain.item, spread.potential)):
+        return 0  # A potential domain is empty.
+    present = spread.group.present_domains()
+    for domain in spread.potential:
         present[domain] = True
     counts = certain[present]
-    return counts.item(counts.argmin()) if len(counts) >= max(one.spread.min_domains, 1) else 0
+    return counts.item(counts.argmin()) if len(counts) >= max(spread.spread.min_domains, 1) else 0

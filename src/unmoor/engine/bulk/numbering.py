@@ -1,9 +1,4 @@
-"""Names become numbers: the same content gets the same number, in the order of first sight.
-
-What is to be known of each number is asked for once (``Verdicts``).
-
-Must not: forget.
-"""
+"""Interning: equal values get the same integer id, in order of first use."""
 
 from __future__ import annotations
 
@@ -16,87 +11,87 @@ import numpy.typing as npt
 T = TypeVar("T", bound=Hashable)
 
 
-class Numbering(Generic[T]):
-    """Numbers from 0 on."""
+class Interner(Generic[T]):
+    """Assigns consecutive ids from 0."""
 
     def __init__(self) -> None:
-        """Know nothing."""
-        self.known: dict[T, int] = {}
+        """Start empty."""
+        self.ids: dict[T, int] = {}
 
-    def of(self, content: T) -> int:
-        """Return the number of this content, a new one at first sight."""
-        return self.known.setdefault(content, len(self.known))
+    def intern(self, content: T) -> int:
+        """Return the id of this value, assigning one if it is new."""
+        return self.ids.setdefault(content, len(self.ids))
 
     def __len__(self) -> int:
-        """How many there are."""
-        return len(self.known)
+        """Return the number of ids."""
+        return len(self.ids)
 
 
-class Domains(Numbering[str]):
-    """The values of one node label. ``room``: arrays by domain are at least this long."""
+class TopologyDomains(Interner[str]):
+    """The values of one node label. Arrays by domain are at least ``capacity`` long."""
 
     def __init__(self, key: str) -> None:
-        """Know no value."""
+        """Start empty."""
         super().__init__()
         self.key = key
         self.names: list[str] = []
-        self.room = 8
+        self.capacity = 8
 
-    def of(self, content: str) -> int:
-        """Return the number of this value."""
-        found = self.known.get(content)
-        if found is None:
-            found = self.known[content] = len(self.names)
+    def intern(self, content: str) -> int:
+        """Return the id of this value, assigning one if it is new."""
+        domain_id = self.ids.get(content)
+        if domain_id is None:
+            domain_id = self.ids[content] = len(self.names)
             self.names.append(content)
-            while found >= self.room:
-                self.room *= 2
-        return found
+            while domain_id >= self.capacity:
+                self.capacity *= 2
+        return domain_id
 
 
-class Verdicts:
-    """A yes or no for each number."""
+class MemoizedPredicate:
+    """A predicate on ids whose results are cached in an array."""
 
-    def __init__(self, judge: Callable[[int], bool]) -> None:
-        """``judge`` is asked once for each number that comes up."""
-        self._judge = judge
-        self._known: npt.NDArray[np.int8] = np.full(64, -1, dtype=np.int8)
+    def __init__(self, predicate: Callable[[int], bool]) -> None:
+        """Call ``predicate`` at most once per id."""
+        self._predicate = predicate
+        self._results: npt.NDArray[np.int8] = np.full(64, -1, dtype=np.int8)
 
-    def one(self, number: int) -> bool:
-        """Return the verdict on one number."""
-        if number >= len(self._known):
+    def test(self, number: int) -> bool:
+        """Return the result for one id."""
+        if number >= len(self._results):
             self._grow(number)
-        if self._known[number] < 0:
-            self._known[number] = self._judge(number)
-        return bool(self._known[number])
+        if self._results[number] < 0:
+            self._results[number] = self._predicate(number)
+        return bool(self._results[number])
 
-    def of(self, numbers: npt.NDArray[np.int64]) -> npt.NDArray[np.bool_]:
-        """Return the verdicts on many numbers."""
-        most = int(numbers.max(initial=0))
-        if most >= len(self._known):
-            self._grow(most)
-        found = self._known[numbers]
-        if found.min(initial=1) < 0:
-            for number in np.unique(numbers[found < 0]).tolist():
-                self._known[number] = self._judge(number)
-            found = self._known[numbers]
-        flags: npt.NDArray[np.bool_] = found == 1
+    def test_all(self, numbers: npt.NDArray[np.int64]) -> npt.NDArray[np.bool_]:
+        """Return the results for an array of ids."""
+        max_id = int(numbers.max(initial=0))
+        if max_id >= len(self._results):
+            self._grow(max_id)
+        results = self._results[numbers]
+        if results.min(initial=1) < 0:
+            for number in np.unique(numbers[results < 0]).tolist():
+                self._results[number] = self._predicate(number)
+            results = self._results[numbers]
+        flags: npt.NDArray[np.bool_] = results == 1
         return flags
 
     def _grow(self, number: int) -> None:
-        more = 2 * number + 2 - len(self._known)
-        self._known = np.pad(self._known, (0, more), constant_values=-1)
+        padding = 2 * number + 2 - len(self._results)
+        self._results = np.pad(self._results, (0, padding), constant_values=-1)
 
 
-def longer(array: npt.NDArray[np.int64], length: int) -> npt.NDArray[np.int64]:
-    """Return the same with zeros behind; many are small, and ``np.pad`` is slow for those."""
-    found = np.zeros(length, dtype=np.int64)
-    found[: len(array)] = array
-    return found
+def pad_zeros(array: npt.NDArray[np.int64], length: int) -> npt.NDArray[np.int64]:
+    """Pad the array with zeros; ``np.pad`` is slow for small arrays."""
+    padded = np.zeros(length, dtype=np.int64)
+    padded[: len(array)] = array
+    return padded
 
 
-def first_rows(called: Iterable[str]) -> dict[str, int]:
-    """Return the first number of each name."""
-    found: dict[str, int] = {}
-    for at, name in enumerate(called):
-        found.setdefault(name, at)
-    return found
+def index_by_name(names: Iterable[str]) -> dict[str, int]:
+    """Return the first index of each name."""
+    indices: dict[str, int] = {}
+    for index, name in enumerate(names):
+        indices.setdefault(name, index)
+    return indices

@@ -1,9 +1,10 @@
-"""Where may machines to come lie that count for a spread constraint, be it as a place to fill?
+"""Incremental pod counts per topology domain, one group per distinct constraint.
 
-Asked for all machines at once, when somebody wants to know. Most never do: whoever finds an empty
-domain that may be had knows that none is emptier.
+A group counts certain and possible pods and the nodes in each domain. A machine's contribution is
+stored so that it can be withdrawn when the machine is narrowed.
 
-Must not: count pods.
+The domains of pending machines are computed lazily, for all machines at once. They are rarely
+needed: an empty domain in which a machine could be launched is already the minimum.
 """
 
 from __future__ import annotations
@@ -14,109 +15,114 @@ from typing import TYPE_CHECKING
 import numpy as np
 import numpy.typing as npt
 
-from unmoor.engine.bulk.numbering import Domains, Verdicts
+from unmoor.engine.bulk.numbering import MemoizedPredicate, TopologyDomains
 from unmoor.engine.bulk.shapes import Flags
-from unmoor.engine.scene import Started, Template
+from unmoor.engine.scene import InFlightMachine, MachineTemplate
 from unmoor.model import names
 
 if TYPE_CHECKING:
-    from unmoor.engine.bulk.fleet import Fleet, Machine
+    from unmoor.engine.bulk.fleet import NewMachines, PackedMachine
 
 _EPOCH = 2**40
-"""More than what can change in one simulation."""
+"""Exceeds the number of changes in one simulation."""
 
 
-class Presence:
-    """The machines that count for one constraint."""
+class MachinePresence:
+    """The pending machines that are eligible for one spread constraint."""
 
     def __init__(
         self,
-        domains: Domains,
-        needed: Iterable[Domains],
-        suits_base: Callable[[Template | Started], bool] | None,
-        suits_shape: Callable[[int], bool] | None,
-        suits_domain: Callable[[str], bool],
+        domains: TopologyDomains,
+        required_labels: Iterable[TopologyDomains],
+        matches_base: Callable[[MachineTemplate | InFlightMachine], bool] | None,
+        matches_req_group: Callable[[int], bool] | None,
+        matches_domain: Callable[[str], bool],
     ) -> None:
-        """``needed``: labels that a machine must have, known to the fleet.
+        """Take the labels that an eligible machine must have, and the eligibility predicates.
 
-        ``suits_base``, ``suits_shape``: whether such a machine counts; None where all do.
-        ``suits_domain``: whether one that may lie there does.
+        A predicate of None accepts every machine.
         """
-        self._in_domain = Verdicts(lambda number: suits_domain(domains.names[number]))
+        self._in_domain = MemoizedPredicate(lambda number: matches_domain(domains.names[number]))
         self._domains = domains
-        self._needed = tuple(one for one in needed if one.key != names.HOSTNAME)
-        self._suits_base = suits_base
-        self._by_base: Verdicts | None = None
-        self._by_shape = None if suits_shape is None else Verdicts(suits_shape)
-        self._fleet: Fleet
+        self._required_labels = tuple(
+            label for label in required_labels if label.key != names.HOSTNAME
+        )
+        self._matches_base = matches_base
+        self._by_base: MemoizedPredicate | None = None
+        self._by_req_group = (
+            None if matches_req_group is None else MemoizedPredicate(matches_req_group)
+        )
+        self._machines: NewMachines
         self._epoch = 0
-        self._kept: tuple[int, Flags] = (-1, np.zeros(0, dtype=bool))
+        self._cached: tuple[int, Flags] = (-1, np.zeros(0, dtype=bool))
 
-    def begin(self, fleet: Fleet) -> None:
-        """Look at the machines of another simulation."""
-        self._fleet = fleet
-        self._epoch = fleet.times * _EPOCH
-        suits = self._suits_base
-        if suits is not None and self._by_base is None:
-            self._by_base = Verdicts(lambda number: suits(fleet.known_bases[number]))
+    def begin(self, machines: NewMachines) -> None:
+        """Attach to the machines of a new simulation."""
+        self._machines = machines
+        self._epoch = machines.generation * _EPOCH
+        matches = self._matches_base
+        if matches is not None and self._by_base is None:
+            self._by_base = MemoizedPredicate(lambda number: matches(machines.bases[number]))
 
     @property
-    def is_choosy(self) -> bool:
-        """True when what else a machine may become decides, too."""
-        return self._by_shape is not None
+    def depends_on_requirements(self) -> bool:
+        """Whether eligibility also depends on a machine's other requirements."""
+        return self._by_req_group is not None
 
     @property
     def has_machines(self) -> bool:
-        """False while the simulation has no machine to come, so that none lies anywhere."""
-        return bool(self._fleet.all)
+        """Whether the simulation has any pending machine."""
+        return bool(self._machines.all)
 
     @property
     def version(self) -> int:
-        """It changes whenever an answer may have."""
-        fleet = self._fleet
-        found = self._epoch + len(fleet.all)
-        for one in self._needed:
-            found += fleet.changes[one.key]
-        return found if self._by_shape is None else found + fleet.reshaped
+        """A value that changes whenever a result may have changed."""
+        machines = self._machines
+        total = self._epoch + len(machines.all)
+        for label in self._required_labels:
+            total += machines.domain_changes[label.key]
+        return total if self._by_req_group is None else total + machines.requirement_changes
 
-    def has(self, machine: Machine) -> bool:
-        """Return whether a machine counts."""
+    def is_eligible(self, machine: PackedMachine) -> bool:
+        """Check whether a machine is eligible."""
         return (
-            all(machine.where[one.key] for one in self._needed)
-            and (self._by_base is None or self._by_base.one(self._fleet.base_of(machine)))
-            and (self._by_shape is None or self._by_shape.one(machine.shape.number))
+            all(machine.domains[label.key] for label in self._required_labels)
+            and (self._by_base is None or self._by_base.test(self._machines.get_base_id(machine)))
+            and (self._by_req_group is None or self._by_req_group.test(machine.req_group.number))
         )
 
-    def lying(self) -> Flags:
-        """Return the domains in which a machine that counts may lie."""
-        version = self.version + self._domains.room
-        if self._kept[0] != version:
-            self._kept = (version, self._look())
-        return self._kept[1]
+    def occupied_domains(self) -> Flags:
+        """Return the domains that an eligible machine can be in."""
+        version = self.version + self._domains.capacity
+        if self._cached[0] != version:
+            self._cached = (version, self._find_occupied())
+        return self._cached[1]
 
-    def numbers(self) -> npt.NDArray[np.int64]:
-        """Return how many machines that count may lie in each domain."""
-        fleet, counting = self._fleet, self._counting()
+    def count_by_domain(self) -> npt.NDArray[np.int64]:
+        """Return the number of eligible machines that can be in each domain."""
+        machines, eligible = self._machines, self._eligible_machines()
         if self._domains.key == names.HOSTNAME:
-            return np.bincount(fleet.hosts[: len(fleet)][counting], minlength=self._domains.room)
-        where = fleet.where(self._domains)
-        found = np.zeros(self._domains.room, dtype=np.int64)
-        found[: where.shape[1]] = np.count_nonzero(where[counting], axis=0)
-        lying = np.flatnonzero(found)
-        found[lying[~self._in_domain.of(lying)]] = 0
-        return found
+            return np.bincount(
+                machines.host_ids[: len(machines)][eligible], minlength=self._domains.capacity
+            )
+        table = machines.domain_table(self._domains)
+        counts = np.zeros(self._domains.capacity, dtype=np.int64)
+        counts[: table.shape[1]] = np.count_nonzero(table[eligible], axis=0)
+        occupied = np.flatnonzero(counts)
+        counts[occupied[~self._in_domain.test_all(occupied)]] = 0
+        return counts
 
-    def _look(self) -> Flags:
-        return np.asarray(self.numbers() > 0)
+    def _find_occupied(self) -> Flags:
+        return np.asarray(self.count_by_domain() > 0)
 
-    def _counting(self) -> Flags:
-        fleet, count = self._fleet, len(self._fleet)
-        found: Flags = np.ones(count, dtype=bool)
-        found[fleet.gone] = False
-        for one in self._needed:
-            found &= np.any(fleet.where(one), axis=1)
+    def _eligible_machines(self) -> Flags:
+        machines, count = self._machines, len(self._machines)
+        mask: Flags = np.ones(count, dtype=bool)
+        mask[machines.removed] = False
+        for label in self._required_labels:
+            mask &= np.any(machines.domain_table(label), axis=1)
         if self._by_base is not None:
-            found &= self._by_base.of(fleet.bases[:count])
-        if self._by_shape is not None:
-            found &= self._by_shape.of(fleet.shapes[:count])
-        return found
+            mask &= self._by_base.test_all(machines.base_ids[:count])
+        if self._by_req_group is not None:
+            mask &= self._by_req_group.test_all(machines.req_group_ids[:count])
+        return mask

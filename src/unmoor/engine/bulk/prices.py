@@ -1,6 +1,8 @@
-"""Types by price, worked out once for each shape.
+"""Instance types as arrays, with their prices and interned requirement groups.
 
-Must not: make prices.
+A requirement group is a set of requirements, interned by content. Its compatible, available types
+are a boolean mask, and its possible topology domains are a table of types by domains. Masks, tables
+and the price order are computed once per group, per label value rather than per type.
 """
 
 from __future__ import annotations
@@ -8,90 +10,91 @@ from __future__ import annotations
 import numpy as np
 import numpy.typing as npt
 
-from unmoor.engine.bulk.shapes import Amounts, Costs, Flags, Shape, Types
-from unmoor.engine.pricing import TYPES_PER_MACHINE_MAX
+from unmoor.engine.bulk.shapes import Amounts, Costs, Flags, InstanceTypeTable, RequirementGroup
+from unmoor.engine.pricing import MAX_INSTANCE_TYPES
 
-_BITE = 2**20
-"""So many amounts are compared at a time."""
+_CHUNK_SIZE = 2**20
+"""The number of amounts compared at a time."""
 Numbers = npt.NDArray[np.int64]
 
 
-class Ladder:
-    """Types that a machine may be, in some order, and the price of the first that has room."""
+class PriceList:
+    """An ordered list of instance types, for finding the price of the first that fits."""
 
-    def __init__(self, rooms: Amounts, costs: Costs) -> None:
-        """``rooms`` and ``costs``: of each type."""
-        self._rooms = rooms
+    def __init__(self, allocatable: Amounts, costs: Costs) -> None:
+        """Take the allocatable resources and the cost of each type."""
+        self._allocatable = allocatable
         self._costs = np.append(costs, np.inf)
-        self._tops: Amounts = np.maximum.accumulate(rooms, axis=0)
+        self._running_max: Amounts = np.maximum.accumulate(allocatable, axis=0)
 
-    def costs_of(self, rows: Amounts) -> Costs:
-        """Return for each row of requests what it takes; infinite where no type has room.
+    def lookup(self, requests: Amounts) -> Costs:
+        """Return the cost for each row of requests; infinite if no type fits.
 
-        No type before the one up to which each resource, for itself, has been seen to be enough can
-        have room for all. Where dearer types are larger, that one has; else the rest is tried.
+        A binary search on the running maximum of each resource gives the earliest possible type. It
+        fits if more expensive types are larger; otherwise the rest are scanned.
         """
-        at: Numbers = np.zeros(len(rows), dtype=np.int64)
-        for column in range(rows.shape[1]):
-            enough = self._tops[:, column].searchsorted(rows[:, column])
-            np.maximum(at, enough, out=at)
-        left = np.flatnonzero(at < len(self._rooms))
-        left = left[np.any(self._rooms[at[left]] < rows[left], axis=1)]
-        if len(left):
-            at[left] = self._search(rows[left], int(at[left].min()))
-        return self._costs[at]
+        index: Numbers = np.zeros(len(requests), dtype=np.int64)
+        for column in range(requests.shape[1]):
+            enough = self._running_max[:, column].searchsorted(requests[:, column])
+            np.maximum(index, enough, out=index)
+        unresolved = np.flatnonzero(index < len(self._allocatable))
+        unresolved = unresolved[
+            np.any(self._allocatable[index[unresolved]] < requests[unresolved], axis=1)
+        ]
+        if len(unresolved):
+            index[unresolved] = self._search(requests[unresolved], int(index[unresolved].min()))
+        return self._costs[index]
 
-    def _search(self, rows: Amounts, start: int) -> Numbers:
-        """The first type from ``start`` on with room for each, in bites that fit into memory."""
-        found: Numbers = np.empty(len(rows), dtype=np.int64)
-        bite = max(_BITE // max(self._rooms[start:].size, 1), 1)
-        for begin in range(0, len(rows), bite):
-            part = rows[begin : begin + bite]
-            fits = np.all(self._rooms[None, start:] >= part[:, None], axis=2)
+    def _search(self, requests: Amounts, start: int) -> Numbers:
+        """Find the first fitting type from ``start`` on, in chunks that bound memory use."""
+        indices: Numbers = np.empty(len(requests), dtype=np.int64)
+        chunk_size = max(_CHUNK_SIZE // max(self._allocatable[start:].size, 1), 1)
+        for begin in range(0, len(requests), chunk_size):
+            chunk = requests[begin : begin + chunk_size]
+            fits = np.all(self._allocatable[None, start:] >= chunk[:, None], axis=2)
             first = start + fits.argmax(axis=1)
-            found[begin : begin + bite] = np.where(fits.any(axis=1), first, len(self._rooms))
-        return found
+            indices[begin : begin + chunk_size] = np.where(
+                fits.any(axis=1), first, len(self._allocatable)
+            )
+        return indices
 
 
-class Prices:
-    """What each type costs at least, as a machine of some shape; unknown is the dearest."""
+class PriceIndex:
+    """The lowest price of each type per requirement group; unknown prices rank last."""
 
-    def __init__(self, types: Types) -> None:
-        """Rank nothing yet."""
+    def __init__(self, types: InstanceTypeTable) -> None:
+        """Start with an empty cache."""
         self.types = types
-        self.names = [one.name for one in types.all]
+        self.names = [instance_type.name for instance_type in types.all]
         self._ranked: dict[int, tuple[Numbers, Costs]] = {}
 
-    def of(self, shape: Shape) -> tuple[Numbers, Costs]:
-        """Return the rows of all types, the cheapest first, and what each row costs.
+    def rank(self, req_group: RequirementGroup) -> tuple[Numbers, Costs]:
+        """Return the type indices, cheapest first, and the price of each type.
 
-        Special ones come after all others: they are for when nothing else would do. Where nobody
-        knows what it costs, the smallest comes first.
+        Bare metal and accelerator types come last. Types with unknown prices are ordered by size.
         """
-        found = self._ranked.get(shape.number)
-        if found is None:
-            cheapest = np.where(shape.sold, self.types.prices_usd_per_h, np.inf).min(
+        cached = self._ranked.get(req_group.number)
+        if cached is None:
+            cheapest = np.where(req_group.available, self.types.prices_usd_per_h, np.inf).min(
                 axis=1, initial=np.inf
             )
-            ties = np.where(
-                np.isinf(cheapest), self.types.places_by_size, self.types.places_by_name
-            )
+            ties = np.where(np.isinf(cheapest), self.types.rank_by_size, self.types.rank_by_name)
             order = np.lexsort((ties, cheapest, self.types.are_special))
-            found = self._ranked[shape.number] = (order, cheapest)
-        return found
+            cached = self._ranked[req_group.number] = (order, cheapest)
+        return cached
 
-    def asked_for(self, shape: Shape, flags: Flags) -> Numbers:
-        """Return the rows of those among these that a cloud is asked for, the cheapest first.
+    def select_for_launch(self, req_group: RequirementGroup, flags: Flags) -> Numbers:
+        """Return the indices of the types to request from the cloud, cheapest first.
 
-        As ``pricing.cheapest_first`` has it, for machines whose types all have room.
+        Equivalent to ``cheapest_first`` when all flagged types fit.
         """
-        order, _ = self.of(shape)
+        order, _ = self.rank(req_group)
         ordinary = flags & ~self.types.are_special
         flags = ordinary if ordinary.any() else flags
-        return order[flags[order]][:TYPES_PER_MACHINE_MAX]
+        return order[flags[order]][:MAX_INSTANCE_TYPES]
 
-    def ladder(self, shape: Shape, flags: Flags) -> Ladder:
-        """Return these types, in the order in which they are asked for; those with a price only."""
-        order, cheapest = self.of(shape)
-        listed = order[flags[order] & (cheapest[order] < np.inf)]
-        return Ladder(self.types.allocatable[listed], cheapest[listed])
+    def build_price_list(self, req_group: RequirementGroup, flags: Flags) -> PriceList:
+        """Return the flagged types that have a price, in launch order."""
+        order, cheapest = self.rank(req_group)
+        priced = order[flags[order] & (cheapest[order] < np.inf)]
+        return PriceList(self.types.allocatable[priced], cheapest[priced])

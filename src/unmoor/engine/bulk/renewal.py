@@ -1,6 +1,11 @@
-"""A scene that has changed a little: which rows have other pods now, and how they are made anew.
+"""Incremental updates of the bin packer, and reuse of results across pod changes.
 
-Must not: guess. Where anything but the pods has changed, all rows are to be made anew.
+If only pods change, only their nodes are rebuilt; any other change rebuilds everything.
+
+A simulation is a sequence of attempts, each giving a class its first feasible node or none. It
+would repeat exactly if the removed nodes have the same pods, no topology group that it read has
+changed, and no node that an attempt scanned has gained or lost capacity for that class. A result
+that might differ is always dropped.
 """
 
 from __future__ import annotations
@@ -11,114 +16,128 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.engine import judge
-from unmoor.engine.bulk.crowd import columns_of
-from unmoor.engine.bulk.greedy import Greedy
-from unmoor.engine.persons import Person
-from unmoor.engine.scene import Place, Scene, differing, looks_alike
-from unmoor.engine.sites import Standing
+from unmoor.engine.bulk.crowd import collect_resource_names
+from unmoor.engine.bulk.greedy import BinPacker
+from unmoor.engine.persons import PodSignature
+from unmoor.engine.scene import ClusterState, StateNode, is_view_unchanged, trim_common_pods
+from unmoor.engine.sites import ExistingNode
 from unmoor.model.pod import Pod
 
 
-def rows_with_other_pods(then: Scene, now: Scene) -> list[int] | None:
-    """Return which places have other pods than before; None when anything else has changed."""
+def find_changed_nodes(previous: ClusterState, current: ClusterState) -> list[int] | None:
+    """Return the indices of the nodes whose pods changed; None if anything else changed."""
     if (
-        len(then.places) != len(now.places)
-        or then.started != now.started
-        or then.templates != now.templates
-        or not looks_alike(now.view, then.view)
+        len(previous.nodes) != len(current.nodes)
+        or previous.in_flight != current.in_flight
+        or previous.templates != current.templates
+        or not is_view_unchanged(current.view, previous.view)
     ):
         return None
-    pairs = enumerate(zip(then.places, now.places, strict=True))
-    rows = [at for at, (before, place) in pairs if before is not place]
-    is_same = all(_is_same_node(then.places[at], now.places[at]) for at in rows)
-    return rows if is_same else None
+    pairs = enumerate(zip(previous.nodes, current.nodes, strict=True))
+    indices = [index for index, (before, state_node) in pairs if before is not state_node]
+    is_same = all(_is_same_node(previous.nodes[index], current.nodes[index]) for index in indices)
+    return indices if is_same else None
 
 
-def _is_same_node(then: Place, now: Place) -> bool:
-    """True when a node is as it was to those who look for a place, what is on it aside."""
+def _is_same_node(previous: StateNode, current: StateNode) -> bool:
+    """Check that a node is unchanged for scheduling, apart from its pods."""
     return (
-        then.name == now.name
-        and then.labels == now.labels
-        and then.order == now.order
-        and judge.shown_by(then) == judge.shown_by(now)
+        previous.name == current.name
+        and previous.labels == current.labels
+        and previous.sort_key == current.sort_key
+        and judge.node_filter_inputs(previous) == judge.node_filter_inputs(current)
     )
 
 
-class News(NamedTuple):
-    """Who is on a place that was not there before, and who was and is no more."""
+class PodDelta(NamedTuple):
+    """The pods added to and removed from one node."""
 
-    at: int
-    come: list[Pod]
-    gone: list[Pod]
+    node_index: int
+    added: list[Pod]
+    removed: list[Pod]
 
 
-def news_of(then: Scene, now: Scene, rows: Iterable[int]) -> list[News]:
-    """Return what has changed in these rows."""
-    found = []
-    for at in rows:
+def diff_pods(
+    previous: ClusterState, current: ClusterState, indices: Iterable[int]
+) -> list[PodDelta]:
+    """Return the pod changes on these nodes."""
+    deltas = []
+    for index in indices:
         # A pod that has not changed is the same object in both.
-        before, after = differing(then.places[at].pods, now.places[at].pods)
+        before, after = trim_common_pods(previous.nodes[index].pods, current.nodes[index].pods)
         old, new = {id(pod) for pod in before}, {id(pod) for pod in after}
-        come = [pod for pod in after if id(pod) not in old]
-        found.append(News(at, come, [pod for pod in before if id(pod) not in new]))
-    return found
+        added = [pod for pod in after if id(pod) not in old]
+        deltas.append(PodDelta(index, added, [pod for pod in before if id(pod) not in new]))
+    return deltas
 
 
-def rows_that_differ(
-    compiled: Greedy, scene: Scene, rows: Iterable[int], moves: Callable[[Pod], bool]
+def filter_relevant_changes(
+    packer: BinPacker,
+    state: ClusterState,
+    indices: Iterable[int],
+    is_reschedulable: Callable[[Pod], bool],
 ) -> list[int]:
-    """Return which of these rows differ to a simulation: most changes of a pod do not."""
-    crowd, tenants = compiled.crowd, compiled.tenants
+    """Return the nodes whose changes affect a simulation; most pod updates do not."""
+    classes, usage_cache = packer.classes, packer.usage_cache
 
-    def seen(pod: Pod) -> tuple[object, ...]:
-        who = (pod.key, pod.uid, pod.metadata.creation_timestamp)
-        return (who, crowd.number_of(pod), tenants.of(pod).used, moves(pod))
+    def scheduling_key(pod: Pod) -> tuple[object, ...]:
+        identity = (pod.key, pod.uid, pod.metadata.creation_timestamp)
+        return (identity, classes.get_id(pod), usage_cache.for_pod(pod).used, is_reschedulable(pod))
 
-    def differ(then: Place, now: Place) -> bool:
-        if len(then.pods) != len(now.pods) or replace(then, pods=()) != replace(now, pods=()):
+    def differ(previous: StateNode, current: StateNode) -> bool:
+        if len(previous.pods) != len(current.pods) or replace(previous, pods=()) != replace(
+            current, pods=()
+        ):
             return True
-        pairs = zip(then.pods, now.pods, strict=True)
-        return any(old is not new and seen(old) != seen(new) for old, new in pairs)
+        pairs = zip(previous.pods, current.pods, strict=True)
+        return any(
+            old is not new and scheduling_key(old) != scheduling_key(new) for old, new in pairs
+        )
 
-    return [at for at in rows if differ(compiled.scene.places[at], scene.places[at])]
-
-
-def covers(compiled: Greedy, pods: Iterable[Pod]) -> bool:
-    """True when there is a column for all that these ask for."""
-    return set(columns_of(compiled.scene, pods, compiled.tenants.requests)) <= set(compiled.columns)
+    return [index for index in indices if differ(packer.state.nodes[index], state.nodes[index])]
 
 
-def renew(compiled: Greedy, scene: Scene, news: Iterable[News]) -> set[int]:
-    """Let ``compiled`` be of ``scene`` from now on; no simulation may be running.
+def has_columns_for(packer: BinPacker, pods: Iterable[Pod]) -> bool:
+    """Check that the packer has a column for every resource that these pods request."""
+    return set(collect_resource_names(packer.state, pods, packer.usage_cache.requests)) <= set(
+        packer.columns
+    )
 
-    ``news``: of the places that have other pods now. All else is as it was, and there are columns
-    for all that these pods ask for. Return the numbers of the tallies that count others now.
+
+def apply_deltas(packer: BinPacker, state: ClusterState, deltas: Iterable[PodDelta]) -> set[int]:
+    """Update an idle ``packer`` to ``state``; return the ids of the changed topology groups.
+
+    Only the pods in ``deltas`` may differ, and the packer must have columns for their requests.
     """
-    compiled.scene = scene
-    crowd, ground, counting = compiled.crowd, compiled.ground, compiled.counting
-    crowd.look(scene.view)
-    changed: dict[int, tuple[Person, dict[int, int]]] = {}
-    others: set[int] = set()
-    sites: dict[int, Standing] = {}
-    have_other_volumes = False
-    for at, come, gone in news:
-        for pods, sign in ((gone, -1), (come, 1)):
-            for person in map(crowd.person, pods):
-                _, where = changed.setdefault(person.number, (person, {}))
-                where[at] = where.get(at, 0) + sign
-        place, before = scene.places[at], ground.sites.get(at)
-        has_other_volumes = any(pod.spec.volumes for pod in (*come, *gone))
-        have_other_volumes |= has_other_volumes
-        site = None
-        if before and not has_other_volumes and place.volume_room == before.place.volume_room:
-            site = before.followed(place, come, gone, compiled.tenants)
-        sites[at] = site or Standing(place, scene.view, compiled.tenants)
-    ground.renew(sites, have_other_volumes=have_other_volumes)
-    for person, where in changed.values():
-        moved = {at: more for at, more in where.items() if more}
-        if moved:
-            counting.meet(person)
-            others |= set(counting.renew(person, moved))
-            ground.list_anew(person, moved)
-    compiled.finder.forget()
-    return others
+    packer.state = state
+    classes, existing, tracker = packer.classes, packer.existing, packer.tracker
+    classes.set_view(state.view)
+    changed: dict[int, tuple[PodSignature, dict[int, int]]] = {}
+    changed_groups: set[int] = set()
+    nodes: dict[int, ExistingNode] = {}
+    volumes_changed = False
+    for index, added, removed in deltas:
+        for pods, sign in ((removed, -1), (added, 1)):
+            for signature in map(classes.get_signature, pods):
+                _, by_node = changed.setdefault(signature.number, (signature, {}))
+                by_node[index] = by_node.get(index, 0) + sign
+        state_node, before = state.nodes[index], existing.nodes.get(index)
+        has_volumes = any(pod.spec.volumes for pod in (*added, *removed))
+        volumes_changed |= has_volumes
+        node = None
+        if (
+            before
+            and not has_volumes
+            and state_node.volume_limits == before.state_node.volume_limits
+        ):
+            node = before.with_pod_changes(state_node, added, removed, packer.usage_cache)
+        nodes[index] = node or ExistingNode(state_node, state.view, packer.usage_cache)
+    existing.update_nodes(nodes, volumes_changed=volumes_changed)
+    for signature, by_node in changed.values():
+        nonzero = {index: delta for index, delta in by_node.items() if delta}
+        if nonzero:
+            tracker.register(signature)
+            changed_groups |= set(tracker.update_signature(signature, nonzero))
+            existing.update_signature(signature, nonzero)
+    packer.first_fit.invalidate()
+    return changed_groups

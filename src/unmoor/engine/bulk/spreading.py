@@ -1,10 +1,8 @@
-"""Where would a scheduler that spreads put these pods, if they came the largest first?
+"""An array approximation of kube-scheduler's default scoring, for the largest pods first.
 
-kube-scheduler's default scores, as far as they matter for room: the node with most left, evenly
-used, and with few pods of the same owner on it and in its zone (kubernetes.io: "Scheduler
-Configuration", "Pod Topology Spread Constraints"). What pods prefer is what the engine makes of it.
-
-Must not: say which nodes may take a pod.
+It covers the scores that affect capacity: least allocated, balanced allocation, and default
+spreading of an owner's pods over nodes and zones. Pod preferences are handled by relaxation, as
+elsewhere in the engine.
 """
 
 from __future__ import annotations
@@ -16,117 +14,136 @@ from typing import TypeAlias
 import numpy as np
 from numpy.typing import NDArray
 
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.finding import NONE, Finder
-from unmoor.engine.bulk.ground import Ground
-from unmoor.engine.bulk.layout import Layout
-from unmoor.engine.bulk.shapes import amounts
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.finding import NO_NODE, FirstFit
+from unmoor.engine.bulk.ground import ExistingNodes
+from unmoor.engine.bulk.layout import TopologyFilter
+from unmoor.engine.bulk.shapes import to_array
 from unmoor.engine.bulk.tallies import Counts
-from unmoor.engine.scene import Place
-from unmoor.engine.weights import weight_of
-from unmoor.engine.wish import Wish
+from unmoor.engine.scene import StateNode
+from unmoor.engine.weights import size_class
+from unmoor.engine.wish import PodInfo
 from unmoor.model import names, resources
 from unmoor.model.kinds import STATEFUL_SETS
 from unmoor.model.pod import Pod
 
 Scores: TypeAlias = NDArray[np.float64]
-Owned: TypeAlias = Mapping[str, Mapping[int, int]]
-"""By owner: in which rows it has pods, and how many."""
-BEST = 100.0
-OWNER_WEIGHT = 2
-"""So much counts that others of the same owner are elsewhere; what is left counts 1."""
-SKEWS = (2, 4)
-"""Of a node and of a zone: so many pods of an owner as are no matter."""
+OwnerPodCounts: TypeAlias = Mapping[str, Mapping[int, int]]
+"""Pod counts by owner UID and node index."""
+MAX_NODE_SCORE = 100.0
+SPREAD_WEIGHT = 2
+"""The weight of the spread score; the resource scores have weight 1."""
+DEFAULT_SKEWS = (2, 4)
+"""maxSkew minus one of the default hostname and zone constraints."""
 
 
-def owned_by(places: Iterable[Place]) -> Owned:
-    """Return where owners have pods, by row."""
-    found: dict[str, dict[int, int]] = {}
-    for at, place in enumerate(places):
-        for pod in place.pods:
+def count_pods_by_owner(nodes: Iterable[StateNode]) -> OwnerPodCounts:
+    """Count each owner's pods by node index."""
+    counts: dict[str, dict[int, int]] = {}
+    for index, node in enumerate(nodes):
+        for pod in node.pods:
             owner = pod.metadata.controller
             if owner is not None and not pod.is_deleting:
-                rows = found.setdefault(owner.uid, {})
-                rows[at] = rows.get(at, 0) + 1
-    return found
+                by_node = counts.setdefault(owner.uid, {})
+                by_node[index] = by_node.get(index, 0) + 1
+    return counts
 
 
-class Spreading:
-    """One simulation."""
+class ApproximateScorer:
+    """Chooses nodes by score during one simulation."""
 
     def __init__(
-        self, ground: Ground, finder: Finder, columns: tuple[str, ...], owned: Owned
+        self,
+        existing: ExistingNodes,
+        first_fit: FirstFit,
+        columns: tuple[str, ...],
+        owner_counts: OwnerPodCounts,
     ) -> None:
-        """``owned``: before anybody is placed."""
-        self._ground, self._finder = ground, finder
+        """Start from ``owner_counts``, the counts before any pod is placed."""
+        self._existing, self._first_fit = existing, first_fit
         self._columns = [columns.index(name) for name in (resources.CPU, resources.MEMORY)]
-        places = ground.places
-        whole = np.maximum(amounts([one.allocatable for one in places], columns), 1)
-        self._whole = [whole[:, column].astype(np.float64) for column in self._columns]
-        zones = {zone: at for at, zone in enumerate(dict.fromkeys(map(_zone_of, places)))}
-        self._zones = np.array([zones[_zone_of(one)] for one in places], dtype=np.int64)
+        nodes = existing.state_nodes
+        allocatable = np.maximum(to_array([node.allocatable for node in nodes], columns), 1)
+        self._allocatable = [allocatable[:, column].astype(np.float64) for column in self._columns]
+        zones = {zone: index for index, zone in enumerate(dict.fromkeys(map(_get_zone, nodes)))}
+        self._zones = np.array([zones[_get_zone(node)] for node in nodes], dtype=np.int64)
         self._zone_count = len(zones)
-        self._owned = owned
-        self._put: dict[str, dict[int, int]] = {}
+        self._owner_counts = owner_counts
+        self._placed_counts: dict[str, dict[int, int]] = {}
 
-    def order_of(self, pod: Pod, wish: Wish) -> tuple[object, ...]:
-        """The largest first; of equals those last whose predecessor has to be gone before."""
+    def queue_key(self, pod: Pod, pod_info: PodInfo) -> tuple[object, ...]:
+        """Sort largest first; among equals, StatefulSet pods last, since they are recreated
+        later.
+        """
         owner = pod.metadata.controller
         comes_late = owner is not None and owner.kind == STATEFUL_SETS.kind
-        return (-weight_of(pod, wish.requests), comes_late, pod.key)
+        return (-size_class(pod, pod_info.requests), comes_late, pod.key)
 
-    def choose(self, ask: Ask, pod: Pod, layout: Layout) -> int:
-        """Return the row that a scheduler would choose, NONE where no row takes the pod."""
-        rows = self._finder.every(ask, layout)
-        for at in self._best_first(ask, pod, rows) if len(rows) > 1 else rows.tolist():
-            if self._finder.holds(at, ask):
+    def choose(self, pod_class: EquivalenceClass, pod: Pod, topology: TopologyFilter) -> int:
+        """Return the index of the node that kube-scheduler would choose, or NO_NODE."""
+        indices = self._first_fit.find_all(pod_class, topology)
+        for index in (
+            self._best_first(pod_class, pod, indices) if len(indices) > 1 else indices.tolist()
+        ):
+            if self._first_fit.can_reserve(index, pod_class):
                 owner = pod.metadata.controller
                 if owner is not None:
-                    there = self._put.setdefault(owner.uid, {})
-                    there[at] = there.get(at, 0) + 1
-                return at
-        return NONE
+                    by_node = self._placed_counts.setdefault(owner.uid, {})
+                    by_node[index] = by_node.get(index, 0) + 1
+                return index
+        return NO_NODE
 
-    def _best_first(self, ask: Ask, pod: Pod, rows: Counts) -> Iterator[int]:
-        """Yield these rows, those that a scheduler would choose first."""
-        free = self._ground.free
-        left, shares = [], []
-        for column, whole in zip(self._columns, self._whole, strict=True):
-            room, there = whole[rows], free[:, column][rows]
-            shares.append(there / room)
-            left.append((there - ask.row[column]) / room)
-        score = BEST / 2 * (left[0] + left[1])
-        score += BEST / 4 * (np.abs(shares[0] - shares[1]) - np.abs(left[0] - left[1]))
-        score += OWNER_WEIGHT * self._apart(pod, rows)
-        for _ in range(len(rows)):
+    def _best_first(self, pod_class: EquivalenceClass, pod: Pod, indices: Counts) -> Iterator[int]:
+        """Yield the node indices in order of descending score."""
+        free = self._existing.free
+        free_after, free_before = [], []
+        for column, allocatable in zip(self._columns, self._allocatable, strict=True):
+            total, available = allocatable[indices], free[:, column][indices]
+            free_before.append(available / total)
+            free_after.append((available - pod_class.requests[column]) / total)
+        score = MAX_NODE_SCORE / 2 * (free_after[0] + free_after[1])
+        score += (
+            MAX_NODE_SCORE
+            / 4
+            * (np.abs(free_before[0] - free_before[1]) - np.abs(free_after[0] - free_after[1]))
+        )
+        score += SPREAD_WEIGHT * self._spread_scores(pod, indices)
+        for _ in range(len(indices)):
             best = int(score.argmax())
-            yield int(rows[best])
+            yield int(indices[best])
             score[best] = -inf
 
-    def _apart(self, pod: Pod, rows: Counts) -> Scores | float:
-        """100 where fewest of its owner are; one number where it is the same for all rows."""
+    def _spread_scores(self, pod: Pod, indices: Counts) -> Scores | float:
+        """Score 100 for the nodes with the fewest pods of this owner; a scalar if all nodes tie."""
         owner = pod.metadata.controller
         if owner is None or pod.spec.topology_spread_constraints:
             return 0.0
-        others = [
-            (at, many)
-            for known in (self._owned.get(owner.uid, {}), self._put.get(owner.uid, {}))
-            for at, many in known.items()
-            if at not in self._ground.gone
+        siblings = [
+            (index, count)
+            for by_node in (
+                self._owner_counts.get(owner.uid, {}),
+                self._placed_counts.get(owner.uid, {}),
+            )
+            for index, count in by_node.items()
+            if index not in self._existing.removed
         ]
-        if not others:
-            return BEST
-        there, in_zone = np.zeros(self._ground.count), np.zeros(self._zone_count)
-        for at, many in others:
-            there[at] += many
-            in_zone[self._zones.item(at)] += many
-        zones = self._zones[rows]
-        different = np.count_nonzero(np.bincount(zones, minlength=self._zone_count))
-        crowd = there[rows] * log(len(rows) + 2) + in_zone[zones] * log(different + 2) + sum(SKEWS)
-        most = crowd.item(crowd.argmax())
-        found: Scores = BEST * (most + crowd.item(crowd.argmin()) - crowd) / most
-        return found
+        if not siblings:
+            return MAX_NODE_SCORE
+        on_node, in_zone = np.zeros(self._existing.count), np.zeros(self._zone_count)
+        for index, count in siblings:
+            on_node[index] += count
+            in_zone[self._zones.item(index)] += count
+        zones = self._zones[indices]
+        zone_count = np.count_nonzero(np.bincount(zones, minlength=self._zone_count))
+        raw = (
+            on_node[indices] * log(len(indices) + 2)
+            + in_zone[zones] * log(zone_count + 2)
+            + sum(DEFAULT_SKEWS)
+        )
+        max_raw = raw.item(raw.argmax())
+        scores: Scores = MAX_NODE_SCORE * (max_raw + raw.item(raw.argmin()) - raw) / max_raw
+        return scores
 
 
-def _zone_of(place: Place) -> str:
-    return place.labels.get(names.ZONE, "")
+def _get_zone(node: StateNode) -> str:
+    return node.labels.get(names.ZONE, "")

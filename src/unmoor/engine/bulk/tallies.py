@@ -1,10 +1,4 @@
-"""Pods by domain, kept up to date: the counts of ``company``, one tally for each question asked.
-
-A tally counts certain and possible pods in each domain of a label, and how many nodes lie there.
-A machine's share is remembered, so that it can be taken back when the machine is narrowed down.
-
-Must not: decide anything from a count.
-"""
+"""Topology groups."""
 
 from __future__ import annotations
 
@@ -13,99 +7,106 @@ from collections.abc import Callable, Hashable, Iterable
 import numpy as np
 import numpy.typing as npt
 
-from unmoor.engine.bulk.numbering import Domains, longer
-from unmoor.engine.bulk.presence import Presence
+from unmoor.engine.bulk.numbering import TopologyDomains, pad_zeros
+from unmoor.engine.bulk.presence import MachinePresence
 from unmoor.engine.bulk.shapes import Flags
-from unmoor.engine.persons import Person
+from unmoor.engine.persons import PodSignature
 
 Counts = npt.NDArray[np.int64]
-Weight = Callable[[Person], int]
-"""How often a person counts: 0 or 1, more where it holds the same term several times."""
-Share = tuple[tuple[int, ...], int]
-"""Of one machine: the domains that it may lie in (none: it does not count), and its pods."""
-NOTHING: Share = ((), 0)
+WeightFunc = Callable[[PodSignature], int]
+"""How often a signature counts: 0 or 1, or more if it repeats the same term."""
+Contribution = tuple[tuple[int, ...], int]
+"""A machine's possible domains (empty if it is not eligible) and its pod count."""
+NO_CONTRIBUTION: Contribution = ((), 0)
 
 
-class Tally:
-    """One question. ``version`` changes whenever an answer may have."""
+class TopologyGroup:
+    """Pod counts by domain for one constraint. ``version`` changes with every update."""
 
     def __init__(
-        self, number: int, domains: Domains, weight: Weight, presence: Presence | None
+        self,
+        number: int,
+        domains: TopologyDomains,
+        weight: WeightFunc,
+        presence: MachinePresence | None,
     ) -> None:
-        """``presence``: which machines to come count; None: all do, and only for their pods."""
+        """Start empty. Without ``presence``, all machines count, but only for their pods."""
         self.number = number
         self.domains = domains
         self.presence = presence
-        self.weigh = weight
-        self.people: dict[int, tuple[Person, int]] = {}
-        """Whoever of those met so far is counted, by number, and how often."""
-        self.certain: Counts = np.zeros(domains.room, dtype=np.int64)
-        self.possible: Counts = _nothing(domains.room)
-        """It takes no memory while there is nobody who may be in one of several domains."""
-        self.sites: Counts = _nothing(domains.room)
-        """Only for whoever asks where anything lies at all, as ``presence`` shows."""
+        self.compute_weight = weight
+        self.signatures: dict[int, tuple[PodSignature, int]] = {}
+        """The counted signatures with their weights, by id."""
+        self.certain: Counts = np.zeros(domains.capacity, dtype=np.int64)
+        self.possible: Counts = _readonly_zeros(domains.capacity)
+        """Allocated only once a pod may be in one of several domains."""
+        self.node_counts: Counts = _readonly_zeros(domains.capacity)
+        """Maintained only for groups that have a ``presence``."""
         if presence is not None:
-            self.sites = np.zeros(domains.room, dtype=np.int64)
+            self.node_counts = np.zeros(domains.capacity, dtype=np.int64)
         self.total = 0
         self.version = 0
         self.keys: frozenset[str] = frozenset((domains.key,))
-        """Labels of a machine that decide whether and where it counts."""
-        self.hint: Hashable = None
-        """A mark that everybody whom it counts has."""
-        self.is_live = False
-        """It is kept up to date in the simulation that runs."""
+        """The labels that decide whether and where a machine counts."""
+        self.index_key: Hashable = None
+        """A key that every counted pod has."""
+        self.is_active = False
+        """Whether the running simulation keeps this group current."""
 
     @property
-    def is_choosy(self) -> bool:
-        """True when what else a machine may become decides, too, whether it counts."""
-        return self.presence is not None and self.presence.is_choosy
+    def depends_on_requirements(self) -> bool:
+        """Whether a machine's eligibility also depends on its other requirements."""
+        return self.presence is not None and self.presence.depends_on_requirements
 
-    def weight(self, person: Person) -> int:
-        """How often a person who has been met counts here."""
-        found = self.people.get(person.number)
-        return 0 if found is None else found[1]
+    def weight(self, signature: PodSignature) -> int:
+        """Return the weight of a registered signature."""
+        entry = self.signatures.get(signature.number)
+        return 0 if entry is None else entry[1]
 
     def grow(self) -> None:
-        """Make room for domains that have come since."""
-        room = self.domains.room
-        if room > len(self.certain):
-            self.certain = longer(self.certain, room)
-            self.possible = _longer(self.possible, room)
-            self.sites = _longer(self.sites, room)
+        """Extend the arrays for domains added since."""
+        capacity = self.domains.capacity
+        if capacity > len(self.certain):
+            self.certain = pad_zeros(self.certain, capacity)
+            self.possible = _grow_counts(self.possible, capacity)
+            self.node_counts = _grow_counts(self.node_counts, capacity)
 
-    def present(self) -> Flags:
-        """Return the domains in which something lies that counts, with pods or without."""
-        found: Flags = self.sites > 0
+    def present_domains(self) -> Flags:
+        """Return the domains that have an eligible node or machine, with or without pods."""
+        mask: Flags = self.node_counts > 0
         if self.presence is not None and self.presence.has_machines:
-            found |= self.presence.lying()
-        return found
+            mask |= self.presence.occupied_domains()
+        return mask
 
-    def most(self, where: Counts | slice[None, None, None]) -> Counts:
-        """So many there may be in each of these domains."""
-        found: Counts = self.certain[where]
-        return found + self.possible[where] if self.possible.flags.writeable else found
+    def max_counts(self, domain_ids: Counts | slice[None, None, None]) -> Counts:
+        """Return certain plus possible pods for each of these domains."""
+        counts: Counts = self.certain[domain_ids]
+        return counts + self.possible[domain_ids] if self.possible.flags.writeable else counts
 
-    def most_in(self, domain: int) -> int:
-        """So many there may be in one of them."""
+    def max_count(self, domain: int) -> int:
+        """Return certain plus possible pods for one domain."""
         return self.certain.item(domain) + self.possible.item(domain)
 
-    def count_standing(
-        self, codes: Counts, counts: Flags, people: Iterable[tuple[Person, Counts, Counts]]
+    def count_existing(
+        self,
+        domain_ids: Counts,
+        eligible: Flags,
+        signatures: Iterable[tuple[PodSignature, Counts, Counts]],
     ) -> None:
-        """Begin with the standing nodes.
+        """Initialize the counts from the existing nodes.
 
-        ``codes``: each node's domain, -1 without one. ``counts``: which nodes count. ``people``:
-        each person with the nodes where it is and how often.
+        ``domain_ids`` has each node's domain, -1 for none. ``signatures`` pairs each signature with
+        its nodes and pod counts.
         """
         self.grow()
-        listed = counts & (codes >= 0)
+        counted = eligible & (domain_ids >= 0)
         if self.presence is not None:
-            np.add.at(self.sites, codes[listed], 1)
-        for person, nodes, times in people:
-            weight = self.weight(person)
+            np.add.at(self.node_counts, domain_ids[counted], 1)
+        for signature, nodes, pods in signatures:
+            weight = self.weight(signature)
             if weight:
-                here = listed[nodes]
-                np.add.at(self.certain, codes[nodes[here]], times[here] * weight)
+                mask = counted[nodes]
+                np.add.at(self.certain, domain_ids[nodes[mask]], pods[mask] * weight)
         self.total = int(self.certain.sum())
         self.version += 1
 
@@ -117,53 +118,55 @@ class Tally:
         self.total += pods
         self.version += 1
 
-    def add_sites(self, where: Counts, sign: int) -> None:
-        """Count one site more in each of these domains, or one less."""
+    def add_nodes(self, domain_ids: Counts, sign: int) -> None:
+        """Add or subtract one node in each of these domains."""
         self.grow()
-        np.add.at(self.sites, where, sign)
+        np.add.at(self.node_counts, domain_ids, sign)
         self.version += 1
 
-    def replace(self, before: Share, after: Share) -> None:
-        """Count a machine's pods as they lie now instead of as they did."""
-        self._share(before, -1)
-        self._share(after, 1)
+    def replace(self, before: Contribution, after: Contribution) -> None:
+        """Replace a machine's contribution."""
+        self._apply(before, -1)
+        self._apply(after, 1)
         self.version += 1
 
-    def _share(self, share: Share, sign: int) -> None:
-        domains, pods = share
+    def _apply(self, contribution: Contribution, sign: int) -> None:
+        domains, pods = contribution
         if domains and domains[-1] >= len(self.certain):
             self.grow()
         if len(domains) > 1 and not self.possible.flags.writeable:
             self.possible = np.zeros(len(self.certain), dtype=np.int64)
         counted = self.certain if len(domains) == 1 else self.possible
-        for one in domains:
-            counted[one] += sign * pods
+        for domain in domains:
+            counted[domain] += sign * pods
         self.total += sign * pods * len(domains)
 
 
-def _nothing(room: int) -> Counts:
-    """Zeros that cannot be changed: one for all domains, however many there are."""
-    return np.ndarray((room,), np.int64, buffer=bytes(8), strides=(0,))
+def _readonly_zeros(capacity: int) -> Counts:
+    """Return a read-only array of zeros that takes constant memory."""
+    return np.ndarray((capacity,), np.int64, buffer=bytes(8), strides=(0,))
 
 
-def _longer(counts: Counts, room: int) -> Counts:
-    return longer(counts, room) if counts.flags.writeable else _nothing(room)
+def _grow_counts(counts: Counts, capacity: int) -> Counts:
+    return pad_zeros(counts, capacity) if counts.flags.writeable else _readonly_zeros(capacity)
 
 
-class Book:
-    """Every tally of one simulation, by content."""
+class TopologyGroups:
+    """The topology groups of one simulation, interned by content."""
 
     def __init__(self) -> None:
-        """Nobody has asked anything."""
-        self.all: list[Tally] = []
-        self._known: dict[Hashable, Tally] = {}
+        """Start empty."""
+        self.all: list[TopologyGroup] = []
+        self._by_content: dict[Hashable, TopologyGroup] = {}
 
-    def of(self, content: Hashable, make: Callable[[int], Tally]) -> tuple[Tally, bool]:
-        """Return the tally of this content, and whether it is new and has to be filled."""
-        found = self._known.get(content)
-        if found is not None:
-            return found, False
-        found = make(len(self.all))
-        self._known[content] = found
-        self.all.append(found)
-        return found, True
+    def get_or_create(
+        self, content: Hashable, make: Callable[[int], TopologyGroup]
+    ) -> tuple[TopologyGroup, bool]:
+        """Return the group with this content, and whether it is new and must be filled."""
+        group = self._by_content.get(content)
+        if group is not None:
+            return group, False
+        group = make(len(self.all))
+        self._by_content[content] = group
+        self.all.append(group)
+        return group, True

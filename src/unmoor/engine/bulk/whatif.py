@@ -1,10 +1,8 @@
-"""What if these nodes were gone? One scene, turned into rows once and asked thousands of times.
+"""Simulates node removal: the state is converted to arrays once and queried many times.
 
-For each question the nodes and their pods are taken out of the rows and the tallies, the pods are
-placed by the fast engine, and everything is put back as it was. The answer is that of the oracle on
-``Scene.without``.
-
-Must not: decide who is to go, or keep anything that an exception has left half done.
+Each query removes the nodes and their pods from the arrays, reschedules the pods with the bin
+packer, and undoes the changes. The result equals the reference scheduler's on
+``ClusterState.without``. The arrays are discarded after an exception.
 """
 
 from __future__ import annotations
@@ -17,274 +15,297 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from unmoor.engine.bulk import greedy, renewal
-from unmoor.engine.bulk.answers import Explainer, Reasons, answer, once_more
-from unmoor.engine.bulk.greedy import Greedy
-from unmoor.engine.bulk.hopeful import Lookout, Stuck
-from unmoor.engine.bulk.prices import Prices
-from unmoor.engine.bulk.shapes import Market
-from unmoor.engine.bulk.spreading import Owned, Spreading, owned_by
-from unmoor.engine.bulk.witnesses import Change, Witnesses, room_in, witness_of
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene, freed_by
-from unmoor.engine.sites import Tenants
+from unmoor.engine.bulk.answers import Diagnoser, LazyFailures, build_result, reuse_result
+from unmoor.engine.bulk.greedy import BinPacker
+from unmoor.engine.bulk.hopeful import BlockingPod, UnremovableNodes
+from unmoor.engine.bulk.prices import PriceIndex
+from unmoor.engine.bulk.shapes import InstanceTypeCache
+from unmoor.engine.bulk.spreading import ApproximateScorer, OwnerPodCounts, count_pods_by_owner
+from unmoor.engine.bulk.witnesses import (
+    ResultCache,
+    StateDelta,
+    build_cache_entry,
+    get_free_resources,
+)
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState, release_capacity
+from unmoor.engine.sites import PodUsageCache
 from unmoor.model.base import Key
 from unmoor.model.pod import Pod
 
-PODS_DEPARTED = 20
-"""So many pods for each place may have gone before all rows are made anew: that forgets them."""
-ANSWERS_MAX = 20_000
-"""So many answers are remembered, the latest, about 3 kB each: several for each node."""
-SPREAD_ANSWERS_MAX = 200
-"""Likewise of a scheduler that spreads, which is asked about large sets."""
+MAX_RETAINED_PODS_PER_NODE = 20
+"""Removed and pending pods stay referenced; above this many per node, everything is rebuilt."""
+MAX_CACHED_RESULTS = 20_000
+"""The latest results are kept, about 3 kB each; enough for several per node."""
+MAX_CACHED_SCORED_RESULTS = 200
+"""Scored simulations cover large node sets, so fewer are kept."""
 
 
 class _Compiled(NamedTuple):
-    """The rows, and what was found out with them: it goes by their numbers, and goes with them."""
+    """The packer and the caches that depend on its ids."""
 
-    greedy: Greedy
-    prices: Prices
-    lookout: Lookout
-    witnesses: Witnesses
+    packer: BinPacker
+    prices: PriceIndex
+    unremovable: UnremovableNodes
+    results: ResultCache
 
 
-def is_moved(pod: Pod) -> bool:
-    """True when a pod needs another place once its node is gone."""
+def needs_rescheduling(pod: Pod) -> bool:
+    """Check whether a pod must be rescheduled when its node is removed."""
     return not (pod.is_of_its_node or pod.is_terminal)
 
 
-class WhatIf:
-    """A scene that is asked again and again. Not to be shared between threads."""
+class RemovalSimulator:
+    """Answers repeated removal queries on one state. Not thread-safe."""
 
     def __init__(
         self,
-        scene: Scene,
-        moves: Callable[[Pod], bool] = is_moved,
-        answers_max: int = ANSWERS_MAX,
-        tenants: Tenants | None = None,
+        state: ClusterState,
+        is_reschedulable: Callable[[Pod], bool] = needs_rescheduling,
+        max_results: int = MAX_CACHED_RESULTS,
+        usage_cache: PodUsageCache | None = None,
     ) -> None:
-        """``moves``: which pods of a node that is gone look for another place.
-
-        ``tenants``: what is known of pods already.
-        """
-        self._moves = moves
-        self.tenants = tenants or Tenants()
-        self._market = Market()
-        self._answers_max = answers_max
+        """Start on ``state``. ``is_reschedulable`` selects the pods that leave a removed node."""
+        self._is_reschedulable = is_reschedulable
+        self.usage_cache = usage_cache or PodUsageCache()
+        self._type_cache = InstanceTypeCache()
+        self._max_results = max_results
         self._compiled: _Compiled | None = None
-        self.simulated = 0
-        """How many answers of ``without`` took a simulation."""
-        self._look(scene)
+        self.simulation_count = 0
+        """The number of ``simulate_removal`` calls that missed the caches."""
+        self._reset(state)
 
-    def _show(self, scene: Scene) -> None:
-        """Ask of this scene; what was answered before holds only by its witness."""
-        self.scene = scene
-        self._answers: dict[frozenset[str], Plan] = {}
-        self._spread: dict[frozenset[str], Plan] = {}
-        self._stuck: dict[str, Stuck | None] = {}
-        self._owned: Owned | None = None
-        self._movers: dict[int, list[Pod]] = {}
-        self._explaining: tuple[list[Pod], Explainer] | None = None  # it holds an old view
+    def _set_state(self, state: ClusterState) -> None:
+        """Switch states; earlier results survive only in the result cache."""
+        self.state = state
+        self._results: dict[frozenset[str], SchedulingResult] = {}
+        self._scored_results: dict[frozenset[str], SchedulingResult] = {}
+        self._blocking: dict[str, BlockingPod | None] = {}
+        self._owner_counts: OwnerPodCounts | None = None
+        self._pods_by_index: dict[int, list[Pod]] = {}
+        self._diagnoser: tuple[list[Pod], Diagnoser] | None = None  # It references an old view.
 
-    def _look(self, scene: Scene) -> None:
-        """Know what there is in a scene of which nothing is known yet."""
-        self._show(scene)
-        if self.tenants.count > 2 * sum(len(one.pods) for one in scene.places):
-            self.tenants = Tenants()  # most of whom it keeps are gone
-        self._departed: list[Pod] = []
-        self._guests: dict[int, Pod] = {}
-        # A machine that is coming up may have the name of a node that is another's.
-        self._rows: dict[str, list[int]] = {}
-        for at, place in enumerate(scene.places):
-            self._rows.setdefault(place.name, []).append(at)
-        self._started = {one.name: one for one in scene.started}
-        # A template cannot go: it has no name that anybody asks about.
-        self._soft = {getattr(one, "name", "") for one in scene.soft_grounds()}
+    def _reset(self, state: ClusterState) -> None:
+        """Start over on an unrelated state."""
+        self._set_state(state)
+        if self.usage_cache.count > 2 * sum(len(node.pods) for node in state.nodes):
+            self.usage_cache = PodUsageCache()  # Most cached pods no longer exist.
+        self._removed_pods: list[Pod] = []
+        self._pending_pods: dict[int, Pod] = {}
+        # A starting machine may have the same name as another machine's node.
+        self._indices: dict[str, list[int]] = {}
+        for index, node in enumerate(state.nodes):
+            self._indices.setdefault(node.name, []).append(index)
+        self._in_flight = {machine.name: machine for machine in state.in_flight}
+        # A template has no name, so it is never removed.
+        self._soft_tainted = {getattr(target, "name", "") for target in state.iter_soft_tainted()}
 
-    def follow(self, scene: Scene) -> None:
-        """Ask of this scene from now on.
+    def update(self, state: ClusterState) -> None:
+        """Switch to a new state.
 
-        Where nothing has changed since the last but which pods are on which nodes, only the rows of
-        those nodes are made anew; else all of them, when the next question comes.
+        If only pods changed, only their nodes are rebuilt. Otherwise everything is rebuilt on the
+        next query.
         """
-        before, found, self._compiled = self.scene, self._compiled, None
-        rows = renewal.rows_with_other_pods(before, scene) if found is not None else None
-        if found is None or rows is None:
-            self._look(scene)
+        before, compiled, self._compiled = self.state, self._compiled, None
+        indices = renewal.find_changed_nodes(before, state) if compiled is not None else None
+        if compiled is None or indices is None:
+            self._reset(state)
             return
-        # What is equal stays the same object: what was found out about it is kept by identity. So
-        # is what was found out about pods, which therefore have to stay alive.
-        self._show(replace(scene, started=before.started, templates=before.templates))
-        news = renewal.news_of(before, scene, rows)
-        self._departed += [pod for one in news for pod in one.gone]
-        come = [pod for one in news for pod in one.come if self._moves(pod)]
-        held = len(self._departed) + len(self._guests)
-        is_small = held <= PODS_DEPARTED * len(scene.places)
-        if is_small and renewal.covers(found.greedy, come):
-            other = renewal.rows_that_differ(found.greedy, scene, rows, self._moves)
-            room = room_in(found.greedy.ground, other)
-            counts = renewal.renew(found.greedy, self.scene, news)
-            found.witnesses.follow(Change(found.greedy, other, room, counts))
-            found.lookout.follow(found.greedy, rows, counts)
-            self._compiled = found
+        # The caches are keyed by identity, so equal templates and machines keep their old objects,
+        # and removed pods must stay alive.
+        self._set_state(replace(state, in_flight=before.in_flight, templates=before.templates))
+        deltas = renewal.diff_pods(before, state, indices)
+        self._removed_pods += [pod for delta in deltas for pod in delta.removed]
+        added = [pod for delta in deltas for pod in delta.added if self._is_reschedulable(pod)]
+        retained = len(self._removed_pods) + len(self._pending_pods)
+        is_small = retained <= MAX_RETAINED_PODS_PER_NODE * len(state.nodes)
+        if is_small and renewal.has_columns_for(compiled.packer, added):
+            relevant = renewal.filter_relevant_changes(
+                compiled.packer, state, indices, self._is_reschedulable
+            )
+            free = get_free_resources(compiled.packer.existing, relevant)
+            changed_groups = renewal.apply_deltas(compiled.packer, self.state, deltas)
+            compiled.results.advance(StateDelta(compiled.packer, relevant, free, changed_groups))
+            compiled.unremovable.update(compiled.packer, indices, changed_groups)
+            self._compiled = compiled
         else:
-            self._departed, self._guests, self.tenants = [], {}, Tenants()
+            self._removed_pods, self._pending_pods, self.usage_cache = [], {}, PodUsageCache()
 
     @property
     def is_ready(self) -> bool:
-        """True when the next question needs no rows to be made first."""
+        """Whether the next query can run without a rebuild."""
         return self._compiled is not None
 
-    def moved(self, gone: Collection[str]) -> list[Pod]:
-        """Return the pods that look for a place when these are gone."""
-        rows = self._rows_of(gone)
-        for at in rows:
-            if at not in self._movers:
-                self._movers[at] = [*filter(self._moves, self.scene.places[at].pods)]
-        return [pod for at in rows for pod in self._movers[at]]
+    def pods_to_reschedule(self, removed: Collection[str]) -> list[Pod]:
+        """Return the pods that must be rescheduled when these nodes are removed."""
+        indices = self._get_indices(removed)
+        for index in indices:
+            if index not in self._pods_by_index:
+                self._pods_by_index[index] = [
+                    *filter(self._is_reschedulable, self.state.nodes[index].pods)
+                ]
+        return [pod for index in indices for pod in self._pods_by_index[index]]
 
-    def without(self, gone: Collection[str]) -> Plan:
-        """Return where the pods of these places go when they are gone.
+    def simulate_removal(self, removed: Collection[str]) -> SchedulingResult:
+        """Remove these nodes and in-flight machines, and reschedule their pods.
 
-        ``gone``: names of places and started machines; others change nothing. Never raises for
-        what an API object says. The same question gets the very same answer.
+        Unknown names are ignored. Never raises for the content of an API object. The same query
+        returns the same result object.
         """
-        asked = self._known(gone)
-        plan = self._answers.get(asked)
-        if plan is not None:
-            return once_more(plan)
-        while len(self._answers) >= self._answers_max:
-            del self._answers[next(iter(self._answers))]
-        plan = self._answers[asked] = self._answer(asked)
-        return plan
+        key = self._filter_known(removed)
+        result = self._results.get(key)
+        if result is not None:
+            return reuse_result(result)
+        while len(self._results) >= self._max_results:
+            del self._results[next(iter(self._results))]
+        result = self._results[key] = self._compute_result(key)
+        return result
 
-    def placed(self, pods: Sequence[Pod]) -> Mapping[Key, str]:
-        """Return where these pods go, which are on none of the places, with nobody gone.
+    def place_pending(self, pods: Sequence[Pod]) -> Mapping[Key, str]:
+        """Return the placements of unbound pods, with no node removed.
 
-        What ``solve`` says of standing places; machines to come are not made cheaper for it.
+        On existing nodes they equal those of ``solve``; the cost optimizer does not run.
         """
-        with self._in_use(pods) as (compiled, *_):
-            self._guests |= {id(pod): pod for pod in pods}  # what is known of them goes by identity
-            compiled.begin(pods)
-            compiled.run()
-            placements = compiled.placements
-            compiled.undo()
+        with self._checkout(pods) as (packer, *_):
+            self._pending_pods |= {
+                id(pod): pod for pod in pods
+            }  # The caches are keyed by identity.
+            packer.begin(pods)
+            packer.run()
+            placements = packer.placements
+            packer.undo()
         return placements
 
-    def spread_without(self, gone: Collection[str]) -> Plan:
-        """Return where they go when a scheduler places them that spreads, the largest first."""
-        asked = self._known(gone)
-        if self._are_last_soft(asked):
-            return self.without(gone)
-        if asked in self._spread:
-            return once_more(self._spread[asked])
-        if len(self._spread) >= SPREAD_ANSWERS_MAX:
-            self._spread.clear()
-        if self._owned is None:
-            self._owned = owned_by(self.scene.places)
-        with self._in_use() as (compiled, prices, *_):
-            ground, finder = compiled.ground, compiled.finder
-            spreading = Spreading(ground, finder, compiled.columns, self._owned)
-            self._spread[asked] = self._asked(compiled, prices, asked, self.moved(asked), spreading)
-            compiled.undo()
-        return self._spread[asked]
+    def simulate_removal_with_scoring(self, removed: Collection[str]) -> SchedulingResult:
+        """Like ``simulate_removal``, but choose nodes by default scoring, largest pods first."""
+        key = self._filter_known(removed)
+        if self._removes_all_soft_taints(key):
+            return self.simulate_removal(removed)
+        if key in self._scored_results:
+            return reuse_result(self._scored_results[key])
+        if len(self._scored_results) >= MAX_CACHED_SCORED_RESULTS:
+            self._scored_results.clear()
+        if self._owner_counts is None:
+            self._owner_counts = count_pods_by_owner(self.state.nodes)
+        with self._checkout() as (packer, prices, *_):
+            existing, first_fit = packer.existing, packer.first_fit
+            scorer = ApproximateScorer(existing, first_fit, packer.columns, self._owner_counts)
+            self._scored_results[key] = self._run(
+                packer, prices, key, self.pods_to_reschedule(key), scorer
+            )
+            packer.undo()
+        return self._scored_results[key]
 
-    def _known(self, names: Collection[str]) -> frozenset[str]:
-        return frozenset(name for name in names if name in self._rows or name in self._started)
+    def _filter_known(self, names: Collection[str]) -> frozenset[str]:
+        return frozenset(name for name in names if name in self._indices or name in self._in_flight)
 
-    def hopeless(self, names: Iterable[str]) -> dict[str, Stuck]:
-        """Return which of these places certainly cannot go, each by itself, and what keeps it.
+    def find_unremovable(self, names: Iterable[str]) -> dict[str, BlockingPod]:
+        """Return the nodes that certainly cannot be removed on their own, with a blocking pod.
 
-        Found for all of them at once, and remembered: where ``without`` would leave a pod without
-        a place, for reasons that no order of placing changes. Not every such place is found.
+        The check runs on all nodes at once and is cached. It finds only failures that are
+        independent of placement order, so it may miss some nodes.
         """
-        named = list(names)
+        requested = list(names)
         new = {
-            name: self._rows[name][0]
-            for name in named
-            if name not in self._stuck and self._is_one_place(name)
+            name: self._indices[name][0]
+            for name in requested
+            if name not in self._blocking and self._is_single_node(name)
         }
         if new:
-            with self._in_use() as (compiled, _, lookout, _):
-                for name, at in new.items():
-                    if not lookout.knows(at):
-                        lookout.add(compiled, at, self.moved((name,)))
-                stuck = lookout.look(compiled, new.values())
-            self._stuck |= {name: stuck.get(at) for name, at in new.items()}
-        kept = ((name, self._stuck.get(name)) for name in named)
-        return {name: stuck for name, stuck in kept if stuck is not None}
+            with self._checkout() as (packer, _, unremovable, _):
+                for name, index in new.items():
+                    if not unremovable.is_tracked(index):
+                        unremovable.add(packer, index, self.pods_to_reschedule((name,)))
+                blocking = unremovable.evaluate(packer, new.values())
+            self._blocking |= {name: blocking.get(index) for name, index in new.items()}
+        cached = ((name, self._blocking.get(name)) for name in requested)
+        return {name: blocking for name, blocking in cached if blocking is not None}
 
-    def _rows_of(self, gone: Iterable[str]) -> list[int]:
-        return sorted(at for name in set(gone) for at in self._rows.get(name, ()))
+    def _get_indices(self, removed: Iterable[str]) -> list[int]:
+        return sorted(index for name in set(removed) for index in self._indices.get(name, ()))
 
-    def _is_one_place(self, name: str) -> bool:
-        return len(self._rows.get(name, ())) == 1 and name not in self._started
+    def _is_single_node(self, name: str) -> bool:
+        return len(self._indices.get(name, ())) == 1 and name not in self._in_flight
 
-    def _answer(self, gone: frozenset[str]) -> Plan:
-        pods = self.moved(gone)
-        if self._are_last_soft(gone):
-            return greedy.solve(self.scene.without(gone), pods)
-        with self._in_use() as (compiled, prices, _, witnesses):
-            witness = None if self.scene.promised else witnesses.recall(gone)
-            if witness is None:
-                self.simulated += 1
-                witness = witness_of(compiled, self._asked(compiled, prices, gone, pods))
-                compiled.undo()
-            else:  # Reasons have numbers in them, so they are of the scene as it is now.
-                why = partial(self._explained, self.scene, gone, pods)
-                plan = replace(witness.plan, refused=Reasons(witness.plan.refused, why))
-                witness = witness._replace(plan=plan)
-            if not self.scene.promised and len(witnesses.current) < self._answers_max:
-                witnesses.current[gone] = witness
-        return witness.plan
+    def _compute_result(self, removed: frozenset[str]) -> SchedulingResult:
+        pods = self.pods_to_reschedule(removed)
+        if self._removes_all_soft_taints(removed):
+            return greedy.solve(self.state.without(removed), pods)
+        with self._checkout() as (packer, prices, _, results):
+            entry = None if self.state.nominations else results.lookup(removed)
+            if entry is None:
+                self.simulation_count += 1
+                entry = build_cache_entry(packer, self._run(packer, prices, removed, pods))
+                packer.undo()
+            else:  # Failures contain amounts, so they are recomputed on the current state.
+                get_diagnoser = partial(self._get_diagnoser, self.state, removed, pods)
+                result = replace(
+                    entry.result,
+                    unschedulable=LazyFailures(entry.result.unschedulable, get_diagnoser),
+                )
+                entry = entry._replace(result=result)
+            if not self.state.nominations and len(results.current) < self._max_results:
+                results.current[removed] = entry
+        return entry.result
 
     @contextmanager
-    def _in_use(self, pods: Sequence[Pod] = ()) -> Iterator[_Compiled]:
-        """The rows, made if need be; what an exception leaves half done is not used again.
+    def _checkout(self, pods: Sequence[Pod] = ()) -> Iterator[_Compiled]:
+        """Lend out the packer, building it if needed. It is discarded if the block raises.
 
-        ``pods``: others than those on the places that are asked about.
+        ``pods`` are unbound pods that will be scheduled.
         """
-        found, self._compiled = self._compiled, None
-        if found is None or (pods and not renewal.covers(found.greedy, pods)):
-            compiled = Greedy(self.scene, list(pods), self._market, self.tenants)
-            found = _Compiled(compiled, Prices(compiled.types), Lookout(), Witnesses())
-        yield found
-        self._compiled = found
+        compiled, self._compiled = self._compiled, None
+        if compiled is None or (pods and not renewal.has_columns_for(compiled.packer, pods)):
+            packer = BinPacker(self.state, list(pods), self._type_cache, self.usage_cache)
+            compiled = _Compiled(
+                packer, PriceIndex(packer.types), UnremovableNodes(), ResultCache()
+            )
+        yield compiled
+        self._compiled = compiled
 
-    def _are_last_soft(self, gone: frozenset[str]) -> bool:
-        """With them goes the reason for which a pod may give up its dislike of soft taints."""
-        return bool(self._soft) and gone.issuperset(self._soft)
+    def _removes_all_soft_taints(self, removed: frozenset[str]) -> bool:
+        """Without any PreferNoSchedule taint, pods have one relaxation level fewer."""
+        return bool(self._soft_tainted) and removed.issuperset(self._soft_tainted)
 
-    def _asked(
+    def _run(
         self,
-        compiled: Greedy,
-        prices: Prices,
-        gone: frozenset[str],
+        packer: BinPacker,
+        prices: PriceIndex,
+        removed: frozenset[str],
         pods: list[Pod],
-        spreading: Spreading | None = None,
-    ) -> Plan:
+        scorer: ApproximateScorer | None = None,
+    ) -> SchedulingResult:
         """Run one simulation, which the caller has to undo."""
-        rows = self._rows_of(gone)
-        compiled.ground.take_away(rows)
-        compiled.begin(pods, gone, spreading)
-        for place in (self.scene.places[at] for at in rows):
-            self._free(compiled, place.provisioner, place.capacity)
-        for name in sorted(gone & self._started.keys()):
-            self._free(compiled, self._started[name].provisioner, self._started[name].capacity)
-        compiled.run()
-        return answer(compiled, prices, partial(self._explained, self.scene, gone, pods))
+        indices = self._get_indices(removed)
+        packer.existing.remove(indices)
+        packer.begin(pods, removed, scorer)
+        for node in (self.state.nodes[index] for index in indices):
+            self._release_limits(packer, node.provisioner, node.capacity)
+        for name in sorted(removed & self._in_flight.keys()):
+            self._release_limits(
+                packer, self._in_flight[name].provisioner, self._in_flight[name].capacity
+            )
+        packer.run()
+        return build_result(packer, prices, partial(self._get_diagnoser, self.state, removed, pods))
 
-    def _explained(self, scene: Scene, gone: frozenset[str], pods: list[Pod]) -> Explainer:
-        """Who knows the reasons for one question: a simulation of its own, kept till the next."""
-        known = self._explaining
-        if known is None or known[0] is not pods:
-            tenants = self.tenants if scene is self.scene else None
-            compiled = Greedy(scene.without(gone), pods, self._market, tenants)
-            compiled.begin(pods)
-            compiled.run()
-            known = self._explaining = (pods, Explainer(compiled))
-        return known[1]
+    def _get_diagnoser(
+        self, state: ClusterState, removed: frozenset[str], pods: list[Pod]
+    ) -> Diagnoser:
+        """Return a diagnoser for one query. It runs its own simulation and is kept until the
+        next.
+        """
+        cached = self._diagnoser
+        if cached is None or cached[0] is not pods:
+            usage_cache = self.usage_cache if state is self.state else None
+            packer = BinPacker(state.without(removed), pods, self._type_cache, usage_cache)
+            packer.begin(pods)
+            packer.run()
+            cached = self._diagnoser = (pods, Diagnoser(packer))
+        return cached[1]
 
-    def _free(self, compiled: Greedy, provisioner: str, capacity: Mapping[str, int]) -> None:
-        left = compiled.remaining.get(provisioner)
-        if left:
-            compiled.remaining[provisioner] = freed_by(left, [capacity])
+    def _release_limits(
+        self, packer: BinPacker, provisioner: str, capacity: Mapping[str, int]
+    ) -> None:
+        remaining = packer.remaining.get(provisioner)
+        if remaining:
+            packer.remaining[provisioner] = release_capacity(remaining, [capacity])

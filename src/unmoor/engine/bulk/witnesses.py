@@ -1,11 +1,4 @@
-"""Does an answer still hold after pods have come and gone? Decided by what it rested on.
-
-A simulation is a sequence of attempts: a class is given the first row that takes it, or none. It
-would run the same way again if the nodes that go have the same pods, no tally that it read counts
-otherwise, and no row that an attempt went over has gained or lost the room for that class.
-
-Must not: keep an answer that might differ. One that is dropped needlessly only costs time.
-"""
+"""The result cache."""
 
 from __future__ import annotations
 
@@ -15,104 +8,121 @@ from typing import NamedTuple
 
 import numpy as np
 
-from unmoor.engine.bulk.crowd import Ask
-from unmoor.engine.bulk.finding import NONE
-from unmoor.engine.bulk.greedy import Greedy
-from unmoor.engine.bulk.ground import Ground
+from unmoor.engine.bulk.crowd import EquivalenceClass
+from unmoor.engine.bulk.finding import NO_NODE
+from unmoor.engine.bulk.greedy import BinPacker
+from unmoor.engine.bulk.ground import ExistingNodes
 from unmoor.engine.bulk.shapes import Amounts, Flags
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 
 
-class Witness(NamedTuple):
-    """An answer and what it rests on.
+class CacheEntry(NamedTuple):
+    """A result and what it depends on.
 
-    ``gone``: the rows that were taken away. ``attempts``: each class that looked for a row, with
-    the one that it got. ``tallies``: the numbers of those that were read. ``holders``: how many
-    anti-affinity terms were known.
+    ``removed``: the indices of the removed nodes.
+    ``attempts``: each class that searched for a node, with the index that it got.
+    ``group_ids``: the topology groups that were read.
+    ``anti_affinity_count``: the number of known anti-affinity terms.
     """
 
-    plan: Plan
-    gone: Sequence[int]
-    attempts: Sequence[tuple[Ask, int]]
-    tallies: Sequence[int]
-    holders: int
+    result: SchedulingResult
+    removed: Sequence[int]
+    attempts: Sequence[tuple[EquivalenceClass, int]]
+    group_ids: Sequence[int]
+    anti_affinity_count: int
 
 
-def witness_of(greedy: Greedy, plan: Plan) -> Witness:
-    """Return the witness of a simulation that has run and is not undone yet."""
-    counting = greedy.counting
-    tallies = [one.number for one in counting.live]
-    return Witness(plan, list(greedy.ground.gone), greedy.attempts, tallies, counting.holders)
+def build_cache_entry(packer: BinPacker, result: SchedulingResult) -> CacheEntry:
+    """Build the entry for a finished simulation, before it is undone."""
+    tracker = packer.tracker
+    group_ids = [group.number for group in tracker.active]
+    return CacheEntry(
+        result,
+        list(packer.existing.removed),
+        packer.attempts,
+        group_ids,
+        tracker.anti_affinity_count,
+    )
 
 
-def room_in(ground: Ground, rows: Sequence[int]) -> Amounts:
-    """Return what is free in these rows between simulations; -1 throughout where one is closed."""
-    at = np.array(rows, dtype=np.int64)
-    return np.where(ground.is_open[at, None], ground.free[at], -1)
+def get_free_resources(existing: ExistingNodes, indices: Sequence[int]) -> Amounts:
+    """Return these nodes' free resources between simulations; all -1 for an unusable node."""
+    index = np.array(indices, dtype=np.int64)
+    return np.where(existing.is_usable[index, None], existing.free[index], -1)
 
 
-class Change:
-    """What differs between two scenes of the same nodes."""
+class StateDelta:
+    """The difference between two states with the same nodes."""
 
     def __init__(
-        self, greedy: Greedy, rows: Sequence[int], before: Amounts, tallies: Collection[int]
+        self, packer: BinPacker, indices: Sequence[int], before: Amounts, group_ids: Collection[int]
     ) -> None:
-        """``greedy``: of the later scene. ``rows``: those that differ, ascending.
+        """Take the later state's ``packer``, and the changed node ``indices`` in ascending order.
 
-        ``before``: ``room_in`` these rows in the earlier scene. ``tallies``: those that differ.
+        ``before`` is their earlier ``get_free_resources``; ``group_ids`` are the changed groups.
         """
-        self._greedy = greedy
-        self._rows = rows
-        self._index = {row: at for at, row in enumerate(rows)}
-        self._room = np.stack([before.T, room_in(greedy.ground, rows).T])
-        """By scene, column and changed row."""
-        self._tallies = frozenset(tallies)
+        self._packer = packer
+        self._indices = indices
+        self._positions = {node_index: index for index, node_index in enumerate(indices)}
+        self._free = np.stack([before.T, get_free_resources(packer.existing, indices).T])
+        """By state, resource and changed node."""
+        self._group_ids = frozenset(group_ids)
         self._usable: dict[int, Flags] = {}
 
-    def spares(self, witness: Witness) -> bool:
-        """True when the same question would get the same answer in the later scene."""
+    def preserves(self, entry: CacheEntry) -> bool:
+        """Check that the entry's simulation would give the same result in the later state."""
         if (
-            witness.holders != self._greedy.counting.holders
-            or not self._tallies.isdisjoint(witness.tallies)
-            or not self._index.keys().isdisjoint(witness.gone)
+            entry.anti_affinity_count != self._packer.tracker.anti_affinity_count
+            or not self._group_ids.isdisjoint(entry.group_ids)
+            or not self._positions.keys().isdisjoint(entry.removed)
         ):
             return False
-        room = self._room
-        for ask, row in witness.attempts if self._rows else ():
-            passed = len(self._rows) if row == NONE else bisect_right(self._rows, row)
-            if any(need.is_exclusive for need in ask.wish.needs):
-                return False  # a pod on any node may have taken the claim, or let go of it
-            if passed and self._differs(ask, room[:, :, :passed]):
+        free = self._free
+        for pod_class, node_index in entry.attempts if self._indices else ():
+            scanned = (
+                len(self._indices)
+                if node_index == NO_NODE
+                else bisect_right(self._indices, node_index)
+            )
+            if any(need.is_exclusive for need in pod_class.pod_info.volumes):
+                return False  # A pod on any node may have taken or released the claim.
+            if scanned and self._differs(pod_class, free[:, :, :scanned]):
                 return False
-            if row in self._index:
-                room = room.copy()
-                room[:, :, self._index[row]] -= ask.row
+            if node_index in self._positions:
+                free = free.copy()
+                free[:, :, self._positions[node_index]] -= pod_class.requests
         return True
 
-    def _differs(self, ask: Ask, room: Amounts) -> bool:
-        """True when one of the first changed rows may take the class in one scene alone."""
-        then, now = np.asarray((room >= ask.row[:, None]).all(axis=1))
-        # Host ports and attached volumes are not in the rows: they may differ wherever it fits.
-        doubtful = then | now if ask.wish.held or ask.wish.needs else then ^ now
-        if ask.kind not in self._usable:
-            self._usable[ask.kind] = self._greedy.ground.may_use(ask)[list(self._rows)]
-        return bool((doubtful & self._usable[ask.kind][: len(doubtful)]).any())
+    def _differs(self, pod_class: EquivalenceClass, free: Amounts) -> bool:
+        """Check whether a scanned node may fit the class in only one of the states."""
+        fit_before, fits_now = np.asarray((free >= pod_class.requests[:, None]).all(axis=1))
+        # Host ports and attachments are not in the arrays, so any fitting node may differ.
+        suspect = (
+            fit_before | fits_now
+            if pod_class.pod_info.exclusive_resources or pod_class.pod_info.volumes
+            else fit_before ^ fits_now
+        )
+        if pod_class.node_filter_id not in self._usable:
+            self._usable[pod_class.node_filter_id] = self._packer.existing.filter_nodes(pod_class)[
+                list(self._indices)
+            ]
+        return bool((suspect & self._usable[pod_class.node_filter_id][: len(suspect)]).any())
 
 
-class Witnesses:
-    """The answers for one scene and for the one before, by the names of the nodes that go."""
+class ResultCache:
+    """The results for the current and previous state, keyed by the removed nodes' names."""
 
     def __init__(self) -> None:
-        """Know none."""
-        self.current: dict[frozenset[str], Witness] = {}
-        self._earlier: dict[frozenset[str], Witness] = {}
-        self._change: Change | None = None
+        """Start empty."""
+        self.current: dict[frozenset[str], CacheEntry] = {}
+        self._previous: dict[frozenset[str], CacheEntry] = {}
+        self._delta: StateDelta | None = None
 
-    def follow(self, change: Change) -> None:
-        """Go on to the next scene. What was not asked for in this one is forgotten."""
-        self._earlier, self.current, self._change = self.current, {}, change
+    def advance(self, delta: StateDelta) -> None:
+        """Move to the next state, dropping entries that were not used in the current one."""
+        self._previous, self.current, self._delta = self.current, {}, delta
 
-    def recall(self, gone: frozenset[str]) -> Witness | None:
-        """Return what was answered for the scene before, if it still holds."""
-        found = self._earlier.pop(gone, None)
-        return found if found and self._change and self._change.spares(found) else None
+    def lookup(self, removed: frozenset[str]) -> CacheEntry | None:
+        """Return the previous state's entry if it is still valid."""
+        entry = self._previous.pop(removed, None)
+        return entry if entry and self._delta and self._delta.preserves(entry) else None

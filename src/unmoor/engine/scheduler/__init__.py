@@ -1,7 +1,5 @@
-"""Which node would a default kube-scheduler choose for one pod? Its filters and its scores.
+"""The filters and scores of a default kube-scheduler, for one pod at a time.
 
-The embedded scheduler binds by it, and a plan predicts by it where evicted pods land.
-
-May import: the oracle's own words and judgements.
-Must not: bind, or know a filter that the oracle does not know.
+The simulator's scheduler binds with it, and plans use it to predict where evicted pods land. All
+filters come from the reference scheduler.
 """

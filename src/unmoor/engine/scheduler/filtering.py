@@ -1,9 +1,7 @@
-"""What does each node have against a pod? The oracle is asked once per equivalence class of nodes.
+"""The filter phase: runs the reference filters once per equivalence class of nodes.
 
-Nodes are equivalent for a pod when they agree in all that ``oracle.standing_refusals`` reads.
-Whoever needs no reasons asks for ``takers``, which leaves nodes out as soon as one rule refuses.
-
-Must not: have a scheduling rule of its own.
+Nodes are equivalent for a pod if they agree in everything that the filters read. ``feasible_nodes``
+is faster when no reasons are needed, since it drops a node at its first failure.
 """
 
 from __future__ import annotations
@@ -13,128 +11,158 @@ from functools import partial
 from typing import TypeAlias, TypeVar
 
 from unmoor.engine import judge, oracle
-from unmoor.engine.company import Company, Count, company_of
-from unmoor.engine.held import collisions
-from unmoor.engine.refusal import Refusal
-from unmoor.engine.scheduler.floor import Floor, Site
-from unmoor.engine.selection import Term
-from unmoor.engine.wish import Spread, Wish
+from unmoor.engine.company import DomainCounts, Topology, build_topology
+from unmoor.engine.held import find_conflicts
+from unmoor.engine.refusal import FilterFailure
+from unmoor.engine.scheduler.floor import Cache, NodeInfo
+from unmoor.engine.selection import AffinityTerm
+from unmoor.engine.wish import PodInfo, SpreadConstraint
 
 T = TypeVar("T")
-Column: TypeAlias = Sequence[Hashable]
-"""One property of each node, in the order of the nodes."""
+NodeColumn: TypeAlias = Sequence[Hashable]
+"""One property of each node, in node order."""
 
 
-def refusals_of(wish: Wish, floor: Floor) -> list[tuple[Refusal, ...]]:
-    """Return the refusals of each node of the floor, in its order; () where the pod may run.
+def filter_all_nodes(pod_info: PodInfo, cache: Cache) -> list[tuple[FilterFailure, ...]]:
+    """Return the failures of each node in cache order; () if the pod fits.
 
-    Constraints and resource names are exact. The wording may be that of an equivalent node.
+    Constraints and resource names are exact. The message may be that of an equivalent node.
     """
-    sites = list(floor.sites.values())
-    company = company_on(wish, floor)
-    columns = [floor.alike(judge.labels_looked_at(wish)), *_topology_columns(company, sites)]
-    columns.append([site.is_overcommitted and site.name for site in sites])
-    for name, amount in wish.requests.items():
-        columns.append([site.free.get(name, 0) < amount for site in sites])
-    if wish.held:
-        columns.append([tuple(collisions(wish.held, site.held)) for site in sites])
-    if wish.needs:
-        attach = partial(judge.attach_refusals, wish.needs)
-        columns.append([attach(site.attached, site.place.volume_room) for site in sites])
-    return per_class(sites, columns, partial(oracle.standing_refusals, wish, company))
-
-
-def takers(wish: Wish, floor: Floor) -> list[Site]:
-    """Return the nodes that have no refusal, in the order of the floor."""
-    sites = [site for site in floor.suiting(wish) if not site.is_overcommitted]
-    for name, amount in wish.requests.items():
-        sites = [site for site in sites if site.free.get(name, 0) >= amount]
-    if wish.held:
-        sites = [site for site in sites if not collisions(wish.held, site.held)]
-    if wish.needs:
-        attach = partial(judge.attach_refusals, wish.needs)
-        sites = [site for site in sites if not attach(site.attached, site.place.volume_room)]
-    if not sites:
-        return []
-    company = company_on(wish, floor)
-    ask = partial(oracle.standing_refusals, wish, company)
-    if not (columns := list(_topology_columns(company, sites))):
-        return [] if ask(sites[0]) else sites
-    refusals = per_class(sites, columns, ask)
-    return [site for site, against in zip(sites, refusals, strict=True) if not against]
-
-
-def refusals_at(wish: Wish, floor: Floor, node: str) -> tuple[Refusal, ...]:
-    """Return the refusals of one node."""
-    return oracle.standing_refusals(wish, company_on(wish, floor), floor.sites[node])
-
-
-def per_class(
-    sites: Sequence[Site], columns: Iterable[Column], ask: Callable[[Site], T]
-) -> list[T]:
-    """Return ``ask`` of each site, called once for all sites that agree in every column."""
-    classes = list(zip(*columns, strict=True))
-    answers = {key: ask(site) for key, site in dict(zip(classes, sites, strict=True)).items()}
-    return [answers[key] for key in classes]
-
-
-def _topology_columns(company: Company, sites: Sequence[Site]) -> Iterator[Column]:
-    """Of each constraint, the pods in the node's domain; None for a node without the label."""
-    counts = [(spread.key, count) for spread, count in company.spreads]
-    counts += [(term.key, count) for group in company.near for term, count in group]
-    for key, count in (*counts, *company.apart):
-        pods = count.certain
-        domains = [site.labels.get(key) for site in sites]
-        yield [None if domain is None else pods.get(domain, 0) for domain in domains]
-
-
-def company_on(wish: Wish, floor: Floor) -> Company:
-    """Return what ``company_of`` finds on all nodes, from the counts that the floor keeps."""
-    if any(need.is_exclusive for need in wish.needs):
-        return company_of(wish, floor.view, list(floor.sites.values()), {})
-
-    def selected(key: str, *terms: Term) -> Count:
-        pods = floor.count(*(one.selection for one in terms), with_leaving=True)
-        return _counted(Count(), key, pods, floor)
-
-    guarded: dict[str, Count] = {}
-    for term, pods in floor.guards.selecting(wish.pod):
-        _counted(guarded.setdefault(term.key, Count()), term.key, pods, floor)
-    apart = [(term.key, selected(term.key, term)) for term in wish.apart]
-    hard = [one.key for one in wish.spreads if one.is_hard]
-    return Company(
-        wish,
-        tuple((one, _spread_count(wish, one, floor, hard)) for one in wish.spreads),
-        tuple(tuple((term, selected(term.key, *group)) for term in group) for group in wish.near),
-        (*apart, *((key, guarded[key]) for key in sorted(guarded))),
+    nodes = list(cache.nodes.values())
+    topology = topology_from_cache(pod_info, cache)
+    columns = [
+        cache.representatives(judge.filter_label_keys(pod_info)),
+        *_topology_columns(topology, nodes),
+    ]
+    columns.append([node.is_overcommitted and node.name for node in nodes])
+    for name, amount in pod_info.requests.items():
+        columns.append([node.free.get(name, 0) < amount for node in nodes])
+    if pod_info.exclusive_resources:
+        columns.append(
+            [
+                tuple(find_conflicts(pod_info.exclusive_resources, node.exclusive_resources))
+                for node in nodes
+            ]
+        )
+    if pod_info.volumes:
+        attach = partial(judge.filter_volume_limits, pod_info.volumes)
+        columns.append([attach(node.attached, node.state_node.volume_limits) for node in nodes])
+    return evaluate_per_class(
+        nodes, columns, partial(oracle.filter_existing_node, pod_info, topology)
     )
 
 
-def _counted(count: Count, key: str, pods: Mapping[str, int], floor: Floor) -> Count:
+def feasible_nodes(pod_info: PodInfo, cache: Cache) -> list[NodeInfo]:
+    """Return the nodes that pass all filters, in cache order."""
+    nodes = [node for node in cache.matching_nodes(pod_info) if not node.is_overcommitted]
+    for name, amount in pod_info.requests.items():
+        nodes = [node for node in nodes if node.free.get(name, 0) >= amount]
+    if pod_info.exclusive_resources:
+        nodes = [
+            node
+            for node in nodes
+            if not find_conflicts(pod_info.exclusive_resources, node.exclusive_resources)
+        ]
+    if pod_info.volumes:
+        attach = partial(judge.filter_volume_limits, pod_info.volumes)
+        nodes = [node for node in nodes if not attach(node.attached, node.state_node.volume_limits)]
+    if not nodes:
+        return []
+    topology = topology_from_cache(pod_info, cache)
+    evaluate = partial(oracle.filter_existing_node, pod_info, topology)
+    if not (columns := list(_topology_columns(topology, nodes))):
+        return [] if evaluate(nodes[0]) else nodes
+    failures = evaluate_per_class(nodes, columns, evaluate)
+    return [node for node, node_failures in zip(nodes, failures, strict=True) if not node_failures]
+
+
+def filter_one_node(pod_info: PodInfo, cache: Cache, node_name: str) -> tuple[FilterFailure, ...]:
+    """Return the failures of one node."""
+    return oracle.filter_existing_node(
+        pod_info, topology_from_cache(pod_info, cache), cache.nodes[node_name]
+    )
+
+
+def evaluate_per_class(
+    nodes: Sequence[NodeInfo], columns: Iterable[NodeColumn], evaluate: Callable[[NodeInfo], T]
+) -> list[T]:
+    """Return ``evaluate`` of each node, called once per group of nodes with equal columns."""
+    classes = list(zip(*columns, strict=True))
+    results = {key: evaluate(node) for key, node in dict(zip(classes, nodes, strict=True)).items()}
+    return [results[key] for key in classes]
+
+
+def _topology_columns(topology: Topology, nodes: Sequence[NodeInfo]) -> Iterator[NodeColumn]:
+    """Yield, per constraint, the pod count in each node's domain; None without the label."""
+    counts = [(spread.key, count) for spread, count in topology.spreads]
+    counts += [(term.key, count) for group in topology.pod_affinity for term, count in group]
+    for key, count in (*counts, *topology.pod_anti_affinity):
+        pods = count.certain
+        domains = [node.labels.get(key) for node in nodes]
+        yield [None if domain is None else pods.get(domain, 0) for domain in domains]
+
+
+def topology_from_cache(pod_info: PodInfo, cache: Cache) -> Topology:
+    """Return the same as ``build_topology`` over all nodes, from the cached counts."""
+    if any(need.is_exclusive for need in pod_info.volumes):
+        return build_topology(pod_info, cache.view, list(cache.nodes.values()), {})
+
+    def count_selected(key: str, *terms: AffinityTerm) -> DomainCounts:
+        pods = cache.count(*(term.pod_selector for term in terms), with_terminating=True)
+        return _add_to_domains(DomainCounts(), key, pods, cache)
+
+    inverse: dict[str, DomainCounts] = {}
+    for term, pods in cache.anti_affinity_terms.selecting(pod_info.pod):
+        _add_to_domains(inverse.setdefault(term.key, DomainCounts()), term.key, pods, cache)
+    pod_anti_affinity = [
+        (term.key, count_selected(term.key, term)) for term in pod_info.pod_anti_affinity
+    ]
+    hard_keys = [spread.key for spread in pod_info.spreads if spread.is_hard]
+    return Topology(
+        pod_info,
+        tuple(
+            (spread, _spread_count(pod_info, spread, cache, hard_keys))
+            for spread in pod_info.spreads
+        ),
+        tuple(
+            tuple((term, count_selected(term.key, *group)) for term in group)
+            for group in pod_info.pod_affinity
+        ),
+        (*pod_anti_affinity, *((key, inverse[key]) for key in sorted(inverse))),
+    )
+
+
+def _add_to_domains(
+    count: DomainCounts, key: str, pods: Mapping[str, int], cache: Cache
+) -> DomainCounts:
     """Add pods, given by node name, to the domains of their nodes."""
-    for name, many in pods.items():
-        if (domain := floor.sites[name].labels.get(key)) is not None:
-            count.certain[domain] += many
+    for name, pod_count in pods.items():
+        if (domain := cache.nodes[name].labels.get(key)) is not None:
+            count.certain[domain] += pod_count
     return count
 
 
-def _spread_count(wish: Wish, spread: Spread, floor: Floor, keys: Iterable[str]) -> Count:
-    count = Count()
-    count.domains.update(floor.domains(wish, spread, keys).values())
-    count.certain.update(pods_by_domain(wish, spread, floor, keys))
+def _spread_count(
+    pod_info: PodInfo, spread: SpreadConstraint, cache: Cache, keys: Iterable[str]
+) -> DomainCounts:
+    count = DomainCounts()
+    count.domains.update(cache.domains(pod_info, spread, keys).values())
+    count.certain.update(count_pods_by_domain(pod_info, spread, cache, keys))
     return count
 
 
-def pods_by_domain(wish: Wish, spread: Spread, floor: Floor, keys: Iterable[str]) -> dict[str, int]:
+def count_pods_by_domain(
+    pod_info: PodInfo, spread: SpreadConstraint, cache: Cache, keys: Iterable[str]
+) -> dict[str, int]:
     """Return how many pods a spread constraint counts in each domain that has some.
 
     ``keys``: other labels without which a node does not count.
     """
-    selector = spread.selection.selector
+    selector = spread.pod_selector.selector
     if selector is None or selector.is_empty:
         return {}
-    domains, found = floor.domains(wish, spread, keys), dict[str, int]()
-    for name, pods in floor.count(spread.selection, with_leaving=False).items():
+    domains, counts = cache.domains(pod_info, spread, keys), dict[str, int]()
+    for name, pods in cache.count(spread.pod_selector, with_terminating=False).items():
         if (domain := domains.get(name)) is not None:
-            found[domain] = found.get(domain, 0) + pods
-    return found
+            counts[domain] = counts.get(domain, 0) + pods
+    return counts

@@ -1,10 +1,8 @@
-"""What a scheduler knows of the nodes: who is on each, and what those who are there ask of others.
+"""The scheduler cache: nodes, their pods, and those pods' affinity terms.
 
-The nodes are as kube-scheduler sees them: their own labels, taints and allocatable, and all pods
-that are bound and not finished. A node is looked at anew only when something about it has changed,
-and pods are counted by namespace and labels, so that one more pod costs little in a large cluster.
-
-Must not: judge, or remember what the cluster does not say; dropping it costs time only.
+Nodes are as kube-scheduler sees them: their own labels, taints and allocatable, with all bound,
+non-terminal pods. A node is rebuilt only when it changes, and pods are counted by namespace and
+labels, so one more pod is cheap in a large cluster. The cache can be dropped at any time.
 """
 
 from __future__ import annotations
@@ -16,14 +14,20 @@ from itertools import compress
 from typing import TypeAlias
 
 from unmoor.engine import judge
-from unmoor.engine.company import counts_for
-from unmoor.engine.places import volume_room_of
-from unmoor.engine.scene import Place
-from unmoor.engine.scheduler.scoring import HARD_AFFINITY_WEIGHT, counted_there
-from unmoor.engine.selection import Selection, Term, content_of, term_of
-from unmoor.engine.sites import Standing, Tenants
-from unmoor.engine.volumes import claims_of
-from unmoor.engine.wish import Spread, Wish, levels_of, required_apart, wish_of
+from unmoor.engine.company import is_node_eligible
+from unmoor.engine.places import get_volume_limits
+from unmoor.engine.scene import StateNode
+from unmoor.engine.scheduler.scoring import HARD_AFFINITY_WEIGHT, bound_pod_requests
+from unmoor.engine.selection import AffinityTerm, PodSelector, build_term, content_key
+from unmoor.engine.sites import ExistingNode, PodUsageCache
+from unmoor.engine.volumes import get_claim_names
+from unmoor.engine.wish import (
+    PodInfo,
+    SpreadConstraint,
+    build_pod_info,
+    max_relaxation,
+    required_anti_affinity,
+)
 from unmoor.model import resources
 from unmoor.model.kinds import CSI_NODES, NODES, PODS
 from unmoor.model.node import Node
@@ -34,63 +38,69 @@ from unmoor.model.resources import Resources
 from unmoor.model.scheduling import PodAffinity
 from unmoor.model.snapshot import View
 
-CLASSES_MOST = 4_000
-"""With more classes than this, twice as many as there were lead to a new look at everything."""
-_Class: TypeAlias = tuple[str, bytes, bool]
-"""Pods that nobody can tell apart by selecting: namespace, labels, and whether they are leaving."""
+MIN_REBUILD_CLASSES = 4_000
+"""Above this many classes, the cache is rebuilt whenever their number has doubled."""
+_PodClass: TypeAlias = tuple[str, bytes, bool]
+"""Pods that no selector can tell apart: namespace, labels, and whether they are terminating."""
 
 
-class Usage(Tenants):
-    """Also remembers what pods count for in the scores, and what they want."""
+class SchedulerPodCache(PodUsageCache):
+    """Also caches each pod's scoring requests and PodInfo."""
 
     def __init__(self) -> None:
-        """Know no pod."""
+        """Start empty."""
         super().__init__()
         self._scored: dict[int, Resources] = {}
         self._view: View | None = None
-        self._wishes: dict[tuple[int, int | None], Wish] = {}
+        self._pod_infos: dict[tuple[int, int | None], PodInfo] = {}
 
-    def counted(self, pod: Pod) -> Resources:
-        """Return what a bound pod counts for in the free share of its node."""
+    def scoring_requests(self, pod: Pod) -> Resources:
+        """Return a bound pod's requests as LeastAllocated counts them."""
         try:
-            key = id(self.requests.of(pod))  # It is kept, and shared by pods of one size only.
+            key = id(self.requests.get(pod))  # Cached, and shared only by pods of one size.
         except QuantityError:
-            return _counted(pod)
+            return _safe_scoring_requests(pod)
         if key not in self._scored:
-            self._scored[key] = _counted(pod)
+            self._scored[key] = _safe_scoring_requests(pod)
         return self._scored[key]
 
-    def wish_of(self, pod: Pod, view: View, level: int | None = None) -> Wish:
-        """Return what a pod wants at a level of giving up; None: only what it requires.
+    def get_pod_info(self, pod: Pod, view: View, relaxation: int | None = None) -> PodInfo:
+        """Return the PodInfo at a relaxation level; None drops all preferences.
 
-        It is kept until another view is asked about, so ``view`` must not change.
+        It is cached until another view is passed, so ``view`` must be immutable.
         """
         if view is not self._view:
-            self._view, self._wishes = view, {}
-        key = (id(pod), level)  # The wish keeps the pod.
-        if key not in self._wishes:
-            level = levels_of(pod, has_soft_taints=True) if level is None else level
-            self._wishes[key] = wish_of(pod, view, level, has_soft_taints=True)
-        return self._wishes[key]
+            self._view, self._pod_infos = view, {}
+        key = (id(pod), relaxation)  # The PodInfo keeps the pod alive.
+        if key not in self._pod_infos:
+            relaxation = (
+                max_relaxation(pod, has_soft_taints=True) if relaxation is None else relaxation
+            )
+            self._pod_infos[key] = build_pod_info(pod, view, relaxation, has_soft_taints=True)
+        return self._pod_infos[key]
 
 
-class Site(Standing):
-    """A node, with what filters and scores read of it for every pod."""
+class NodeInfo(ExistingNode):
+    """A node with the aggregates that filters and scores read."""
 
-    def __init__(self, place: Place, view: View, usage: Usage) -> None:
-        """Start with the pods that are there."""
-        super().__init__(place, view, usage)
-        self.labels = place.labels
-        self.shown = content_of(judge.shown_by(place))
-        self.counted: Resources = resources.add(place.reserved, *map(usage.counted, place.pods))
-        self.requested = resources.subtract(place.allocatable, self.free)
+    def __init__(self, state_node: StateNode, view: View, usage: SchedulerPodCache) -> None:
+        """Start with the bound pods."""
+        super().__init__(state_node, view, usage)
+        self.labels = state_node.labels
+        self.filter_key = content_key(judge.node_filter_inputs(state_node))
+        self.non_zero_requested: Resources = resources.add(
+            state_node.daemon_reserved, *map(usage.scoring_requests, state_node.pods)
+        )
+        self.requested = resources.subtract(state_node.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
 
-    def take(self, wish: Wish, usage: Usage) -> None:
-        """Have a pod here that is bound, or as good as bound."""
-        self.put(wish)
-        self.counted = resources.add(self.counted, usage.counted(wish.pod))
-        self.requested = resources.subtract(self.place.allocatable, self.free)
+    def assume(self, pod_info: PodInfo, usage: SchedulerPodCache) -> None:
+        """Add a bound or assumed pod."""
+        self.add_pod(pod_info)
+        self.non_zero_requested = resources.add(
+            self.non_zero_requested, usage.scoring_requests(pod_info.pod)
+        )
+        self.requested = resources.subtract(self.state_node.allocatable, self.free)
         self.is_overcommitted = not resources.fits({}, self.free)
 
 
@@ -99,271 +109,306 @@ class TermIndex:
 
     def __init__(self) -> None:
         """Start empty."""
-        self._terms: dict[str | None, dict[Hashable, tuple[Term, Counter[str]]]] = {}
+        self._terms: dict[str | None, dict[Hashable, tuple[AffinityTerm, Counter[str]]]] = {}
         """By the one namespace that a term selects in; None for any other term."""
 
-    def add(self, term: Term, pods: Mapping[str, int], weight: int) -> None:
-        """Add the weight for so many pods, by node name; the opposite takes it back."""
-        content, terms = term.content, self._terms.setdefault(_namespace_of(term.selection), {})
+    def add(self, term: AffinityTerm, pods: Mapping[str, int], weight: int) -> None:
+        """Add the weight for each pod in ``pods``, counted by node name; negate it to remove."""
+        content, terms = (
+            term.content,
+            self._terms.setdefault(_single_namespace(term.pod_selector), {}),
+        )
         _, nodes = terms.setdefault(content, (term, Counter()))
         _add(nodes, pods, weight)
         if not nodes:
             del terms[content]
 
-    def selecting(self, pod: Pod) -> Iterator[tuple[Term, Counter[str]]]:
+    def selecting(self, pod: Pod) -> Iterator[tuple[AffinityTerm, Counter[str]]]:
         """Yield the terms that select the pod, with their weights by node name."""
         for namespace in (pod.namespace, None):
             terms = self._terms.get(namespace, {}).values()
-            yield from (one for one in terms if one[0].selection.has(pod))
+            yield from (entry for entry in terms if entry[0].pod_selector.matches_pod(pod))
 
 
-class Floor:
-    """All nodes, by name, kept up to date with the changes that it is told of."""
+class Cache:
+    """All nodes by name, updated incrementally after invalidation."""
 
     def __init__(self, view: View) -> None:
-        """Look at everything at the first refresh."""
+        """Start stale, so that the first refresh reads everything."""
         self.view = view
-        self.sites: dict[str, Site] = {}
-        self.guards = TermIndex()
+        self.nodes: dict[str, NodeInfo] = {}
+        self.anti_affinity_terms = TermIndex()
         """Required anti-affinity."""
-        self.pulls = TermIndex()
-        """Terms that count in the score."""
-        self._usage = Usage()
+        self.scoring_terms = TermIndex()
+        self._usage = SchedulerPodCache()
         self._stale: set[str] = set()
         self._is_stale = True
-        self._where: dict[_Class, Counter[str]] = {}
-        self._labels: dict[str | None, list[tuple[_Class, dict[str, str]]]] = {}
-        """The classes of each namespace, and under None all of them."""
-        self._selected: dict[object, tuple[int, list[_Class]]] = {}
-        self._classes_most = CLASSES_MOST
+        self._pod_counts: dict[_PodClass, Counter[str]] = {}
+        self._labels: dict[str | None, list[tuple[_PodClass, dict[str, str]]]] = {}
+        """The classes of each namespace; None holds all."""
+        self._selected: dict[object, tuple[int, list[_PodClass]]] = {}
+        self._max_classes = MIN_REBUILD_CLASSES
         self._values: dict[str, list[str | None]] = {}
-        self._alike: dict[frozenset[str], list[Site]] = {}
-        self._suiting: dict[bytes, list[Site]] = {}
+        self._representatives: dict[frozenset[str], list[NodeInfo]] = {}
+        self._matching: dict[bytes, list[NodeInfo]] = {}
         self._domains: dict[Hashable, dict[str, str]] = {}
 
     @classmethod
-    def of(cls, view: View, places: Iterable[Place], usage: Usage) -> Floor:
-        """Return a floor of these places, in this order, instead of the view's nodes."""
-        floor, persons = cls(view), usage.persons_in(view)
+    def from_nodes(
+        cls, view: View, state_nodes: Iterable[StateNode], usage: SchedulerPodCache
+    ) -> Cache:
+        """Build a cache of these nodes, in this order, instead of the view's."""
+        cache, signatures = cls(view), usage.get_signatures(view)
         replicas: dict[Hashable, tuple[Pod, dict[str, int]]] = {}
-        for place in places:
-            floor.sites[place.name] = Site(place, view, usage)
-            for pod, person in zip(place.pods, persons.on(place, view), strict=True):
-                _, nodes = replicas.setdefault((person, id(pod.spec.affinity)), (pod, {}))
-                nodes[place.name] = nodes.get(place.name, 0) + 1
+        for state_node in state_nodes:
+            cache.nodes[state_node.name] = NodeInfo(state_node, view, usage)
+            for pod, signature in zip(
+                state_node.pods, signatures.for_node(state_node, view), strict=True
+            ):
+                _, nodes = replicas.setdefault((signature, id(pod.spec.affinity)), (pod, {}))
+                nodes[state_node.name] = nodes.get(state_node.name, 0) + 1
         for pod, nodes in replicas.values():
-            floor._count(pod, nodes)
-        return floor
+            cache._count(pod, nodes)
+        return cache
 
-    def wish_of(self, pod: Pod, level: int | None = None) -> Wish:
-        """Return ``Usage.wish_of``: on a floor of places, whose view does not change."""
-        return self._usage.wish_of(pod, self.view, level)
+    def get_pod_info(self, pod: Pod, relaxation: int | None = None) -> PodInfo:
+        """Return a cached PodInfo. Only for ``from_nodes`` caches, whose view is immutable."""
+        return self._usage.get_pod_info(pod, self.view, relaxation)
 
-    def forget(self, node: str) -> None:
-        """Something about this node, or about a pod on it, has changed."""
+    def invalidate(self, node: str) -> None:
+        """Mark a node stale after it or one of its pods has changed."""
         self._stale.add(node)
 
-    def forget_volumes(self) -> None:
-        """A claim, volume or storage class has changed: that concerns the nodes with volumes."""
+    def invalidate_volumes(self) -> None:
+        """Mark the nodes with volumes stale after a claim, volume or storage class has changed."""
         self._stale.update(
             name
-            for name, site in self.sites.items()
-            if site.place.volume_room
-            and (site.attached or any(map(claims_of, site.pods)) or self.view.attachments_on(name))
+            for name, node_info in self.nodes.items()
+            if node_info.state_node.volume_limits
+            and (
+                node_info.attached
+                or any(map(get_claim_names, node_info.pods))
+                or self.view.attachments_on(name)
+            )
         )
 
-    def forget_all(self) -> None:
-        """Something has changed that concerns every node."""
+    def invalidate_all(self) -> None:
+        """Mark every node stale."""
         self._is_stale = True
 
-    def refresh(self, assumed: Iterable[tuple[str, Wish]]) -> None:
-        """Look anew at what has changed. ``assumed``: bound, which the view does not show yet."""
-        if self._is_stale or len(self._where) > self._classes_most:
-            self._begin()
+    def refresh(self, assumed: Iterable[tuple[str, PodInfo]]) -> None:
+        """Rebuild the stale nodes. ``assumed`` are bound pods that the view does not show yet."""
+        if self._is_stale or len(self._pod_counts) > self._max_classes:
+            self._reset()
         if not self._stale:
             return
-        self._values, self._alike, self._suiting, self._domains = {}, {}, {}, {}
+        self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
         stale, self._stale = self._stale, set()
         if self._usage.count > 2 * len(self.view.all(PODS)):
-            self._usage = Usage()
-        is_in_order = stale <= self.sites.keys()
+            self._usage = SchedulerPodCache()
+        is_sorted = stale <= self.nodes.keys()
         for name in sorted(stale):
             self._rebuild(name)
-        for name, wish in assumed:
-            if name in stale and name in self.sites:
-                self.take(name, wish)
-        if not is_in_order:
-            self.sites = dict(sorted(self.sites.items()))
+        for name, pod_info in assumed:
+            if name in stale and name in self.nodes:
+                self.assume(name, pod_info)
+        if not is_sorted:
+            self.nodes = dict(sorted(self.nodes.items()))
 
     def _rebuild(self, name: str) -> None:
         """Read one node again; only the pods that differ are counted again."""
-        old, node = self.sites.get(name), self.view.node(name)
-        gone = {id(pod): pod for pod in old.pods} if old is not None else {}
+        old, node = self.nodes.get(name), self.view.node(name)
+        removed = {id(pod): pod for pod in old.pods} if old is not None else {}
         if node is None:
-            self.sites.pop(name, None)
+            self.nodes.pop(name, None)
         else:
-            site = self.sites[name] = Site(self._place(node), self.view, self._usage)
-            for pod in site.pods:
-                if gone.pop(id(pod), None) is None:
+            node_info = self.nodes[name] = NodeInfo(
+                self._to_state_node(node), self.view, self._usage
+            )
+            for pod in node_info.pods:
+                if removed.pop(id(pod), None) is None:
                     self._count(pod, {name: 1})
-        for pod in gone.values():
+        for pod in removed.values():
             self._count(pod, {name: -1})
 
-    def _begin(self) -> None:
-        self._classes_most = max(CLASSES_MOST, 2 * sum(map(bool, self._where.values())))
-        self.sites, self._where, self._labels, self._selected = {}, {}, {}, {}
-        self.guards, self.pulls = TermIndex(), TermIndex()
-        self._values, self._alike, self._suiting, self._domains = {}, {}, {}, {}
+    def _reset(self) -> None:
+        self._max_classes = max(MIN_REBUILD_CLASSES, 2 * sum(map(bool, self._pod_counts.values())))
+        self.nodes, self._pod_counts, self._labels, self._selected = {}, {}, {}, {}
+        self.anti_affinity_terms, self.scoring_terms = TermIndex(), TermIndex()
+        self._values, self._representatives, self._matching, self._domains = {}, {}, {}, {}
         self._stale, self._is_stale = {name for _, name in self.view.all(NODES)}, False
 
-    def take(self, name: str, wish: Wish) -> None:
-        """Count a pod on a node of which the view does not know yet."""
-        self.sites[name].take(wish, self._usage)
-        self._count(wish.pod, {name: 1})
+    def assume(self, name: str, pod_info: PodInfo) -> None:
+        """Add a pod that the view does not show on the node yet."""
+        self.nodes[name].assume(pod_info, self._usage)
+        self._count(pod_info.pod, {name: 1})
 
     def terminate(self, pod: Pod) -> None:
-        """Count a pod as terminating, if it is on the node that it names. It keeps its room."""
+        """Count a pod as terminating, if it is on its node. It keeps its resources."""
         if self._has(pod):
             self._count(pod, {pod.node_name: -1})
-            self._count(pod, {pod.node_name: 1}, is_leaving=True)
+            self._count(pod, {pod.node_name: 1}, is_terminating=True)
 
     def finish(self, pod: Pod) -> None:
-        """Count a pod that was made to ``terminate`` no more. Its room is not freed."""
+        """Stop counting a pod that was passed to ``terminate``. Its resources are not freed."""
         if self._has(pod):
-            self._count(pod, {pod.node_name: -1}, is_leaving=True)
+            self._count(pod, {pod.node_name: -1}, is_terminating=True)
 
     def _has(self, pod: Pod) -> bool:
-        site = self.sites.get(pod.node_name)
-        return site is not None and any(one is pod for one in site.pods)
+        node_info = self.nodes.get(pod.node_name)
+        return node_info is not None and any(bound is pod for bound in node_info.pods)
 
-    def values(self, key: str) -> list[str | None]:
+    def label_values(self, key: str) -> list[str | None]:
         """Return each node's value of a label, None where it has none."""
         if key not in self._values:
-            self._values[key] = [site.labels.get(key) for site in self.sites.values()]
+            self._values[key] = [node_info.labels.get(key) for node_info in self.nodes.values()]
         return self._values[key]
 
-    def alike(self, keys: Iterable[str]) -> list[Site]:
-        """Return for each node the first that equals it in these labels and ``judge.shown_by``."""
-        labels, sites = frozenset(keys), self.sites.values()
+    def representatives(self, keys: Iterable[str]) -> list[NodeInfo]:
+        """Map each node to the first with the same values of these labels and ``filter_key``."""
+        labels, node_infos = frozenset(keys), self.nodes.values()
         if FIELD_NAME in labels:
-            return list(sites)
-        if labels not in self._alike:
-            columns = [[site.shown for site in sites], *map(self.values, sorted(labels))]
-            first: dict[Hashable, Site] = {}
-            self._alike[labels] = list(map(first.setdefault, zip(*columns, strict=True), sites))
-        return self._alike[labels]
-
-    def suiting(self, wish: Wish) -> Sequence[Site]:
-        """Return the nodes that the pod may use, however full they are and whoever is there."""
-        kind = content_of(judge.asked_of_a_node(wish))
-        if kind not in self._suiting:
-            self._suiting[kind] = self._those(
-                wish, lambda site: not judge.node_refusals(wish, site.place)
+            return list(node_infos)
+        if labels not in self._representatives:
+            columns = [
+                [node_info.filter_key for node_info in node_infos],
+                *map(self.label_values, sorted(labels)),
+            ]
+            first: dict[Hashable, NodeInfo] = {}
+            self._representatives[labels] = list(
+                map(first.setdefault, zip(*columns, strict=True), node_infos)
             )
-        return self._suiting[kind]
+        return self._representatives[labels]
 
-    def domains(self, wish: Wish, spread: Spread, keys: Iterable[str]) -> Mapping[str, str]:
+    def matching_nodes(self, pod_info: PodInfo) -> Sequence[NodeInfo]:
+        """Return the nodes that pass the filters that do not depend on other pods."""
+        cache_key = content_key(judge.pod_filter_inputs(pod_info))
+        if cache_key not in self._matching:
+            self._matching[cache_key] = self._filter_nodes(
+                pod_info, lambda node_info: not judge.filter_node(pod_info, node_info.state_node)
+            )
+        return self._matching[cache_key]
+
+    def domains(
+        self, pod_info: PodInfo, spread: SpreadConstraint, keys: Iterable[str]
+    ) -> Mapping[str, str]:
         """Return the domain of each node that counts for a spread constraint, by node name.
 
         ``keys``: other labels without which a node does not count.
         """
-        needed = frozenset((spread.key, *keys))
-        asked = content_of(judge.asked_of_a_node(wish))
-        question = (asked, spread.key, needed, spread.honors_affinity, spread.honors_taints)
-        if question not in self._domains:
-            self._domains[question] = {
-                site.name: site.labels[spread.key]
-                for site in self._those(wish, partial(counts_for, wish, spread))
-                if needed <= site.labels.keys()
+        required = frozenset((spread.key, *keys))
+        filter_inputs = content_key(judge.pod_filter_inputs(pod_info))
+        cache_key = (
+            filter_inputs,
+            spread.key,
+            required,
+            spread.honors_affinity,
+            spread.honors_taints,
+        )
+        if cache_key not in self._domains:
+            self._domains[cache_key] = {
+                node_info.name: node_info.labels[spread.key]
+                for node_info in self._filter_nodes(
+                    pod_info, partial(is_node_eligible, pod_info, spread)
+                )
+                if required <= node_info.labels.keys()
             }
-        return self._domains[question]
+        return self._domains[cache_key]
 
-    def _those(self, wish: Wish, is_meant: Callable[[Site], bool]) -> list[Site]:
-        """The nodes that are meant; of those that look alike to the pod, one is asked about."""
-        alike = self.alike(judge.labels_looked_at(wish))
-        answers = {site: is_meant(site) for site in dict.fromkeys(alike)}
-        return list(compress(self.sites.values(), map(answers.__getitem__, alike)))
+    def _filter_nodes(
+        self, pod_info: PodInfo, predicate: Callable[[NodeInfo], bool]
+    ) -> list[NodeInfo]:
+        """Return the matching nodes, evaluating one node per equivalence class."""
+        representatives = self.representatives(judge.filter_label_keys(pod_info))
+        results = {node_info: predicate(node_info) for node_info in dict.fromkeys(representatives)}
+        return list(compress(self.nodes.values(), map(results.__getitem__, representatives)))
 
-    def count(self, selection: Selection, *others: Selection, with_leaving: bool) -> dict[str, int]:
-        """Return how many pods that all the selections mean are on each node, if any."""
-        classes = self._classes(selection)
+    def count(
+        self, selector: PodSelector, *others: PodSelector, with_terminating: bool
+    ) -> dict[str, int]:
+        """Count the pods that match all selectors, by node name; nodes with none are omitted."""
+        classes = self._select_classes(selector)
         for other in others:
-            classes = list(filter(set(self._classes(other)).__contains__, classes))
-        found: dict[str, int] = {}
-        for one in classes:
-            if with_leaving or not one[2]:
-                for name, pods in self._where[one].items():
-                    found[name] = found.get(name, 0) + pods
-        return found
+            classes = list(filter(set(self._select_classes(other)).__contains__, classes))
+        counts: dict[str, int] = {}
+        for pod_class in classes:
+            if with_terminating or not pod_class[2]:
+                for name, pods in self._pod_counts[pod_class].items():
+                    counts[name] = counts.get(name, 0) + pods
+        return counts
 
-    def _classes(self, selection: Selection) -> list[_Class]:
-        content, known = selection.content, self._labels.get(_namespace_of(selection), [])
-        seen, found = self._selected.get(content, (0, []))
-        for one, labels in known[seen:]:
-            if selection.selects(one[0], labels):
-                found.append(one)
-        self._selected[content] = (len(known), found)
-        return found
+    def _select_classes(self, selector: PodSelector) -> list[_PodClass]:
+        content, entries = selector.content, self._labels.get(_single_namespace(selector), [])
+        seen, selected = self._selected.get(content, (0, []))
+        for pod_class, labels in entries[seen:]:
+            if selector.selects(pod_class[0], labels):
+                selected.append(pod_class)
+        self._selected[content] = (len(entries), selected)
+        return selected
 
-    def _count(self, pod: Pod, pods: Mapping[str, int], *, is_leaving: bool = False) -> None:
-        """Count so many more pods like this one, or fewer, by node name."""
-        one = (pod.namespace, content_of(pod.metadata.labels), is_leaving or pod.is_deleting)
-        there = self._where.get(one)
-        if there is None:
-            there = self._where[one] = Counter()
+    def _count(self, pod: Pod, pods: Mapping[str, int], *, is_terminating: bool = False) -> None:
+        """Adjust the counts of this pod's class by ``pods``, keyed by node name."""
+        pod_class = (
+            pod.namespace,
+            content_key(pod.metadata.labels),
+            is_terminating or pod.is_deleting,
+        )
+        counts = self._pod_counts.get(pod_class)
+        if counts is None:
+            counts = self._pod_counts[pod_class] = Counter()
             for namespace in (pod.namespace, None):
-                self._labels.setdefault(namespace, []).append((one, pod.metadata.labels))
-        _add(there, pods, 1)
-        for term in required_apart(pod, self.view):
-            self.guards.add(term, pods, 1)
-        for term, weight in _pulls(pod, self.view):
-            self.pulls.add(term, pods, weight)
+                self._labels.setdefault(namespace, []).append((pod_class, pod.metadata.labels))
+        _add(counts, pods, 1)
+        for term in required_anti_affinity(pod, self.view):
+            self.anti_affinity_terms.add(term, pods, 1)
+        for term, weight in _scoring_terms(pod, self.view):
+            self.scoring_terms.add(term, pods, weight)
 
-    def _place(self, node: Node) -> Place:
+    def _to_state_node(self, node: Node) -> StateNode:
         pods = self.view.pods_on(node.name)
         try:
             allocatable: Resources = resources.parse_resources(node.status.allocatable)
         except QuantityError:
             allocatable = {}
-        return Place(
+        return StateNode(
             name=node.name,
             labels=node.metadata.labels,
             taints=node.spec.taints,
             is_cordoned=node.is_cordoned,
             allocatable=allocatable,
             pods=tuple(pod for pod in pods if not pod.is_terminal),
-            volume_room=volume_room_of(self.view.get(CSI_NODES, node.name)),
+            volume_limits=get_volume_limits(self.view.get(CSI_NODES, node.name)),
         )
 
 
-def _namespace_of(selection: Selection) -> str | None:
-    """The one namespace in which it selects; None if there is not exactly one."""
-    named = selection.namespaces
-    return min(named) if named is not None and len(named) == 1 else None
+def _single_namespace(selector: PodSelector) -> str | None:
+    """Return the selector's namespace, or None unless there is exactly one."""
+    namespaces = selector.namespaces
+    return min(namespaces) if namespaces is not None and len(namespaces) == 1 else None
 
 
 def _add(counts: Counter[str], pods: Mapping[str, int], weight: int) -> None:
-    for name, many in pods.items():
-        counts[name] = counts.get(name, 0) + many * weight
+    for name, count in pods.items():
+        counts[name] = counts.get(name, 0) + count * weight
         if not counts[name]:
             del counts[name]
 
 
-def _pulls(pod: Pod, view: View) -> list[tuple[Term, int]]:
-    """Whom it wants near, or not, and how much."""
+def _scoring_terms(pod: Pod, view: View) -> list[tuple[AffinityTerm, int]]:
+    """Return the pod's terms that count in the InterPodAffinity score, with their weights."""
     affinity = pod.spec.affinity
     if affinity is None:
         return []
-    near = affinity.pod_affinity or PodAffinity()
-    apart = affinity.pod_anti_affinity or PodAffinity()
-    wanted = [(one, HARD_AFFINITY_WEIGHT) for one in near.required]
-    wanted += [(one.pod_affinity_term, one.weight) for one in near.preferred]
-    wanted += [(one.pod_affinity_term, -one.weight) for one in apart.preferred]
-    return [(term_of(pod, one, view), weight) for one, weight in wanted]
+    pod_affinity = affinity.pod_affinity or PodAffinity()
+    pod_anti_affinity = affinity.pod_anti_affinity or PodAffinity()
+    weighted = [(term, HARD_AFFINITY_WEIGHT) for term in pod_affinity.required]
+    weighted += [(term.pod_affinity_term, term.weight) for term in pod_affinity.preferred]
+    weighted += [(term.pod_affinity_term, -term.weight) for term in pod_anti_affinity.preferred]
+    return [(build_term(pod, term, view), weight) for term, weight in weighted]
 
 
-def _counted(pod: Pod) -> Resources:
+def _safe_scoring_requests(pod: Pod) -> Resources:
     try:
-        return counted_there(pod)
+        return bound_pod_requests(pod)
     except QuantityError:
         return {resources.PODS: 1}

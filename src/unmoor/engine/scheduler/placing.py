@@ -1,9 +1,6 @@
-"""Which node gets this pod? The engine's judge says where it may run, kube-scheduler's scores where
-it runs best.
+"""Selects a node for one pod: the engine's filters, then kube-scheduler's default scores.
 
-Only what a pod requires keeps it from a node; what it prefers counts in the score.
-
-Must not: bind, or wait for anything.
+Only required constraints filter; preferences count in the score.
 """
 
 from __future__ import annotations
@@ -14,13 +11,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 import msgspec
 
 from unmoor.engine import judge
-from unmoor.engine.refusal import Constraint, Refusal
+from unmoor.engine.refusal import Constraint, FilterFailure
 from unmoor.engine.scheduler import scoring
-from unmoor.engine.scheduler.filtering import pods_by_domain, refusals_of, takers
-from unmoor.engine.scheduler.floor import Floor, Site
-from unmoor.engine.scheduler.scoring import Score
-from unmoor.engine.selection import term_of
-from unmoor.engine.wish import Wish, levels_of, spread_of, wish_of
+from unmoor.engine.scheduler.filtering import count_pods_by_domain, feasible_nodes, filter_all_nodes
+from unmoor.engine.scheduler.floor import Cache, NodeInfo
+from unmoor.engine.scheduler.scoring import ScorePlugin
+from unmoor.engine.selection import build_term
+from unmoor.engine.wish import PodInfo, build_pod_info, build_spread, max_relaxation
 from unmoor.model import names, taint
 from unmoor.model.kinds import REPLICA_SETS, STATEFUL_SETS
 from unmoor.model.pod import Pod
@@ -35,9 +32,9 @@ from unmoor.model.selector import LabelSelector, SelectorError
 from unmoor.model.snapshot import View
 from unmoor.model.workload import ReplicaSet, StatefulSet
 
-BY_DEFAULT: tuple[tuple[str, int], ...] = ((names.HOSTNAME, 3), (names.ZONE, 5))
-"""Key and maxSkew by which pods of one owner are spread where they say nothing themselves."""
-FILTERS: tuple[Constraint, ...] = (
+DEFAULT_SPREAD_CONSTRAINTS: tuple[tuple[str, int], ...] = ((names.HOSTNAME, 3), (names.ZONE, 5))
+"""Topology key and maxSkew for an owner's pods that have no constraints of their own."""
+FILTER_ORDER: tuple[Constraint, ...] = (
     Constraint.UNSCHEDULABLE,
     Constraint.TAINT,
     Constraint.NODE_SELECTOR,
@@ -51,11 +48,11 @@ FILTERS: tuple[Constraint, ...] = (
     Constraint.POD_AFFINITY,
     Constraint.POD_ANTI_AFFINITY,
 )
-"""What a node can refuse for, in the order of kube-scheduler's filters: the first one speaks."""
+"""The order of kube-scheduler's filters; the first failure is reported."""
 
 
-class No(msgspec.Struct, frozen=True):
-    """Why there is no node: how many refuse for which reason, or what is wrong with the pod."""
+class FitError(msgspec.Struct, frozen=True):
+    """Why no node fits: node counts by reason, or the problem with the pod itself."""
 
     nodes: int
     reasons: dict[str, int] = {}
@@ -69,117 +66,137 @@ class No(msgspec.Struct, frozen=True):
         return f"0/{self.nodes} nodes are available: {self.problem or ', '.join(parts)}."
 
 
-def musts_of(pod: Pod, view: View) -> Wish:
-    """Return what a pod wants once it has given up every preference."""
-    return wish_of(pod, view, levels_of(pod, has_soft_taints=True), has_soft_taints=True)
-
-
-def place(wish: Wish, floor: Floor) -> str | No:
-    """Return the name of the best node that takes the pod, or why none does."""
-    if (node := best_node(wish, floor)) is not None:
-        return node
-    if own := judge.own_refusals(wish):
-        return No(len(floor.sites), problem=", ".join(_problem(one) for one in own))
-    return No(len(floor.sites), _reasons(refusals_of(wish, floor)))
-
-
-def best_node(wish: Wish, floor: Floor) -> str | None:
-    """Return the name of the best node that takes the pod, None when none does."""
-    may = [] if judge.own_refusals(wish) else takers(wish, floor)
-    if len(may) <= 1:
-        return may[0].name if may else None
-    return scoring.best_of([site.name for site in may], scores_of(wish, may, floor))
-
-
-def scores_of(wish: Wish, sites: Sequence[Site], floor: Floor) -> dict[Score, scoring.Scores]:
-    """Return how good each of the nodes is for the pod, by each of the scores, unweighted."""
-    pod = wish.pod
-    mine = scoring.counted_coming(pod)
-    fit = [scoring.least_allocated(one.counted, one.place.allocatable, mine) for one in sites]
-    balanced = [
-        scoring.balanced(one.requested, wish.requests, one.place.allocatable) for one in sites
-    ]
-    found: dict[Score, scoring.Scores] = {Score.FIT: fit, Score.BALANCED: balanced}
-    more: tuple[tuple[Score, Callable[[Wish, Sequence[Site], Floor], list[int]]], ...] = (
-        (Score.SPREAD, _spread),
-        (Score.POD_AFFINITY, _pulled),
-        (Score.NODE_AFFINITY, _liked),
-        (Score.TAINTS, _untainted),
+def build_required_pod_info(pod: Pod, view: View) -> PodInfo:
+    """Return the pod's PodInfo with all preferences dropped."""
+    return build_pod_info(
+        pod, view, max_relaxation(pod, has_soft_taints=True), has_soft_taints=True
     )
-    return found | {what: score(wish, sites, floor) for what, score in more}
 
 
-def _reasons(refusals: Iterable[tuple[Refusal, ...]]) -> dict[str, int]:
-    found: dict[str, int] = {}
-    for against, nodes in Counter(refusals).items():
-        for words in said_of(against):
-            found[words] = found.get(words, 0) + nodes
-    return found
+def schedule_pod(pod_info: PodInfo, cache: Cache) -> str | FitError:
+    """Return the name of the best feasible node, or why there is none."""
+    if (node := select_node(pod_info, cache)) is not None:
+        return node
+    if failures := judge.prefilter_pod(pod_info):
+        return FitError(
+            len(cache.nodes),
+            problem=", ".join(_format_pod_failure(failure) for failure in failures),
+        )
+    return FitError(len(cache.nodes), _count_reasons(filter_all_nodes(pod_info, cache)))
 
 
-def said_of(refusals: Sequence[Refusal]) -> Iterator[str]:
-    """What the first filter that refuses says: all that there is too little of, or its one reason.
+def select_node(pod_info: PodInfo, cache: Cache) -> str | None:
+    """Return the name of the best feasible node, or None."""
+    feasible = [] if judge.prefilter_pod(pod_info) else feasible_nodes(pod_info, cache)
+    if len(feasible) <= 1:
+        return feasible[0].name if feasible else None
+    return scoring.select_best(
+        [node.name for node in feasible], score_nodes(pod_info, feasible, cache)
+    )
 
-    kube-scheduler asks no further filter about a node that one has refused.
+
+def score_nodes(
+    pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache
+) -> dict[ScorePlugin, scoring.Scores]:
+    """Return each plugin's unweighted scores for the nodes."""
+    pod = pod_info.pod
+    requests = scoring.incoming_pod_requests(pod)
+    fit = [
+        scoring.least_allocated(node.non_zero_requested, node.state_node.allocatable, requests)
+        for node in nodes
+    ]
+    balanced = [
+        scoring.balanced_allocation(node.requested, pod_info.requests, node.state_node.allocatable)
+        for node in nodes
+    ]
+    scores: dict[ScorePlugin, scoring.Scores] = {
+        ScorePlugin.FIT: fit,
+        ScorePlugin.BALANCED: balanced,
+    }
+    plugins: tuple[
+        tuple[ScorePlugin, Callable[[PodInfo, Sequence[NodeInfo], Cache], list[int]]], ...
+    ] = (
+        (ScorePlugin.SPREAD, _score_topology_spread),
+        (ScorePlugin.POD_AFFINITY, _score_pod_affinity),
+        (ScorePlugin.NODE_AFFINITY, _score_node_affinity),
+        (ScorePlugin.TAINTS, _score_taints),
+    )
+    return scores | {plugin: score(pod_info, nodes, cache) for plugin, score in plugins}
+
+
+def _count_reasons(failures: Iterable[tuple[FilterFailure, ...]]) -> dict[str, int]:
+    counts: dict[str, int] = {}
+    for node_failures, nodes in Counter(failures).items():
+        for message in scheduler_messages(node_failures):
+            counts[message] = counts.get(message, 0) + nodes
+    return counts
+
+
+def scheduler_messages(failures: Sequence[FilterFailure]) -> Iterator[str]:
+    """Yield the message of the first failing filter, or one per insufficient resource.
+
+    kube-scheduler stops filtering a node at its first failure.
     """
-    first = min((one.constraint for one in refusals), key=FILTERS.index)
+    first = min((failure.constraint for failure in failures), key=FILTER_ORDER.index)
     if first is not Constraint.RESOURCES:
-        yield first.said
+        yield first.scheduler_message
         return
-    for name in (one.subject for one in refusals if one.constraint is first):
+    for name in (failure.subject for failure in failures if failure.constraint is first):
         yield "Too many pods" if name == PODS else f"Insufficient {name}"
 
 
-def _problem(one: Refusal) -> str:
-    if one.constraint is Constraint.VOLUME:
-        return f'persistentvolumeclaim "{one.subject}": {one.missing}'
-    return str(one)
+def _format_pod_failure(failure: FilterFailure) -> str:
+    if failure.constraint is Constraint.VOLUME:
+        return f'persistentvolumeclaim "{failure.subject}": {failure.message}'
+    return str(failure)
 
 
-def _spread(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
-    pod = wish.pod
-    given = pod.spec.topology_spread_constraints
+def _score_topology_spread(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    pod = pod_info.pod
+    explicit = pod.spec.topology_spread_constraints
     spreads = [
-        spread_of(pod, one, is_hard=False)
-        for one in given or _by_default(pod, floor.view)
-        if one.when_unsatisfiable == SCHEDULE_ANYWAY and one.topology_key
+        build_spread(pod, spread, is_hard=False)
+        for spread in explicit or _default_constraints(pod, cache.view)
+        if spread.when_unsatisfiable == SCHEDULE_ANYWAY and spread.topology_key
     ]
-    keys = {one.key for one in spreads if given}
-    known = [site for site in sites if keys <= site.labels.keys()] if keys else sites
-    if not spreads or not known:
-        return [0] * len(sites)
+    keys = {spread.key for spread in spreads if explicit}
+    labeled = [node for node in nodes if keys <= node.labels.keys()] if keys else nodes
+    if not spreads or not labeled:
+        return [0] * len(nodes)
     weights = [
-        scoring.spread_weight(len(known if one.key == names.HOSTNAME else _values(one.key, known)))
-        for one in spreads
+        scoring.spread_weight(
+            len(labeled if spread.key == names.HOSTNAME else _distinct_values(spread.key, labeled))
+        )
+        for spread in spreads
     ]
 
-    def crowding(there: tuple[int | None, ...]) -> int | None:
-        """``there``: of each constraint the pods in a node's domain, None without the label."""
-        if keys and None in there:
+    def raw_score(counts: tuple[int | None, ...]) -> int | None:
+        """``counts``: per constraint, the pods in a node's domain; None without the label."""
+        if keys and None in counts:
             return None
-        parts = zip(there, spreads, weights, strict=True)
-        return scoring.crowding(
-            [(pods, one.max_skew, weight) for pods, one, weight in parts if pods is not None]
+        parts = zip(counts, spreads, weights, strict=True)
+        return scoring.raw_spread_score(
+            [(pods, spread.max_skew, weight) for pods, spread, weight in parts if pods is not None]
         )
 
     columns = []
-    for one in spreads:
-        pods = pods_by_domain(wish, one, floor, keys)
-        domains = [site.labels.get(one.key) for site in sites]
+    for spread in spreads:
+        pods = count_pods_by_domain(pod_info, spread, cache, keys)
+        domains = [node.labels.get(spread.key) for node in nodes]
         columns.append([None if domain is None else pods.get(domain, 0) for domain in domains])
     rows = list(zip(*columns, strict=True))
-    crowds = {there: crowding(there) for there in dict.fromkeys(rows)}
-    return scoring.less_is_more([crowds[there] for there in rows])
+    raw_scores = {counts: raw_score(counts) for counts in dict.fromkeys(rows)}
+    return scoring.normalize_spread([raw_scores[counts] for counts in rows])
 
 
-def _values(key: str, sites: Iterable[Site]) -> dict[str | None, None]:
-    """The different values of a label; to have none is one of them."""
-    return {site.labels.get(key): None for site in sites}
+def _distinct_values(key: str, nodes: Iterable[NodeInfo]) -> dict[str | None, None]:
+    """Return the distinct values of a label; a missing label counts as one."""
+    return {node.labels.get(key): None for node in nodes}
 
 
-def _by_default(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
-    """As kube-scheduler spreads by itself, Services aside: pods of one owner."""
-    selector = _selector_of_owner(pod, view)
+def _default_constraints(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
+    """Return kube-scheduler's default constraints for an owner's pods, ignoring Services."""
+    selector = _get_owner_selector(pod, view)
     if selector is None or selector.is_empty:
         return ()
     return tuple(
@@ -189,11 +206,11 @@ def _by_default(pod: Pod, view: View) -> tuple[TopologySpreadConstraint, ...]:
             when_unsatisfiable=SCHEDULE_ANYWAY,
             label_selector=selector,
         )
-        for key, max_skew in BY_DEFAULT
+        for key, max_skew in DEFAULT_SPREAD_CONSTRAINTS
     )
 
 
-def _selector_of_owner(pod: Pod, view: View) -> LabelSelector | None:
+def _get_owner_selector(pod: Pod, view: View) -> LabelSelector | None:
     controller = pod.metadata.controller
     owner: ReplicaSet | StatefulSet | None = None
     if controller is not None and controller.kind == REPLICA_SETS.kind:
@@ -203,60 +220,66 @@ def _selector_of_owner(pod: Pod, view: View) -> LabelSelector | None:
     return None if owner is None else owner.spec.selector
 
 
-def _pulled(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
-    """Preferred terms of the pod, and what the terms of those that run are worth to it."""
-    pod, affinity = wish.pod, wish.pod.spec.affinity
-    near = (affinity and affinity.pod_affinity) or PodAffinity()
-    apart = (affinity and affinity.pod_anti_affinity) or PodAffinity()
-    pulls: dict[str, Counter[str]] = {}
+def _score_pod_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    """Score the pod's preferred terms and the terms of bound pods that select it."""
+    pod, affinity = pod_info.pod, pod_info.pod.spec.affinity
+    pod_affinity = (affinity and affinity.pod_affinity) or PodAffinity()
+    pod_anti_affinity = (affinity and affinity.pod_anti_affinity) or PodAffinity()
+    domain_scores: dict[str, Counter[str]] = {}
 
-    def pull(site: Site, key: str, weight: int) -> None:
-        domain = site.labels.get(key)
+    def add_score(node: NodeInfo, key: str, weight: int) -> None:
+        domain = node.labels.get(key)
         if domain is not None:
-            pulls.setdefault(key, Counter())[domain] += weight
+            domain_scores.setdefault(key, Counter())[domain] += weight
 
-    for terms, sign in ((near.preferred, 1), (apart.preferred, -1)):
-        for one in terms:
-            term = term_of(pod, one.pod_affinity_term, floor.view)
-            for name, pods in floor.count(term.selection, with_leaving=True).items():
-                pull(floor.sites[name], term.key, sign * one.weight * pods)
-    for term, nodes in floor.pulls.selecting(pod):
-        for name, weight in nodes.items():
-            pull(floor.sites[name], term.key, weight)
-    if not pulls:
-        return [0] * len(sites)
+    for terms, sign in ((pod_affinity.preferred, 1), (pod_anti_affinity.preferred, -1)):
+        for preferred in terms:
+            term = build_term(pod, preferred.pod_affinity_term, cache.view)
+            for name, pods in cache.count(term.pod_selector, with_terminating=True).items():
+                add_score(cache.nodes[name], term.key, sign * preferred.weight * pods)
+    for term, weights in cache.scoring_terms.selecting(pod):
+        for name, weight in weights.items():
+            add_score(cache.nodes[name], term.key, weight)
+    if not domain_scores:
+        return [0] * len(nodes)
     sums = [
-        sum(worth[site.labels[key]] for key, worth in pulls.items() if key in site.labels)
-        for site in sites
+        sum(
+            by_domain[node.labels[key]]
+            for key, by_domain in domain_scores.items()
+            if key in node.labels
+        )
+        for node in nodes
     ]
-    return scoring.between(sums)
+    return scoring.normalize_min_max(sums)
 
 
-def _liked(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
-    del floor
-    affinity = wish.pod.spec.affinity
-    node = affinity.node_affinity if affinity is not None else None
-    preferred = node.preferred if node is not None else ()
+def _score_node_affinity(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    del cache
+    affinity = pod_info.pod.spec.affinity
+    node_affinity = affinity.node_affinity if affinity is not None else None
+    preferred = node_affinity.preferred if node_affinity is not None else ()
     if not preferred:
-        return [0] * len(sites)
-    sums = [sum(one.weight for one in preferred if _is_liked(one, site)) for site in sites]
-    return scoring.of_the_most(sums)
+        return [0] * len(nodes)
+    sums = [
+        sum(term.weight for term in preferred if _matches_preference(term, node)) for node in nodes
+    ]
+    return scoring.normalize(sums)
 
 
-def _is_liked(one: PreferredSchedulingTerm, site: Site) -> bool:
+def _matches_preference(term: PreferredSchedulingTerm, node: NodeInfo) -> bool:
     try:
-        return one.preference.matches(site.labels, site.name)
+        return term.preference.matches(node.labels, node.name)
     except SelectorError:
         return False
 
 
-def _untainted(wish: Wish, sites: Sequence[Site], floor: Floor) -> list[int]:
-    del floor
-    tolerations = wish.pod.spec.tolerations
-    found: dict[bytes, int] = {}
-    for site in sites:
-        if site.shown not in found:
-            taints, effects = site.place.taints, (taint.PREFER_NO_SCHEDULE,)
-            found[site.shown] = len(judge.taint_refusals(tolerations, taints, effects))
-    against = [found[site.shown] for site in sites]
-    return scoring.the_fewer_the_better(against)
+def _score_taints(pod_info: PodInfo, nodes: Sequence[NodeInfo], cache: Cache) -> list[int]:
+    del cache
+    tolerations = pod_info.pod.spec.tolerations
+    by_key: dict[bytes, int] = {}
+    for node in nodes:
+        if node.filter_key not in by_key:
+            taints, effects = node.state_node.taints, (taint.PREFER_NO_SCHEDULE,)
+            by_key[node.filter_key] = len(judge.filter_taints(tolerations, taints, effects))
+    counts = [by_key[node.filter_key] for node in nodes]
+    return scoring.normalize_reverse(counts)

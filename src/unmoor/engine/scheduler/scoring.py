@@ -1,14 +1,7 @@
-"""How good is a node for a pod that may run there? As kube-scheduler's default profile scores it.
+"""The score plugins of kube-scheduler's default profile, as of Kubernetes 1.36.
 
-As that of Kubernetes 1.36, which is asked, node by node, in tests/e2e/test_scores.py.
-
-Plain arithmetic on whole numbers, one function for each of its scores, each from 0 to 100
-(kubernetes.io: "Scheduler Configuration", "Resource Bin Packing", "Pod Topology Spread
-Constraints", "Assigning Pods to Nodes"). Their sum by ``WEIGHTS`` decides.
-
-Left out: ImageLocality (nobody here has images).
-
-Must not: know the cluster; ``placing`` brings the numbers.
+Each score is an integer from 0 to 100, and their sum by ``WEIGHTS`` decides. An e2e test compares
+them with a real kube-scheduler. ImageLocality is omitted, since simulated nodes have no images.
 """
 
 from __future__ import annotations
@@ -20,24 +13,24 @@ from typing import TypeAlias
 
 import msgspec
 
-from unmoor.engine.requests import requests_of
+from unmoor.engine.requests import pod_requests
 from unmoor.model.pod import Pod
 from unmoor.model.resources import CPU, MEMORY, Resources
 from unmoor.model.scheduling import Container, ResourceRequirements
 
 Scores: TypeAlias = Sequence[int]
-"""One for each node, in the order of the nodes."""
-BEST = 100
-_NOTHING: Resources = {}
-COUNTED: tuple[str, ...] = (CPU, MEMORY)
-UNSAID: dict[str, str] = {CPU: "100m", MEMORY: "200Mi"}
-"""What a container that asks for nothing counts for, for the least allocated node only."""
+"""One score per node, in node order."""
+MAX_NODE_SCORE = 100
+_NO_REQUESTS: Resources = {}
+SCORED_RESOURCES: tuple[str, ...] = (CPU, MEMORY)
+DEFAULT_REQUESTS: dict[str, str] = {CPU: "100m", MEMORY: "200Mi"}
+"""Substituted for a container's missing requests, in LeastAllocated only."""
 HARD_AFFINITY_WEIGHT = 1
-"""What a running pod's required affinity to a pod is worth to that pod."""
+"""The score weight of a bound pod's required affinity term that selects the incoming pod."""
 
 
-class Score(StrEnum):
-    """By the names of kube-scheduler's plugins."""
+class ScorePlugin(StrEnum):
+    """kube-scheduler's score plugins."""
 
     FIT = "NodeResourcesFit"
     BALANCED = "NodeResourcesBalancedAllocation"
@@ -47,148 +40,160 @@ class Score(StrEnum):
     TAINTS = "TaintToleration"
 
 
-WEIGHTS: dict[Score, int] = {
-    Score.FIT: 1,
-    Score.BALANCED: 1,
-    Score.SPREAD: 2,
-    Score.POD_AFFINITY: 2,
-    Score.NODE_AFFINITY: 2,
-    Score.TAINTS: 3,
+WEIGHTS: dict[ScorePlugin, int] = {
+    ScorePlugin.FIT: 1,
+    ScorePlugin.BALANCED: 1,
+    ScorePlugin.SPREAD: 2,
+    ScorePlugin.POD_AFFINITY: 2,
+    ScorePlugin.NODE_AFFINITY: 2,
+    ScorePlugin.TAINTS: 3,
 }
 
 
-def counted_coming(pod: Pod) -> dict[str, int]:
-    """Return what a pod that comes counts for in the free share of a node. Raises QuantityError.
+def incoming_pod_requests(pod: Pod) -> dict[str, int]:
+    """Return an incoming pod's requests for LeastAllocated. Raises QuantityError.
 
-    What it asks for as a whole does not count, as kube-scheduler has it.
+    As in kube-scheduler, pod-level resources are ignored.
     """
     spec = msgspec.structs.replace(pod.spec, resources=None)
-    return _counted(msgspec.structs.replace(pod, spec=spec), COUNTED)
+    return _requests_with_defaults(msgspec.structs.replace(pod, spec=spec), SCORED_RESOURCES)
 
 
-def counted_there(pod: Pod) -> dict[str, int]:
-    """Return what a pod that is there counts for in it. Raises QuantityError.
+def bound_pod_requests(pod: Pod) -> dict[str, int]:
+    """Return a bound pod's requests for LeastAllocated. Raises QuantityError.
 
-    Where it asks for something as a whole, silence counts only where all of it is silent.
+    With pod-level resources, defaults apply only to resources that the pod does not request at all.
     """
-    whole = pod.spec.resources
-    if whole is None or not (whole.requests or whole.limits):
-        return _counted(pod, COUNTED)
-    asked = requests_of(pod)
-    return _counted(pod, [name for name in COUNTED if not asked.get(name)])
+    pod_level = pod.spec.resources
+    if pod_level is None or not (pod_level.requests or pod_level.limits):
+        return _requests_with_defaults(pod, SCORED_RESOURCES)
+    requests = pod_requests(pod)
+    return _requests_with_defaults(
+        pod, [name for name in SCORED_RESOURCES if not requests.get(name)]
+    )
 
 
-def _counted(pod: Pod, unsaid: Iterable[str]) -> dict[str, int]:
+def _requests_with_defaults(pod: Pod, defaulted: Iterable[str]) -> dict[str, int]:
     spec = msgspec.structs.replace(
         pod.spec,
-        containers=tuple(_said(one, unsaid) for one in pod.spec.containers),
-        init_containers=tuple(_said(one, unsaid) for one in pod.spec.init_containers),
+        containers=tuple(
+            _apply_defaults(container, defaulted) for container in pod.spec.containers
+        ),
+        init_containers=tuple(
+            _apply_defaults(container, defaulted) for container in pod.spec.init_containers
+        ),
     )
-    return requests_of(msgspec.structs.replace(pod, spec=spec))
+    return pod_requests(msgspec.structs.replace(pod, spec=spec))
 
 
-def _said(container: Container, unsaid: Iterable[str]) -> Container:
-    given = container.resources
+def _apply_defaults(container: Container, defaulted: Iterable[str]) -> Container:
+    declared = container.resources
     added = {
-        name: UNSAID[name]
-        for name in unsaid
-        if name not in given.requests and name not in given.limits
+        name: DEFAULT_REQUESTS[name]
+        for name in defaulted
+        if name not in declared.requests and name not in declared.limits
     }
     if not added:
         return container
-    more = ResourceRequirements(requests={**given.requests, **added}, limits=given.limits)
-    return msgspec.structs.replace(container, resources=more)
+    merged = ResourceRequirements(requests={**declared.requests, **added}, limits=declared.limits)
+    return msgspec.structs.replace(container, resources=merged)
 
 
-def least_allocated(counted: Resources, allocatable: Resources, mine: Resources = _NOTHING) -> int:
-    """The free share of cpu and memory, on average, with ``counted`` and ``mine`` on the node."""
-    shares = known = 0
-    for name in COUNTED:
-        there = allocatable.get(name, 0)
-        if there > 0:
-            free = there - counted.get(name, 0) - mine.get(name, 0)
-            shares += free * BEST // there if free > 0 else 0
-            known += 1
-    return shares // known if known else 0
+def least_allocated(
+    requested: Resources, allocatable: Resources, pod_requests: Resources = _NO_REQUESTS
+) -> int:
+    """Score the average free share of cpu and memory after adding ``pod_requests``."""
+    shares = count = 0
+    for name in SCORED_RESOURCES:
+        total = allocatable.get(name, 0)
+        if total > 0:
+            free = total - requested.get(name, 0) - pod_requests.get(name, 0)
+            shares += free * MAX_NODE_SCORE // total if free > 0 else 0
+            count += 1
+    return shares // count if count else 0
 
 
-def balanced(requested: Resources, mine: Resources, allocatable: Resources) -> int:
-    """The more evenly cpu and memory are used with the pod than without, the better.
+def balanced_allocation(
+    requested: Resources, pod_requests: Resources, allocatable: Resources
+) -> int:
+    """Score how much the pod evens out cpu and memory usage; 75 means no change.
 
-    ``requested``: on the node, the pod aside; ``mine``: by the pod, which is judged only if it asks
-    for either. 75 where nothing changes.
+    ``requested`` excludes the pod. A pod that requests neither resource scores 0.
     """
-    more_cpu, more_memory = mine.get(CPU, 0), mine.get(MEMORY, 0)
-    if not (more_cpu or more_memory):
+    pod_cpu, pod_memory = pod_requests.get(CPU, 0), pod_requests.get(MEMORY, 0)
+    if not (pod_cpu or pod_memory):
         return 0
     cpu, memory = allocatable.get(CPU, 0), allocatable.get(MEMORY, 0)
     gain = 0
     if cpu > 0 and memory > 0:
         used_cpu, used_memory = requested.get(CPU, 0), requested.get(MEMORY, 0)
-        after = _evenness((used_cpu + more_cpu) / cpu, (used_memory + more_memory) / memory)
+        after = _evenness((used_cpu + pod_cpu) / cpu, (used_memory + pod_memory) / memory)
         gain = after - _evenness(used_cpu / cpu, used_memory / memory)
-    return BEST // 2 + (BEST // 2 + gain) // 2
+    return MAX_NODE_SCORE // 2 + (MAX_NODE_SCORE // 2 + gain) // 2
 
 
 def _evenness(cpu: float, memory: float) -> int:
     """Half the difference of the used shares is their standard deviation."""
     if cpu > 1.0 or memory > 1.0:
         cpu, memory = min(cpu, 1.0), min(memory, 1.0)
-    return int((1.0 - abs(cpu - memory) / 2) * BEST)
+    return int((1.0 - abs(cpu - memory) / 2) * MAX_NODE_SCORE)
 
 
 def spread_weight(domains: int) -> float:
-    """What one pod counts where there are so many domains: with more of them, each holds fewer."""
+    """Return the weight of one pod; it grows with the number of domains."""
     return math.log(domains + 2)
 
 
-def crowding(counts: Sequence[tuple[int, int, float]]) -> int:
-    """How crowded a node is: of each constraint pods in the domain, maxSkew, weight of a pod."""
+def raw_spread_score(counts: Sequence[tuple[int, int, float]]) -> int:
+    """Return a node's raw score from each constraint's (pods in domain, maxSkew, weight)."""
     return round(sum(pods * weight + (max_skew - 1) for pods, max_skew, weight in counts))
 
 
-def less_is_more(crowds: Sequence[int | None]) -> list[int]:
-    """Turn crowding into scores; None, for a node without the label, is worth nothing."""
-    known = [one for one in crowds if one is not None]
-    if not known:
-        return [0] * len(crowds)
-    least, most = min(known), max(known)
-    if most == 0:
-        return [0 if one is None else BEST for one in crowds]
-    return [0 if one is None else BEST * (most + least - one) // most for one in crowds]
+def normalize_spread(raw_scores: Sequence[int | None]) -> list[int]:
+    """Normalize raw spread scores, lowest best; None (a node without the label) scores 0."""
+    present = [value for value in raw_scores if value is not None]
+    if not present:
+        return [0] * len(raw_scores)
+    lowest, highest = min(present), max(present)
+    if highest == 0:
+        return [0 if value is None else MAX_NODE_SCORE for value in raw_scores]
+    return [
+        0 if value is None else MAX_NODE_SCORE * (highest + lowest - value) // highest
+        for value in raw_scores
+    ]
 
 
-def between(values: Scores) -> list[int]:
-    """Stretch to 0 for the least and 100 for the most; all 0 when they are equal."""
-    least, most = min(values), max(values)
-    if most == least:
+def normalize_min_max(values: Scores) -> list[int]:
+    """Scale the minimum to 0 and the maximum to 100; all 0 if they are equal."""
+    lowest, highest = min(values), max(values)
+    if highest == lowest:
         return [0] * len(values)
-    return [int(BEST * ((one - least) / (most - least))) for one in values]
+    return [int(MAX_NODE_SCORE * ((value - lowest) / (highest - lowest))) for value in values]
 
 
-def of_the_most(values: Scores) -> list[int]:
-    """As shares of the most, in percent; all 0 when that is 0."""
-    most = max(values)
-    return [one * BEST // most for one in values] if most else [0] * len(values)
+def normalize(values: Scores) -> list[int]:
+    """Scale to percent of the maximum; all 0 if it is 0."""
+    highest = max(values)
+    return [value * MAX_NODE_SCORE // highest for value in values] if highest else [0] * len(values)
 
 
-def the_fewer_the_better(values: Scores) -> list[int]:
-    """The other way round: 100 for none, 0 for the most."""
-    return [BEST - one for one in of_the_most(values)]
+def normalize_reverse(values: Scores) -> list[int]:
+    """Scale zero to 100 and the maximum to 0."""
+    return [MAX_NODE_SCORE - value for value in normalize(values)]
 
 
-def totals_of(nodes: int, scores: Mapping[Score, Scores]) -> list[int]:
-    """Return the weighted sum for each of so many nodes."""
+def weighted_totals(nodes: int, scores: Mapping[ScorePlugin, Scores]) -> list[int]:
+    """Return each node's weighted sum."""
     totals = [0] * nodes
-    for what, of in scores.items():
-        if any(of):
-            weight = WEIGHTS[what]
-            totals = [total + weight * one for total, one in zip(totals, of, strict=True)]
+    for plugin, values in scores.items():
+        if any(values):
+            weight = WEIGHTS[plugin]
+            totals = [total + weight * value for total, value in zip(totals, values, strict=True)]
     return totals
 
 
-def best_of(names: Sequence[str], scores: Mapping[Score, Scores]) -> str:
-    """Return the name with the highest weighted sum; of equals, the first by name."""
-    totals = totals_of(len(names), scores)
-    most = max(totals)
-    return min(name for name, total in zip(names, totals, strict=True) if total == most)
+def select_best(names: Sequence[str], scores: Mapping[ScorePlugin, Scores]) -> str:
+    """Return the name with the highest weighted sum; ties go to the first by name."""
+    totals = weighted_totals(len(names), scores)
+    highest = max(totals)
+    return min(name for name, total in zip(names, totals, strict=True) if total == highest)

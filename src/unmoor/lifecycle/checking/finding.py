@@ -1,39 +1,36 @@
-"""A finding of ``unmoor check``, the rules that there are, and what all checks look at.
-
-Must not: check anything.
-"""
+"""The rules and findings of ``unmoor check``, and the context that all checks share."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from enum import StrEnum
 
-from unmoor.lifecycle.explaining.focus import Focus
-from unmoor.lifecycle.explaining.vocabulary import money
-from unmoor.lifecycle.planning.document import Part
+from unmoor.lifecycle.explaining.focus import FocusedContext
+from unmoor.lifecycle.explaining.vocabulary import format_cost
+from unmoor.lifecycle.planning.document import ReportStruct
 from unmoor.model.kinds import NODES, PODS
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import pods
 from unmoor.policy.command import Candidate
-from unmoor.policy.costs import Costs
+from unmoor.policy.costs import NodePricer
 
 
 class Severity(StrEnum):
-    """How grave a finding is, the gravest first."""
+    """Severity of a finding, most severe first."""
 
     ERROR = "error"
     WARNING = "warning"
     INFO = "info"
 
 
-_HANGS = "nodes with these pods are never removed, and a drain of them hangs"
+_DRAIN_HANGS = "nodes with these pods are never removed, and a drain of them hangs"
 RULES: Mapping[str, tuple[Severity, str]] = {
-    "pdb-never-allows": (Severity.ERROR, _HANGS),
+    "pdb-never-allows": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-single-replica": (Severity.ERROR, "the pod's node is never removed, and its drain hangs"),
-    "pdb-overlap": (Severity.ERROR, _HANGS),
+    "pdb-overlap": (Severity.ERROR, _DRAIN_HANGS),
     "pdb-invalid": (Severity.ERROR, "it may block every eviction in its namespace"),
     "pdb-selects-nothing": (Severity.WARNING, "the pods that it was meant for are unprotected"),
     "pod-without-owner": (Severity.WARNING, "the pod is lost when its node is removed"),
@@ -73,11 +70,11 @@ RULES: Mapping[str, tuple[Severity, str]] = {
         "StatefulSet pods are not replaced, and volumes stay attached",
     ),
 }
-"""Each rule's severity, and what it costs to leave it as it is."""
+"""Each rule's severity, and the impact of leaving it unfixed."""
 
 
-class Finding(Part):
-    """One problem. ``nodes_cost_per_hour``: the price of ``nodes`` in USD, which is no saving."""
+class Finding(ReportStruct):
+    """One problem. ``nodes_cost_per_hour`` is the price of ``nodes`` in USD, not a saving."""
 
     rule: str
     severity: Severity
@@ -89,43 +86,47 @@ class Finding(Part):
     nodes_cost_per_hour: float | None
 
 
-class Cluster:
-    """What the checks share. ``evictable``: bound pods that a drain would evict."""
+class CheckContext:
+    """State shared by all checks. ``evictable``: bound pods that a drain would evict."""
 
     def __init__(self, view: View, moment: Moment, progress: Callable[[str], None]) -> None:
-        """Go through nodes and pods once."""
+        """Index the nodes and pods."""
         self.view, self.moment, self.progress = view, moment, progress
-        self.look = Focus(view, moment)
+        self.ctx = FocusedContext(view, moment)
         self.pods = view.sorted(PODS)
         bound = (pod for pod in self.pods if pod.node_name)
-        self.evictable = pods.evicted(bound, moment, pods.patience_of(view))
+        self.evictable = pods.filter_evictable(bound, moment, pods.get_stuck_timeouts(view))
         self.managed: dict[str, list[Candidate]] = {}
-        """The nodes that unmoor manages and that are not being deleted, by provisioner."""
+        """Managed nodes that are not being deleted, by provisioner."""
         for node in view.sorted(NODES):
-            machine = self.look.roster.machine_of(node)
-            owner = view.provisioner(node.provisioner_name)
-            if machine is not None and owner is not None and not node.is_deleting:
-                there = pods.blocking(view.pods_on(node.name), moment, pods.patience_of(view))
-                one = Candidate(node, machine, owner, there)
-                self.managed.setdefault(owner.name, []).append(one)
-        self._costs = Costs(view)
+            machine = self.ctx.candidate_cache.get_machine(node)
+            provisioner = view.provisioner(node.provisioner_name)
+            if machine is not None and provisioner is not None and not node.is_deleting:
+                blocking = pods.filter_blocking(
+                    view.pods_on(node.name), moment, pods.get_stuck_timeouts(view)
+                )
+                candidate = Candidate(node, machine, provisioner, blocking)
+                self.managed.setdefault(provisioner.name, []).append(candidate)
+        self._costs = NodePricer(view)
 
-    def finding(
-        self, rule: str, subject: str, why: str, fix: str, nodes: Iterable[str] = ()
+    def make_finding(
+        self, rule: str, subject: str, message: str, fix: str, nodes: Iterable[str] = ()
     ) -> Finding:
-        """Return a finding, with the price of the nodes (by name) that it concerns."""
+        """Return a finding, including the price of the affected nodes."""
         severity, cost = RULES[rule]
-        known = list(filter(None, map(self.view.node, sorted(set(nodes)))))
-        price = self._costs.of_nodes(known) if known else None
-        if known:
-            cost += f"; concerns {counted(len(known), 'node')}, {money(price)}"
-        called = tuple(one.name for one in known)
-        return Finding(rule, severity, subject, why, cost, fix, called, price and round(price, 6))
+        affected = list(filter(None, map(self.view.node, sorted(set(nodes)))))
+        price = self._costs.get_total_price(affected) if affected else None
+        if affected:
+            cost += f"; concerns {pluralize(len(affected), 'node')}, {format_cost(price)}"
+        node_names = tuple(node.name for node in affected)
+        return Finding(
+            rule, severity, subject, message, cost, fix, node_names, price and round(price, 6)
+        )
 
-    def by_workload(self, some: Iterable[Pod]) -> dict[str, list[Pod]]:
-        """Group pods by what a person would edit, as in ``deployment/shop/web``."""
-        found: dict[str, list[Pod]] = {}
-        for pod in some:
-            kind, name = pods.workload_of(self.view, pod)
-            found.setdefault(f"{kind.lower()}/{name}", []).append(pod)
-        return found
+    def group_by_workload(self, members: Iterable[Pod]) -> dict[str, list[Pod]]:
+        """Group pods by their top-level workload, as in ``deployment/shop/web``."""
+        groups: dict[str, list[Pod]] = {}
+        for pod in members:
+            kind, name = pods.get_workload(self.view, pod)
+            groups.setdefault(f"{kind.lower()}/{name}", []).append(pod)
+        return groups

@@ -1,7 +1,4 @@
-"""Which provisioners cannot launch, compete with each other, or cannot renew their nodes?
-
-Must not: validate a provisioner itself (``model.provisioner``, ``engine.ahead``).
-"""
+"""Checks for provisioners that cannot launch, overlap, or cannot replace their nodes."""
 
 from __future__ import annotations
 
@@ -9,161 +6,202 @@ from collections.abc import Iterator, Sequence
 from itertools import combinations
 from statistics import median
 
-from unmoor.engine.blame import is_on_sale
-from unmoor.engine.scene import Template
-from unmoor.lifecycle.checking.finding import Cluster, Finding
+from unmoor.engine.blame import is_offered
+from unmoor.engine.scene import MachineTemplate
+from unmoor.lifecycle.checking.finding import CheckContext, Finding
 from unmoor.lifecycle.explaining import history
-from unmoor.lifecycle.explaining.document import Result
-from unmoor.lifecycle.explaining.provisioner import of_limits
+from unmoor.lifecycle.explaining.document import GateResult
+from unmoor.lifecycle.explaining.provisioner import build_limits_gate
 from unmoor.model import names, resources
 from unmoor.model.disruption import DisruptionPhase
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import PROVISIONERS
 from unmoor.model.provisioner import validate
 from unmoor.model.requirement import Requirements
-from unmoor.model.wording import counted, joined
+from unmoor.model.wording import join_limited, pluralize
 from unmoor.policy import budgets, lifetime, written
 from unmoor.policy.command import Candidate
 
 ASSUMED_LAUNCH_S = 180.0
-"""For a replacement and the moved pods to become ready, while the ledger has no measurement."""
+"""Time for a replacement and its pods to become ready, if the history has no measurement."""
 WEEK_S = 7 * 24 * 3600
-SAMPLE_S = 900
+SAMPLE_INTERVAL_S = 900
 """Budget schedules are sampled at this interval over the coming week."""
 _NAME_LABELS = frozenset({names.PROVISIONER_NAME, names.NODE_POOL})
 
 
-def configuration(cluster: Cluster) -> Iterator[Finding]:
+def check_configuration(cluster: CheckContext) -> Iterator[Finding]:
     """Find invalid fields, and node budgets that never allow a removal."""
-    for owner in cluster.view.sorted(PROVISIONERS):
-        name = f"provisioner/{owner.name}"
-        nodes = [one.node.name for one in cluster.managed.get(owner.name, ())]
+    for provisioner in cluster.view.sorted(PROVISIONERS):
+        name = f"provisioner/{provisioner.name}"
+        nodes = [candidate.node.name for candidate in cluster.managed.get(provisioner.name, ())]
         for rule, errors in (
-            ("provisioner-unusable", validate(owner)),
-            ("provisioner-annotation", written.mistakes(owner)),
+            ("provisioner-unusable", validate(provisioner)),
+            ("provisioner-annotation", written.validate_annotations(provisioner)),
         ):
             for error in errors:
-                why = str(error).removeprefix(f"{name}: ").removesuffix(f"; {error.remedy}")
-                yield cluster.finding(rule, name, why, error.remedy, nodes)
-        if closed := joined(
+                message = str(error).removeprefix(f"{name}: ").removesuffix(f"; {error.remedy}")
+                yield cluster.make_finding(rule, name, message, error.remedy, nodes)
+        if blocked_reasons := join_limited(
             reason
             for reason in budgets.REASONS
-            if not budgets.next_allowed(owner, reason, len(nodes) or 1, 0, cluster.moment.wall)
+            if not budgets.get_next_allowed_time(
+                provisioner, reason, len(nodes) or 1, 0, cluster.moment.wall
+            )
         ):
-            why = f"its budgets allow 0 nodes at all times for: {closed}"
+            message = f"its budgets allow 0 nodes at all times for: {blocked_reasons}"
             fix = f"allow at least one node in {names.BUDGETS}, or leave a gap in the schedule"
-            yield cluster.finding("node-budget-never-allows", name, why, fix, nodes)
+            yield cluster.make_finding("node-budget-never-allows", name, message, fix, nodes)
 
 
-def _templates(cluster: Cluster) -> Iterator[Template]:
-    """Those of valid provisioners that a person wrote; node groups are only inferred."""
-    simulation = cluster.look.simulation
-    for one in simulation.scene.templates if simulation and simulation.types else ():
-        owner = cluster.view.provisioner(one.provisioner)
-        if owner and not validate(owner) and owner.converted_from != names.FROM_NODE_GROUP:
-            yield one
+def _list_templates(cluster: CheckContext) -> Iterator[MachineTemplate]:
+    """Yield templates of valid, user-written provisioners. Node groups are only inferred."""
+    simulation = cluster.ctx.simulation
+    for template in simulation.state.templates if simulation and simulation.types else ():
+        provisioner = cluster.view.provisioner(template.provisioner)
+        if (
+            provisioner
+            and not validate(provisioner)
+            and provisioner.converted_from != names.FROM_NODE_GROUP
+        ):
+            yield template
 
 
-def launching(cluster: Cluster) -> Iterator[Finding]:
-    """Find provisioners for which no instance type is left."""
-    for one in _templates(cluster):
-        name = f"provisioner/{one.provisioner}"
-        if one.problem and not one.is_in_order:
-            why = one.problem.removeprefix(f"{name}: ")
+def check_launchable(cluster: CheckContext) -> Iterator[Finding]:
+    """Find provisioners that cannot launch any instance type."""
+    for template in _list_templates(cluster):
+        name = f"provisioner/{template.provisioner}"
+        if template.problem and not template.is_config_valid:
+            message = template.problem.removeprefix(f"{name}: ")
             fix = "correct spec.requirements; if the instance types exist, add them with --prices"
-            if one.remedy:
-                why, fix = why.removesuffix(f"; {one.remedy}"), one.remedy
-            yield cluster.finding("provisioner-unusable", name, why, fix)
-        if one.types and not any(resources.fits(one.daemons, of.allocatable) for of in one.types):
-            asked = joined(" ".join(pair) for pair in resources.render(one.daemons).items())
-            why = f"DaemonSets request {asked}, more than any of its instance types has"
+            if template.remedy:
+                message, fix = message.removesuffix(f"; {template.remedy}"), template.remedy
+            yield cluster.make_finding("provisioner-unusable", name, message, fix)
+        if template.types and not any(
+            resources.fits(template.daemon_overhead, instance_type.allocatable)
+            for instance_type in template.types
+        ):
+            requests = join_limited(
+                " ".join(pair) for pair in resources.render(template.daemon_overhead).items()
+            )
+            message = f"DaemonSets request {requests}, more than any of its instance types has"
             fix = "lower their requests, or allow larger instance types"
-            yield cluster.finding("daemonset-does-not-fit", name, why, fix)
-        if (gate := of_limits(one)).result is Result.REFUSE:
-            yield cluster.finding("limit-reached", name, gate.message, gate.remedy)
+            yield cluster.make_finding("daemonset-does-not-fit", name, message, fix)
+        if (gate := build_limits_gate(template)).result is GateResult.REFUSE:
+            yield cluster.make_finding("limit-reached", name, gate.message, gate.remedy)
 
 
-def competing(cluster: Cluster) -> Iterator[Finding]:
-    """Find pairs that offer the same nodes to the same pods; the first is tried first."""
-    for first, second in combinations((one for one in _templates(cluster) if one.types), 2):
-        mine, theirs = _unnamed(first), _unnamed(second)
+def check_overlap(cluster: CheckContext) -> Iterator[Finding]:
+    """Find pairs that offer the same nodes to the same pods. The first has priority."""
+    for first, second in combinations(
+        (template for template in _list_templates(cluster) if template.types), 2
+    ):
+        first_reqs, second_reqs = _drop_name_requirements(first), _drop_name_requirements(second)
         if set(map(str, first.taints)) != set(map(str, second.taints)):
             continue
-        both = mine.intersection(theirs)
-        if not mine.has_intersection(theirs) or not is_on_sale(second.types, both):
+        common = first_reqs.intersection(second_reqs)
+        if not first_reqs.has_intersection(second_reqs) or not is_offered(second.types, common):
             continue
         name, other = f"provisioner/{second.provisioner}", f"provisioner {first.provisioner}"
         if first.weight == second.weight:
-            why = f"{other} has the same weight ({first.weight}) and taints, and allows the same "
-            why += "kind of node"
+            message = (
+                f"{other} has the same weight ({first.weight}) and taints, and allows the same "
+            )
+            message += "kind of node"
             fix = "give them different weights, or separate them by taints or requirements"
-            yield cluster.finding("provisioner-overlap", name, why, fix)
-        elif not first.limits and both == theirs and _defines(mine, theirs):
-            why = (
+            yield cluster.make_finding("provisioner-overlap", name, message, fix)
+        elif (
+            not first.limits
+            and common == second_reqs
+            and _defines_custom_labels(first_reqs, second_reqs)
+        ):
+            message = (
                 f"{other} excludes it: that has a higher weight ({first.weight} against "
                 f"{second.weight}), no limits, and allows every node that this one does"
             )
             fix = f"raise its weight, set limits on {other}, or delete it"
-            yield cluster.finding("provisioner-shadowed", name, why, fix)
+            yield cluster.make_finding("provisioner-shadowed", name, message, fix)
 
 
-def _unnamed(template: Template) -> Requirements:
-    return Requirements.all_of(one for one in template.requirements if one.key not in _NAME_LABELS)
+def _drop_name_requirements(template: MachineTemplate) -> Requirements:
+    return Requirements.all_of(req for req in template.requirements if req.key not in _NAME_LABELS)
 
 
-def _defines(mine: Requirements, theirs: Requirements) -> bool:
-    """A custom label that only the other has is a way for pods to ask for it."""
-    return mine.compatible(theirs, undefined=names.PROVIDER_LABELS)
+def _defines_custom_labels(first_reqs: Requirements, second_reqs: Requirements) -> bool:
+    """Pods can select the second provisioner by a custom label that only it defines."""
+    return first_reqs.is_compatible(second_reqs, undefined=names.PROVIDER_LABELS)
 
 
-def expiry(cluster: Cluster) -> Iterator[Finding]:
-    """Find lifetimes shorter than a roll takes (001:64); the cluster replaces one node at a time.
+def check_expiry(cluster: CheckContext) -> Iterator[Finding]:
+    """Find node lifetimes shorter than replacing all nodes, one at a time, takes.
 
-    A provisioner's load is the share of all time that goes into replacing its expired nodes.
+    A provisioner's load is the fraction of time spent on replacing its expired nodes.
     """
-    taken = [
-        one.duration_seconds
-        for one in history.entries(cluster.view)
-        if one.duration_seconds
-        and one.phase == DisruptionPhase.SUCCEEDED
-        and one.action.endswith("/replace")
+    durations = [
+        entry.duration_seconds
+        for entry in history.list_entries(cluster.view)
+        if entry.duration_seconds
+        and entry.phase == DisruptionPhase.SUCCEEDED
+        and entry.action.endswith("/replace")
     ]
-    measured_s = median(taken) if taken else None
+    measured_s = median(durations) if durations else None
     basis = f"assuming {format_duration(ASSUMED_LAUNCH_S)} each plus the longest grace period"
-    basis = f"by the median of {counted(len(taken), 'past replacement')}" if taken else basis
-    rolls = {name: [*_rolls(nodes, measured_s)] for name, nodes in cluster.managed.items()}
-    loads = {name: sum(s / max(ttl, 1) for s, ttl in some) for name, some in rolls.items() if some}
-    whole = sum(loads.values())
+    basis = (
+        f"by the median of {pluralize(len(durations), 'past replacement')}" if durations else basis
+    )
+    rolls = {
+        name: [*_estimate_replacements(nodes, measured_s)]
+        for name, nodes in cluster.managed.items()
+    }
+    loads = {
+        name: sum(s / max(ttl, 1) for s, ttl in times) for name, times in rolls.items() if times
+    }
+    total_load = sum(loads.values())
     for name, load in loads.items():
         nodes = cluster.managed[name]
-        share = _open_share(cluster, nodes)
-        is_main_cause = whole > 1 and load >= 1 / len(loads)
-        if not share or not (load > share or is_main_cause):
+        open_ratio = _get_budget_open_ratio(cluster, nodes)
+        is_main_cause = total_load > 1 and load >= 1 / len(loads)
+        if not open_ratio or not (load > open_ratio or is_main_cause):
             continue
         roll_s, ttl_s = sum(s for s, _ in rolls[name]), min(ttl for _, ttl in rolls[name])
-        why = (
+        message = (
             f"nodes expire after {format_duration(ttl_s)}, and replacing "
-            f"{counted(len(rolls[name]), 'node')} takes {format_duration(round(roll_s))} ({basis})"
+            f"{pluralize(len(rolls[name]), 'node')} takes {format_duration(round(roll_s))} "
+            f"({basis})"
         )
-        why += f"; budgets allow it {share:.0%} of the time" if share < 1 else ""
-        why += f"; other expiries take {whole - load:.0%} of the time" if len(loads) > 1 else ""
-        least_s = max(roll_s / share, ttl_s * whole)
-        fix = f"raise ttlSecondsUntilExpired well above {format_duration(round(least_s))}"
-        called = (one.node.name for one in nodes)
-        yield cluster.finding("expiry-too-short", f"provisioner/{name}", why, fix, called)
+        message += f"; budgets allow it {open_ratio:.0%} of the time" if open_ratio < 1 else ""
+        message += (
+            f"; other expiries take {total_load - load:.0%} of the time" if len(loads) > 1 else ""
+        )
+        min_ttl_s = max(roll_s / open_ratio, ttl_s * total_load)
+        fix = f"raise ttlSecondsUntilExpired well above {format_duration(round(min_ttl_s))}"
+        node_names = (candidate.node.name for candidate in nodes)
+        yield cluster.make_finding(
+            "expiry-too-short", f"provisioner/{name}", message, fix, node_names
+        )
 
 
-def _rolls(nodes: Sequence[Candidate], measured_s: float | None) -> Iterator[tuple[float, int]]:
-    """Seconds to replace, and to live, of each node that expires; empty ones go all at once."""
-    for one in nodes:
-        if one.pods and (ttl_s := lifetime.ttl_s(one.machine, one.provisioner)) is not None:
-            yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in one.pods), ttl_s
+def _estimate_replacements(
+    nodes: Sequence[Candidate], measured_s: float | None
+) -> Iterator[tuple[float, int]]:
+    """Yield (replacement time, TTL) per expiring node. Empty nodes are deleted in one batch."""
+    for candidate in nodes:
+        if (
+            candidate.pods
+            and (ttl_s := lifetime.get_ttl_s(candidate.machine, candidate.provisioner)) is not None
+        ):
+            yield measured_s or ASSUMED_LAUNCH_S + max(pod.grace_s for pod in candidate.pods), ttl_s
 
 
-def _open_share(cluster: Cluster, nodes: Sequence[Candidate]) -> float:
-    found, errors = budgets.budgets_of(nodes[0].provisioner)
+def _get_budget_open_ratio(cluster: CheckContext, nodes: Sequence[Candidate]) -> float:
+    parsed, errors = budgets.parse_budgets(nodes[0].provisioner)
     if errors:
         return 0.0
-    times = [cluster.moment.plus(s) for s in range(SAMPLE_S // 2, WEEK_S, SAMPLE_S)]
-    allowed = (budgets.least(found, budgets.EXPIRED, len(nodes), at).most for at in times)
-    return sum(most != 0 for most in allowed) / len(times)
+    times = [
+        cluster.moment.plus(s) for s in range(SAMPLE_INTERVAL_S // 2, WEEK_S, SAMPLE_INTERVAL_S)
+    ]
+    allowed = (
+        budgets.get_most_restrictive(parsed, budgets.EXPIRED, len(nodes), at).max_nodes
+        for at in times
+    )
+    return sum(max_nodes != 0 for max_nodes in allowed) / len(times)

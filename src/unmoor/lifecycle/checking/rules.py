@@ -1,49 +1,53 @@
-"""Run every check, and put the findings in order.
-
-Must not: contain a check.
-"""
+"""Runs every check and sorts the findings."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator
 
 from unmoor.lifecycle.checking import pod_budgets, provisioners, shutdowns, workloads
-from unmoor.lifecycle.checking.finding import Cluster, Finding, Severity
-from unmoor.lifecycle.shutdown.preview import Overrides
+from unmoor.lifecycle.checking.finding import CheckContext, Finding, Severity
+from unmoor.lifecycle.shutdown.preview import ShutdownOverrides
 from unmoor.model.moment import Moment
 from unmoor.model.snapshot import View
 
-_CHECKS: tuple[Callable[[Cluster], Iterator[Finding]], ...] = (
-    pod_budgets.check,
-    workloads.without_owner,
-    workloads.tolerating_cordon,
-    workloads.long_grace,
-    workloads.protected,
-    workloads.one_per_node,
-    workloads.daemon_sets,
-    provisioners.configuration,
-    provisioners.launching,
-    provisioners.competing,
-    provisioners.expiry,
-    shutdowns.outages,
-    shutdowns.left_over,
+_CHECKS: tuple[Callable[[CheckContext], Iterator[Finding]], ...] = (
+    pod_budgets.check_pdbs,
+    workloads.check_bare_pods,
+    workloads.check_cordon_tolerations,
+    workloads.check_grace_periods,
+    workloads.check_protected_nodes,
+    workloads.check_one_pod_per_node,
+    workloads.check_daemon_sets,
+    provisioners.check_configuration,
+    provisioners.check_launchable,
+    provisioners.check_overlap,
+    provisioners.check_expiry,
+    shutdowns.check_outages,
+    shutdowns.check_leftover_pods,
 )
 
 
-def findings(
+def run_checks(
     view: View,
     moment: Moment,
     ignored: Collection[str] = (),
     progress: Callable[[str], None] = lambda _: None,
-    overrides: Overrides = Overrides(),
+    overrides: ShutdownOverrides = ShutdownOverrides(),
 ) -> tuple[Finding, ...]:
-    """Return the findings by severity, rule and cost. ``ignored``: names of rules."""
-    cluster = Cluster(view, moment, progress)
-    slow = () if "pod-immovable" in ignored else (workloads.immovable,)
-    found = [one for check in (*_CHECKS, *slow) for one in check(cluster)]
-    found += shutdowns.graceful(cluster, overrides)
-    return tuple(sorted((one for one in found if one.rule not in ignored), key=_order))
+    """Return the findings sorted by severity, rule and cost, except ``ignored`` rules."""
+    cluster = CheckContext(view, moment, progress)
+    slow = () if "pod-immovable" in ignored else (workloads.check_immovable_pods,)
+    results = [finding for check in (*_CHECKS, *slow) for finding in check(cluster)]
+    results += shutdowns.check_graceful_shutdown(cluster, overrides)
+    return tuple(
+        sorted((finding for finding in results if finding.rule not in ignored), key=_sort_key)
+    )
 
 
-def _order(one: Finding) -> tuple[int, str, float, str]:
-    return list(Severity).index(one.severity), one.rule, -(one.nodes_cost_per_hour or 0), one.object
+def _sort_key(finding: Finding) -> tuple[int, str, float, str]:
+    return (
+        list(Severity).index(finding.severity),
+        finding.rule,
+        -(finding.nodes_cost_per_hour or 0),
+        finding.object,
+    )

@@ -1,6 +1,6 @@
-"""Why was this command made, what does it wait for, and how did it end?
+"""Explains a Disruption: why it was created, what it waits for, and how it ended.
 
-Must not: carry out the step that it asks the controller for.
+The controller's next step is computed here but never executed.
 """
 
 from __future__ import annotations
@@ -10,56 +10,56 @@ from datetime import datetime
 
 from unmoor.lifecycle import command as running
 from unmoor.lifecycle.explaining import eviction, history
-from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section
-from unmoor.lifecycle.explaining.vocabulary import money
+from unmoor.lifecycle.explaining.document import Explanation, GateCheck, GateResult, GateSection
+from unmoor.lifecycle.explaining.vocabulary import format_cost
 from unmoor.model.disruption import Disruption, DisruptionPhase
-from unmoor.model.moment import Moment, later, rfc3339
+from unmoor.model.moment import Moment, add_seconds, rfc3339
 from unmoor.model.snapshot import View
-from unmoor.model.wording import joined, named
-from unmoor.policy.look import Look
+from unmoor.model.wording import format_names, join_limited
+from unmoor.policy.look import DisruptionContext
 
 _PHASES = {
     DisruptionPhase.PENDING: "cordoning its nodes and checking the decision again",
     DisruptionPhase.LAUNCHING: "waiting for its replacements to become ready",
     DisruptionPhase.DELETING: "draining and deleting its nodes",
-    DisruptionPhase.SETTLING: "waiting for the moved pods to become ready",
+    DisruptionPhase.WORKLOAD_RECOVERY: "waiting for the moved pods to become ready",
 }
 
 
-def explain(view: View, moment: Moment, command: Disruption) -> Explanation:
+def explain_disruption(view: View, moment: Moment, command: Disruption) -> Explanation:
     """Explain a command. The outcome is its phase, in lower case."""
-    entry, look = history.entry_of(command), Look(view, moment)
-    present = [(view.node(one.name), one.uid) for one in command.nodes if command.is_running]
+    entry, ctx = history.build_entry(command), DisruptionContext(view, moment)
+    present = [(view.node(ref.name), ref.uid) for ref in command.nodes if command.is_running]
     sections = (
-        Section("Phases", tuple(_phases(view, moment, command))),
-        Section("Nodes and replacements", tuple(_members(view, command))),
+        GateSection("Phases", tuple(_phase_gates(view, moment, command))),
+        GateSection("Nodes and replacements", tuple(_member_gates(view, command))),
         *(
-            eviction.of_drain(look, node)
+            eviction.build_drain_section(ctx, node)
             for node, uid in present
             if node is not None and node.uid == uid and node.is_deleting
         ),
     )
     pods = "unknown" if entry.pods_moved is None else entry.pods_moved
-    real, predicted = entry.real_saving_per_hour, entry.predicted_saving_per_hour
+    actual, predicted = entry.real_saving_per_hour, entry.predicted_saving_per_hour
     return Explanation(
         object=f"disruption/{command.name}",
         outcome=entry.phase.lower(),
         answer=f"Disruption {command.name} ({command.action} of "
-        f"{named(entry.nodes) or 'no node'}) {_state(command)}.",
-        because=tuple(gate for one in sections for gate in one.refusals),
+        f"{format_names(entry.nodes) or 'no node'}) {_describe_state(command)}.",
+        because=tuple(gate for section in sections for gate in section.failures),
         facts={
             "reason": command.spec.reason or "none given",
             "started": rfc3339(entry.started_at) if entry.started_at else "unknown",
-            "predicted": "no saving was predicted" if predicted is None else money(predicted),
-            "saved": "not recorded" if real is None else money(real),
+            "predicted": "no saving was predicted" if predicted is None else format_cost(predicted),
+            "saved": "not recorded" if actual is None else format_cost(actual),
             "pods": f"predicted to move: {entry.predicted_pods_moved}, moved: {pods}",
         },
         sections=sections,
-        moves={pod: to for to, those in sorted(command.spec.moves.items()) for pod in those},
+        moves={pod: to for to, keys in sorted(command.spec.moves.items()) for pod in keys},
     )
 
 
-def _state(command: Disruption) -> str:
+def _describe_state(command: Disruption) -> str:
     if command.is_observed:
         return "was only observed: nothing was touched"
     if command.is_running:
@@ -67,47 +67,67 @@ def _state(command: Disruption) -> str:
     return "has succeeded" if command.phase is DisruptionPhase.SUCCEEDED else "was cancelled"
 
 
-def _phases(view: View, moment: Moment, command: Disruption) -> Iterator[Gate]:
+def _phase_gates(view: View, moment: Moment, command: Disruption) -> Iterator[GateCheck]:
     status = command.status
     if not command.is_running:
-        result = Result.REFUSE if command.phase is DisruptionPhase.CANCELLED else Result.PASS
-        words = status.message or f"it {_state(command)}"
-        yield Gate(str(command.phase), result, words, since=status.finished_at)
+        result = (
+            GateResult.REFUSE if command.phase is DisruptionPhase.CANCELLED else GateResult.PASS
+        )
+        description = status.message or f"it {_describe_state(command)}"
+        yield GateCheck(str(command.phase), result, description, since=status.finished_at)
         return
-    result = Result.PASS
-    for phase, words in _PHASES.items():
+    result = GateResult.PASS
+    for phase, description in _PHASES.items():
         if phase is command.phase:
-            verdicts = running.advance(view, command, None, moment).verdicts
-            said = joined((one.message.removeprefix(f"{command.name}: ") for one in verdicts), "; ")
+            verdicts = running.reconcile(view, command, None, moment).verdicts
+            message = join_limited(
+                (verdict.message.removeprefix(f"{command.name}: ") for verdict in verdicts), "; "
+            )
             since = status.phase_since or command.metadata.creation_timestamp
             reason = str(verdicts[0].reason) if verdicts else ""
-            until = _timeout(view, command)
-            yield Gate(str(phase), Result.REFUSE, said or words, reason, since=since, until=until)
-            result = Result.SKIP
+            until = _get_phase_deadline(view, command)
+            yield GateCheck(
+                str(phase),
+                GateResult.REFUSE,
+                message or description,
+                reason,
+                since=since,
+                until=until,
+            )
+            result = GateResult.SKIP
         elif phase is not DisruptionPhase.LAUNCHING or command.spec.replacements:
-            yield Gate(str(phase), result, words)
+            yield GateCheck(str(phase), result, description)
 
 
-def _timeout(view: View, command: Disruption) -> datetime | None:
-    cadence, since = view.settings.cadence, command.status.phase_since
+def _get_phase_deadline(view: View, command: Disruption) -> datetime | None:
+    timing, since = view.settings.cadence, command.status.phase_since
     limit_s = {
-        DisruptionPhase.LAUNCHING: cadence.replacement_limit_s,
-        DisruptionPhase.SETTLING: cadence.moved_pods_limit_s,
+        DisruptionPhase.LAUNCHING: timing.replacement_limit_s,
+        DisruptionPhase.WORKLOAD_RECOVERY: timing.moved_pods_limit_s,
     }.get(command.phase)
-    return None if since is None or limit_s is None else later(since, limit_s)
+    return None if since is None or limit_s is None else add_seconds(since, limit_s)
 
 
-def _members(view: View, command: Disruption) -> Iterator[Gate]:
-    for one in command.spec.nodes:
-        node = view.node(one.name)
-        if left := command.status.left_out.get(one.name):
-            yield Gate("left out", Result.REFUSE, f"{one.name}: {left.message}", str(left.reason))
+def _member_gates(view: View, command: Disruption) -> Iterator[GateCheck]:
+    for ref in command.spec.nodes:
+        node = view.node(ref.name)
+        if exclusion := command.status.excluded.get(ref.name):
+            yield GateCheck(
+                "left out",
+                GateResult.REFUSE,
+                f"{ref.name}: {exclusion.message}",
+                str(exclusion.reason),
+            )
         else:
-            state = "gone" if node is None or node.uid != one.uid else "still there"
-            yield Gate("node", Result.INFO, f"{one.name} is {state}")
-    for new in command.spec.replacements:
-        machine, state = view.machine(new.name), "does not exist"
+            state = "gone" if node is None or node.uid != ref.uid else "still there"
+            yield GateCheck("node", GateResult.INFO, f"{ref.name} is {state}")
+    for replacement in command.spec.replacements:
+        machine, state = view.machine(replacement.name), "does not exist"
         if machine is not None:
             state = "is ready" if machine.is_initialized else "is starting"
-        kind = (machine.instance_type if machine else "") or named(new.instance_types)
-        yield Gate("replacement", Result.INFO, f"{new.name} ({kind}) {state}")
+        instance_type = (machine.instance_type if machine else "") or format_names(
+            replacement.instance_types
+        )
+        yield GateCheck(
+            "replacement", GateResult.INFO, f"{replacement.name} ({instance_type}) {state}"
+        )

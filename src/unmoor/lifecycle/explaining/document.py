@@ -1,18 +1,15 @@
-"""An explanation as ``unmoor explain -o json`` prints it.
-
-Must not: decide anything.
-"""
+"""The output schema of ``unmoor explain -o json``."""
 
 from __future__ import annotations
 
 from datetime import datetime
 from enum import StrEnum
 
-from unmoor.lifecycle.planning.document import Part
+from unmoor.lifecycle.planning.document import ReportStruct
 
 
-class Result(StrEnum):
-    """What a gate says. ``skip``: an earlier gate refused, so this one was not asked."""
+class GateResult(StrEnum):
+    """The result of a gate. ``skip``: not evaluated, because an earlier gate failed."""
 
     PASS = "pass"  # noqa: S105 - no password
     REFUSE = "refuse"
@@ -20,15 +17,15 @@ class Result(StrEnum):
     INFO = "info"
 
 
-class Gate(Part):
-    """One check. ``reason`` and ``evidence`` are those of the controller's verdict.
+class GateCheck(ReportStruct):
+    """One check. ``reason`` and ``evidence`` come from the controller's verdict.
 
-    ``since``: None where the cluster does not record it. ``until``: when it lapses by itself.
-    ``remedy``: what would lift it, unless the message says so.
+    ``since`` is None if the cluster does not record it. ``until`` is when a failure expires.
+    ``remedy`` is set unless the message includes one.
     """
 
     name: str
-    result: Result
+    result: GateResult
     message: str = ""
     reason: str = ""
     remedy: str = ""
@@ -37,21 +34,21 @@ class Gate(Part):
     evidence: dict[str, str | int | float | bool] = {}
 
 
-class Section(Part):
-    """Gates in the order in which they are asked. ``method``: whose they are, "" for all."""
+class GateSection(ReportStruct):
+    """Gates in evaluation order. ``method`` is "" if they apply to all methods."""
 
     title: str
-    gates: tuple[Gate, ...]
+    gates: tuple[GateCheck, ...]
     method: str = ""
 
     @property
-    def refusals(self) -> tuple[Gate, ...]:
-        """The gates that refuse."""
-        return tuple(one for one in self.gates if one.result is Result.REFUSE)
+    def failures(self) -> tuple[GateCheck, ...]:
+        """The gates that failed."""
+        return tuple(gate for gate in self.gates if gate.result is GateResult.REFUSE)
 
 
-class Missing(Part):
-    """One unmet constraint. ``short``: millicores, bytes or a count; 0 where it is no amount."""
+class UnmetConstraint(ReportStruct):
+    """One unmet constraint. ``short`` is in millicores, bytes or a count, else 0."""
 
     constraint: str
     subject: str
@@ -59,32 +56,32 @@ class Missing(Part):
     short: int
 
 
-class Destination(Part):
-    """An existing or new node that refuses a pod."""
+class RejectedDestination(ReportStruct):
+    """An existing or new node on which a pod does not fit."""
 
     destination: str
-    missing: tuple[Missing, ...]
+    missing: tuple[UnmetConstraint, ...]
 
 
-class Unplaced(Part):
-    """A pod that fits nowhere. ``nodes_refusing``: constraint to a number of nodes."""
+class UnschedulablePod(ReportStruct):
+    """A pod that fits nowhere. ``nodes_refusing`` counts the failing nodes per constraint."""
 
     pod: str
-    destinations: tuple[Destination, ...] = ()
+    destinations: tuple[RejectedDestination, ...] = ()
     nodes_refusing: dict[str, int] = {}
 
 
-class Explanation(Part):
-    """The answer in a word (``outcome``) and a sentence, the gates that decide it, the details.
+class Explanation(ReportStruct):
+    """A one-word outcome, a summary sentence, the deciding gates, and the details.
 
-    ``moves``: ``namespace/name`` of a pod to where it is expected to go.
+    ``moves`` maps ``namespace/name`` of each pod to its expected destination.
     """
 
     object: str
     outcome: str
     answer: str
-    because: tuple[Gate, ...] = ()
+    because: tuple[GateCheck, ...] = ()
     facts: dict[str, str] = {}
-    sections: tuple[Section, ...] = ()
+    sections: tuple[GateSection, ...] = ()
     moves: dict[str, str] = {}
-    unplaced: tuple[Unplaced, ...] = ()
+    unplaced: tuple[UnschedulablePod, ...] = ()

@@ -1,7 +1,4 @@
-"""What do PodDisruptionBudgets say of a pod, and what does a drain wait for?
-
-Must not: judge a budget (``policy.drain``).
-"""
+"""Explains how PodDisruptionBudgets affect a pod, and what a drain is waiting for."""
 
 from __future__ import annotations
 
@@ -9,66 +6,76 @@ from collections.abc import Iterable, Iterator
 
 from unmoor.lifecycle import detach, drain_report
 from unmoor.lifecycle.explaining import gates, timing
-from unmoor.lifecycle.explaining.document import Gate, Result, Section
+from unmoor.lifecycle.explaining.document import GateCheck, GateResult, GateSection
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, joined
+from unmoor.model.wording import join_limited, pluralize
 from unmoor.policy import drain, eviction_order, pods
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Reason
 
 
-def allowed(view: View, some: Iterable[Pod]) -> str:
-    """Say how many evictions the budgets over these pods allow."""
-    over = {one.key: one for pod in some for one in drain.budgets_over(view, pod)}
-    said = joined(
-        f"{'/'.join(key)} allows {counted(over[key].status.disruptions_allowed, 'eviction')}"
-        for key in sorted(over)
+def describe_allowed_evictions(view: View, selected: Iterable[Pod]) -> str:
+    """Describe how many evictions the PDBs of these pods allow."""
+    pdbs = {pdb.key: pdb for pod in selected for pdb in drain.get_pdbs(view, pod)}
+    message = join_limited(
+        f"{'/'.join(key)} allows {pluralize(pdbs[key].status.disruptions_allowed, 'eviction')}"
+        for key in sorted(pdbs)
     )
-    return said or "no PodDisruptionBudget applies"
+    return message or "no PodDisruptionBudget applies"
 
 
-def of_budgets(view: View, pod: Pod) -> Gate:
-    """Return whether the budgets over a pod allow its eviction now."""
-    over = drain.budgets_over(view, pod)
-    if not drain.is_held(pod, over):
-        return Gate(gates.POD_BUDGETS, Result.PASS, allowed(view, [pod]))
-    message = drain.about_budgets(pod, over)
-    if len(over) > 1:
-        return Gate(gates.POD_BUDGETS, Result.REFUSE, message, str(Reason.TWO_BUDGETS))
-    since = timing.exhausted_since(over[0])
-    return Gate(gates.POD_BUDGETS, Result.REFUSE, message, str(Reason.BUDGET), since=since)
+def build_pdb_gate(view: View, pod: Pod) -> GateCheck:
+    """Return whether the pod's PDBs allow its eviction now."""
+    pdbs = drain.get_pdbs(view, pod)
+    if not drain.is_blocked_by_pdbs(pod, pdbs):
+        return GateCheck(gates.PDBS, GateResult.PASS, describe_allowed_evictions(view, [pod]))
+    message = drain.describe_pdb_block(pod, pdbs)
+    if len(pdbs) > 1:
+        return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.MULTIPLE_PDBS))
+    since = timing.get_exhausted_since(pdbs[0])
+    return GateCheck(gates.PDBS, GateResult.REFUSE, message, str(Reason.PDB_BLOCKED), since=since)
 
 
-def of_drain(look: Look, node: Node) -> Section:
-    """Return what a node that is being deleted still waits for."""
-    return Section(f"The drain of {node.name}", tuple(_waits(look, node)))
+def build_drain_section(ctx: DisruptionContext, node: Node) -> GateSection:
+    """Return what the drain of a deleted node is still waiting for."""
+    return GateSection(f"The drain of {node.name}", tuple(_drain_gates(ctx, node)))
 
 
-def _waits(look: Look, node: Node) -> Iterator[Gate]:
-    view = look.view
-    deadline = drain.deadline_of(node, view.settings.drain_deadline_s)
-    plan = drain.plan(
-        view.pods_on(node.name), look.moment, patience=pods.patience_of(view), deadline=deadline
+def _drain_gates(ctx: DisruptionContext, node: Node) -> Iterator[GateCheck]:
+    view = ctx.view
+    deadline = drain.get_deadline(node, view.settings.drain_deadline_s)
+    plan = drain.plan_drain(
+        view.pods_on(node.name),
+        ctx.moment,
+        timeouts=pods.get_stuck_timeouts(view),
+        deadline=deadline,
     )
-    yield Gate(
+    yield GateCheck(
         "pods left",
-        Result.REFUSE if plan.waiting else Result.PASS,
-        joined("/".join(pod.key) for pod in plan.waiting) or "none",
+        GateResult.REFUSE if plan.waiting else GateResult.PASS,
+        join_limited("/".join(pod.key) for pod in plan.waiting) or "none",
         until=deadline.at if plan.waiting else None,
     )
-    left_s = deadline.left_s(look.moment.wall)
-    if ahead := eviction_order.in_turn(view, node, plan, look.moment, left_s).behind:
-        yield Gate("order", Result.REFUSE, drain_report.about_precedence(ahead))
+    left_s = deadline.get_remaining_s(ctx.moment.wall)
+    if priority_owner := eviction_order.apply_eviction_order(
+        view, node, plan, ctx.moment, left_s
+    ).waiting_for:
+        yield GateCheck(
+            "order", GateResult.REFUSE, drain_report.describe_eviction_priority(priority_owner)
+        )
     for pod in plan.waiting:
         if pod.is_deleting:
-            yield Gate("terminating", Result.INFO, "/".join(pod.key), until=pod.stops_by)
-        elif (gate := of_budgets(view, pod)).result is Result.REFUSE:
+            yield GateCheck("terminating", GateResult.INFO, "/".join(pod.key), until=pod.stops_by)
+        elif (gate := build_pdb_gate(view, pod)).result is GateResult.REFUSE:
             yield gate
     for unreadable in view.unreadable_pods_on(node.name):
-        yield Gate("readable pods", Result.REFUSE, pods.about_unreadable(*unreadable))
-    yield from (Gate("stuck", Result.INFO, drain_report.about_stuck(pod)) for pod in plan.stuck)
-    if not plan.waiting and (volumes := detach.awaited(view, node)):
-        yield Gate("volumes", Result.REFUSE, f"still attached: {joined(volumes)}")
-    yield Gate("finalizers", Result.INFO, joined(node.metadata.finalizers) or "none")
+        yield GateCheck("readable pods", GateResult.REFUSE, pods.describe_unreadable(*unreadable))
+    yield from (
+        GateCheck("stuck", GateResult.INFO, drain_report.describe_stuck_pod(pod))
+        for pod in plan.stuck
+    )
+    if not plan.waiting and (volumes := detach.pending_volumes(view, node)):
+        yield GateCheck("volumes", GateResult.REFUSE, f"still attached: {join_limited(volumes)}")
+    yield GateCheck("finalizers", GateResult.INFO, join_limited(node.metadata.finalizers) or "none")

@@ -1,9 +1,7 @@
-"""A look at the whole cluster in which the methods judge only some nodes.
+"""A disruption context in which the methods evaluate only selected nodes.
 
-Budgets, destinations and pending pods are those of the whole cluster. With one candidate, the
-search for several nodes has nothing to do.
-
-Must not: change what a method says of a node.
+Budgets, destinations and pending pods are still those of the whole cluster, so each verdict is the
+same as the controller's. With one candidate, multi-node consolidation has nothing to do.
 """
 
 from __future__ import annotations
@@ -16,41 +14,43 @@ from unmoor.model.machine import Machine
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.model.wording import named
+from unmoor.model.wording import format_names
 from unmoor.policy import made_from
-from unmoor.policy.look import Look
-from unmoor.policy.roster import Roster
-from unmoor.policy.simulation import Outcome
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.roster import CandidateCache
+from unmoor.policy.simulation import SchedulingOutcome
 
 
-class Focus(Look):
-    """What the controller looks with, narrowed to some nodes."""
+class FocusedContext(DisruptionContext):
+    """The controller's DisruptionContext, restricted to some nodes."""
 
     def __init__(self, view: View, moment: Moment, nodes: Iterable[Node] = ()) -> None:
-        """Judge ``nodes`` only."""
-        super().__init__(view, moment, doubts=doubtful.doubts(view, {}, moment))
-        self._names = frozenset(one.name for one in nodes)
+        """Evaluate only ``nodes``."""
+        super().__init__(view, moment, exclusions=doubtful.find_exclusions(view, {}, moment))
+        self._names = frozenset(node.name for node in nodes)
 
     @cached_property
-    def roster(self) -> Roster:
-        """With the nodes that are coming up: they are no candidates, but verdicts mention them."""
-        roster = _Roster(self.view, self.moment)
-        roster.narrow(lambda one: one.name in self._names or not one.is_initialized)
-        return roster
+    def candidate_cache(self) -> CandidateCache:
+        """The cache, including uninitialized nodes: verdicts mention them."""
+        cache = _ProjectedCache(self.view, self.moment)
+        cache.restrict(lambda node: node.name in self._names or not node.is_initialized)
+        return cache
 
-    def why_not(self, outcome: Outcome) -> str:
+    def explain_unschedulable(self, outcome: SchedulingOutcome) -> str:
         """Name the pods only; their destinations are listed separately."""
-        return f"no place for {named(tuple('/'.join(key) for key in outcome.refused))}"
+        return f"no place for {format_names(tuple('/'.join(key) for key in outcome.unschedulable))}"
 
 
-class _Roster(Roster):
-    def machine_of(self, node: Node) -> Machine | None:
+class _ProjectedCache(CandidateCache):
+    def get_machine(self, node: Node) -> Machine | None:
         """Return the machine with the conditions that a running controller would have written."""
-        machine = super().machine_of(node)
+        machine = super().get_machine(node)
         provisioner = self.view.provisioner(machine.provisioner_name) if machine else None
-        if machine is None or provisioner is None or self.errors_of(provisioner):
+        if machine is None or provisioner is None or self.get_errors(provisioner):
             return machine
-        stamps = made_from.missing_stamps(self.view, machine, provisioner)
-        stamped = disruption_conditions.as_stamped(machine, provisioner, stamps)
-        parts = [find(self.view, *stamped, self.moment) for find in disruption_conditions.PARTS]
-        return disruption_conditions.applied(machine, parts, self.moment)
+        annotations = made_from.get_missing_annotations(self.view, machine, provisioner)
+        annotated = disruption_conditions.with_hashes(machine, provisioner, annotations)
+        updates = [
+            compute(self.view, *annotated, self.moment) for compute in disruption_conditions.CHECKS
+        ]
+        return disruption_conditions.apply_results(machine, updates, self.moment)

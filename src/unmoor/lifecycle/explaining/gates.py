@@ -1,6 +1,6 @@
-"""Under which name is a verdict shown, in which order, and what would lift it?
+"""Maps verdicts to named gates, with their display order and remedies.
 
-Must not: judge. A gate refuses exactly when the controller gave a verdict with one of its reasons.
+A gate fails exactly when the controller returned a verdict with one of its reasons.
 """
 
 from __future__ import annotations
@@ -10,60 +10,64 @@ from math import inf
 from typing import NamedTuple
 
 from unmoor.lifecycle.explaining import timing
-from unmoor.lifecycle.explaining.document import Gate, Result, Section
+from unmoor.lifecycle.explaining.document import GateCheck, GateResult, GateSection
 from unmoor.model import names
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.node import Node
 from unmoor.model.provisioner import Provisioner
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import allowance, brakes, budgets
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Reason, Verdict
 
 
-class Row(NamedTuple):
-    """A gate, what is said when it passes, and the reasons for which it refuses."""
+class GateSpec(NamedTuple):
+    """A gate's name, its message on success, and the reasons that make it fail."""
 
     name: str
-    passed: str
+    pass_message: str
     reasons: tuple[Reason, ...]
 
 
-TRIGGER, POD_BUDGETS, NODE_BUDGET = "trigger", "pod budgets", "node budget"
+TRIGGER, PDBS, NODE_BUDGET = "trigger", "pod budgets", "node budget"
 PLACEMENT, SAVING = "placement", "saving"
 
 ELIGIBILITY = (
-    Row("managed", "it has a machine to manage", (Reason.NOT_OURS, Reason.NO_MACHINE)),
-    Row("in service", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
-    Row("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
+    GateSpec("managed", "it has a machine to manage", (Reason.NOT_MANAGED, Reason.NO_MACHINE)),
+    GateSpec("in service", "it is not being removed", (Reason.BEING_DELETED, Reason.IN_DISRUPTION)),
+    GateSpec("initialized", "it has finished starting", (Reason.NOT_INITIALIZED,)),
 )
-"""The first refusal among these ends the look at a node."""
+"""The first failure among these ends the evaluation of a node."""
 PROTECTION = (
-    Row("node annotation", "none protects it", (Reason.DO_NOT_DISRUPT,)),
-    Row("labels", "no required label is missing", (Reason.LABEL_MISSING,)),
-    Row("pause", "it is not paused", (Reason.PAUSED,)),
-    Row(
+    GateSpec("node annotation", "none protects it", (Reason.DO_NOT_DISRUPT,)),
+    GateSpec("labels", "no required label is missing", (Reason.LABEL_MISSING,)),
+    GateSpec("pause", "it is not paused", (Reason.PAUSED,)),
+    GateSpec(
         "configuration",
         "its provisioner is valid",
         (Reason.PROVISIONER_MISSING, Reason.PROVISIONER_INVALID),
     ),
-    Row("shutdown", "none holds it", (Reason.SHUTTING_DOWN,)),
-    Row("nomination", "no pending pod is about to land on it", (Reason.NOMINATED,)),
-    Row("cool-down", "no recent command gave it up", (Reason.TAKEN_BACK, Reason.WRITE_REFUSED)),
-    Row("readable pods", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
-    Row(POD_BUDGETS, "no PodDisruptionBudget applies", (Reason.BUDGET, Reason.TWO_BUDGETS)),
-    Row("pod annotations", "none forbids an eviction", (Reason.DO_NOT_EVICT,)),
+    GateSpec("shutdown", "none holds it", (Reason.SHUTTING_DOWN,)),
+    GateSpec("nomination", "no pending pod is about to land on it", (Reason.NOMINATED,)),
+    GateSpec(
+        "cool-down",
+        "no recent command gave it up",
+        (Reason.MANUALLY_UNCORDONED, Reason.WRITE_REFUSED),
+    ),
+    GateSpec("readable pods", "all of its pods can be read", (Reason.UNREADABLE_POD,)),
+    GateSpec(PDBS, "no PodDisruptionBudget applies", (Reason.PDB_BLOCKED, Reason.MULTIPLE_PDBS)),
+    GateSpec("pod annotations", "none forbids an eviction", (Reason.DO_NOT_EVICT,)),
 )
-"""All of these are asked, so that none hides another."""
-OF_A_METHOD = (
-    Row("mode", "it acts, and does not only observe", (Reason.OBSERVED,)),
-    Row(NODE_BUDGET, "", (Reason.BUDGET_SPENT, Reason.AT_LIMIT)),
-    Row(
+"""All of these are evaluated, so that no failure hides another."""
+PER_METHOD = (
+    GateSpec("mode", "it acts, and does not only observe", (Reason.OBSERVED,)),
+    GateSpec(NODE_BUDGET, "", (Reason.BUDGET_EXHAUSTED, Reason.AT_LIMIT)),
+    GateSpec(
         PLACEMENT,
         "every pod has a place",
-        (Reason.NO_PLACE, Reason.TYPES_UNKNOWN, Reason.POOL_BOUND),
+        (Reason.PODS_UNSCHEDULABLE, Reason.TYPES_UNKNOWN, Reason.POOL_LIMIT),
     ),
-    Row(
+    GateSpec(
         SAVING,
         "it pays",
         (
@@ -74,11 +78,15 @@ OF_A_METHOD = (
             Reason.NOT_WORTH_IT,
         ),
     ),
-    Row("back-off", "no recent attempt failed", (Reason.WITHDRAWN, Reason.REPLACEMENT_FAILED)),
+    GateSpec(
+        "back-off",
+        "no recent attempt failed",
+        (Reason.VALIDATION_BACKOFF, Reason.REPLACEMENT_FAILED),
+    ),
 )
-"""Asked one after the other of a node that a method wants and nothing protects."""
+"""Evaluated in order for an unprotected node that a method should disrupt."""
 
-_MORE_ROOM = "free room on other nodes, or lower the requests of its pods"
+_FREE_CAPACITY_REMEDY = "free room on other nodes, or lower the requests of its pods"
 REMEDIES: Mapping[Reason, str] = {
     Reason.NO_MACHINE: "exactly one Machine must have the node's providerID",
     Reason.NOT_INITIALIZED: "it must be Ready, report its resources and lose its startup taints",
@@ -87,85 +95,98 @@ REMEDIES: Mapping[Reason, str] = {
     Reason.SHUTTING_DOWN: "wait until it is back; if it is, start its agent",
     Reason.NOMINATED: "wait until that pod is scheduled",
     Reason.OBSERVED: "remove that setting or annotation; unmoor history lists what was observed",
-    Reason.BUDGET_SPENT: f"raise the budget in {names.BUDGETS}; NotReady nodes use it up too",
+    Reason.BUDGET_EXHAUSTED: f"raise the budget in {names.BUDGETS}; NotReady nodes use it up too",
     Reason.AT_LIMIT: "raise that setting, or wait for the nodes that are going",
-    Reason.POOL_BOUND: "relax that bound",
+    Reason.POOL_LIMIT: "relax that bound",
     Reason.TOO_MANY_DRIFTED: "undo the change, or raise that setting",
-    Reason.NO_PLACE: "make room for these pods, or relax their constraints",
+    Reason.PODS_UNSCHEDULABLE: "make room for these pods, or relax their constraints",
     Reason.TYPES_UNKNOWN: "give instance types and prices with --prices",
     Reason.PRICE_UNKNOWN: "give its price with --prices",
-    Reason.NEEDS_MACHINES: _MORE_ROOM,
-    Reason.NOT_CHEAPER: f"allow cheaper instance types, {_MORE_ROOM}",
-    Reason.SPOT_TO_SPOT: f"allow many instance types with unmoor.spotToSpot on, {_MORE_ROOM}",
+    Reason.NEEDS_MACHINES: _FREE_CAPACITY_REMEDY,
+    Reason.NOT_CHEAPER: f"allow cheaper instance types, {_FREE_CAPACITY_REMEDY}",
+    Reason.SPOT_TO_SPOT: (
+        f"allow many instance types with unmoor.spotToSpot on, {_FREE_CAPACITY_REMEDY}"
+    ),
     Reason.NOT_WORTH_IT: "relax that setting",
 }
-"""For the verdicts whose message names no remedy."""
+"""Remedies for verdicts whose message has none."""
 
 
-def of_verdict(look: Look, node: Node, name: str, verdict: Verdict) -> Gate:
-    """Return a verdict as the answer of the gate called ``name``."""
-    return Gate(
+def build_gate(ctx: DisruptionContext, node: Node, name: str, verdict: Verdict) -> GateCheck:
+    """Convert a verdict to the result of the gate called ``name``."""
+    return GateCheck(
         name=name,
-        result=Result.REFUSE if verdict.is_refusal else Result.PASS,
+        result=GateResult.REFUSE if verdict.is_refusal else GateResult.PASS,
         message=verdict.message.removeprefix(f"{verdict.method} is blocked: "),
         reason=str(verdict.reason),
         remedy=REMEDIES.get(verdict.reason, ""),
-        since=timing.since(look, node, verdict),
-        until=timing.until(look, node, verdict),
+        since=timing.get_start_time(ctx, node, verdict),
+        until=timing.get_end_time(ctx, node, verdict),
         evidence=verdict.evidence,
     )
 
 
-def in_order(
-    look: Look,
+def evaluate_gates(
+    ctx: DisruptionContext,
     node: Node,
-    rows: Sequence[Row],
-    refusals: Sequence[Verdict],
+    specs: Sequence[GateSpec],
+    failures: Sequence[Verdict],
     *,
-    stops: bool,
+    stop_on_failure: bool,
     is_reached: bool = True,
-) -> Iterator[Gate]:
-    """Yield each row's refusals, or its pass. ``stops``: nothing is asked after a refusal."""
-    for row in rows:
-        mine = [one for one in refusals if one.reason in row.reasons]
-        if mine:
-            yield from (of_verdict(look, node, row.name, one) for one in mine)
-            is_reached = is_reached and not stops
+) -> Iterator[GateCheck]:
+    """Yield each gate's failures, or its pass. ``stop_on_failure`` skips the later gates."""
+    for spec in specs:
+        matching = [verdict for verdict in failures if verdict.reason in spec.reasons]
+        if matching:
+            yield from (build_gate(ctx, node, spec.name, verdict) for verdict in matching)
+            is_reached = is_reached and not stop_on_failure
         elif is_reached:
-            yield Gate(row.name, Result.PASS, row.passed)
+            yield GateCheck(spec.name, GateResult.PASS, spec.pass_message)
         else:
-            yield Gate(row.name, Result.SKIP)
+            yield GateCheck(spec.name, GateResult.SKIP)
 
 
-def of_cluster(look: Look) -> Section:
-    """Return what holds back every method: a running command, and the brakes."""
+def build_cluster_section(ctx: DisruptionContext) -> GateSection:
+    """Return the gates that block every method: a running command and circuit breakers."""
     running = [
-        Gate(
+        GateCheck(
             "one at a time",
-            Result.REFUSE,
-            f"disruption {one.name} is {one.phase}, and comes first",
+            GateResult.REFUSE,
+            f"disruption {disruption.name} is {disruption.phase}, and comes first",
             str(Reason.COMMAND_RUNNING),
-            f"wait; unmoor explain disruption/{one.name} says for what",
-            since=one.metadata.creation_timestamp,
+            f"wait; unmoor explain disruption/{disruption.name} says for what",
+            since=disruption.metadata.creation_timestamp,
         )
-        for one in look.view.sorted(DISRUPTIONS)
-        if one.is_running
-    ] or [Gate("one at a time", Result.PASS, "no other removal is running")]
-    held = [
-        Gate("health", Result.REFUSE, words, str(Reason.BRAKED), until=timing.stated_end(words))
-        for words in brakes.why(look.view, -inf, look.moment) + brakes.apply_only(look.view)
-    ] or [Gate("health", Result.PASS, "no hold for unready nodes, stranded pods or failures")]
-    return Section("The cluster", (*running, *held))
+        for disruption in ctx.view.sorted(DISRUPTIONS)
+        if disruption.is_running
+    ] or [GateCheck("one at a time", GateResult.PASS, "no other removal is running")]
+    breakers = [
+        GateCheck(
+            "health",
+            GateResult.REFUSE,
+            message,
+            str(Reason.CIRCUIT_BREAKER_OPEN),
+            until=timing.parse_end_time(message),
+        )
+        for message in brakes.list_open_breakers(ctx.view, -inf, ctx.moment)
+        + brakes.check_apply_only(ctx.view)
+    ] or [
+        GateCheck("health", GateResult.PASS, "no hold for unready nodes, stranded pods or failures")
+    ]
+    return GateSection("The cluster", (*running, *breakers))
 
 
-def of_node_budget(look: Look, owner: Provisioner, reason: str) -> Gate:
-    """Return how many of a provisioner's nodes may go now; ``reason`` as budgets name it."""
-    nodes, going = allowance.counts(look, owner.name)
-    now = look.moment.wall
-    words = budgets.allowed(owner, reason, nodes, now).why or "no budget applies now"
-    message = f"{words}; {counted(going, 'node')} going or not ready"
-    until = budgets.next_allowed(owner, reason, nodes, going, now)
+def build_budget_gate(ctx: DisruptionContext, provisioner: Provisioner, reason: str) -> GateCheck:
+    """Return how many of a provisioner's nodes may be disrupted for a budget ``reason``."""
+    nodes, disrupting = allowance.get_budget_counts(ctx, provisioner.name)
+    now = ctx.moment.wall
+    description = (
+        budgets.get_allowed(provisioner, reason, nodes, now).message or "no budget applies now"
+    )
+    message = f"{description}; {pluralize(disrupting, 'node')} going or not ready"
+    until = budgets.get_next_allowed_time(provisioner, reason, nodes, disrupting, now)
     if until == now:
-        return Gate(reason, Result.PASS, message)
-    spent = Reason.BUDGET_SPENT
-    return Gate(reason, Result.REFUSE, message, str(spent), REMEDIES[spent], until=until)
+        return GateCheck(reason, GateResult.PASS, message)
+    spent = Reason.BUDGET_EXHAUSTED
+    return GateCheck(reason, GateResult.REFUSE, message, str(spent), REMEDIES[spent], until=until)

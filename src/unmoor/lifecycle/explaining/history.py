@@ -1,6 +1,6 @@
-"""The ledger: what each command was to save and move, and what it did.
+"""Disruption history: the predicted and actual savings and pod moves of each command.
 
-Must not: use today's prices, or show a prediction as a result.
+Actual savings use the prices recorded when the command ran, not current prices.
 """
 
 from __future__ import annotations
@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from unmoor.lifecycle.planning.document import Part
+from unmoor.lifecycle.planning.document import ReportStruct
 from unmoor.model.disruption import Disruption, DisruptionPhase
 from unmoor.model.kinds import DISRUPTIONS
 from unmoor.model.snapshot import View
-from unmoor.policy.costs import parse_usd, total
+from unmoor.policy.costs import parse_usd, sum_usd
 
-DIGITS = 6
+USD_DIGITS = 6
 
 
-class Entry(Part):
-    """One command. Savings are in USD, negative where the bill rose; None: unknown.
+class HistoryEntry(ReportStruct):
+    """One command. Savings are in USD, negative if the cost rose, and None if unknown.
 
-    ``unplaced_pods`` found no place after their eviction; a node launched for them is not counted.
+    ``unplaced_pods`` were unschedulable after eviction. Nodes launched for them are not counted.
     """
 
     name: str
@@ -39,8 +39,8 @@ class Entry(Part):
     message: str
 
 
-class Totals(Part):
-    """Sums over the commands that succeeded; ``compared`` of them have both savings."""
+class HistoryTotals(ReportStruct):
+    """Totals over succeeded commands. ``compared`` counts those with both savings known."""
 
     succeeded: int
     nodes_removed: int
@@ -52,64 +52,77 @@ class Totals(Part):
     compared_real_per_hour: float
 
 
-def entries(view: View, since: datetime | None = None) -> tuple[Entry, ...]:
-    """Return the commands, oldest first, without those that finished before ``since``."""
-    ordered = map(entry_of, sorted(view.sorted(DISRUPTIONS), key=lambda one: one.order))
-    return tuple(one for one in ordered if since is None or (one.finished_at or since) >= since)
-
-
-def totals(listed: Iterable[Entry]) -> Totals:
-    """Add up the commands that succeeded."""
-    done = [one for one in listed if one.phase == DisruptionPhase.SUCCEEDED]
-    real = [one for one in done if one.real_saving_per_hour is not None]
-    both = [one for one in real if one.predicted_saving_per_hour is not None]
-    return Totals(
-        succeeded=len(done),
-        nodes_removed=sum(len(one.nodes) - len(one.left_out) for one in done),
-        pods_moved=sum(one.pods_moved or 0 for one in done),
-        real_saving_per_hour=_sum(one.real_saving_per_hour for one in real),
-        without_real_saving=len(done) - len(real),
-        compared=len(both),
-        compared_predicted_per_hour=_sum(one.predicted_saving_per_hour for one in both),
-        compared_real_per_hour=_sum(one.real_saving_per_hour for one in both),
+def list_entries(view: View, since: datetime | None = None) -> tuple[HistoryEntry, ...]:
+    """Return the commands, oldest first, except those that finished before ``since``."""
+    ordered = map(
+        build_entry, sorted(view.sorted(DISRUPTIONS), key=lambda command: command.sort_key)
+    )
+    return tuple(
+        entry for entry in ordered if since is None or (entry.finished_at or since) >= since
     )
 
 
-def _sum(amounts: Iterable[float | None]) -> float:
-    return round(total(amounts) or 0.0, DIGITS)
+def sum_entries(entries: Iterable[HistoryEntry]) -> HistoryTotals:
+    """Add up the commands that succeeded."""
+    succeeded = [entry for entry in entries if entry.phase == DisruptionPhase.SUCCEEDED]
+    with_actual = [entry for entry in succeeded if entry.real_saving_per_hour is not None]
+    comparable = [entry for entry in with_actual if entry.predicted_saving_per_hour is not None]
+    return HistoryTotals(
+        succeeded=len(succeeded),
+        nodes_removed=sum(len(entry.nodes) - len(entry.left_out) for entry in succeeded),
+        pods_moved=sum(entry.pods_moved or 0 for entry in succeeded),
+        real_saving_per_hour=_sum_usd(entry.real_saving_per_hour for entry in with_actual),
+        without_real_saving=len(succeeded) - len(with_actual),
+        compared=len(comparable),
+        compared_predicted_per_hour=_sum_usd(
+            entry.predicted_saving_per_hour for entry in comparable
+        ),
+        compared_real_per_hour=_sum_usd(entry.real_saving_per_hour for entry in comparable),
+    )
 
 
-def entry_of(command: Disruption) -> Entry:
-    """Read one command."""
+def _sum_usd(amounts: Iterable[float | None]) -> float:
+    return round(sum_usd(amounts) or 0.0, USD_DIGITS)
+
+
+def build_entry(command: Disruption) -> HistoryEntry:
+    """Build the history entry for a Disruption."""
     spec, status = command.spec, command.status
     starts = filter(None, (command.metadata.creation_timestamp, status.started_at))
-    began, ended = min(starts, default=None), status.finished_at
-    saving, pods = _result(command)
-    return Entry(
+    started_at, finished_at = min(starts, default=None), status.finished_at
+    saving, pods = _get_actual_result(command)
+    return HistoryEntry(
         name=command.name,
         action=command.action,
         phase=str(DisruptionPhase.OBSERVED if command.is_observed else command.phase),
-        nodes=tuple(one.name for one in spec.nodes),
-        left_out=tuple(one.name for one in spec.nodes if one.name in status.left_out),
-        started_at=began,
-        finished_at=ended,
-        duration_seconds=max((ended - began).total_seconds(), 0) if began and ended else None,
+        nodes=tuple(node.name for node in spec.nodes),
+        left_out=tuple(node.name for node in spec.nodes if node.name in status.excluded),
+        started_at=started_at,
+        finished_at=finished_at,
+        duration_seconds=max((finished_at - started_at).total_seconds(), 0)
+        if started_at and finished_at
+        else None,
         predicted_saving_per_hour=parse_usd(spec.saving_per_hour),
         real_saving_per_hour=saving,
         predicted_pods_moved=spec.moved_pods,
         pods_moved=pods,
-        unplaced_pods=tuple(sorted(status.homeless.values())),
+        unplaced_pods=tuple(sorted(status.unschedulable.values())),
         message=status.message,
     )
 
 
-def _result(command: Disruption) -> tuple[float | None, int | None]:
-    """Known once its nodes are gone. A node that was left out after the record does not count."""
+def _get_actual_result(command: Disruption) -> tuple[float | None, int | None]:
+    """Return the saving and the moved pod count once the nodes are gone, ignoring excluded
+    nodes.
+    """
     actual = command.status.actual
-    if actual is None or command.phase not in {DisruptionPhase.SETTLING, DisruptionPhase.SUCCEEDED}:
+    if actual is None or command.phase not in {
+        DisruptionPhase.WORKLOAD_RECOVERY,
+        DisruptionPhase.SUCCEEDED,
+    }:
         return None, None
-    gone = [one for one in actual.nodes if one.name not in command.status.left_out]
-    before = total(parse_usd(one.price_usd_per_hour) for one in gone)
-    after = total(parse_usd(one.price_usd_per_hour) for one in actual.replacements)
-    saving = None if before is None or after is None else round(before - after, DIGITS)
-    return saving, sum(one.pods for one in gone)
+    removed = [node for node in actual.nodes if node.name not in command.status.excluded]
+    before = sum_usd(parse_usd(node.price_usd_per_hour) for node in removed)
+    after = sum_usd(parse_usd(node.price_usd_per_hour) for node in actual.replacements)
+    saving = None if before is None or after is None else round(before - after, USD_DIGITS)
+    return saving, sum(node.pods for node in removed)

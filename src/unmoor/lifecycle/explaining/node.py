@@ -1,6 +1,6 @@
-"""Why does this node stay, or go? Each method is asked as the controller asks it.
+"""Explains whether a node can be disrupted, by running each method as the controller does.
 
-Must not: name a method, judge other nodes, or search for sets of nodes.
+Other nodes are not evaluated, and no multi-node search is run.
 """
 
 from __future__ import annotations
@@ -10,213 +10,280 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import Plan
-from unmoor.engine.sites import Tenants
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.sites import PodUsageCache
 from unmoor.lifecycle.explaining import eviction, gates, outage, placement
-from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section, Unplaced
-from unmoor.lifecycle.explaining.focus import Focus
-from unmoor.lifecycle.explaining.vocabulary import money
+from unmoor.lifecycle.explaining.document import (
+    Explanation,
+    GateCheck,
+    GateResult,
+    GateSection,
+    UnschedulablePod,
+)
+from unmoor.lifecycle.explaining.focus import FocusedContext
+from unmoor.lifecycle.explaining.vocabulary import format_cost
 from unmoor.model import names, resources
-from unmoor.model.kinds import PODS, ref_of
+from unmoor.model.kinds import PODS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, joined
+from unmoor.model.wording import join_limited, pluralize
 from unmoor.policy import candidates, methods
-from unmoor.policy.command import Candidate, Command, Judged, Proposal, wanted
-from unmoor.policy.costs import Costs
-from unmoor.policy.look import Look
+from unmoor.policy.command import Candidate, CandidateResult, Command, Proposal, accept_candidate
+from unmoor.policy.costs import NodePricer
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-DETAILED_MAX = 3
-"""The destinations of so many pods without a place are listed with their node."""
-DETAILED_PODS_MAX = 10_000
-"""In a cluster with more pods they are left to ``explain pod``: they take a second simulation."""
-_SIMULATED = frozenset({gates.PLACEMENT, gates.SAVING})
+MAX_DETAILED_PODS = 3
+"""Number of unschedulable pods whose closest destinations are listed with the node."""
+MAX_PODS_FOR_DETAILS = 10_000
+"""In larger clusters, details are left to ``explain pod``: they need a second simulation."""
+_SIMULATED_GATES = frozenset({gates.PLACEMENT, gates.SAVING})
 
 
-def explain(view: View, moment: Moment, node: Node) -> Explanation:
+def explain_node(view: View, moment: Moment, node: Node) -> Explanation:
     """Explain a node. Outcomes: removable, waiting, stays, stays-alone, leaving, unmanaged."""
-    found = explain_in(Focus(view, moment, [node]), node)
-    if (state := outage.state_of(node)) is None:
-        return found
-    because = (*outage.of_node(view, moment, node), *found.because)
-    return replace(found, answer=f"Node {node.name} {state.words}. {found.answer}", because=because)
+    explanation = explain_in_context(FocusedContext(view, moment, [node]), node)
+    if (state := outage.get_outage_state(node)) is None:
+        return explanation
+    because = (*outage.explain_node_outage(view, moment, node), *explanation.because)
+    return replace(
+        explanation,
+        answer=f"Node {node.name} {state.description}. {explanation.answer}",
+        because=because,
+    )
 
 
-def explain_in(look: Focus, node: Node) -> Explanation:
-    """Return the same from a look whose focus is this node."""
-    cluster, common = gates.of_cluster(look), _common(look, node)
-    found = Explanation(
+def explain_in_context(ctx: FocusedContext, node: Node) -> Explanation:
+    """Explain a node, given a context that is focused on it."""
+    cluster, common = gates.build_cluster_section(ctx), _build_common_section(ctx, node)
+    explanation = Explanation(
         object=f"node/{node.name}",
         outcome="stays",
         answer=f"Node {node.name} stays.",
-        because=common.refusals,
-        facts=_facts(look, node),
+        because=common.failures,
+        facts=_summarize(ctx, node),
         sections=(cluster, common),
     )
-    candidate = look.roster.candidates.get(node.name)
+    candidate = ctx.candidate_cache.candidates.get(node.name)
     if candidate is None:
-        return _ineligible(look, node, found)
-    proposals = [(row, row.propose(look)) for row in methods.METHODS]
-    asked = [_of_method(look, candidate, row, proposal) for row, proposal in proposals]
-    found = replace(found, sections=(cluster, common, *asked))
-    command = next((one.command for _, one in proposals if one.command is not None), None)
+        return _explain_ineligible(ctx, node, explanation)
+    proposals = [(method_spec, method_spec.propose(ctx)) for method_spec in methods.METHODS]
+    sections = [
+        _build_method_section(ctx, candidate, method_spec, proposal)
+        for method_spec, proposal in proposals
+    ]
+    explanation = replace(explanation, sections=(cluster, common, *sections))
+    command = next(
+        (proposal.command for _, proposal in proposals if proposal.command is not None), None
+    )
     if command is None:
-        return _staying(look, node, found, asked)
+        return _explain_blocked(ctx, node, explanation, sections)
     saving = command.saving_usd_per_h
     answer = f"Node {node.name} can be {'replaced' if command.replacements else 'removed'}"
-    answer += f" by {command.method}" + (f", which saves {money(saving)}" if saving else "")
-    answer += ", but has to wait." if cluster.refusals else ". unmoor plan shows what goes first."
-    passed = next(one.gates for one in asked if one.method == command.method)
+    answer += f" by {command.method}" + (f", which saves {format_cost(saving)}" if saving else "")
+    answer += ", but has to wait." if cluster.failures else ". unmoor plan shows what goes first."
+    passed = next(section.gates for section in sections if section.method == command.method)
     return replace(
-        found,
-        outcome="waiting" if cluster.refusals else "removable",
+        explanation,
+        outcome="waiting" if cluster.failures else "removable",
         answer=answer,
-        because=cluster.refusals
-        or tuple(one for one in passed if one.name in {gates.TRIGGER, gates.PLACEMENT}),
-        moves=placement.moves(command.plan),
+        because=cluster.failures
+        or tuple(gate for gate in passed if gate.name in {gates.TRIGGER, gates.PLACEMENT}),
+        moves=placement.describe_moves(command.plan),
     )
 
 
-def _judged(look: Look, node: Node, method: Method, wants: candidates.Wants) -> Judged:
-    found = candidates.find(look.view, method, wants, look.moment, look.roster)
-    return next(one for one in found.judged if one.verdict.subject.name == node.name)
+def _evaluate_node(
+    ctx: DisruptionContext, node: Node, method: Method, should_disrupt: candidates.ShouldDisrupt
+) -> CandidateResult:
+    scan = candidates.scan_nodes(ctx.view, method, should_disrupt, ctx.moment, ctx.candidate_cache)
+    return next(result for result in scan.results if result.verdict.subject.name == node.name)
 
 
-def _always(candidate: Candidate, _: Moment) -> Verdict:
-    return wanted(candidate, Method.LIFECYCLE, Reason.PLANNED, "the node is asked about")
+def _always_disrupt(candidate: Candidate, _: Moment) -> Verdict:
+    return accept_candidate(candidate, Method.LIFECYCLE, Reason.PLANNED, "the node is asked about")
 
 
-def _common(look: Look, node: Node) -> Section:
-    """What would keep the node from any method that wanted it."""
-    refusals = _judged(look, node, Method.LIFECYCLE, _always).verdicts
-    numbers = eviction.allowed(look.view, look.roster.counted(node.name))
-    rows = [
-        one._replace(passed=numbers) if one.name == gates.POD_BUDGETS else one
-        for one in gates.PROTECTION
+def _build_common_section(ctx: DisruptionContext, node: Node) -> GateSection:
+    """Return the gates that apply to every method."""
+    failures = _evaluate_node(ctx, node, Method.LIFECYCLE, _always_disrupt).verdicts
+    pdb_summary = eviction.describe_allowed_evictions(
+        ctx.view, ctx.candidate_cache.get_counted_pods(node.name)
+    )
+    specs = [
+        spec._replace(pass_message=pdb_summary) if spec.name == gates.PDBS else spec
+        for spec in gates.PROTECTION
     ]
-    is_eligible = node.name in look.roster.candidates
-    first = gates.in_order(look, node, gates.ELIGIBILITY, refusals, stops=True)
-    then = gates.in_order(look, node, rows, refusals, stops=False, is_reached=is_eligible)
-    return Section("The node, for every method", (*first, *then))
+    is_eligible = node.name in ctx.candidate_cache.candidates
+    eligibility = gates.evaluate_gates(ctx, node, gates.ELIGIBILITY, failures, stop_on_failure=True)
+    protections = gates.evaluate_gates(
+        ctx, node, specs, failures, stop_on_failure=False, is_reached=is_eligible
+    )
+    return GateSection("The node, for every method", (*eligibility, *protections))
 
 
-def _ineligible(look: Look, node: Node, found: Explanation) -> Explanation:
-    reasons = {one.reason for one in found.because}
+def _explain_ineligible(
+    ctx: DisruptionContext, node: Node, explanation: Explanation
+) -> Explanation:
+    reasons = {gate.reason for gate in explanation.because}
     if node.is_deleting:
-        drain = eviction.of_drain(look, node)
-        because = (*found.because, *drain.refusals)
-        found = replace(found, because=because, sections=(*found.sections, drain))
+        drain = eviction.build_drain_section(ctx, node)
+        because = (*explanation.because, *drain.failures)
+        explanation = replace(explanation, because=because, sections=(*explanation.sections, drain))
     if node.is_deleting or reasons & {Reason.BEING_DELETED, Reason.IN_DISRUPTION}:
-        more = f": see unmoor explain disruption/{node.disruption}" if node.disruption else "."
-        return replace(found, outcome="leaving", answer=f"Node {node.name} is being removed{more}")
-    if reasons & {Reason.NOT_OURS, Reason.NO_MACHINE}:
+        suffix = f": see unmoor explain disruption/{node.disruption}" if node.disruption else "."
+        return replace(
+            explanation, outcome="leaving", answer=f"Node {node.name} is being removed{suffix}"
+        )
+    if reasons & {Reason.NOT_MANAGED, Reason.NO_MACHINE}:
         answer = f"Node {node.name} stays: unmoor does not manage it."
-        return replace(found, outcome="unmanaged", answer=answer)
-    return found
+        return replace(explanation, outcome="unmanaged", answer=answer)
+    return explanation
 
 
-def _of_method(look: Look, candidate: Candidate, row: methods.Row, proposal: Proposal) -> Section:
-    found = tuple(_gates_of(look, candidate, row, proposal))
-    return Section(f"Method: {row.method}", found, str(row.method))
+def _build_method_section(
+    ctx: DisruptionContext,
+    candidate: Candidate,
+    method_spec: methods.MethodSpec,
+    proposal: Proposal,
+) -> GateSection:
+    checks = tuple(_method_gates(ctx, candidate, method_spec, proposal))
+    return GateSection(f"Method: {method_spec.method}", checks, str(method_spec.method))
 
 
-def _gates_of(
-    look: Look, candidate: Candidate, row: methods.Row, proposal: Proposal
-) -> Iterator[Gate]:
-    node, trigger = candidate.node, row.wants(candidate, look.moment)
-    yield gates.of_verdict(look, node, gates.TRIGGER, trigger)
+def _method_gates(
+    ctx: DisruptionContext,
+    candidate: Candidate,
+    method_spec: methods.MethodSpec,
+    proposal: Proposal,
+) -> Iterator[GateCheck]:
+    node, trigger = candidate.node, method_spec.should_disrupt(candidate, ctx.moment)
+    yield gates.build_gate(ctx, node, gates.TRIGGER, trigger)
     if trigger.is_refusal:
         return
-    refusals = [one for one in proposal.verdicts if one.subject == ref_of(node) and one.is_refusal]
-    listed = {reason for one in (*gates.PROTECTION, *gates.OF_A_METHOD) for reason in one.reasons}
-    own = [one for one in refusals if one.reason not in listed]
-    yield from (gates.of_verdict(look, node, "safeguard", one) for one in own)
-    is_reached = not own and _judged(look, node, row.method, row.wants).candidate is not None
-    budget = gates.of_node_budget(look, candidate.provisioner, row.budget(candidate))
-    numbers = {gates.NODE_BUDGET: budget.message} | _numbers(proposal.command)
-    rows = [
-        one._replace(passed=numbers.get(one.name, one.passed))
-        for one in gates.OF_A_METHOD
-        if row.is_for_price or one.name != gates.SAVING
+    failures = [
+        verdict
+        for verdict in proposal.verdicts
+        if verdict.subject == object_ref(node) and verdict.is_refusal
     ]
-    for gate in gates.in_order(look, node, rows, refusals, stops=True, is_reached=is_reached):
-        if gate.name == gates.SAVING and gate.result is Result.REFUSE and look.simulation:
-            needed = _about_plan(look.simulation.without([node.name]).plan)
-            price = money(Costs(look.view).of_node(node))
+    known_reasons = {
+        reason for spec in (*gates.PROTECTION, *gates.PER_METHOD) for reason in spec.reasons
+    }
+    unlisted = [verdict for verdict in failures if verdict.reason not in known_reasons]
+    yield from (gates.build_gate(ctx, node, "safeguard", verdict) for verdict in unlisted)
+    is_reached = (
+        not unlisted
+        and _evaluate_node(ctx, node, method_spec.method, method_spec.should_disrupt).candidate
+        is not None
+    )
+    budget = gates.build_budget_gate(
+        ctx, candidate.provisioner, method_spec.budget_reason(candidate)
+    )
+    pass_messages = {gates.NODE_BUDGET: budget.message} | _get_pass_messages(proposal.command)
+    specs = [
+        spec._replace(pass_message=pass_messages.get(spec.name, spec.pass_message))
+        for spec in gates.PER_METHOD
+        if method_spec.is_cost_driven or spec.name != gates.SAVING
+    ]
+    for gate in gates.evaluate_gates(
+        ctx, node, specs, failures, stop_on_failure=True, is_reached=is_reached
+    ):
+        if gate.name == gates.SAVING and gate.result is GateResult.REFUSE and ctx.simulation:
+            needed = _describe_plan(ctx.simulation.simulate_removal([node.name]).plan)
+            price = format_cost(NodePricer(ctx.view).get_price(node))
             yield replace(gate, message=f"{gate.message}. Without it: {needed}. This node: {price}")
         else:
             yield gate
 
 
-def _numbers(command: Command | None) -> dict[str, str]:
+def _get_pass_messages(command: Command | None) -> dict[str, str]:
     if command is None:
         return {}
     return {
-        gates.PLACEMENT: _about_plan(command.plan),
-        gates.SAVING: money(command.saving_usd_per_h),
+        gates.PLACEMENT: _describe_plan(command.plan),
+        gates.SAVING: format_cost(command.saving_usd_per_h),
     }
 
 
-def _about_plan(plan: Plan) -> str:
-    existing = len(plan.placements) - sum(len(one.pods) for one in plan.machines)
-    parts = [f"{counted(existing, 'pod')} would move to existing nodes"] if existing else []
+def _describe_plan(plan: SchedulingResult) -> str:
+    existing = len(plan.placements) - sum(len(machine.pods) for machine in plan.machines)
+    parts = [f"{pluralize(existing, 'pod')} would move to existing nodes"] if existing else []
     parts += [
-        f"{counted(len(one.pods), 'pod')} would need {placement.about_machine(one)}"
-        for one in plan.machines
+        f"{pluralize(len(machine.pods), 'pod')} would need {placement.describe_machine(machine)}"
+        for machine in plan.machines
     ]
-    return joined(parts) or "no pod needs a new place"
+    return join_limited(parts) or "no pod needs a new place"
 
 
-def _staying(look: Look, node: Node, found: Explanation, asked: Sequence[Section]) -> Explanation:
-    wanting = [one for one in asked if one.gates[0].result is Result.PASS]
-    own = [replace(gate, name=one.method) for one in wanting or asked for gate in one.refusals]
-    if not wanting:
+def _explain_blocked(
+    ctx: DisruptionContext, node: Node, explanation: Explanation, sections: Sequence[GateSection]
+) -> Explanation:
+    triggered = [section for section in sections if section.gates[0].result is GateResult.PASS]
+    method_failures = [
+        replace(gate, name=section.method)
+        for section in triggered or sections
+        for gate in section.failures
+    ]
+    if not triggered:
         answer = f"Node {node.name} stays: no method has a reason to remove it now."
-        return replace(found, answer=answer, because=(*own, *found.because))
-    refusing = {gate.name for one in wanting for gate in one.refusals}
-    blockers = joined(sorted(refusing | {one.name for one in found.because}))
-    answer = f"Node {node.name} stays: {wanting[0].method} is blocked ({blockers})."
-    found = replace(found, answer=answer, because=(*found.because, *own))
-    in_sets = {str(row.method) for row in methods.METHODS if row.is_for_price}
+        return replace(explanation, answer=answer, because=(*method_failures, *explanation.because))
+    failed_gates = {gate.name for section in triggered for gate in section.failures}
+    blockers = join_limited(sorted(failed_gates | {gate.name for gate in explanation.because}))
+    answer = f"Node {node.name} stays: {triggered[0].method} is blocked ({blockers})."
+    explanation = replace(
+        explanation, answer=answer, because=(*explanation.because, *method_failures)
+    )
+    multi_node_methods = {
+        str(method_spec.method) for method_spec in methods.METHODS if method_spec.is_cost_driven
+    }
     if any(
-        one.method in in_sets and gate.name == gates.PLACEMENT and gate.result is not Result.SKIP
-        for one in wanting
-        for gate in one.gates
+        section.method in multi_node_methods
+        and gate.name == gates.PLACEMENT
+        and gate.result is not GateResult.SKIP
+        for section in triggered
+        for gate in section.gates
     ):
         answer = (
             f"Node {node.name} stays, unless it can go together with other nodes "
             "(unmoor plan searches for that)."
         )
-        found = replace(found, outcome="stays-alone", answer=answer)
-    if not refusing & _SIMULATED or look.simulation is None:
-        return found
-    plan = look.simulation.without([node.name]).plan
-    most = DETAILED_MAX if len(look.view.all(PODS)) <= DETAILED_PODS_MAX else 0
-    detailed = (placement.unplaced(plan, key) for key in islice(plan.refused, most))
-    others = (Unplaced("/".join(key)) for key in islice(plan.refused, most, None))
-    return replace(found, moves=placement.moves(plan), unplaced=(*detailed, *others))
+        explanation = replace(explanation, outcome="stays-alone", answer=answer)
+    if not failed_gates & _SIMULATED_GATES or ctx.simulation is None:
+        return explanation
+    plan = ctx.simulation.simulate_removal([node.name]).plan
+    max_detailed = MAX_DETAILED_PODS if len(ctx.view.all(PODS)) <= MAX_PODS_FOR_DETAILS else 0
+    detailed = (
+        placement.explain_unschedulable(plan, key)
+        for key in islice(plan.unschedulable, max_detailed)
+    )
+    others = (
+        UnschedulablePod("/".join(key)) for key in islice(plan.unschedulable, max_detailed, None)
+    )
+    return replace(explanation, moves=placement.describe_moves(plan), unplaced=(*detailed, *others))
 
 
-def _facts(look: Look, node: Node) -> dict[str, str]:
+def _summarize(ctx: DisruptionContext, node: Node) -> dict[str, str]:
     labels = map(node.metadata.labels.get, (names.INSTANCE_TYPE, names.CAPACITY_TYPE, names.ZONE))
-    there = [pod for pod in look.view.pods_on(node.name) if not pod.is_terminal]
-    used = resources.total(one.used for one in map(Tenants().of, there))
+    node_pods = [pod for pod in ctx.view.pods_on(node.name) if not pod.is_terminal]
+    used = resources.total(usage.used for usage in map(PodUsageCache().for_pod, node_pods))
     try:
-        room = resources.parse_resources(node.status.allocatable)
+        allocatable = resources.parse_resources(node.status.allocatable)
     except QuantityError:
-        room = {}
+        allocatable = {}
     return {
-        "instance": joined(filter(None, labels)) or "unknown",
+        "instance": join_limited(filter(None, labels)) or "unknown",
         "owner": f"provisioner {node.provisioner_name}" if node.provisioner_name else "none",
         "state": ("Ready" if node.is_ready else "NotReady") + ", cordoned" * node.is_cordoned,
-        "cost": money(Costs(look.view).of_node(node)),
-        "pods": f"{len(there)}, of which {len(look.roster.counted(node.name))} would have to leave",
-        "requested": joined(
-            f"{name} {resources.said(name, used.get(name, 0))} of "
-            f"{resources.said(name, room.get(name, 0))}"
+        "cost": format_cost(NodePricer(ctx.view).get_price(node)),
+        "pods": (
+            f"{len(node_pods)}, of which {len(ctx.candidate_cache.get_counted_pods(node.name))} "
+            "would have to leave"
+        ),
+        "requested": join_limited(
+            f"{name} {resources.humanize(name, used.get(name, 0))} of "
+            f"{resources.humanize(name, allocatable.get(name, 0))}"
             for name in (resources.CPU, resources.MEMORY)
         ),
     }

@@ -1,52 +1,65 @@
-"""Where would pods go, and what is missing at the best destinations of one that fits nowhere?
-
-Must not: judge a destination; the engine has.
-"""
+"""Describes planned pod moves, and the closest destinations of unschedulable pods."""
 
 from __future__ import annotations
 
 from collections import Counter
 
-from unmoor.engine.plan import NewMachine, Plan
-from unmoor.engine.refusal import Refusals, distance, excess
-from unmoor.lifecycle.explaining.document import Destination, Missing, Unplaced
+from unmoor.engine.plan import NewMachine, SchedulingResult
+from unmoor.engine.refusal import FilterFailures, rank_failures, rank_limit_failures
+from unmoor.lifecycle.explaining.document import (
+    RejectedDestination,
+    UnmetConstraint,
+    UnschedulablePod,
+)
 from unmoor.model.base import Key
-from unmoor.model.money import usd_per_h
+from unmoor.model.money import format_usd_per_h
 
-DESTINATIONS_MAX = 3
-"""So many nodes, and as many provisioners, are shown for a pod."""
+MAX_DESTINATIONS = 3
+"""Number of nodes, and of provisioners, shown per pod."""
 
 
-def about_machine(machine: NewMachine) -> str:
+def describe_machine(machine: NewMachine) -> str:
     """Describe a planned machine by its cheapest instance type."""
-    price = usd_per_h(machine.price_usd_per_h)
+    price = format_usd_per_h(machine.price_usd_per_h)
     return f"a new {machine.instance_types[0]} ({price}) of provisioner {machine.provisioner}"
 
 
-def moves(plan: Plan) -> dict[str, str]:
-    """Return ``namespace/name`` of each placed pod, and its destination in words."""
-    new = {one.name: about_machine(one) for one in plan.machines}
-    return {"/".join(key): new.get(to, to) for key, to in sorted(plan.placements.items())}
+def describe_moves(plan: SchedulingResult) -> dict[str, str]:
+    """Map ``namespace/name`` of each placed pod to a description of its destination."""
+    new_machines = {machine.name: describe_machine(machine) for machine in plan.machines}
+    return {"/".join(key): new_machines.get(to, to) for key, to in sorted(plan.placements.items())}
 
 
-def unplaced(plan: Plan, key: Key) -> Unplaced:
-    """Return the closest destinations of a pod in ``plan.refused``, the other pods being placed."""
-    from unmoor.engine.bulk.answers import Reasons  # noqa: PLC0415 - imports numpy
+def explain_unschedulable(plan: SchedulingResult, key: Key) -> UnschedulablePod:
+    """Return the closest destinations of an unschedulable pod, with the other pods placed."""
+    from unmoor.engine.bulk.answers import LazyFailures  # noqa: PLC0415 - imports numpy
 
-    assert isinstance(plan.refused, Reasons), "plans of the controller come from the fast engine"
-    nodes, offers = plan.refused.destinations(key)
-    closest = sorted(nodes, key=lambda one: (distance(one), excess(one)))
+    assert isinstance(plan.unschedulable, LazyFailures), (
+        "plans of the controller come from the fast engine"
+    )
+    nodes, offers = plan.unschedulable.destinations(key)
+    closest = sorted(
+        nodes, key=lambda failures: (rank_failures(failures), rank_limit_failures(failures))
+    )
     destinations = (
-        *(_destination("node", one) for one in closest[:DESTINATIONS_MAX]),
-        *(_destination("a new node of provisioner", one) for one in offers[:DESTINATIONS_MAX]),
+        *(_build_destination("node", failures) for failures in closest[:MAX_DESTINATIONS]),
+        *(
+            _build_destination("a new node of provisioner", failures)
+            for failures in offers[:MAX_DESTINATIONS]
+        ),
     )
-    refusing = Counter(
-        name for there in nodes for name in sorted({str(one.constraint) for one in there})
+    failure_counts = Counter(
+        name
+        for failures in nodes
+        for name in sorted({str(failure.constraint) for failure in failures})
     )
-    return Unplaced("/".join(key), destinations, dict(refusing.most_common()))
+    return UnschedulablePod("/".join(key), destinations, dict(failure_counts.most_common()))
 
 
-def _destination(kind: str, refusals: Refusals) -> Destination:
-    where = refusals[0].where
-    missing = (Missing(str(one.constraint), one.subject, str(one), one.short) for one in refusals)
-    return Destination(f"{kind} {where}" if where else "any node", tuple(missing))
+def _build_destination(kind: str, failures: FilterFailures) -> RejectedDestination:
+    where = failures[0].destination
+    missing = (
+        UnmetConstraint(str(failure.constraint), failure.subject, str(failure), failure.shortfall)
+        for failure in failures
+    )
+    return RejectedDestination(f"{kind} {where}" if where else "any node", tuple(missing))

@@ -1,7 +1,4 @@
-"""Does this pod keep its node, and where would it go? If it is pending: does it get a node?
-
-Must not: place a pod; the controller's simulation and its provisioning do.
-"""
+"""Explains whether a pod blocks its node and where it would move, or why it is pending."""
 
 from __future__ import annotations
 
@@ -9,25 +6,25 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from unmoor.engine.plan import Plan
-from unmoor.engine.sites import Tenants
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.sites import PodUsageCache
 from unmoor.lifecycle import provisioning
 from unmoor.lifecycle.explaining import eviction, gates, outage, placement
-from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section
-from unmoor.lifecycle.explaining.focus import Focus
-from unmoor.lifecycle.explaining.node import explain_in
+from unmoor.lifecycle.explaining.document import Explanation, GateCheck, GateResult, GateSection
+from unmoor.lifecycle.explaining.focus import FocusedContext
+from unmoor.lifecycle.explaining.node import explain_in_context
 from unmoor.model import resources
 from unmoor.model.duration import format_duration
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.model.wording import joined
+from unmoor.model.wording import join_limited
 from unmoor.policy import pods, protection, provisionable, stock
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Reason
 
-_ANSWERS = {
+_SUMMARIES = {
     "movable": "can be evicted, and does not keep its node",
     "blocking": "keeps its node from being removed",
     "ignored": "does not keep its node, and would not be moved",
@@ -39,98 +36,116 @@ _ANSWERS = {
 }
 
 
-def explain(view: View, moment: Moment, pod: Pod) -> Explanation:
+def explain_pod(view: View, moment: Moment, pod: Pod) -> Explanation:
     """Explain a pod, bound or pending. docs/explain.md lists the outcomes."""
     if not pod.node_name:
-        return _pending(view, moment, pod)
+        return _explain_pending(view, moment, pod)
     node = view.node(pod.node_name)
     if node is None:
-        return _explanation(pod, "orphaned", [Gate("node", Result.REFUSE, pod.node_name)])
-    if held := outage.of_pod(view, moment, node, pod):
-        return replace(_explanation(pod, "stuck", []), because=held, sections=())
-    look = Focus(view, moment, [node])
-    about_node = explain_in(look, node).answer
-    standing = pods.standing_of(pod, moment, pods.patience_of(view))
-    asked = [Gate("kind", Result.INFO, standing.why), _annotation(look, node, pod, standing)]
-    plan = Plan()
-    if standing.may_block:
-        asked.append(eviction.of_budgets(view, pod))
-        if pod in provisionable.leaving(view, moment):
-            plan = _provisioned(view, moment)
-        elif look.simulation is not None:
-            plan = look.simulation.without([node.name]).plan
-        if pod.is_naked:
-            words = "it has no controller: once evicted, it is not created again"
-            asked.append(Gate(gates.PLACEMENT, Result.INFO, words))
-        asked += _placement(plan, pod)
-    outcome = "movable" if standing.is_evicted else "ignored"
-    if any(one.result is Result.REFUSE for one in asked):
+        return _build_explanation(
+            pod, "orphaned", [GateCheck("node", GateResult.REFUSE, pod.node_name)]
+        )
+    if outage_gates := outage.explain_pod_outage(view, moment, node, pod):
+        return replace(_build_explanation(pod, "stuck", []), because=outage_gates, sections=())
+    ctx = FocusedContext(view, moment, [node])
+    node_summary = explain_in_context(ctx, node).answer
+    drain_class = pods.classify_pod(pod, moment, pods.get_stuck_timeouts(view))
+    checks = [
+        GateCheck("kind", GateResult.INFO, drain_class.description),
+        _build_annotation_gate(ctx, node, pod, drain_class),
+    ]
+    plan = SchedulingResult()
+    if drain_class.may_block:
+        checks.append(eviction.build_pdb_gate(view, pod))
+        if pod in provisionable.list_displaced_pods(view, moment):
+            plan = _simulate_provisioning(view, moment)
+        elif ctx.simulation is not None:
+            plan = ctx.simulation.simulate_removal([node.name]).plan
+        if pod.is_unmanaged:
+            message = "it has no controller: once evicted, it is not created again"
+            checks.append(GateCheck(gates.PLACEMENT, GateResult.INFO, message))
+        checks += _placement_gates(plan, pod)
+    outcome = "movable" if drain_class.is_evicted else "ignored"
+    if any(gate.result is GateResult.REFUSE for gate in checks):
         outcome = "blocking"
-    found = _explanation(pod, outcome, asked, plan)
-    return replace(found, facts=found.facts | {"node": about_node})
+    explanation = _build_explanation(pod, outcome, checks, plan)
+    return replace(explanation, facts=explanation.facts | {"node": node_summary})
 
 
-def _annotation(look: Look, node: Node, pod: Pod, standing: pods.Standing) -> Gate:
-    candidate, name = look.roster.candidates.get(node.name), "pod annotations"
+def _build_annotation_gate(
+    ctx: DisruptionContext, node: Node, pod: Pod, drain_class: pods.PodDrainClass
+) -> GateCheck:
+    candidate, name = ctx.candidate_cache.candidates.get(node.name), "pod annotations"
     if candidate is None:
-        return Gate(name, Result.SKIP)
-    blocking = [pod] if standing.may_block else []
-    for kept in protection.of_pods(look.view, candidate, blocking, look.moment):
-        if kept.pod.key == pod.key:
-            message = f'it carries the annotation "{kept.annotation}"'
+        return GateCheck(name, GateResult.SKIP)
+    blocking = [pod] if drain_class.may_block else []
+    for protected in protection.find_protected_pods(ctx.view, candidate, blocking, ctx.moment):
+        if protected.pod.key == pod.key:
+            message = f'it carries the annotation "{protected.annotation}"'
             reason = str(Reason.DO_NOT_EVICT)
-            return Gate(name, Result.REFUSE, message, reason, kept.remedy, until=kept.until)
-    return Gate(name, Result.PASS, "none forbids its eviction")
+            return GateCheck(
+                name, GateResult.REFUSE, message, reason, protected.remedy, until=protected.until
+            )
+    return GateCheck(name, GateResult.PASS, "none forbids its eviction")
 
 
-def _provisioned(view: View, moment: Moment) -> Plan:
-    types, wanting = tuple(stock.by_name(view).values()), provisionable.find(view, moment)
-    return provisioning.planned(view, wanting, types, provisioning.Memory(), moment)[1]
+def _simulate_provisioning(view: View, moment: Moment) -> SchedulingResult:
+    types, pending = (
+        tuple(stock.get_types_by_name(view).values()),
+        provisionable.get_pending_pods(view, moment),
+    )
+    return provisioning.schedule_pods(view, pending, types, provisioning.Memory(), moment)[1]
 
 
-def _pending(view: View, moment: Moment, pod: Pod) -> Explanation:
+def _explain_pending(view: View, moment: Moment, pod: Pod) -> Explanation:
     name, since = "needs a node", pod.metadata.creation_timestamp
-    if why := provisionable.why_not(view, pod):
-        gate = Gate(name, Result.REFUSE, why, str(Reason.NOT_PROVISIONABLE))
-        return _explanation(pod, "not-provisioned", [gate])
-    plan = _provisioned(view, moment)
-    first = Gate(name, Result.PASS, "the scheduler has found no place for it", since=since)
+    if message := provisionable.check_provisionable(view, pod):
+        gate = GateCheck(name, GateResult.REFUSE, message, str(Reason.NOT_PROVISIONABLE))
+        return _build_explanation(pod, "not-provisioned", [gate])
+    plan = _simulate_provisioning(view, moment)
+    first = GateCheck(name, GateResult.PASS, "the scheduler has found no place for it", since=since)
     outcome = "unplaceable" if pod.key not in plan.placements else "placeable"
-    return _explanation(pod, outcome, [first, *_placement(plan, pod)], plan)
+    return _build_explanation(pod, outcome, [first, *_placement_gates(plan, pod)], plan)
 
 
-def _placement(plan: Plan, pod: Pod) -> Iterator[Gate]:
-    if to := placement.moves(plan).get("/".join(pod.key)):
-        yield Gate(gates.PLACEMENT, Result.PASS, f"it would go to {to}")
-        for preference in plan.given_up.get(pod.key, ()):
-            yield Gate("preference", Result.INFO, f"given up: {preference}")
-    elif pod.key in set(plan.refused):
-        yield Gate(
+def _placement_gates(plan: SchedulingResult, pod: Pod) -> Iterator[GateCheck]:
+    if to := placement.describe_moves(plan).get("/".join(pod.key)):
+        yield GateCheck(gates.PLACEMENT, GateResult.PASS, f"it would go to {to}")
+        for preference in plan.relaxed.get(pod.key, ()):
+            yield GateCheck("preference", GateResult.INFO, f"given up: {preference}")
+    elif pod.key in set(plan.unschedulable):
+        yield GateCheck(
             gates.PLACEMENT,
-            Result.REFUSE,
+            GateResult.REFUSE,
             f"no {'other ' if pod.node_name else ''}node would take it, existing or new",
-            str(Reason.NO_PLACE),
+            str(Reason.PODS_UNSCHEDULABLE),
             "provide what one of its closest destinations lacks, or relax that constraint",
         )
 
 
-def _explanation(pod: Pod, outcome: str, asked: list[Gate], plan: Plan = Plan()) -> Explanation:
+def _build_explanation(
+    pod: Pod, outcome: str, checks: list[GateCheck], plan: SchedulingResult = SchedulingResult()
+) -> Explanation:
     name, owner = "/".join(pod.key), pod.metadata.controller
-    section = Section("The pod", tuple(asked))
-    used = sorted(Tenants().of(pod).used.items())
-    requests = (f"{key} {resources.said(key, one)}" for key, one in used if key != resources.PODS)
+    section = GateSection("The pod", tuple(checks))
+    used = sorted(PodUsageCache().for_pod(pod).used.items())
+    requests = (
+        f"{key} {resources.humanize(key, amount)}" for key, amount in used if key != resources.PODS
+    )
     return Explanation(
         object=f"pod/{name}",
         outcome=outcome,
-        answer=f"Pod {name} {_ANSWERS[outcome]}.",
-        because=section.refusals
-        or tuple(one for one in asked if one.name == gates.PLACEMENT)
+        answer=f"Pod {name} {_SUMMARIES[outcome]}.",
+        because=section.failures
+        or tuple(gate for gate in checks if gate.name == gates.PLACEMENT)
         or section.gates[:1],
         facts={
             "owner": f"{owner.kind} {owner.name}" if owner else "none",
-            "requests": joined(requests) or "none",
+            "requests": join_limited(requests) or "none",
             "grace": f"{format_duration(pod.grace_s)}",
         },
         sections=(section,),
-        unplaced=(placement.unplaced(plan, pod.key),) if pod.key in set(plan.refused) else (),
+        unplaced=(placement.explain_unschedulable(plan, pod.key),)
+        if pod.key in set(plan.unschedulable)
+        else (),
     )

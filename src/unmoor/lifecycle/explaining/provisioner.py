@@ -1,6 +1,6 @@
-"""Can this provisioner launch nodes, how many may go, and what do the methods say of its nodes?
+"""Explains a provisioner: launch gates, disruption budgets, and verdicts for its nodes.
 
-Must not: simulate a removal; that is for ``explain node`` and ``plan``.
+Removals are not simulated; ``explain node`` and ``plan`` do that.
 """
 
 from __future__ import annotations
@@ -9,138 +9,175 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from unmoor.engine.limits import Left
-from unmoor.engine.refusal import excess
-from unmoor.engine.scene import Template
+from unmoor.engine.limits import RemainingLimits
+from unmoor.engine.refusal import rank_limit_failures
+from unmoor.engine.scene import MachineTemplate
 from unmoor.lifecycle.explaining import gates, timing
-from unmoor.lifecycle.explaining.document import Explanation, Gate, Result, Section
-from unmoor.lifecycle.explaining.focus import Focus
-from unmoor.lifecycle.explaining.vocabulary import money
+from unmoor.lifecycle.explaining.document import Explanation, GateCheck, GateResult, GateSection
+from unmoor.lifecycle.explaining.focus import FocusedContext
+from unmoor.lifecycle.explaining.vocabulary import format_cost
 from unmoor.model import names, resources
 from unmoor.model.kinds import NODES
-from unmoor.model.moment import LAST, Moment
+from unmoor.model.moment import MAX_TIME, Moment
 from unmoor.model.node import Node
 from unmoor.model.provisioner import Provisioner, validate
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, joined, named
+from unmoor.model.wording import format_names, join_limited, pluralize
 from unmoor.policy import budgets, candidates, methods, observing, pause, written
-from unmoor.policy.costs import Costs
-from unmoor.policy.look import Look
+from unmoor.policy.costs import NodePricer
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Reason
 
 
-def explain(view: View, moment: Moment, owner: Provisioner) -> Explanation:
-    """Explain a provisioner. Outcomes: active, or restricted when one of its gates refuses."""
-    nodes = [one for one in view.sorted(NODES) if one.provisioner_name == owner.name]
-    look = Focus(view, moment, nodes)
-    launching = Section("Launching nodes", tuple(_launching(look, owner)))
-    own = (gates.of_cluster(look), launching, Section("Removing nodes", (*_removing(look, owner),)))
-    asked = [_of_method(look, nodes, row) for row in methods.METHODS]
-    eligible = joined(
-        f"{gate.evidence['nodes']} for {one.method}"
-        for one in asked
-        for gate in one.gates
-        if gate.result is Result.PASS
+def explain_provisioner(view: View, moment: Moment, provisioner: Provisioner) -> Explanation:
+    """Explain a provisioner. The outcome is active, or restricted if any gate fails."""
+    nodes = [node for node in view.sorted(NODES) if node.provisioner_name == provisioner.name]
+    ctx = FocusedContext(view, moment, nodes)
+    launching = GateSection("Launching nodes", tuple(_launch_gates(ctx, provisioner)))
+    sections = (
+        gates.build_cluster_section(ctx),
+        launching,
+        GateSection("Removing nodes", (*_disruption_gates(ctx, provisioner),)),
     )
-    because = tuple(gate for one in own for gate in one.refusals)
+    method_sections = [
+        _build_method_section(ctx, nodes, method_spec) for method_spec in methods.METHODS
+    ]
+    eligible = join_limited(
+        f"{gate.evidence['nodes']} for {section.method}"
+        for section in method_sections
+        for gate in section.gates
+        if gate.result is GateResult.PASS
+    )
+    because = tuple(gate for section in sections for gate in section.failures)
     answer = (
-        f"Provisioner {owner.name} has {counted(len(nodes), 'node')} and "
-        f"{'cannot' if launching.refusals else 'can'} launch more. Candidates for removal: "
+        f"Provisioner {provisioner.name} has {pluralize(len(nodes), 'node')} and "
+        f"{'cannot' if launching.failures else 'can'} launch more. Candidates for removal: "
     )
     answer += f"{eligible}; unmoor plan shows which of them can go." if eligible else "none."
     return Explanation(
-        object=f"provisioner/{owner.name}",
+        object=f"provisioner/{provisioner.name}",
         outcome="restricted" if because else "active",
         answer=answer,
         because=because,
         facts={
-            "cost": money(Costs(view).of_nodes(nodes)),
-            "weight": str(owner.weight),
-            "requirements": joined(map(str, owner.requirements)) or "none",
-            "taints": joined(map(str, owner.spec.taints)) or "none",
+            "cost": format_cost(NodePricer(view).get_total_price(nodes)),
+            "weight": str(provisioner.weight),
+            "requirements": join_limited(map(str, provisioner.requirements)) or "none",
+            "taints": join_limited(map(str, provisioner.spec.taints)) or "none",
         },
-        sections=(*own, *asked),
+        sections=(*sections, *method_sections),
     )
 
 
-def of_limits(template: Template) -> Gate:
-    """Return whether the limits leave room for a machine of any allowed instance type."""
-    left = Left(
+def build_limits_gate(template: MachineTemplate) -> GateCheck:
+    """Return whether the limits allow a machine of any permitted instance type."""
+    remaining = RemainingLimits(
         provisioner=template.provisioner, amounts=template.remaining, limits=template.limits
     )
-    used = joined(
-        f"{name} {resources.said(name, most - template.remaining[name])} of "
-        f"{resources.said(name, most)}"
-        for name, most in sorted(template.limits.items())
+    used = join_limited(
+        f"{name} {resources.humanize(name, limit - template.remaining[name])} of "
+        f"{resources.humanize(name, limit)}"
+        for name, limit in sorted(template.limits.items())
     )
-    if min((left.refusals(one.capacity) for one in template.types), key=excess, default=()):
+    if min(
+        (remaining.check(instance_type.capacity) for instance_type in template.types),
+        key=rank_limit_failures,
+        default=(),
+    ):
         message = f"its limits leave no room for any allowed instance type: {used} in use"
-        return Gate("limits", Result.REFUSE, message, remedy="raise spec.limits.resources")
-    return Gate("limits", Result.PASS, f"{used} in use" if used else "none are set")
+        return GateCheck("limits", GateResult.REFUSE, message, remedy="raise spec.limits.resources")
+    return GateCheck("limits", GateResult.PASS, f"{used} in use" if used else "none are set")
 
 
-def _launching(look: Look, owner: Provisioner) -> Iterator[Gate]:
-    if errors := validate(owner):
+def _launch_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[GateCheck]:
+    if errors := validate(provisioner):
         reason = str(Reason.PROVISIONER_INVALID)
-        yield from (Gate("configuration", Result.REFUSE, str(one), reason) for one in errors)
+        yield from (
+            GateCheck("configuration", GateResult.REFUSE, str(error), reason) for error in errors
+        )
         return
-    yield Gate("configuration", Result.PASS, "it is valid")
-    templates = look.simulation.scene.templates if look.simulation else ()
-    template = next((one for one in templates if one.provisioner == owner.name), None)
+    yield GateCheck("configuration", GateResult.PASS, "it is valid")
+    templates = ctx.simulation.state.templates if ctx.simulation else ()
+    template = next(
+        (template for template in templates if template.provisioner == provisioner.name), None
+    )
     if template is None:
-        words = "it is being deleted" if owner.is_deleting else "no instance types are known"
-        yield Gate("in service", Result.REFUSE, words, since=owner.metadata.deletion_timestamp)
+        message = (
+            "it is being deleted" if provisioner.is_deleting else "no instance types are known"
+        )
+        yield GateCheck(
+            "in service", GateResult.REFUSE, message, since=provisioner.metadata.deletion_timestamp
+        )
         return
-    yield Gate(
+    yield GateCheck(
         "instance types",
-        Result.REFUSE if template.problem else Result.PASS,
-        template.problem or f"{counted(len(template.types), 'type')} allowed and available",
-        until=timing.stated_end(template.problem),
+        GateResult.REFUSE if template.problem else GateResult.PASS,
+        template.problem or f"{pluralize(len(template.types), 'type')} allowed and available",
+        until=timing.parse_end_time(template.problem),
     )
     if hold := template.hold:
-        result = Result.INFO if hold.is_on_trial else Result.REFUSE
-        yield Gate("hold", result, hold.words, until=timing.stated_end(hold.words))
-    yield of_limits(template)
+        result = GateResult.INFO if hold.allows_probe else GateResult.REFUSE
+        yield GateCheck("hold", result, hold.message, until=timing.parse_end_time(hold.message))
+    yield build_limits_gate(template)
 
 
-def _removing(look: Look, owner: Provisioner) -> Iterator[Gate]:
-    yield from (Gate("annotation", Result.INFO, str(one)) for one in written.mistakes(owner))
+def _disruption_gates(ctx: DisruptionContext, provisioner: Provisioner) -> Iterator[GateCheck]:
+    yield from (
+        GateCheck("annotation", GateResult.INFO, str(error))
+        for error in written.validate_annotations(provisioner)
+    )
     pauses = {
-        f"remove the annotation {names.PAUSED}": pause.of_provisioner(owner, look.moment),
-        "remove the setting unmoor.paused": pause.of_cluster(look.view, look.moment),
+        f"remove the annotation {names.PAUSED}": pause.get_provisioner_pause(
+            provisioner, ctx.moment
+        ),
+        "remove the setting unmoor.paused": pause.get_cluster_pause(ctx.view, ctx.moment),
     }
     yield from [
-        Gate("pause", Result.REFUSE, str(one), str(Reason.PAUSED), remedy, until=one.until)
-        for remedy, one in pauses.items()
-        if one is not None
-    ] or [Gate("pause", Result.PASS, "it is not paused")]
-    observed = (observing.why(look.view, row.method, owner) for row in methods.METHODS)
-    for words in dict.fromkeys(filter(None, observed)):
+        GateCheck(
+            "pause", GateResult.REFUSE, str(active), str(Reason.PAUSED), remedy, until=active.until
+        )
+        for remedy, active in pauses.items()
+        if active is not None
+    ] or [GateCheck("pause", GateResult.PASS, "it is not paused")]
+    observed = (
+        observing.get_observe_reason(ctx.view, method_spec.method, provisioner)
+        for method_spec in methods.METHODS
+    )
+    for message in dict.fromkeys(filter(None, observed)):
         reason = Reason.OBSERVED
-        yield Gate("mode", Result.REFUSE, words, str(reason), gates.REMEDIES[reason])
-    for why in budgets.REASONS:
-        yield replace(gates.of_node_budget(look, owner, why), name=f"budget {why}")
+        yield GateCheck("mode", GateResult.REFUSE, message, str(reason), gates.REMEDIES[reason])
+    for budget_reason in budgets.REASONS:
+        yield replace(
+            gates.build_budget_gate(ctx, provisioner, budget_reason), name=f"budget {budget_reason}"
+        )
 
 
-def _of_method(look: Look, nodes: Sequence[Node], row: methods.Row) -> Section:
-    """One line for each reason, shown by the node for which it lapses first."""
-    mine = {one.name: one for one in nodes}
-    groups: dict[Reason, dict[str, Gate]] = {}
-    for one in candidates.find(look.view, row.method, row.wants, look.moment, look.roster).judged:
-        for verdict in one.verdicts:
-            if (node := mine.get(verdict.subject.name)) is not None:
-                gate = gates.of_verdict(look, node, "", verdict)
+def _build_method_section(
+    ctx: DisruptionContext, nodes: Sequence[Node], method_spec: methods.MethodSpec
+) -> GateSection:
+    """Return one gate per reason, represented by the node for which it expires first."""
+    nodes_by_name = {node.name: node for node in nodes}
+    groups: dict[Reason, dict[str, GateCheck]] = {}
+    for result in candidates.scan_nodes(
+        ctx.view, method_spec.method, method_spec.should_disrupt, ctx.moment, ctx.candidate_cache
+    ).results:
+        for verdict in result.verdicts:
+            if (node := nodes_by_name.get(verdict.subject.name)) is not None:
+                gate = gates.build_gate(ctx, node, "", verdict)
                 groups.setdefault(verdict.reason, {}).setdefault(node.name, gate)
-    found = []
+    checks = []
     for group in sorted(groups.values(), key=len, reverse=True):
-        order = tuple(name for _, name in sorted((g.until or LAST, n) for n, g in group.items()))
+        order = tuple(
+            name for _, name in sorted((g.until or MAX_TIME, n) for n, g in group.items())
+        )
         first = group[order[0]]
-        found.append(
+        checks.append(
             replace(
                 first,
-                name=f"{len(order):,} of {counted(len(nodes), 'node')}",
-                message=first.message + (f" ({named(order)})" if len(order) < len(nodes) else ""),
+                name=f"{len(order):,} of {pluralize(len(nodes), 'node')}",
+                message=first.message
+                + (f" ({format_names(order)})" if len(order) < len(nodes) else ""),
                 evidence={"nodes": len(order), "names": ",".join(order)},
             )
         )
-    return Section(f"Method: {row.method}", tuple(found), str(row.method))
+    return GateSection(f"Method: {method_spec.method}", tuple(checks), str(method_spec.method))

@@ -1,6 +1,6 @@
-"""What happens to this node's pods when it shuts down? If it is down: where does it stand?
+"""Explains how a node's shutdown affects its pods, or its state if it is already down.
 
-Must not: guess a configuration. The kubelet's own is not in the API objects.
+The configuration is never guessed: the kubelet's own is not in the API objects.
 """
 
 from __future__ import annotations
@@ -10,27 +10,27 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from unmoor.lifecycle.explaining import outage
-from unmoor.lifecycle.explaining.document import Explanation, Gate, Result
+from unmoor.lifecycle.explaining.document import Explanation, GateCheck, GateResult
 from unmoor.lifecycle.shutdown import preview
-from unmoor.lifecycle.shutdown.preview import Overrides, Preview
+from unmoor.lifecycle.shutdown.preview import ShutdownOverrides, ShutdownPreview
 from unmoor.model import names
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, joined
-from unmoor.policy.shutdown.schedule import Schedule
+from unmoor.model.wording import join_limited, pluralize
+from unmoor.policy.shutdown.schedule import ShutdownSchedule
 
-_UNKNOWN = Gate(
+_UNKNOWN = GateCheck(
     "configuration",
-    Result.REFUSE,
+    GateResult.REFUSE,
     f"no agent has written the annotation {names.SHUTDOWN_CONFIG}, and the kubelet's own settings "
     "are not in the Node. By default the kubelet does not delay a shutdown",
     remedy="give its KubeletConfiguration with --config FILE, try periods with "
     "--shutdown-grace-period, or run `unmoor agent` on the node",
 )
-_INACTIVE = Gate(
+_INACTIVE = GateCheck(
     "configuration",
-    Result.REFUSE,
+    GateResult.REFUSE,
     "no period is set, or the feature gate GracefulNodeShutdown is off",
     remedy="set shutdownGracePeriod or shutdownGracePeriodByPodPriority, with the gate on",
 )
@@ -39,60 +39,76 @@ _INACTIVE = Gate(
 class ShutdownExplanation(Explanation, frozen=True):
     """``schedule``: None when no phases are known, or the node is down already."""
 
-    schedule: Schedule | None = None
+    schedule: ShutdownSchedule | None = None
 
 
-def explain(
-    view: View, moment: Moment, node: Node, overrides: Overrides = Overrides()
+def explain_shutdown(
+    view: View, moment: Moment, node: Node, overrides: ShutdownOverrides = ShutdownOverrides()
 ) -> ShutdownExplanation:
     """Explain a node's shutdown. docs/explain.md lists the outcomes."""
-    found = _graceful(view, node, overrides)
-    if (state := outage.state_of(node)) is None:
-        return found
-    answer, because = f"Node {node.name} {state.words}.", outage.of_node(view, moment, node)
+    explanation = _explain_graceful(view, node, overrides)
+    if (state := outage.get_outage_state(node)) is None:
+        return explanation
+    answer, because = (
+        f"Node {node.name} {state.description}.",
+        outage.explain_node_outage(view, moment, node),
+    )
     if state.outcome in {outage.LOST.outcome, outage.OUT_OF_SERVICE.outcome}:
-        return ShutdownExplanation(found.object, state.outcome, answer, because)
-    return replace(found, outcome=state.outcome, answer=answer, because=(*because, *found.because))
+        return ShutdownExplanation(explanation.object, state.outcome, answer, because)
+    return replace(
+        explanation, outcome=state.outcome, answer=answer, because=(*because, *explanation.because)
+    )
 
 
-def _graceful(view: View, node: Node, overrides: Overrides) -> ShutdownExplanation:
-    subject, found = f"node/{node.name}", preview.preview_of(view, node, overrides)
-    if found is None:
+def _explain_graceful(view: View, node: Node, overrides: ShutdownOverrides) -> ShutdownExplanation:
+    subject, node_preview = f"node/{node.name}", preview.preview_shutdown(view, node, overrides)
+    if node_preview is None:
         answer = f"The shutdown configuration of node {node.name} is not known."
         return ShutdownExplanation(subject, "unknown", answer, (_UNKNOWN,))
-    planned, problems = found.schedule, tuple(_problems(view, node, found))
+    plan, problems = node_preview.schedule, tuple(_find_problems(view, node, node_preview))
     facts = {"configured by": "the command line" if overrides.config else names.SHUTDOWN_CONFIG}
-    if found.error or not planned.phases:
+    if node_preview.error or not plan.phases:
         answer = f"A shutdown of node {node.name} is not delayed: its pods go down with it."
         return ShutdownExplanation(subject, "inactive", answer, problems or (_INACTIVE,), facts)
-    facts["limit"] = preview.about_limit(planned)
-    if found.spared:
-        facts["not stopped"] = f"{joined(found.spared)} (static, or the agent's own)"
-    short = sum(bool(preview.shortfall(pod)) for pod in planned.pods)
+    facts["limit"] = preview.describe_limit(plan)
+    if node_preview.skipped_pods:
+        facts["not stopped"] = (
+            f"{join_limited(node_preview.skipped_pods)} (static, or the agent's own)"
+        )
+    cut_off = sum(bool(preview.describe_shortfall(pod)) for pod in plan.pods)
     answer = (
-        f"A shutdown of node {node.name} stops {counted(len(planned.pods), 'pod')} in up to "
-        f"{planned.total_s}s; {f'{short} may be' if short else 'none is'} cut off."
+        f"A shutdown of node {node.name} stops {pluralize(len(plan.pods), 'pod')} in up to "
+        f"{plan.total_s}s; {f'{cut_off} may be' if cut_off else 'none is'} cut off."
     )
-    if any(preview.early_plugins(view, node, planned)):
+    if any(preview.find_early_csi_plugins(view, node, plan)):
         answer += " A CSI node plugin stops too early."
     outcome = "at-risk" if problems else "graceful"
-    return ShutdownExplanation(subject, outcome, answer, problems, facts, schedule=planned)
+    return ShutdownExplanation(subject, outcome, answer, problems, facts, schedule=plan)
 
 
-def _problems(view: View, node: Node, found: Preview) -> Iterator[Gate]:
-    planned = found.schedule
-    if planned.exceeds_limit:
-        yield Gate("limit", Result.REFUSE, preview.about_limit(planned), remedy=preview.RAISE_LIMIT)
-    if found.error:
+def _find_problems(view: View, node: Node, node_preview: ShutdownPreview) -> Iterator[GateCheck]:
+    plan = node_preview.schedule
+    if plan.exceeds_limit:
+        yield GateCheck(
+            "limit",
+            GateResult.REFUSE,
+            preview.describe_limit(plan),
+            remedy=preview.RAISE_LIMIT_REMEDY,
+        )
+    if node_preview.error:
         remedy = "run `unmoor agent --check-config` on the node"
-        yield Gate("agent", Result.REFUSE, found.error, remedy=remedy)
+        yield GateCheck("agent", GateResult.REFUSE, node_preview.error, remedy=remedy)
         return
-    for number, phase in enumerate(planned.phases, start=1):
-        if asked := [pod.own_grace_s or 0 for pod in phase.pods if pod.is_shortened]:
+    for number, phase in enumerate(plan.phases, start=1):
+        if grace_periods := [pod.own_grace_s or 0 for pod in phase.pods if pod.is_shortened]:
             message = (
-                f"its {phase.period_s}s are too short for {counted(len(asked), 'pod')} with a "
-                f"terminationGracePeriodSeconds of up to {max(asked)}"
+                f"its {phase.period_s}s are too short for {pluralize(len(grace_periods), 'pod')} "
+                f"with a terminationGracePeriodSeconds of up to {max(grace_periods)}"
             )
-            yield Gate(f"phase {number}", Result.REFUSE, message, remedy=preview.MORE_TIME)
-    for plugin, why in preview.early_plugins(view, node, planned):
-        yield Gate("/".join(plugin.key), Result.REFUSE, why, remedy=preview.LATER_PHASE)
+            yield GateCheck(
+                f"phase {number}", GateResult.REFUSE, message, remedy=preview.MORE_TIME_REMEDY
+            )
+    for plugin, detail in preview.find_early_csi_plugins(view, node, plan):
+        yield GateCheck(
+            "/".join(plugin.key), GateResult.REFUSE, detail, remedy=preview.LATER_PHASE_REMEDY
+        )

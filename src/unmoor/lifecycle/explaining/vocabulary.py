@@ -1,6 +1,6 @@
-"""Reports in the user's terms: NodePool and its fields where a Provisioner stands for one.
+"""Rewrites reports in Karpenter v1 terms where a Provisioner was converted from a NodePool.
 
-Must not: change the name of an object.
+Object names are never changed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.kinds import PROVISIONERS
-from unmoor.model.money import HOURS_PER_MONTH, monthly, usd_per_h
+from unmoor.model.money import HOURS_PER_MONTH, format_monthly, format_usd_per_h
 from unmoor.model.snapshot import View
 
 T = TypeVar("T")
@@ -40,43 +40,45 @@ _NODE_POOL_FIELDS = {
 _IDENTIFIERS = frozenset({"result", "severity", "constraint", "evidence", "nodes"})
 
 
-def money(per_hour: float | None) -> str:
-    """Say USD per hour, and per month: ``0.1 USD/h (73 USD a month)``."""
+def format_cost(per_hour: float | None) -> str:
+    """Format a cost per hour and per month: ``0.1 USD/h (73 USD a month)``."""
     if per_hour is None:
-        return usd_per_h(None)
-    return f"{usd_per_h(per_hour)} ({monthly(per_hour * HOURS_PER_MONTH)})"
+        return format_usd_per_h(None)
+    return f"{format_usd_per_h(per_hour)} ({format_monthly(per_hour * HOURS_PER_MONTH)})"
 
 
-def translated(view: View, report: T) -> T:
-    """Return a report (structs, tuples, dicts, strings) with its sentences in the user's terms."""
-    kinds = {one.name: one.converted_from for one in view.sorted(PROVISIONERS)}
-    found: T = _walk(report, kinds) if any(kinds.values()) else report
-    return found
+def translate_report(view: View, report: T) -> T:
+    """Return the report (structs, tuples, dicts, strings) with its text in the input's terms."""
+    kinds = {
+        provisioner.name: provisioner.converted_from for provisioner in view.sorted(PROVISIONERS)
+    }
+    translated: T = _translate_value(report, kinds) if any(kinds.values()) else report
+    return translated
 
 
-def _walk(value: Any, kinds: dict[str, str]) -> Any:
+def _translate_value(value: Any, kinds: dict[str, str]) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = (name for name in value.__struct_fields__ if name not in _IDENTIFIERS)
-        changed = {name: _walk(getattr(value, name), kinds) for name in fields}
+        changed = {name: _translate_value(getattr(value, name), kinds) for name in fields}
         return msgspec.structs.replace(value, **changed)
     if isinstance(value, tuple):
-        return tuple(_walk(one, kinds) for one in value)
+        return tuple(_translate_value(item, kinds) for item in value)
     if isinstance(value, dict):
-        return {key: _walk(one, kinds) for key, one in value.items()}
-    return _sentence(value, kinds) if isinstance(value, str) else value
+        return {key: _translate_value(item, kinds) for key, item in value.items()}
+    return _translate_text(value, kinds) if isinstance(value, str) else value
 
 
-def _sentence(text: str, kinds: dict[str, str]) -> str:
-    """During a migration both kinds exist: then only what names a NodePool is translated."""
-    only = min(kinds.values()) if len(set(kinds.values())) == 1 else ""
+def _translate_text(text: str, kinds: dict[str, str]) -> str:
+    """If both kinds exist, as during a migration, translate only text that names a NodePool."""
+    only_kind = min(kinds.values()) if len(set(kinds.values())) == 1 else ""
 
-    def kind(found: re.Match[str]) -> str:
-        name = found[2].rstrip(".")
-        word = kinds.get(name, "").lower() if found[1] == "/" else kinds.get(name, only)
-        return word or found[0]
+    def replace_kind(match: re.Match[str]) -> str:
+        name = match[2].rstrip(".")
+        word = kinds.get(name, "").lower() if match[1] == "/" else kinds.get(name, only_kind)
+        return word or match[0]
 
-    said = _KIND.sub(kind, text)
-    if only == names.FROM_NODE_POOL or (not only and said != text):
-        for ours, theirs in _NODE_POOL_FIELDS.items():
-            said = said.replace(ours, theirs)
-    return said
+    translated = _KIND.sub(replace_kind, text)
+    if only_kind == names.FROM_NODE_POOL or (not only_kind and translated != text):
+        for v1alpha5_term, v1_term in _NODE_POOL_FIELDS.items():
+            translated = translated.replace(v1alpha5_term, v1_term)
+    return translated

@@ -1,9 +1,7 @@
-"""What happens between two commands of a plan, without any command?
+"""Simulates scale-up between the commands of a plan.
 
-Machines that are starting come up, pending pods are bound where there is room, and provisioning
-orders machines for the others.
-
-Must not: remove a node, or move a pod that has one.
+In-flight machines become ready, pending pods are bound where they fit, and provisioning creates
+machines for the others. No node is removed and no bound pod is moved.
 """
 
 from __future__ import annotations
@@ -15,15 +13,15 @@ from math import inf
 from msgspec.structs import replace
 
 from unmoor.engine import node_classes
-from unmoor.engine.plan import Plan
-from unmoor.engine.scene import Scene
-from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import best_node, musts_of
-from unmoor.engine.sites import OF_OFFERINGS, types_left
+from unmoor.engine.plan import SchedulingResult
+from unmoor.engine.scene import ClusterState
+from unmoor.engine.scheduler.floor import Cache
+from unmoor.engine.scheduler.placing import build_required_pod_info, select_node
+from unmoor.engine.sites import ZONE_AND_CAPACITY_TYPE, filter_instance_types
 from unmoor.lifecycle import disruption_conditions, provisioning, registration
 from unmoor.lifecycle.planning import commands
-from unmoor.lifecycle.planning.caches import Caches
-from unmoor.lifecycle.planning.document import Arrival, Binding, Replacement
+from unmoor.lifecycle.planning.caches import PlanCaches
+from unmoor.lifecycle.planning.document import PlanBinding, PlanReplacement, PlanScaleUp
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import names, resources
 from unmoor.model.base import Key, with_meta
@@ -34,154 +32,177 @@ from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.requirement import RequirementError, Requirements
 from unmoor.policy import pool_bounds, provisionable, stock
-from unmoor.policy.binding import NODES_MAX, left_pending
-from unmoor.policy.look import Look
-from unmoor.policy.ownership import is_our_machine
+from unmoor.policy.binding import MAX_FULLY_SCORED_NODES, bind_until_stable
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.ownership import is_managed_machine
 
-OVERDUE_S = 300
-"""A machine that is not initialized at this age is taken to be stuck."""
-ORDERS_MAX = 3
-"""Machines ordered for one pod. If none takes it, launching and removing them would never end."""
+STUCK_MACHINE_S = 300
+"""A machine that is not initialized at this age is assumed to be stuck."""
+MAX_LAUNCHES_PER_POD = 3
+"""Stops an endless loop of launching and removing machines for a pod that never binds."""
 
 
-def due_at(machine: Machine, moment: Moment) -> float | None:
-    """Return when a machine is expected to be up (monotonic); None if it is up, or stuck."""
+def get_ready_at(machine: Machine, moment: Moment) -> float | None:
+    """Return when a machine should be ready (monotonic), or None if it is ready or stuck."""
     age_s = max(moment.since_s(machine.metadata.creation_timestamp), 0)
-    is_starting = not machine.is_initialized and age_s < OVERDUE_S
+    is_starting = not machine.is_initialized and age_s < STUCK_MACHINE_S
     return moment.after(commands.LAUNCH_S - age_s) if is_starting else None
 
 
-class Arrivals:
-    """Plays the cloud, the scheduler and provisioning on ``world``. ``seen``: what came so far."""
+class ScaleUpSimulator:
+    """Simulates the cloud, the scheduler and provisioning, and records the ``arrivals``."""
 
-    def __init__(self, world: Projection, caches: Caches) -> None:
-        """Change nothing yet."""
-        self.seen: list[Arrival] = []
-        self._world = world
+    def __init__(self, projection: Projection, caches: PlanCaches) -> None:
+        """Record when each in-flight machine is expected to be ready."""
+        self.arrivals: list[PlanScaleUp] = []
+        self._projection = projection
         self._memory = caches.provisioning
         self._usage = caches.usage
-        self._types = tuple(stock.by_name(world).values())
-        self._orders = Counter[Key]()
-        self._due = {
-            one.name: at
-            for one in world.sorted(MACHINES)
-            if (at := due_at(one, world.moment) or due_at(one, world.read_at)) is not None
-            and is_our_machine(one, world.identity)
+        self._types = tuple(stock.get_types_by_name(projection).values())
+        self._launches_per_pod = Counter[Key]()
+        self._ready_at = {
+            machine.name: at
+            for machine in projection.sorted(MACHINES)
+            if (
+                at := get_ready_at(machine, projection.moment)
+                or get_ready_at(machine, projection.read_at)
+            )
+            is not None
+            and is_managed_machine(machine, projection.identity)
         }
 
     @property
-    def next_s(self) -> float:
-        """Seconds until the next machine is up; infinite when none is starting."""
-        return min(self._due.values(), default=inf) - self._world.moment.mono
+    def next_ready_s(self) -> float:
+        """Seconds until the next machine is ready; infinite if none is in flight."""
+        return min(self._ready_at.values(), default=inf) - self._projection.moment.mono
 
-    def admit_ready(self) -> None:
-        """Initialize the nodes that lack nothing: a controller does so before its first look."""
-        ready = list(registration.due_for_initialization(self._world))
+    def initialize_ready_nodes(self) -> None:
+        """Initialize the nodes that are ready, as the controller does before its first pass."""
+        ready = list(registration.ready_to_initialize(self._projection))
         for machine, node in ready:
-            self._due.pop(machine.name, None)
-            self._world.initialize(machine, node)
+            self._ready_at.pop(machine.name, None)
+            self._projection.initialize(machine, node)
         if ready:
-            self.seen.append(Arrival(0, (), tuple(node.name for _, node in ready), ()))
-            self._world.pass_time(0)
+            self.arrivals.append(PlanScaleUp(0, (), tuple(node.name for _, node in ready), ()))
+            self._projection.advance_time(0)
 
-    def admit(self, before_command: int) -> bool:
-        """Let everything happen that is due. Return whether a node or a pod has changed."""
-        world, launched, started = self._world, list[Replacement](), list[str]()
-        for name in [name for name, at in self._due.items() if at <= world.moment.mono]:
-            del self._due[name]
-            if (machine := world.machine(name)) is None or machine.is_deleting:
+    def sync(self, before_command: int) -> bool:
+        """Process everything that is due. Return whether a node or a pod changed."""
+        projection, launched, started = self._projection, list[PlanReplacement](), list[str]()
+        for name in [name for name, at in self._ready_at.items() if at <= projection.moment.mono]:
+            del self._ready_at[name]
+            if (machine := projection.machine(name)) is None or machine.is_deleting:
                 continue
-            match world.nodes_of(machine.provider_id):
+            match projection.nodes_by_provider_id(machine.provider_id):
                 case []:
                     launched += self._launch(machine)
                 case [node] if not node.is_deleting:
-                    world.initialize(machine, node)
+                    projection.initialize(machine, node)
                     started.append(node.name)
                 case _:
                     pass
-        if launched:  # Only a machine that is launched can be found to have drifted.
-            world.stamp()
-            world.mark(disruption_conditions.PARTS)
+        if launched:  # Only launched machines can drift.
+            projection.backfill_hashes()
+            projection.update_conditions(disruption_conditions.CHECKS)
         bound = tuple(self._provision())
         if not (launched or started or bound):
             return False
-        self.seen.append(Arrival(before_command, tuple(launched), tuple(started), bound))
-        world.pass_time(0)
+        self.arrivals.append(PlanScaleUp(before_command, tuple(launched), tuple(started), bound))
+        projection.advance_time(0)
         return True
 
-    def _launch(self, machine: Machine) -> Iterator[Replacement]:
-        """Nothing comes of a machine that no known instance type suits."""
-        world = self._world
+    def _launch(self, machine: Machine) -> Iterator[PlanReplacement]:
+        """Launch nothing if no known instance type matches the machine."""
+        projection = self._projection
         try:
-            wanted = told = Requirements.from_api(machine.spec.requirements)
+            requirements = reported = Requirements.from_api(machine.spec.requirements)
             requests = resources.parse_resources(machine.spec.resources.requests)
         except (RequirementError, QuantityError):
             return
         if machine.is_launched:
             labels = machine.metadata.labels
-            bought = {key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *OF_OFFERINGS)}
-            wanted, requests = Requirements.from_labels(bought), {}
-            told = Requirements.from_labels(labels | bought)
-        else:  # R15: by this mark drift is on for it
-            marks = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
-            machine = with_meta(machine, annotations=marks)
-        resolved = node_classes.for_machine(world, machine).resolve(self._types)
-        if types := [kind.name for kind in types_left(resolved, wanted, requests)]:
-            node = world.start(machine, types, wanted)
-            yield commands.described(world, node, (), told, requests)
+            offering_labels = {
+                key: labels.get(key, "") for key in (names.INSTANCE_TYPE, *ZONE_AND_CAPACITY_TYPE)
+            }
+            requirements, requests = Requirements.from_labels(offering_labels), {}
+            reported = Requirements.from_labels(labels | offering_labels)
+        else:  # this annotation enables drift for the machine (R15)
+            annotations = {names.LAUNCH_ATTEMPT: "1", **machine.metadata.annotations}
+            machine = with_meta(machine, annotations=annotations)
+        resolved = node_classes.for_machine(projection, machine).resolve(self._types)
+        if types := [
+            instance_type.name
+            for instance_type in filter_instance_types(resolved, requirements, requests)
+        ]:
+            node = projection.launch_node(machine, types, requirements)
+            yield commands.describe_replacement(projection, node, (), reported, requests)
 
-    def _provision(self) -> list[Binding]:
-        """Bind the pending pods that have a node now, and order machines for the rest."""
-        world = self._world
-        wanting = provisionable.find(world, world.moment)
-        if not (pending := wanting.pending):
+    def _provision(self) -> list[PlanBinding]:
+        """Bind the pending pods that fit, and create machines for the others."""
+        projection = self._projection
+        pending_set = provisionable.get_pending_pods(projection, projection.moment)
+        if not (pending := pending_set.unschedulable):
             return []
-        view, plan = world.freeze(), None
-        scene, _ = provisioning.scene_for(view, wanting, self._types, self._memory, world.moment)
-        up = {one.name for one in scene.places if one.is_up}
-        if len(up) > NODES_MAX:  # too many to try each pod on each of them
-            plan = self._planned()
-            pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in up)
-        bound = self._bind(pending, scene) if pending else []
-        self._order(self._planned() if bound or plan is None else plan)
+        view, plan = projection.freeze(), None
+        state, _ = provisioning.build_cluster_state(
+            view, pending_set, self._types, self._memory, projection.moment
+        )
+        ready_nodes = {state_node.name for state_node in state.nodes if state_node.is_up}
+        if (
+            len(ready_nodes) > MAX_FULLY_SCORED_NODES
+        ):  # too many to filter every pod against every node
+            plan = self._plan_provisioning()
+            pending = tuple(pod for pod in pending if plan.placements.get(pod.key) in ready_nodes)
+        bound = self._bind(pending, state) if pending else []
+        self._create_machines(self._plan_provisioning() if bound or plan is None else plan)
         return bound
 
-    def _order(self, plan: Plan) -> None:
-        world = self._world
+    def _create_machines(self, plan: SchedulingResult) -> None:
+        projection = self._projection
         waiting = {
-            pod.key for pod in world.pods_without_node() if self._orders[pod.key] < ORDERS_MAX
+            pod.key
+            for pod in projection.pods_without_node()
+            if self._launches_per_pod[pod.key] < MAX_LAUNCHES_PER_POD
         }
         for planned in plan.machines:
-            breach = pool_bounds.why_not_launched(Look(world, world.moment), (), [planned])
-            if not (breach or waiting.isdisjoint(planned.pods)):
-                self._orders.update(planned.pods)
-                self._due[world.order(planned).name] = world.moment.after(commands.LAUNCH_S)
+            violation = pool_bounds.check_launch_limits(
+                DisruptionContext(projection, projection.moment), (), [planned]
+            )
+            if not (violation or waiting.isdisjoint(planned.pods)):
+                self._launches_per_pod.update(planned.pods)
+                self._ready_at[projection.create_machine(planned).name] = projection.moment.after(
+                    commands.LAUNCH_S
+                )
 
-    def _planned(self) -> Plan:
-        world = self._world
-        wanting = provisionable.find(world, world.moment)
-        if not wanting.pending:
-            return Plan()
-        view = world.freeze()
-        return provisioning.planned(view, wanting, self._types, self._memory, world.moment)[1]
+    def _plan_provisioning(self) -> SchedulingResult:
+        projection = self._projection
+        pending = provisionable.get_pending_pods(projection, projection.moment)
+        if not pending.unschedulable:
+            return SchedulingResult()
+        view = projection.freeze()
+        return provisioning.schedule_pods(
+            view, pending, self._types, self._memory, projection.moment
+        )[1]
 
-    def _bind(self, pending: Sequence[Pod], scene: Scene) -> list[Binding]:
-        """As kube-scheduler would: by priority, and again while one pod lets another in."""
+    def _bind(self, pending: Sequence[Pod], state: ClusterState) -> list[PlanBinding]:
+        """Bind like kube-scheduler: by priority, retrying while any pod makes progress."""
         nodes = (
-            one if one.is_up else replace(one, is_going=True) for one in scene.places if one.is_node
+            state_node if state_node.is_up else replace(state_node, is_marked_for_deletion=True)
+            for state_node in state.nodes
+            if state_node.is_node
         )
-        ordered = sorted(nodes, key=lambda one: one.name in self._world.launched)
-        floor = Floor.of(scene.view, ordered, self._usage)
-        wishes = {pod.key: musts_of(pod, scene.view) for pod in pending}
+        ordered = sorted(nodes, key=lambda state_node: state_node.name in self._projection.launched)
+        cache = Cache.from_nodes(state.view, ordered, self._usage)
+        pod_infos = {pod.key: build_required_pod_info(pod, state.view) for pod in pending}
         bound = []
 
         def bind(pod: Pod) -> bool:
-            if (node := best_node(wishes[pod.key], floor)) is None:
+            if (node := select_node(pod_infos[pod.key], cache)) is None:
                 return False
-            floor.take(node, wishes[pod.key])
-            self._world.bind(pod, node)
-            bound.append(Binding("/".join(pod.key), node))
+            cache.assume(node, pod_infos[pod.key])
+            self._projection.bind(pod, node)
+            bound.append(PlanBinding("/".join(pod.key), node))
             return True
 
-        left_pending(sorted(pending, key=lambda pod: -(pod.spec.priority or 0)), bind)
+        bind_until_stable(sorted(pending, key=lambda pod: -(pod.spec.priority or 0)), bind)
         return bound

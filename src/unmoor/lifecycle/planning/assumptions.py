@@ -1,6 +1,6 @@
-"""Does a command of a saved plan still hold? The controller's gates, and the plan's own limits.
+"""Revalidates a command of a saved plan against the controller's gates and the plan.
 
-Must not: choose other nodes or instance types than the plan names.
+Validation never selects nodes or instance types that the plan does not name.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.plan import Plan as Placement
-from unmoor.engine.sites import all_sold
+from unmoor.engine.plan import SchedulingResult as Placement
+from unmoor.engine.sites import filter_available
 from unmoor.lifecycle import commitment, doubtful
-from unmoor.lifecycle.planning.document import Plan, Replacement
+from unmoor.lifecycle.planning.document import PlanDocument, PlanReplacement
 from unmoor.model import resources
 from unmoor.model.disruption import DisruptedNode, Disruption, DisruptionPhase, DisruptionSpec
 from unmoor.model.kinds import DISRUPTIONS
@@ -26,7 +26,7 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.requirement import Requirements
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import (
     brakes,
     holding,
@@ -38,30 +38,30 @@ from unmoor.policy import (
     stranding,
 )
 from unmoor.policy.command import Candidate, Command
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.removal import Removal
-from unmoor.policy.simulation import Outcome, Simulation
+from unmoor.policy.simulation import SchedulingOutcome, SchedulingSimulation
 from unmoor.policy.verdict import Reason, Verdict
 
 GENERATE_NAME_CHARS = 58
-"""The API server cuts ``generateName`` to this length."""
+"""The API server truncates ``generateName`` to this length."""
 _SUFFIXES = {"StatefulSet": "[0-9]+", "Job": "([0-9]+-)?[a-z0-9]+"}
-TRANSIENT = frozenset(
+TRANSIENT_REASONS = frozenset(
     {
         Reason.NOMINATED,
         Reason.TTL_RUNNING,
         Reason.NOT_EMPTY,
         Reason.NOT_EXPIRED,
         Reason.NOT_WORTH_IT,
-        Reason.BUDGET,
-        Reason.BUDGET_SPENT,
+        Reason.PDB_BLOCKED,
+        Reason.BUDGET_EXHAUSTED,
         Reason.AT_LIMIT,
     }
 )
 
 
-class Refusal(Exception):
-    """An assumption does not hold. ``is_transient``: time alone may change that."""
+class PreconditionError(Exception):
+    """A precondition of the plan is not met. ``is_transient``: waiting may fix it."""
 
     def __init__(self, *reasons: str, is_transient: bool = False) -> None:
         """Each reason is a sentence."""
@@ -69,211 +69,255 @@ class Refusal(Exception):
         self.reasons, self.is_transient = reasons, is_transient
 
 
-def check_cluster(view: View, plan: Plan) -> None:
-    """Raise Refusal unless the cluster has or had the plan's nodes, or is as the plan leaves it."""
-    named = [ref for one in plan.commands for ref in one.node_refs]
-    known = {node.uid for one in view.sorted(DISRUPTIONS) for node in one.spec.nodes}
-    namesakes = {node.uid for ref in named if (node := view.node(ref.name))}
-    if any(ref.uid in known or ref.uid in namesakes for ref in named):
+def check_cluster(view: View, plan: PlanDocument) -> None:
+    """Raise PreconditionError unless the cluster has or had the plan's nodes, or its result."""
+    refs = [ref for command in plan.commands for ref in command.node_refs]
+    disrupted_uids = {
+        node.uid for disruption in view.sorted(DISRUPTIONS) for node in disruption.spec.nodes
+    }
+    same_name_uids = {node.uid for ref in refs if (node := view.node(ref.name))}
+    if any(ref.uid in disrupted_uids or ref.uid in same_name_uids for ref in refs):
         return
-    kept = (one for one in plan.nodes if one.removed_by is None and not one.is_new)
-    if namesakes or not any(view.node(one.name) for one in kept):
-        raise Refusal(
+    kept = (node for node in plan.nodes if node.removed_by is None and not node.is_new)
+    if same_name_uids or not any(view.node(node.name) for node in kept):
+        raise PreconditionError(
             "no node of the plan is here by name and uid: it was made for another cluster, or "
             "from an anonymised dump; check --context"
         )
 
 
-def nodes_left(view: View, plan: Plan, number: int) -> list[Node]:
-    """Return the real nodes of a command that still exist. Raises Refusal for a namesake."""
-    found = []
-    removed = {node.uid for one in records_of(view, plan, number) for node in one.nodes}
-    for ref in _resolved(view, plan, number):
+def get_remaining_nodes(view: View, plan: PlanDocument, index: int) -> list[Node]:
+    """Return the command's nodes that still exist. Raise if one was recreated."""
+    nodes = []
+    removed = {
+        node.uid
+        for disruption in find_overlapping_disruptions(view, plan, index)
+        for node in disruption.nodes
+    }
+    for ref in _resolve_node_refs(view, plan, index):
         if (node := view.node(ref.name)) is None:
             continue
         if node.uid == ref.uid:
-            found.append(node)
-        elif ref.uid not in removed:  # names that follow from addresses are used again
-            raise Refusal(f"node {ref.name} was recreated: its uid is {node.uid}, not {ref.uid}")
-    return found
+            nodes.append(node)
+        elif ref.uid not in removed:  # address-based node names are reused
+            raise PreconditionError(
+                f"node {ref.name} was recreated: its uid is {node.uid}, not {ref.uid}"
+            )
+    return nodes
 
 
-def records_of(view: View, plan: Plan, number: int) -> list[Disruption]:
-    """Return the Disruptions that run or have succeeded with any of this command's nodes."""
-    wanted = {ref.machine_uid for ref in _resolved(view, plan, number)}
+def find_overlapping_disruptions(view: View, plan: PlanDocument, index: int) -> list[Disruption]:
+    """Return running or succeeded Disruptions that include any of the command's nodes."""
+    machine_uids = {ref.machine_uid for ref in _resolve_node_refs(view, plan, index)}
     return [
-        one
-        for one in view.sorted(DISRUPTIONS)
-        if one.is_running or one.phase is DisruptionPhase.SUCCEEDED
-        if any(node.machine_uid in wanted for node in one.spec.nodes)
+        disruption
+        for disruption in view.sorted(DISRUPTIONS)
+        if disruption.is_running or disruption.phase is DisruptionPhase.SUCCEEDED
+        if any(node.machine_uid in machine_uids for node in disruption.spec.nodes)
     ]
 
 
-def record_of(view: View, plan: Plan, number: int) -> Disruption | None:
-    """Return the Disruption that runs or ran with this command's nodes, whoever created it."""
-    wanted = {ref.machine_uid for ref in _resolved(view, plan, number)}
-    alike = (
-        one
-        for one in view.sorted(DISRUPTIONS)
-        if one.is_running or one.phase is DisruptionPhase.SUCCEEDED
-        if {node.machine_uid for node in one.spec.nodes} == wanted
-        and len(one.spec.replacements) == len(plan.commands[number].replacements)
+def find_matching_disruption(view: View, plan: PlanDocument, index: int) -> Disruption | None:
+    """Return the latest running or succeeded Disruption with exactly the command's nodes."""
+    machine_uids = {ref.machine_uid for ref in _resolve_node_refs(view, plan, index)}
+    matching = (
+        disruption
+        for disruption in view.sorted(DISRUPTIONS)
+        if disruption.is_running or disruption.phase is DisruptionPhase.SUCCEEDED
+        if {node.machine_uid for node in disruption.spec.nodes} == machine_uids
+        and len(disruption.spec.replacements) == len(plan.commands[index].replacements)
     )
-    return max(alike, key=lambda one: one.order, default=None)
+    return max(matching, key=lambda disruption: disruption.sort_key, default=None)
 
 
-def _resolved(view: View, plan: Plan, number: int) -> Iterator[DisruptedNode]:
-    """The ledger tells what became of each ``replacement-N``, so nothing else is remembered."""
+def _resolve_node_refs(
+    view: View, plan: PlanDocument, command_index: int
+) -> Iterator[DisruptedNode]:
+    """Resolve each ``replacement-N`` from the Disruption history, so no other state is needed."""
     launched = {
-        one.name: (earlier, index)
-        for earlier, command in enumerate(plan.commands[:number])
-        for index, one in enumerate(command.replacements)
+        replacement.name: (earlier, index)
+        for earlier, command in enumerate(plan.commands[:command_index])
+        for index, replacement in enumerate(command.replacements)
     }
-    for ref in plan.commands[number].node_refs:
-        if any(ref.name == new.name for one in plan.arrivals for new in one.launched):
-            raise Refusal(f"{ref.name} was not a node yet when the plan was made; plan again")
+    for ref in plan.commands[command_index].node_refs:
+        if any(ref.name == new.name for arrival in plan.arrivals for new in arrival.launched):
+            raise PreconditionError(
+                f"{ref.name} was not a node yet when the plan was made; plan again"
+            )
         if ref.name not in launched:
             yield ref
             continue
         earlier, index = launched[ref.name]
-        record = record_of(view, plan, earlier)
-        name = record.spec.replacements[index].name if record else ""
-        if record is None or not (uid := record.status.launched.get(name)):
-            raise Refusal(f"no Disruption tells which machine was launched as {ref.name}")
+        disruption = find_matching_disruption(view, plan, earlier)
+        name = disruption.spec.replacements[index].name if disruption else ""
+        if disruption is None or not (uid := disruption.status.launched.get(name)):
+            raise PreconditionError(f"no Disruption tells which machine was launched as {ref.name}")
         machine = view.machine(name)
-        nodes = view.nodes_of(machine.provider_id) if machine and machine.uid == uid else ()
+        nodes = (
+            view.nodes_by_provider_id(machine.provider_id) if machine and machine.uid == uid else ()
+        )
         identity = (nodes[0].name, nodes[0].uid) if nodes else ("", "")
         yield DisruptedNode(*identity, name, uid)
 
 
-def confirmed(
-    view: View, plan: Plan, number: int, nodes: Sequence[Node], moment: Moment
+def validate_command(
+    view: View, plan: PlanDocument, index: int, nodes: Sequence[Node], moment: Moment
 ) -> Command:
-    """Return the command for these of its nodes, with its pods placed anew. Raises Refusal."""
-    planned = plan.commands[number]
+    """Return the command for these nodes with fresh placements. Raises PreconditionError."""
+    planned = plan.commands[index]
     is_whole = len(nodes) == len(planned.nodes)
     if planned.replacements and not is_whole:
-        raise Refusal(f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace are left")
-    if held := brakes.why(view, -inf, moment):
-        raise Refusal(*held)
+        raise PreconditionError(
+            f"only {len(nodes)} of the {len(planned.nodes)} nodes to replace are left"
+        )
+    if open_breakers := brakes.list_open_breakers(view, -inf, moment):
+        raise PreconditionError(*open_breakers)
     draft = Disruption(spec=DisruptionSpec(method=planned.method))
-    judged = [methods.judged_again(view, draft, node, moment) for node in nodes]
-    _refuse([said for one in judged if one.candidate is None for said in one.verdicts])
-    going = tuple(one.candidate for one in judged if one.candidate is not None)
-    _refuse(methods.spent(view, draft, going, moment) or holding.stalled(view, draft, going))
-    if strangers := list(_unplanned_pods(plan, number, going)):
-        raise Refusal(*strangers)
-    look = Look(view, moment, doubts=doubtful.doubts(view, {}, moment))
-    row = methods.row_of(draft)
-    assert row is not None, "judged_again refuses unknown methods"
+    results = [methods.revalidate_node(view, draft, node, moment) for node in nodes]
+    _raise_if_blocked(
+        [verdict for result in results if result.candidate is None for verdict in result.verdicts]
+    )
+    candidates = tuple(result.candidate for result in results if result.candidate is not None)
+    _raise_if_blocked(
+        methods.revalidate_budgets(view, draft, candidates, moment)
+        or holding.find_deadlocked_nodes(view, draft, candidates)
+    )
+    if unplanned := list(_find_unplanned_pods(plan, index, candidates)):
+        raise PreconditionError(*unplanned)
+    ctx = DisruptionContext(view, moment, exclusions=doubtful.find_exclusions(view, {}, moment))
+    method_spec = methods.get_method_spec(draft)
+    assert method_spec is not None, "judged_again refuses unknown methods"
     command = Command(
-        method=row.method,
+        method=method_spec.method,
         reason=planned.reason,
-        nodes=tuple(one.identity for one in going),
-        plan=_placed(look, row, going, planned.replacements),
+        nodes=tuple(candidate.identity for candidate in candidates),
+        plan=_simulate_placement(ctx, method_spec, candidates, planned.replacements),
         saving_usd_per_h=planned.saving_per_hour if is_whole else None,
     )
-    written = msgspec.convert(commitment.commit(view, command, moment).body, Disruption)
-    if row.holds is not None and (wrong := row.holds(look, written, going)):
-        _refuse([wrong])
-    removal = Removal(going, command.plan, None, None)
-    waits = second_thoughts.about(look, removal, row.method)
-    if waits := waits or stranding.about(look, removal, is_for_price=row.is_for_price):
-        raise Refusal(waits.message)
+    disruption = msgspec.convert(commitment.commit(view, command, moment).body, Disruption)
+    if method_spec.validate is not None and (
+        failure := method_spec.validate(ctx, disruption, candidates)
+    ):
+        _raise_if_blocked([failure])
+    removal = Removal(candidates, command.plan, None, None)
+    rejection = second_thoughts.check_validation_backoff(ctx, removal, method_spec.method)
+    if rejection := rejection or stranding.check_reschedulable(
+        ctx, removal, is_cost_driven=method_spec.is_cost_driven
+    ):
+        raise PreconditionError(rejection.message)
     return command
 
 
-def objection(node: Node, machine: Machine, view: View, moment: Moment) -> str:
-    """Return why the drain of a confirmed node must stop, else "". ``view``: it and its pods."""
-    if (now := view.node(node.name)) is None:
+def check_drain_aborted(node: Node, machine: Machine, view: View, moment: Moment) -> str:
+    """Return why a validated node's drain must stop, or "". ``view`` holds it and its pods."""
+    if (current := view.node(node.name)) is None:
         return ""
-    if now.uid != node.uid:
+    if current.uid != node.uid:
         return f"node {node.name} was recreated"
-    if not now.is_cordoned:
+    if not current.is_cordoned:
         return f"somebody has uncordoned node {node.name}"
-    if annotation := protection.of_node(now, machine):
+    if annotation := protection.get_node_protection(current, machine):
         return f"node {node.name} is now protected by {annotation}"
-    patience = pods.Patience(view.settings.cadence.stuck_terminating_s)
-    for pod in pods.blocking(view.pods_on(node.name), moment, patience):
-        found = protection.of_pod(pod, moment, machine.converted_from)
-        if found and not pod.is_deleting:
-            return f"pod {pod.namespace}/{pod.name} is now protected by {found.annotation}"
+    timeouts = pods.StuckPodTimeouts(view.settings.cadence.stuck_terminating_s)
+    for pod in pods.filter_blocking(view.pods_on(node.name), moment, timeouts):
+        protected = protection.get_pod_protection(pod, moment, machine.converted_from)
+        if protected and not pod.is_deleting:
+            return f"pod {pod.namespace}/{pod.name} is now protected by {protected.annotation}"
     return ""
 
 
-def _refuse(verdicts: Sequence[Verdict]) -> None:
+def _raise_if_blocked(verdicts: Sequence[Verdict]) -> None:
     if verdicts:
-        said = (f"node {one.subject.name}: {one.message}" for one in verdicts)
-        raise Refusal(*said, is_transient=all(one.reason in TRANSIENT for one in verdicts))
+        messages = (f"node {verdict.subject.name}: {verdict.message}" for verdict in verdicts)
+        raise PreconditionError(
+            *messages, is_transient=all(verdict.reason in TRANSIENT_REASONS for verdict in verdicts)
+        )
 
 
-def _unplanned_pods(plan: Plan, number: int, going: Sequence[Candidate]) -> Iterator[str]:
-    so_far = plan.commands[: number + 1]
-    removed = {name for one in so_far for name in one.nodes}
-    listed = {move.pod for one in so_far for move in one.moves}
-    listed |= {
+def _find_unplanned_pods(
+    plan: PlanDocument, index: int, candidates: Sequence[Candidate]
+) -> Iterator[str]:
+    commands = plan.commands[: index + 1]
+    removed = {name for command in commands for name in command.nodes}
+    planned_pods = {move.pod for command in commands for move in command.moves}
+    planned_pods |= {
         pod.name
-        for one in plan.nodes
-        if one.name in removed
-        for pod in one.pods
+        for node in plan.nodes
+        if node.name in removed
+        for pod in node.pods
         if not pod.is_fixed
     }
-    for pod in (pod for one in going for pod in one.pods if not pod.is_deleting):
-        if (name := "/".join(pod.key)) not in listed and not _has_sibling(pod, listed):
+    for pod in (pod for candidate in candidates for pod in candidate.pods if not pod.is_deleting):
+        if (name := "/".join(pod.key)) not in planned_pods and not _has_sibling(pod, planned_pods):
             yield f"node {pod.node_name} now runs pod {name}, whose workload the plan does not move"
 
 
-def _has_sibling(pod: Pod, listed: set[str]) -> bool:
-    """A recreated pod has a new name: as the old one, its controller's name and one suffix."""
+def _has_sibling(pod: Pod, planned_pods: set[str]) -> bool:
+    """Match a recreated pod by name: its controller's name plus one generated suffix."""
     if (owner := pod.metadata.controller) is None:
         return False
     prefix = f"{pod.namespace}/" + f"{owner.name}-"[:GENERATE_NAME_CHARS]
     sibling = re.compile(re.escape(prefix) + _SUFFIXES.get(owner.kind, "[a-z0-9]+"))
-    return any(map(sibling.fullmatch, listed))
+    return any(map(sibling.fullmatch, planned_pods))
 
 
-def _placed(
-    look: Look, row: methods.Row, going: Sequence[Candidate], planned: Sequence[Replacement]
+def _simulate_placement(
+    ctx: DisruptionContext,
+    method_spec: methods.MethodSpec,
+    candidates: Sequence[Candidate],
+    planned: Sequence[PlanReplacement],
 ) -> Placement:
-    if not planned and not any(one.pods for one in going):
+    if not planned and not any(candidate.pods for candidate in candidates):
         return Placement()
-    assert look.simulation is not None, "a survey knows the instance types"
-    nodes = [one.node.name for one in going]
-    outcome = look.simulation.without(nodes)
-    if not outcome.is_possible:
-        raise Refusal(f"not all pods would find a place: {outcome.why_not}")
-    for one in rolling.outcomes(look, row.method, row.wants, nodes, outcome) if row.is_roll else ():
-        with suppress(Refusal):  # the method, too, falls back on the next
-            return _as_planned(look.simulation, one, planned)
-    return _as_planned(look.simulation, outcome, planned)
+    assert ctx.simulation is not None, "a survey knows the instance types"
+    nodes = [candidate.node.name for candidate in candidates]
+    outcome = ctx.simulation.simulate_removal(nodes)
+    if not outcome.is_feasible:
+        raise PreconditionError(f"not all pods would find a place: {outcome.diagnosis}")
+    for alternative in (
+        rolling.rank_outcomes(ctx, method_spec.method, method_spec.should_disrupt, nodes, outcome)
+        if method_spec.is_rolling
+        else ()
+    ):
+        with suppress(PreconditionError):  # the method also falls back to the next outcome
+            return _match_planned_replacements(ctx.simulation, alternative, planned)
+    return _match_planned_replacements(ctx.simulation, outcome, planned)
 
 
-def _as_planned(
-    simulation: Simulation, outcome: Outcome, planned: Sequence[Replacement]
+def _match_planned_replacements(
+    simulation: SchedulingSimulation, outcome: SchedulingOutcome, planned: Sequence[PlanReplacement]
 ) -> Placement:
     if len(outcome.machines) != len(planned):
-        needs = counted(len(outcome.machines), "new machine")
-        raise Refusal(f"its pods now need {needs}, and the plan has {len(planned)}")
+        needs = pluralize(len(outcome.machines), "new machine")
+        raise PreconditionError(f"its pods now need {needs}, and the plan has {len(planned)}")
     machines = []
-    for one, needed in zip(planned, outcome.machines, strict=True):
-        if one.provisioner != needed.provisioner:
-            raise Refusal(f"{one.name} would now be of provisioner {needed.provisioner}")
-        if unfit := set(one.instance_types) - set(needed.instance_types):
-            raise Refusal(f"{one.name} may be of type {min(unfit)}, which is no choice any more")
-        required = Requirements.from_api(one.requirements)
+    for replacement, needed in zip(planned, outcome.machines, strict=True):
+        if replacement.provisioner != needed.provisioner:
+            raise PreconditionError(
+                f"{replacement.name} would now be of provisioner {needed.provisioner}"
+            )
+        if unavailable := set(replacement.instance_types) - set(needed.instance_types):
+            raise PreconditionError(
+                f"{replacement.name} may be of type {min(unavailable)}, which is no choice any more"
+            )
+        required = Requirements.from_api(replacement.requirements)
         if conflict := required.first_conflict(needed.requirements):
-            raise Refusal(f"{one.name} does not suit its provisioner or pods any more: {conflict}")
+            raise PreconditionError(
+                f"{replacement.name} does not suit its provisioner or pods any more: {conflict}"
+            )
         required = required.intersection(needed.requirements)
-        types = simulation.types_for(one.provisioner)
-        if not all_sold((types[name] for name in one.instance_types), required):
-            raise Refusal(f"none of the instanceTypes of {one.name} is offered as it requires")
+        types = simulation.get_instance_types(replacement.provisioner)
+        if not filter_available((types[name] for name in replacement.instance_types), required):
+            raise PreconditionError(
+                f"none of the instanceTypes of {replacement.name} is offered as it requires"
+            )
         machines.append(
             replace(
                 needed,
                 requirements=required,
-                instance_types=one.instance_types,
-                requests=resources.parse_resources(one.requests),
-                price_usd_per_h=one.price_per_hour,
+                instance_types=replacement.instance_types,
+                requests=resources.parse_resources(replacement.requests),
+                price_usd_per_h=replacement.price_per_hour,
             )
         )
     return replace(outcome.plan, machines=tuple(machines))

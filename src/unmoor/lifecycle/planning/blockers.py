@@ -1,11 +1,11 @@
-"""What could a person lift, and what would that save on top of the plan?
+"""Finds what blocks further savings, and estimates the saving from removing each blocker.
 
-Each blocker is lifted alone, on a copy of the cluster as the plan leaves it, and the plan goes on
-for the nodes that it kept. Workloads may move again there: a large plan has moved most of them,
-which would hide every saving. That is an estimate for a long wait. ``Scope.prices_all`` lifts the
-blocker before the first command and plans everything again, which is what a what-if does.
+Each blocker is removed alone, on a copy of the cluster after the plan, and planning continues for
+the nodes that it blocked. The workload cooldown is ignored there, since after a large plan it would
+hide every saving; the estimate therefore assumes a long wait. ``PlanScope.price_all_blockers``
+instead removes the blocker before the first command and replans everything, like a what-if.
 
-Must not: call something a blocker that no verdict of the methods gives as a reason.
+Only a cause that appears in a method's verdict is a blocker.
 """
 
 from __future__ import annotations
@@ -17,44 +17,44 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from unmoor.lifecycle.planning.commands import per_hour, per_month
-from unmoor.lifecycle.planning.document import Blocker
-from unmoor.lifecycle.planning.projection import BY_TIME, Projection
-from unmoor.lifecycle.planning.sequence import Sequence
+from unmoor.lifecycle.planning.commands import round_hourly, to_monthly
+from unmoor.lifecycle.planning.document import PlanBlocker
+from unmoor.lifecycle.planning.projection import TIME_BASED_CONDITIONS, Projection
+from unmoor.lifecycle.planning.sequence import Planner
 from unmoor.model import kinds, names
 from unmoor.model.base import Object
 from unmoor.model.provisioner import Consolidation, Provisioner
 from unmoor.model.settings import SETTINGS
 from unmoor.policy import drain, observing, pause, pods, protection, stalls
 from unmoor.policy.command import Candidate
-from unmoor.policy.costs import total
+from unmoor.policy.costs import sum_usd
 from unmoor.policy.verdict import Reason, Verdict
 
-NODE_LOOKS = 4_000
-"""By default blockers get so many looks in all, divided by the nodes that are left."""
-RESPECT = "unmoor.movedWorkloadRespect"
-TYPE_RESPECT = "unmoor.replacedTypeRespect"
-LIFTED_SETTINGS: Mapping[str, tuple[Any, str]] = {
+MAX_NODE_PASSES = 4_000
+"""The default number of passes for all blockers is this, divided by the remaining nodes."""
+WORKLOAD_COOLDOWN = "unmoor.movedWorkloadRespect"
+INSTANCE_TYPE_COOLDOWN = "unmoor.replacedTypeRespect"
+BLOCKING_SETTINGS: Mapping[str, tuple[Any, str]] = {
     "unmoor.spotToSpot": (True, "set it to true, and accept more interruptions"),
     "unmoor.leastSaving": (
         0.0,
         "lower it: it is the share of the price that a replacement must save",
     ),
-    RESPECT: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
-    TYPE_RESPECT: (0.0, "nothing: it lapses by itself"),
+    WORKLOAD_COOLDOWN: (0.0, "nothing: it lapses by itself; raise --wait to plan on"),
+    INSTANCE_TYPE_COOLDOWN: (0.0, "nothing: it lapses by itself"),
     "unmoor.nodesGoingMostPerProvisioner": (None, "raise it"),
     "unmoor.nodesGoingMost": (None, "raise it"),
     "unmoor.paused": ("", "remove it"),
     "unmoor.observe": ((), "remove it"),
 }
-"""Settings that refusals name: the value that lifts each, and the remedy."""
-SETTING = "Setting"
-BOUNDS = {
+"""Settings that can block a node: the value that unblocks it, and the remedy."""
+SETTING_KIND = "Setting"
+POOL_LIMIT_NAMES = {
     names.MIN_VALUES: "minValues",
     names.MAX_NODES: "limits.nodes",
     names.MIN_NODES: "minimum",
 }
-"""The annotation that holds each bound of a pool, and what people call it."""
+"""The display name of each pool limit, by annotation."""
 
 
 class _Cause(NamedTuple):
@@ -64,193 +64,246 @@ class _Cause(NamedTuple):
     remedy: str
 
 
-_Lift = Callable[[Projection], None]
+_Edit = Callable[[Projection], None]
 
 
-def ranked(
-    first: Projection, ended: Sequence, progress: Callable[[str], None]
-) -> tuple[Blocker, ...]:
-    """Return the blockers of a sequence that began at ``first``, simulated ones first, by money."""
-    world = ended.world
-    kept, lifts = _gathered(world, ended.verdicts)
-    freed = _freed(kept)
-    prices = {node.name: world.price_of(node) for node in world.sorted(kinds.NODES)}
-    most = {cause: total(prices[name] for name in nodes) for cause, nodes in freed.items()}
-    looks, found = NODE_LOOKS // max(len(prices), 1), list[Blocker]()
-    # Settings keep many nodes and take many looks, so they get what the others leave.
-    for cause in sorted(kept, key=lambda one: (one.kind == SETTING, -(most[one] or 0), one)):
-        saving, is_simulated = most[cause], not freed[cause]
-        progress(f"blocker {len(found) + 1} of {len(kept)}: {cause.kind} {cause.name}")
-        exact = None if saving is None else _replanned(first, ended, lifts[cause])
+def rank_blockers(
+    initial: Projection, planner: Planner, progress: Callable[[str], None]
+) -> tuple[PlanBlocker, ...]:
+    """Return the blockers of a plan that began at ``initial``: simulated first, by saving."""
+    projection = planner.projection
+    blocked, edits = _collect_causes(projection, planner.verdicts)
+    unblocked = _find_unblocked_nodes(blocked)
+    prices = {node.name: projection.get_price(node) for node in projection.sorted(kinds.NODES)}
+    max_savings = {
+        cause: sum_usd(prices[name] for name in nodes) for cause, nodes in unblocked.items()
+    }
+    passes, blockers = MAX_NODE_PASSES // max(len(prices), 1), list[PlanBlocker]()
+    # Settings block many nodes and need many passes, so they are evaluated last.
+    for cause in sorted(
+        blocked, key=lambda key: (key.kind == SETTING_KIND, -(max_savings[key] or 0), key)
+    ):
+        saving, is_simulated = max_savings[cause], not unblocked[cause]
+        progress(f"blocker {len(blockers) + 1} of {len(blocked)}: {cause.kind} {cause.name}")
+        exact = None if saving is None else _get_replanned_saving(initial, planner, edits[cause])
         if exact is not None:
             saving, is_simulated = exact, True
-        elif saving and (looks > 1 or ended.scope.prices_all):
-            steps = len(freed[cause]) + 1 if ended.scope.prices_all else looks
-            scope = replace(ended.scope, deleted=(), steps=steps)
-            # That wait ends for all nodes; a narrower search would find other commands.
-            if not (is_wait := ended.is_complete and cause.name == RESPECT):
-                scope = replace(scope, nodes=frozenset(freed[cause]))
-            lapsed = _setting(RESPECT, 0.0)
-            more = Sequence(
-                _lifted(world, [lapsed, *lifts[cause]]), scope, ended.caches, is_scored=is_wait
+        elif saving and (passes > 1 or planner.scope.price_all_blockers):
+            steps = len(unblocked[cause]) + 1 if planner.scope.price_all_blockers else passes
+            scope = replace(planner.scope, deleted=(), steps=steps)
+            # That cooldown ends for all nodes; a narrower search would find other commands.
+            if not (
+                is_workload_cooldown := planner.is_complete and cause.name == WORKLOAD_COOLDOWN
+            ):
+                scope = replace(scope, nodes=frozenset(unblocked[cause]))
+            no_cooldown = _override_setting(WORKLOAD_COOLDOWN, 0.0)
+            continuation = Planner(
+                _apply_edits(projection, [no_cooldown, *edits[cause]]),
+                scope,
+                planner.caches,
+                is_scored=is_workload_cooldown,
             )
-            savings = [one.saving_per_hour for one in more]
-            looks -= len(savings) + 1
-            if more.is_complete:
-                saving, is_simulated = total(savings), True
-        money = per_hour(saving), per_month(saving)
-        found.append(Blocker(*cause, tuple(kept[cause]), *money, is_simulated, exact is not None))
-    return tuple(sorted(found, key=_rank))
+            savings = [command.saving_per_hour for command in continuation]
+            passes -= len(savings) + 1
+            if continuation.is_complete:
+                saving, is_simulated = sum_usd(savings), True
+        amounts = round_hourly(saving), to_monthly(saving)
+        blockers.append(
+            PlanBlocker(*cause, tuple(blocked[cause]), *amounts, is_simulated, exact is not None)
+        )
+    return tuple(sorted(blockers, key=_sort_key))
 
 
-def _freed(kept: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
-    """The nodes that nothing else keeps. A method that is off does not hold back the others."""
-    holding = {cause: cause.reason is not Reason.NOT_CONFIGURED for cause in kept}
-    holders = Counter(name for cause in kept if holding[cause] for name in kept[cause])
+def _find_unblocked_nodes(blocked: Mapping[_Cause, Collection[str]]) -> dict[_Cause, list[str]]:
+    """Return the nodes with no other blocker. A disabled method does not block the others."""
+    is_blocking = {cause: cause.reason is not Reason.NOT_CONFIGURED for cause in blocked}
+    blocker_counts = Counter(
+        name for cause in blocked if is_blocking[cause] for name in blocked[cause]
+    )
     return {
-        cause: [name for name in nodes if holders[name] == int(holding[cause])]
-        for cause, nodes in kept.items()
+        cause: [name for name in nodes if blocker_counts[name] == int(is_blocking[cause])]
+        for cause, nodes in blocked.items()
     }
 
 
-def lapses(one: Blocker) -> bool:
-    """True for a wait that earlier commands cause, mostly the plan's own: nobody has to lift it."""
-    return one.kind == SETTING and one.name in {RESPECT, TYPE_RESPECT}
+def is_cooldown(blocker: PlanBlocker) -> bool:
+    """Return whether the blocker is a cooldown, which expires without user action."""
+    return blocker.kind == SETTING_KIND and blocker.name in {
+        WORKLOAD_COOLDOWN,
+        INSTANCE_TYPE_COOLDOWN,
+    }
 
 
-def _rank(one: Blocker) -> tuple[object, ...]:
-    saving = one.saving_per_hour or 0.0
-    group = (saving <= 0, lapses(one), not one.is_simulated)
-    return (*group, -saving, -len(one.nodes), one.kind, one.name)
+def _sort_key(blocker: PlanBlocker) -> tuple[object, ...]:
+    saving = blocker.saving_per_hour or 0.0
+    group = (saving <= 0, is_cooldown(blocker), not blocker.is_simulated)
+    return (*group, -saving, -len(blocker.nodes), blocker.kind, blocker.name)
 
 
-def _lifted(original: Projection, lifts: list[_Lift]) -> Projection:
-    world = Projection(original, original.moment)
-    for lift in lifts:
-        lift(world)
-    return world
+def _apply_edits(original: Projection, edits: list[_Edit]) -> Projection:
+    projection = Projection(original, original.moment)
+    for edit in edits:
+        edit(projection)
+    return projection
 
 
-def _replanned(first: Projection, ended: Sequence, lifts: list[_Lift]) -> float | None:
-    """USD per hour by which a new plan ends lower; None if not asked for, or one is cut short."""
-    if not (ended.scope.prices_all and ended.is_complete):
+def _get_replanned_saving(
+    initial: Projection, planner: Planner, edits: list[_Edit]
+) -> float | None:
+    """Return the extra USD/h that a full replan saves, or None if disabled or incomplete."""
+    if not (planner.scope.price_all_blockers and planner.is_complete):
         return None
-    again = Sequence(_lifted(first, lifts), ended.scope)
-    again.world.mark(BY_TIME)
-    list(again)
+    replanner = Planner(_apply_edits(initial, edits), planner.scope)
+    replanner.projection.update_conditions(TIME_BASED_CONDITIONS)
+    list(replanner)
     old, new = (
-        sum(one.price_of(node) or 0.0 for node in one.sorted(kinds.NODES))
-        for one in (ended.world, again.world)
+        sum(projection.get_price(node) or 0.0 for node in projection.sorted(kinds.NODES))
+        for projection in (planner.projection, replanner.projection)
     )
-    return old - new if again.is_complete else None
+    return old - new if replanner.is_complete else None
 
 
-def _gathered(
-    world: Projection, verdicts: tuple[Verdict, ...]
-) -> tuple[dict[_Cause, dict[str, None]], dict[_Cause, list[_Lift]]]:
-    """For each cause, the nodes that it keeps and the edits that lift it."""
-    said: dict[str, list[Verdict]] = {}
-    for one in verdicts:
-        said.setdefault(one.subject.name, []).append(one)
-    kept: dict[_Cause, dict[str, None]] = {}
-    lifts: dict[_Cause, list[_Lift]] = {}
-    patience = pods.patience_of(world)
-    for node in world.sorted(kinds.NODES):
-        machine, provisioner = world.machine_of(node), world.provisioner(node.provisioner_name)
-        if machine is None or provisioner is None or node.name not in said:
+def _collect_causes(
+    projection: Projection, verdicts: tuple[Verdict, ...]
+) -> tuple[dict[_Cause, dict[str, None]], dict[_Cause, list[_Edit]]]:
+    """Return, per cause, the nodes that it blocks and the edits that remove it."""
+    verdicts_by_node: dict[str, list[Verdict]] = {}
+    for verdict in verdicts:
+        verdicts_by_node.setdefault(verdict.subject.name, []).append(verdict)
+    blocked: dict[_Cause, dict[str, None]] = {}
+    edits: dict[_Cause, list[_Edit]] = {}
+    timeouts = pods.get_stuck_timeouts(projection)
+    for node in projection.sorted(kinds.NODES):
+        machine, provisioner = (
+            projection.machine_for_node(node),
+            projection.provisioner(node.provisioner_name),
+        )
+        if machine is None or provisioner is None or node.name not in verdicts_by_node:
             continue
-        blocking = pods.blocking(world.pods_on(node.name), world.moment, patience)
+        blocking = pods.filter_blocking(projection.pods_on(node.name), projection.moment, timeouts)
         candidate = Candidate(node, machine, provisioner, blocking)
-        reasons = {one.reason for one in said[node.name]}
-        for cause, lift in (
-            *_of_pods(world, candidate),
-            *_of_annotations(world, candidate),
-            *_of_bounds(world, said[node.name]),
-            *_of_settings(provisioner, said[node.name]),
+        reasons = {verdict.reason for verdict in verdicts_by_node[node.name]}
+        for cause, edit in (
+            *_pod_causes(projection, candidate),
+            *_annotation_causes(projection, candidate),
+            *_pool_limit_causes(projection, verdicts_by_node[node.name]),
+            *_setting_causes(provisioner, verdicts_by_node[node.name]),
         ):
             if cause.reason in reasons:
-                kept.setdefault(cause, {})[node.name] = None
-                lifts.setdefault(cause, []).append(lift)
-    return kept, lifts
+                blocked.setdefault(cause, {})[node.name] = None
+                edits.setdefault(cause, []).append(edit)
+    return blocked, edits
 
 
-def _of_pods(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:
-    over = partial(drain.budgets_over, world)
-    stalling = stalls.stalling(candidate.pods, over)
-    narrow = stalls.too_narrow(filter(pods.may_return, candidate.pods), over)
+def _pod_causes(projection: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Edit]]:
+    get_pdbs = partial(drain.get_pdbs, projection)
+    deadlocked = stalls.find_deadlocked_pdbs(candidate.pods, get_pdbs)
+    too_strict = stalls.find_too_strict_pdbs(
+        filter(pods.tolerates_cordon, candidate.pods), get_pdbs
+    )
     for pod in candidate.pods:
-        for number, budget in enumerate(drain.budgets_over(world, pod)):
-            if number:
-                why = (Reason.TWO_BUDGETS, "let no other budget select the same pods")
-            elif drain.is_exhausted(budget, pod) or budget in stalling:
-                why = (
-                    Reason.BUDGET,
+        for index, pdb in enumerate(drain.get_pdbs(projection, pod)):
+            if index:
+                details = (Reason.MULTIPLE_PDBS, "let no other budget select the same pods")
+            elif drain.is_pdb_exhausted(pdb, pod) or pdb in deadlocked:
+                details = (
+                    Reason.PDB_BLOCKED,
                     "let it allow one eviction: loosen it, or add a ready replica",
                 )
-            elif budget.key in narrow:
-                why = (Reason.BUDGET, "widen it, or stop its pods from tolerating the cordon")
+            elif pdb.key in too_strict:
+                details = (
+                    Reason.PDB_BLOCKED,
+                    "widen it, or stop its pods from tolerating the cordon",
+                )
             else:
                 continue
-            yield _Cause(kinds.BUDGETS.kind, "/".join(budget.key), *why), _dropping(budget)
-    for one in protection.of_pods(world, candidate, candidate.pods, world.moment):
-        remedy = f"remove the pod annotation {one.annotation}"
-        cause = _Cause(*pods.workload_of(world, one.pod), Reason.DO_NOT_EVICT, remedy)
-        yield cause, _removing(one.pod, *protection.POD_ANNOTATIONS)
+            yield _Cause(kinds.PDBS.kind, "/".join(pdb.key), *details), _delete_object(pdb)
+    for protected in protection.find_protected_pods(
+        projection, candidate, candidate.pods, projection.moment
+    ):
+        remedy = f"remove the pod annotation {protected.annotation}"
+        cause = _Cause(*pods.get_workload(projection, protected.pod), Reason.DO_NOT_EVICT, remedy)
+        yield cause, _remove_annotations(protected.pod, *protection.POD_ANNOTATIONS)
 
 
-def _of_annotations(world: Projection, candidate: Candidate) -> Iterator[tuple[_Cause, _Lift]]:
-    node, provisioner, moment = candidate.node, candidate.provisioner, world.moment
+def _annotation_causes(
+    projection: Projection, candidate: Candidate
+) -> Iterator[tuple[_Cause, _Edit]]:
+    node, provisioner, moment = candidate.node, candidate.provisioner, projection.moment
     for obj, reason, key, is_set in (
-        (node, Reason.DO_NOT_DISRUPT, protection.of_node(node, candidate.machine), True),
+        (
+            node,
+            Reason.DO_NOT_DISRUPT,
+            protection.get_node_protection(node, candidate.machine),
+            True,
+        ),
         (node, Reason.DO_NOT_CONSOLIDATE, names.DO_NOT_CONSOLIDATE, True),
-        (node, Reason.PAUSED, names.PAUSED, pause.of_node(node, moment)),
-        (provisioner, Reason.PAUSED, names.PAUSED, pause.of_provisioner(provisioner, moment)),
-        (provisioner, Reason.OBSERVED, names.OBSERVE, observing.is_marked(provisioner)),
+        (node, Reason.PAUSED, names.PAUSED, pause.get_node_pause(node, moment)),
+        (
+            provisioner,
+            Reason.PAUSED,
+            names.PAUSED,
+            pause.get_provisioner_pause(provisioner, moment),
+        ),
+        (
+            provisioner,
+            Reason.OBSERVED,
+            names.OBSERVE,
+            observing.has_observe_annotation(provisioner),
+        ),
     ):
         if is_set:
-            kind = kinds.NODES.kind if obj is node else _kind(provisioner)
+            kind = kinds.NODES.kind if obj is node else _get_kind(provisioner)
             yield (
                 _Cause(kind, obj.name, reason, f"remove its annotation {key}"),
-                _removing(obj, key),
+                _remove_annotations(obj, key),
             )
     for reason, key, remedy in (
-        (Reason.BUDGET_SPENT, names.BUDGETS, "raise its budgets, or wait for their schedule"),
+        (Reason.BUDGET_EXHAUSTED, names.BUDGETS, "raise its budgets, or wait for their schedule"),
         (Reason.TTL_RUNNING, names.CONSOLIDATE_AFTER, "shorten consolidateAfter, or wait"),
     ):
         if key in provisioner.metadata.annotations:
-            cause = _Cause(_kind(provisioner), provisioner.name, reason, remedy)
+            cause = _Cause(_get_kind(provisioner), provisioner.name, reason, remedy)
             if reason is Reason.TTL_RUNNING and provisioner.ttl_after_empty_s:
-                yield cause, _without_empty_ttl(provisioner)  # which is what WhenEmpty becomes
+                yield cause, _clear_empty_ttl(provisioner)  # WhenEmpty is converted to this TTL
             else:
-                yield cause, _removing(provisioner, key)
+                yield cause, _remove_annotations(provisioner, key)
 
 
-def _of_bounds(world: Projection, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
-    """The pool that a refusal names may be the replacement's, not the node's."""
-    for evidence in (one.evidence for one in said if one.reason is Reason.POOL_BOUND):
-        if pool := world.provisioner(str(evidence["pool"])):
+def _pool_limit_causes(
+    projection: Projection, verdicts: list[Verdict]
+) -> Iterator[tuple[_Cause, _Edit]]:
+    """The pool in a verdict may be the replacement's rather than the node's."""
+    for evidence in (
+        verdict.evidence for verdict in verdicts if verdict.reason is Reason.POOL_LIMIT
+    ):
+        if pool := projection.provisioner(str(evidence["pool"])):
             key = str(evidence["bound"])
-            cause = _Cause(_kind(pool), pool.name, Reason.POOL_BOUND, f"relax its {BOUNDS[key]}")
-            yield cause, _removing(pool, key)
+            cause = _Cause(
+                _get_kind(pool), pool.name, Reason.POOL_LIMIT, f"relax its {POOL_LIMIT_NAMES[key]}"
+            )
+            yield cause, _remove_annotations(pool, key)
 
 
-def _of_settings(provisioner: Provisioner, said: list[Verdict]) -> Iterator[tuple[_Cause, _Lift]]:
+def _setting_causes(
+    provisioner: Provisioner, verdicts: list[Verdict]
+) -> Iterator[tuple[_Cause, _Edit]]:
     if not provisioner.is_consolidation_enabled:
         spec = replace(
             provisioner.spec,
             consolidation=Consolidation(enabled=True),
             ttl_seconds_after_empty=None,
         )
-        remedy = _how_to_consolidate(provisioner)
-        cause = _Cause(_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
-        yield cause, lambda world: world.put(replace(provisioner, spec=spec))
-    for one in said:
-        if key := next((key for key in LIFTED_SETTINGS if key in one.message), ""):
-            value, remedy = LIFTED_SETTINGS[key]
-            yield _Cause(SETTING, key, one.reason, remedy), _setting(key, value)
+        remedy = _describe_consolidation_remedy(provisioner)
+        cause = _Cause(_get_kind(provisioner), provisioner.name, Reason.NOT_CONFIGURED, remedy)
+        yield cause, lambda projection: projection.put(replace(provisioner, spec=spec))
+    for verdict in verdicts:
+        if key := next((key for key in BLOCKING_SETTINGS if key in verdict.message), ""):
+            value, remedy = BLOCKING_SETTINGS[key]
+            yield _Cause(SETTING_KIND, key, verdict.reason, remedy), _override_setting(key, value)
 
 
-def _how_to_consolidate(provisioner: Provisioner) -> str:
+def _describe_consolidation_remedy(provisioner: Provisioner) -> str:
     if provisioner.converted_from:
         return (
             "use consolidationPolicy WhenEmptyOrUnderutilized, and a duration as consolidateAfter"
@@ -259,31 +312,31 @@ def _how_to_consolidate(provisioner: Provisioner) -> str:
     return f"set spec.consolidation.enabled to true{also}"
 
 
-def _kind(provisioner: Provisioner) -> str:
+def _get_kind(provisioner: Provisioner) -> str:
     return provisioner.converted_from or kinds.PROVISIONERS.kind
 
 
-def _without_empty_ttl(provisioner: Provisioner) -> _Lift:
+def _clear_empty_ttl(provisioner: Provisioner) -> _Edit:
     spec = replace(provisioner.spec, ttl_seconds_after_empty=0)
-    return lambda world: world.put(replace(provisioner, spec=spec))
+    return lambda projection: projection.put(replace(provisioner, spec=spec))
 
 
-def _dropping(obj: Object) -> _Lift:
-    return lambda world: world.drop(obj)
+def _delete_object(obj: Object) -> _Edit:
+    return lambda projection: projection.drop(obj)
 
 
-def _removing(obj: Object, *annotations: str) -> _Lift:
-    def lift(world: Projection) -> None:
-        # Before the first command the object may be elsewhere, or not exist yet.
-        if there := world.all(kinds.KINDS[kinds.KIND_OF[type(obj)]]).get(obj.key):
-            world.annotate(there, dict.fromkeys(annotations))
+def _remove_annotations(obj: Object, *annotations: str) -> _Edit:
+    def edit(projection: Projection) -> None:
+        # Before the first command, the object may differ or not exist yet.
+        if current := projection.all(kinds.KINDS[kinds.KIND_BY_TYPE[type(obj)]]).get(obj.key):
+            projection.annotate(current, dict.fromkeys(annotations))
 
-    return lift
+    return edit
 
 
-def _setting(key: str, value: object) -> _Lift:
-    def lift(world: Projection) -> None:
-        changed = {one.attribute: value for one in SETTINGS if one.key == key}
-        world.settings = replace(world.settings, **changed)
+def _override_setting(key: str, value: object) -> _Edit:
+    def edit(projection: Projection) -> None:
+        changed = {setting.attribute: value for setting in SETTINGS if setting.key == key}
+        projection.settings = replace(projection.settings, **changed)
 
-    return lift
+    return edit

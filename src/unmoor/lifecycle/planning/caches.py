@@ -1,23 +1,28 @@
-"""What the methods, provisioning and the scheduler of one plan share, so that a pod is read once.
+"""An in-memory copy of the cluster on which a plan's commands are applied.
 
-Must not: change any answer, or outlive the plan: it keeps every pod that it has seen.
+Nodes are removed, replacements launch as the offering that the cloud would pick, pods move as
+planned, the history grows and time passes. Machines get the conditions that a running controller
+would write. The source view is never modified.
 """
 
 from __future__ import annotations
 
-from unmoor.engine.scenery import Scenery
-from unmoor.engine.scheduler.floor import Usage
+from unmoor.engine.scenery import ClusterStateBuilder
+from unmoor.engine.scheduler.floor import SchedulerPodCache
 from unmoor.engine.solving import Solver
 from unmoor.lifecycle import provisioning
-from unmoor.policy.simulation import Simulator
+from unmoor.policy.simulation import SimulationCache
 
 
-class Caches:
-    """For sequences on similar worlds, one at a time. Dropping it costs time only."""
+class PlanCaches:
+    """Caches shared by disruption, provisioning and scheduling, by one planner at a time.
+
+    They affect only speed. They retain every pod seen, so they must not outlive the plan.
+    """
 
     def __init__(self) -> None:
         """Start empty."""
-        scenery = Scenery()
-        self.usage = Usage()
-        self.simulator = Simulator(scenery, self.usage)
-        self.provisioning = provisioning.Memory(scenery=scenery, solver=Solver(self.usage))
+        builder = ClusterStateBuilder()
+        self.usage = SchedulerPodCache()
+        self.simulator = SimulationCache(builder, self.usage)
+        self.provisioning = provisioning.Memory(state_builder=builder, solver=Solver(self.usage))

@@ -1,10 +1,11 @@
-"""Where will kube-scheduler put the pods that a command evicts? (ADR 0021)
+"""Predicts where kube-scheduler places the pods that a command evicts.
 
-A command's own placements prove that there is room: they pack. The scheduler spreads, and that
-decides which nodes can go next. So the pods are placed again by its default scores, in the order of
-their eviction, with the steering taints that the controller would set.
+A command's placements come from bin packing and only prove that the pods fit. The scheduler spreads
+pods, which determines the nodes that can be removed next. So the pods are placed again with default
+scoring, in eviction order, with the soft taints that the controller would set.
 
-Must not: change which nodes go or which machines come, or leave a placed pod without a node.
+The prediction never changes a command's nodes or replacements, and never leaves a placed pod
+without a node.
 """
 
 from __future__ import annotations
@@ -12,113 +13,148 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.daemons import Daemons
-from unmoor.engine.places import Sources, made_of
+from unmoor.engine.daemons import DaemonSetTracker
+from unmoor.engine.places import NodeSources, build_state_node
 from unmoor.engine.plan import NewMachine
-from unmoor.engine.scene import Place
-from unmoor.engine.scheduler.floor import Usage
+from unmoor.engine.scene import StateNode
+from unmoor.engine.scheduler.floor import SchedulerPodCache
 from unmoor.lifecycle import commitment
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import kinds, names, resources, taint
 from unmoor.model.base import Key, with_meta
-from unmoor.model.disruption import Disruption, Precedence
+from unmoor.model.disruption import Disruption, EvictionPriority
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.policy import methods, precedence, steering
-from unmoor.policy.binding import Binding
+from unmoor.policy.binding import PodBinder
 from unmoor.policy.command import Command
-from unmoor.policy.look import Look
-from unmoor.policy.rehearsal import Coming, Played, Rehearsal
-from unmoor.policy.simulation import Simulation
+from unmoor.policy.look import DisruptionContext
+from unmoor.policy.rehearsal import DrainSimulation, PlannedNodes, SimulationResult
+from unmoor.policy.simulation import SchedulingSimulation
 
 
-class Destinations:
-    """Predicts for the commands of one sequence, in their order."""
+class PlacementPredictor:
+    """Predicts placements for the commands of one plan, in order."""
 
-    def __init__(self, world: Projection, usage: Usage, *, is_on: bool = True) -> None:
-        """``world`` is only read. Unless it ``is_on``, every command stays as it is."""
-        self._world, self._is_on = world, is_on
+    def __init__(
+        self, projection: Projection, usage: SchedulerPodCache, *, is_enabled: bool = True
+    ) -> None:
+        """``projection`` is only read. Unless ``is_enabled``, commands are left unchanged."""
+        self._projection, self._is_enabled = projection, is_enabled
         self._usage = usage
-        self._tainted = {node.name for node in steering.marked(world)}
-        self.stranded: frozenset[Key] = frozenset()
-        """The pods of the last command that may find no node by the scores."""
-        self.first: tuple[Precedence, ...] = ()
-        """Whose pods the last command evicts before the others."""
+        self._tainted = {node.name for node in steering.list_tainted_nodes(projection)}
+        self.unschedulable: frozenset[Key] = frozenset()
+        """Pods of the last command that default scoring may leave Pending."""
+        self.evict_first: tuple[EvictionPriority, ...] = ()
+        """Owners whose pods the last command evicts first."""
 
-    def predicted(self, command: Command, look: Look) -> Command:
-        """Return the command with its pods where the scheduler would put them.
+    def predict(self, command: Command, ctx: DisruptionContext) -> Command:
+        """Return the command with its pods placed as the scheduler would place them.
 
-        ``look``: the one that proposed it. The command is returned as it is in a cluster of more
-        than ``precedence.NODES_MAX`` nodes, and when one of its pods finds no node in any attempt.
+        ``ctx`` is the context that proposed it. The command is unchanged in a cluster with more
+        than ``MAX_ORDER_SEARCH_NODES`` nodes, or if a pod is unschedulable in every attempt.
         """
-        self.stranded, self.first = frozenset(), ()
-        if not self._is_on or len(self._world.all(kinds.NODES)) > precedence.NODES_MAX:
+        self.unschedulable, self.evict_first = frozenset(), ()
+        if (
+            not self._is_enabled
+            or len(self._projection.all(kinds.NODES)) > precedence.MAX_ORDER_SEARCH_NODES
+        ):
             return command
-        world = Projection(self._world, self._world.moment)
-        self._steer(world, command)
-        if not command.plan.placements or (simulation := look.simulation) is None:
+        projection = Projection(self._projection, self._projection.moment)
+        self._apply_soft_taints(projection, command)
+        if not command.plan.placements or (simulation := ctx.simulation) is None:
             return command
-        come = world.carry_out(command, 0) if command.replacements else {}
+        launched = projection.execute(command, 0) if command.replacements else {}
         variants = {
-            come[one.name].name: _variants(world, simulation, one, come[one.name])
-            for one in command.replacements
+            launched[machine.name].name: _build_variants(
+                projection, simulation, machine, launched[machine.name]
+            )
+            for machine in command.replacements
         }
-        going = [one.name for one in command.nodes]
-        rows, coming = methods.rows({command.method}), Coming(world.launched, variants)
-        is_by_size = any(row.is_for_price for row in rows)
-        rehearsal = Rehearsal(
-            look, going, self._tainted, self._usage, coming, is_by_size=is_by_size
+        node_names = [ref.name for ref in command.nodes]
+        method_specs, additions = (
+            methods.select_methods({command.method}),
+            PlannedNodes(projection.launched, variants),
         )
-        search = precedence.Search.IF_AT_RISK if rows else precedence.Search.NEVER
-        order = precedence.best_order(rehearsal, command.plan.placements, search)
-        self.stranded, self.first = frozenset(pod.key for pod in order.stranded), order.first
-        if (binding := _complete(rehearsal, order.played)) is None:
+        largest_first = any(method_spec.is_cost_driven for method_spec in method_specs)
+        drain_sim = DrainSimulation(
+            ctx, node_names, self._tainted, self._usage, additions, largest_first=largest_first
+        )
+        search = (
+            precedence.OrderSearchMode.IF_AT_RISK
+            if method_specs
+            else precedence.OrderSearchMode.NEVER
+        )
+        order = precedence.find_best_order(drain_sim, command.plan.placements, search)
+        self.unschedulable, self.evict_first = (
+            frozenset(pod.key for pod in order.unschedulable),
+            order.evict_first,
+        )
+        if (binder := _place_all(drain_sim, order.result)) is None:
             return command
-        machines = {node.name: name for name, node in come.items()}
-        placements = {pod: machines.get(to, to) for pod, to in binding.placements.items()}
-        plan = replace(command.plan, placements=placements, given_up=binding.given_up)
+        machines = {node.name: name for name, node in launched.items()}
+        placements = {pod: machines.get(to, to) for pod, to in binder.placements.items()}
+        plan = replace(command.plan, placements=placements, relaxed=binder.relaxed)
         return replace(command, plan=plan)
 
-    def _steer(self, world: Projection, command: Command) -> None:
-        """Find the nodes that are tainted during this command; those of the last are preferred."""
-        if not (world.settings.steering and methods.rows({command.method})):
+    def _apply_soft_taints(self, projection: Projection, command: Command) -> None:
+        """Compute the soft-tainted nodes for this command, preferring those already tainted."""
+        if not (projection.settings.steering and methods.select_methods({command.method})):
             return
-        for node in world.sorted(kinds.NODES):
-            if node.is_going_soon != (node.name in self._tainted):
-                others = tuple(one for one in node.spec.taints if not taint.is_going_soon(one))
-                taints = others if node.is_going_soon else (*others, taint.GOING_SOON)
-                world.put(replace(node, spec=replace(node.spec, taints=taints)))
-        written = msgspec.convert(commitment.commit(world, command, world.moment).body, Disruption)
-        self._tainted = {node.name for node in steering.soon(world, written, world.moment)}
+        for node in projection.sorted(kinds.NODES):
+            if node.has_soft_taint != (node.name in self._tainted):
+                others = tuple(
+                    existing for existing in node.spec.taints if not taint.is_soft_taint(existing)
+                )
+                taints = others if node.has_soft_taint else (*others, taint.SOFT_TAINT)
+                projection.put(replace(node, spec=replace(node.spec, taints=taints)))
+        disruption = msgspec.convert(
+            commitment.commit(projection, command, projection.moment).body, Disruption
+        )
+        self._tainted = {
+            node.name
+            for node in steering.select_nodes_to_taint(projection, disruption, projection.moment)
+        }
 
 
-def _complete(rehearsal: Rehearsal, played: Played) -> Binding | None:
-    """A node for every pod, if need be in an order that no drain has; None when none is found.
+def _place_all(drain_sim: DrainSimulation, result: SimulationResult) -> PodBinder | None:
+    """Place every pod, in any order if necessary. Return None if that fails.
 
-    Each move is legal without the drained nodes too, so that it can be checked on its own.
+    Each move is also valid without the drained nodes, so it can be verified on its own.
     """
-    if not played.binding.is_legal_after:
-        played = rehearsal.play(played.waves, is_strict=True)
-    for _ in range(1, precedence.attempts_for(rehearsal.view, sum(map(len, played.waves)))):
-        if not played.left:
+    if not result.binder.is_valid_after_drain:
+        result = drain_sim.run(result.waves, is_strict=True)
+    for _ in range(1, precedence.get_max_attempts(drain_sim.view, sum(map(len, result.waves)))):
+        if not result.unschedulable:
             break
-        keys = {pod.key for pod in played.left}
-        others = ([pod for pod in wave if pod.key not in keys] for wave in played.waves)
-        played = rehearsal.play([played.left, *others], is_strict=True)
-    return None if played.left else played.binding
+        keys = {pod.key for pod in result.unschedulable}
+        others = ([pod for pod in batch if pod.key not in keys] for batch in result.waves)
+        result = drain_sim.run([result.unschedulable, *others], is_strict=True)
+    return None if result.unschedulable else result.binder
 
 
-def _variants(view: View, simulation: Simulation, new: NewMachine, node: Node) -> list[Place]:
-    """The empty replacement as each type that the cloud may pick; the expected one first."""
-    template = next(one for one in simulation.scene.templates if one.provisioner == new.provisioner)
-    types = {**simulation.types_for(new.provisioner), **{one.name: one for one in template.types}}
-    expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], Daemons(view).all
+def _build_variants(
+    view: View, simulation: SchedulingSimulation, machine: NewMachine, node: Node
+) -> list[StateNode]:
+    """Return the empty replacement as each type the cloud may pick, the expected one first."""
+    template = next(
+        template
+        for template in simulation.state.templates
+        if template.provisioner == machine.provisioner
+    )
+    types = {
+        **simulation.get_instance_types(machine.provisioner),
+        **{instance_type.name: instance_type for instance_type in template.types},
+    }
+    expected, daemons = types[node.metadata.labels[names.INSTANCE_TYPE]], DaemonSetTracker(view).all
     common = {k: v for k, v in node.metadata.labels.items() if k not in expected.labels}
-    found = []
-    for name in dict.fromkeys((expected.name, *new.instance_types)):
+    variants = []
+    for name in dict.fromkeys((expected.name, *machine.instance_types)):
         labels = {**common, **types[name].labels, names.INSTANCE_TYPE: name}
         status = replace(node.status, allocatable=resources.render(types[name].allocatable))
         variant = with_meta(replace(node, status=status), labels=names.with_aliases(labels))
-        place = made_of(Sources(variant, None, ()), daemons).place
-        found.append(replace(place, volume_room=template.volume_limits.for_type(types[name])))
-    return found
+        state_node = build_state_node(NodeSources(variant, None, ()), daemons).state_node
+        variants.append(
+            replace(state_node, volume_limits=template.volume_limits.for_type(types[name]))
+        )
+    return variants

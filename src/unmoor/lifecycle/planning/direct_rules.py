@@ -1,9 +1,7 @@
-"""What does ``unmoor apply`` record on a Node without a controller, and when may it delete one?
+"""Rules for ``unmoor apply`` in direct mode, without a running controller.
 
-There is no Disruption then, so two annotations hold what a later run must know: whose cordon it
-is, and which pods must be ready again (docs/state.md).
-
-Must not: judge a command (``assumptions``).
+There is no Disruption in this mode. Two Node annotations record who owns the cordon and which
+workloads must recover, so that a later run can resume (docs/state.md).
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from contextlib import suppress
 
 import msgspec
 
-from unmoor.lifecycle.planning.assumptions import Refusal
+from unmoor.lifecycle.planning.assumptions import PreconditionError
 from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.disruption import MovedOwner
@@ -23,105 +21,116 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy import precedence, protection, settling
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 
-CLAIM = "apply"
+CORDON_OWNER = "apply"
 """The value of ``unmoor.dev/cordoned`` on a node that ``unmoor apply`` has cordoned."""
 
 
-def is_claimed(node: Node) -> bool:
+def is_cordoned_by_apply(node: Node) -> bool:
     """True when ``unmoor apply`` has cordoned the node and not deleted it."""
-    return node.metadata.annotations.get(names.CORDONED) == CLAIM and not node.is_deleting
+    return node.metadata.annotations.get(names.CORDONED) == CORDON_OWNER and not node.is_deleting
 
 
 def has_workload(pods: Sequence[Pod]) -> bool:
-    """True when one of these pods would be killed by the deletion of its Node."""
+    """Return whether deleting the Node would kill any of these pods."""
     return not all(pod.is_of_its_node or pod.is_terminal for pod in pods)
 
 
-def first_to_drain(look: Look, nodes: Sequence[Node]) -> Node:
-    """Return a node whose pods fit elsewhere while the others are cordoned and keep theirs.
+def select_first_node(ctx: DisruptionContext, nodes: Sequence[Node]) -> Node:
+    """Return a node whose pods fit elsewhere while the other nodes stay cordoned.
 
-    A command is proved for all its nodes gone, but here they go in turns, and a pod cannot follow
-    a peer that has not moved yet. A drain that has begun comes first. Raises Refusal for none.
+    A command is simulated with all its nodes removed, but direct mode drains them one at a time,
+    and a pod cannot follow an affinity peer that has not moved. A drain in progress comes first.
+    Raises PreconditionError if no node qualifies.
     """
-    ordered = sorted(nodes, key=lambda one: names.MOVED not in one.metadata.annotations)
-    if len(nodes) == 1 or not has_workload(look.view.pods_on(ordered[0].name)):
+    ordered = sorted(nodes, key=lambda node: names.MOVED not in node.metadata.annotations)
+    if len(nodes) == 1 or not has_workload(ctx.view.pods_on(ordered[0].name)):
         return ordered[0]
-    assert look.simulation is not None, "a survey knows the instance types"
-    simulation = look.simulation.with_cordoned({one.name for one in nodes})
+    assert ctx.simulation is not None, "a survey knows the instance types"
+    simulation = ctx.simulation.with_cordoned({node.name for node in nodes})
     for node in ordered:
-        outcome = simulation.without([node.name])
-        if outcome.is_possible and not outcome.machines:
+        outcome = simulation.simulate_removal([node.name])
+        if outcome.is_feasible and not outcome.machines:
             return node
-    raise Refusal(
+    raise PreconditionError(
         "its pods fit elsewhere only if its nodes are drained together, which takes a running "
         "unmoor; or plan fewer nodes with --node"
     )
 
 
-def check_order(look: Look, nodes: Sequence[Node]) -> None:
-    """Raise Refusal when the pods must be evicted in an order, which only the controller keeps."""
-    for one in precedence.of_command(look, [one.name for one in nodes], is_by_size=False)[:1]:
-        raise Refusal(
-            f"the pods of {one.kind} {one.namespace}/{one.name} must be evicted first, or others "
-            "could take their only room; that takes a running unmoor, or evict them and plan again"
+def check_eviction_order(ctx: DisruptionContext, nodes: Sequence[Node]) -> None:
+    """Raise PreconditionError if an eviction order is needed; only the controller keeps one."""
+    for owner in precedence.find_eviction_priorities(
+        ctx, [owner.name for owner in nodes], largest_first=False
+    )[:1]:
+        raise PreconditionError(
+            f"the pods of {owner.kind} {owner.namespace}/{owner.name} must be evicted first, or "
+            "others could take their only room; that takes a running unmoor, or evict them and "
+            "plan again"
         )
 
 
-def rival_of(view: View, node: Node) -> Node | None:
-    """Return another node that a run may be draining: a person's cordon bears no claim.
+def find_concurrent_drain(view: View, node: Node) -> Node | None:
+    """Return another node that a concurrent run may be draining, whoever cordoned it.
 
-    Ask after recording on ``node``. Of two runs, at least one then sees the other.
+    Call this after annotating ``node``, so that at least one of two runs sees the other.
     """
-    others = (one for one in view.sorted(NODES) if one.uid != node.uid and not one.is_deleting)
+    others = (
+        other for other in view.sorted(NODES) if other.uid != node.uid and not other.is_deleting
+    )
     return next(
-        (n for n in others if n.is_cordoned and names.MOVED in n.metadata.annotations), None
+        (
+            other
+            for other in others
+            if other.is_cordoned and names.MOVED in other.metadata.annotations
+        ),
+        None,
     )
 
 
-def moved_from(node: Node) -> tuple[MovedOwner, ...]:
-    """Return the owners that were recorded before its drain. Raises Refusal if unreadable."""
+def read_moved_owners(node: Node) -> tuple[MovedOwner, ...]:
+    """Return the owners recorded before the drain. Raises PreconditionError if malformed."""
     text = node.metadata.annotations.get(names.MOVED, "[]")
     try:
         return msgspec.json.decode(text, type=tuple[MovedOwner, ...])
     except (msgspec.DecodeError, RecursionError) as error:
-        said = f"node {node.name}: annotation {names.MOVED} is {text[:40]!r}: {error}"
-        raise Refusal(said, how_to_skip(node)) from None
+        message = f"node {node.name}: annotation {names.MOVED} is {text[:40]!r}: {error}"
+        raise PreconditionError(message, describe_skip_remedy(node)) from None
 
 
-def how_to_skip(node: Node) -> str:
-    """Say how a person ends the wait for the pods that were moved from this node."""
+def describe_skip_remedy(node: Node) -> str:
+    """Return the command that skips the wait for pods moved from this node."""
     return f"to go on without waiting: kubectl annotate node {node.name} {names.MOVED}-"
 
 
-def recording(node: Node, moved: Sequence[MovedOwner]) -> JSON:
-    """Return the merge patch that records exactly these owners; {} when they are recorded."""
+def build_moved_patch(node: Node, moved: Sequence[MovedOwner]) -> JSON:
+    """Return the merge patch that records exactly these owners, or {} if it is a no-op."""
     text = msgspec.json.encode(moved).decode() if moved else None
     if node.metadata.annotations.get(names.MOVED) == text:
         return {}
     return {"metadata": {"annotations": {names.MOVED: text}}}
 
 
-def cleanup(view: View, node: Node) -> JSON:
-    """Return the merge patch that removes the stale annotations of earlier runs; {} for none.
+def build_cleanup_patch(view: View, node: Node) -> JSON:
+    """Return the merge patch that removes stale annotations of earlier runs, or {}.
 
-    ``kubectl uncordon`` leaves the claim, which would make a person's next cordon look like ours.
+    ``kubectl uncordon`` leaves the annotation, so a later manual cordon would look like unmoor's.
     """
     if node.is_cordoned or node.is_deleting:
         return {}
-    stale = [names.CORDONED] if is_claimed(node) else []
-    with suppress(Refusal):  # it is reported when a command has this node
-        if (moved := moved_from(node)) and not settling.unsettled(view, moved):
+    stale = [names.CORDONED] if is_cordoned_by_apply(node) else []
+    with suppress(PreconditionError):  # reported when a command includes this node
+        if (moved := read_moved_owners(node)) and not settling.find_unrecovered(view, moved):
             stale.append(names.MOVED)
     return {"metadata": {"annotations": dict.fromkeys(stale)}} if stale else {}
 
 
-def why_kept(node: Node, machine: Machine, pods: Sequence[Pod] | None) -> str:
-    """Say why a drained node is not deleted, else "". ``pods``: on it; None when unreadable."""
+def check_deletion_blocked(node: Node, machine: Machine, pods: Sequence[Pod] | None) -> str:
+    """Return why a drained node must not be deleted, or "". ``pods`` is None if unreadable."""
     if not node.is_cordoned:
         return f"somebody has uncordoned node {node.name}"
-    if annotation := protection.of_node(node, machine):
+    if annotation := protection.get_node_protection(node, machine):
         return f"node {node.name} is now protected by {annotation}"
     if pods is None or has_workload(pods):
         return f"node {node.name} is not deleted: a pod came after the drain"

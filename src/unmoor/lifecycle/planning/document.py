@@ -1,11 +1,4 @@
-"""The plan as ``unmoor plan -o json`` prints it and ``unmoor apply`` reads it.
-
-The published schema is generated from these types. Within a version, fields are only added. Money
-is in USD, and null where a price is unknown; cpu is in millicores, memory in bytes; pods are
-written ``namespace/name`` and keep that name when they move.
-
-Must not: compute anything.
-"""
+"""The plan schema."""
 
 from __future__ import annotations
 
@@ -15,22 +8,22 @@ from typing import dataclass_transform
 
 import msgspec
 
-from unmoor.model.disruption import DisruptedNode, Precedence
+from unmoor.model.disruption import DisruptedNode, EvictionPriority
 from unmoor.model.requirement import NodeSelectorRequirement
 
 API_VERSION = "unmoor.dev/v1alpha1"
 
 
 @dataclass_transform(frozen_default=True)
-class Part(msgspec.Struct, frozen=True, rename="camel"):
-    """A part of a plan; every field is always written."""
+class ReportStruct(msgspec.Struct, frozen=True, rename="camel"):
+    """Base of all report structs. Every field is always encoded."""
 
 
-class Replacement(Part):
-    """A machine that is up before the nodes of its command go; numbered over the whole plan.
+class PlanReplacement(ReportStruct):
+    """A machine that is ready before its command's nodes are removed, numbered per plan.
 
-    The cloud may launch any of instanceTypes within requirements. The plan goes on with the first,
-    in zone and as capacityType, at pricePerHour.
+    The cloud may launch any of instanceTypes within requirements. The plan assumes the first, in
+    zone and as capacityType, at pricePerHour.
     """
 
     name: str
@@ -43,39 +36,39 @@ class Replacement(Part):
     requests: dict[str, str]
 
 
-class Move(Part):
-    """A pod, the node that it leaves, and the node or replacement that has room for it."""
+class PlanMove(ReportStruct):
+    """A pod, its current node, and the node or replacement that it moves to."""
 
     pod: str
     to: str
     source: str = msgspec.field(name="from")
 
 
-class Binding(Part):
-    """A pod that waits for a node, and the node that has room for it."""
+class PlanBinding(ReportStruct):
+    """A pending pod and the node that it fits on."""
 
     pod: str
     to: str
 
 
-class Arrival(Part):
-    """What happens without a command, once beforeCommand commands are done; always an estimate.
+class PlanScaleUp(ReportStruct):
+    """An estimated scale-up that happens after beforeCommand commands have finished.
 
-    Machines that were starting, or that provisioning orders for pending pods, are launched as
-    new-0, new-1 and so on. Nodes that were not initialized have started. Then pods are bound.
+    In-flight machines, and those provisioned for pending pods, are launched as new-0, new-1 and so
+    on. Uninitialized nodes are started. Then pods are bound.
     """
 
     before_command: int
-    launched: tuple[Replacement, ...]
+    launched: tuple[PlanReplacement, ...]
     started: tuple[str, ...]
-    bound: tuple[Binding, ...]
+    bound: tuple[PlanBinding, ...]
 
 
-class BudgetUse(Part):
+class BudgetUse(ReportStruct):
     """A PodDisruptionBudget (in pods) or a Provisioner's budget (in nodes) that a command uses.
 
-    So many as allowed may be down at once. If a PodDisruptionBudget allows fewer than are used,
-    the drain evicts them in turns.
+    Up to allowed may be disrupted at once. If a PodDisruptionBudget allows fewer than are used, the
+    drain evicts the pods in batches.
     """
 
     kind: str
@@ -85,20 +78,20 @@ class BudgetUse(Part):
 
 
 class RiskKind(StrEnum):
-    """What a person may want to look at before a command runs."""
+    """A risk to review before a command runs."""
 
     SINGLE_REPLICA = "single-replica"
-    NAKED_POD = "naked-pod"
+    BARE_POD = "naked-pod"
     LONG_GRACE = "long-grace"
     CUT_OFF = "cut-off"
     VOLUME_MOVES = "volume-moves"
-    PREFERENCE_GIVEN_UP = "preference-given-up"
+    PREFERENCE_RELAXED = "preference-given-up"
     MAY_RETURN = "may-return"
-    NO_PLACE = "no-place"
+    UNSCHEDULABLE = "no-place"
     MAY_STAY_PENDING = "may-stay-pending"
 
 
-class Risk(Part):
+class PlanRisk(ReportStruct):
     """One risk for one pod."""
 
     kind: RiskKind
@@ -106,41 +99,41 @@ class Risk(Part):
     message: str
 
 
-class Command(Part):
-    """Nodes that go together.
+class PlanCommand(ReportStruct):
+    """Nodes that are disrupted together.
 
-    The method is expiration, drift, emptiness or consolidation; termination for nodes that are
-    going already or that --delete names. Moves are in an order in which each is legal once all
+    The method is expiration, drift, emptiness or consolidation, or termination for nodes that are
+    already being deleted or are named by --delete. Moves are ordered so that each is valid once all
     nodes of the command are gone. A negative savingPerHour is a cost. Every command after the first
-    isEstimate: the cluster's scheduler places the pods. Times are rough, from the plan's moment.
-    Room is reserved for pods that wait for a node; the moves count on their being there.
-    The pods of the owners in evictFirst get their nodes before others are evicted.
+    has isEstimate set, because the cluster's scheduler places the pods. Times are approximate and
+    relative to the start of the plan. The moves assume that the pending pods in reserved are on
+    their nodes. Pods of the owners in evictFirst are rescheduled before other pods are evicted.
 
-    savingPerHour prices replacements at their cheapest offering; savingAtDearestPerHour in their
-    dearest zone, as the controller does when it decides and records a command.
+    savingPerHour prices replacements at their cheapest offering. savingAtDearestPerHour uses their
+    most expensive zone, as the controller does when it decides and records a command.
     """
 
     method: str
     reason: str
     nodes: tuple[str, ...]
     node_refs: tuple[DisruptedNode, ...]
-    replacements: tuple[Replacement, ...]
-    moves: tuple[Move, ...]
+    replacements: tuple[PlanReplacement, ...]
+    moves: tuple[PlanMove, ...]
     saving_per_hour: float | None
     saving_per_month: float | None
     disruption_cost: float
     budgets: tuple[BudgetUse, ...]
-    risks: tuple[Risk, ...]
+    risks: tuple[PlanRisk, ...]
     is_estimate: bool
     start_seconds: int
     duration_seconds: int
     saving_at_dearest_per_hour: float | None = None
-    reserved: tuple[Binding, ...] = ()
-    evict_first: tuple[Precedence, ...] = ()
+    reserved: tuple[PlanBinding, ...] = ()
+    evict_first: tuple[EvictionPriority, ...] = ()
 
 
-class Totals(Part):
-    """The cluster as a whole. Prices leave out the unpricedNodes."""
+class PlanTotals(ReportStruct):
+    """Totals for the cluster. Prices exclude the unpricedNodes."""
 
     nodes: int
     unpriced_nodes: int
@@ -148,33 +141,33 @@ class Totals(Part):
     price_per_month: float | None
 
 
-class Baseline(Part):
-    """How the plan ends without --set, --delete and --image, and with all other options.
+class PlanBaseline(ReportStruct):
+    """The result of the same plan without --set, --delete and --image.
 
-    With them, morePodsWithoutNode more pods are left without a node, or fewer. It isFinal unless
-    either plan could go on after a longer --wait.
+    morePodsWithoutNode is how many more pods those options leave without a node; it may be
+    negative. isFinal is false if either plan could continue with a longer --wait.
     """
 
-    after: Totals
+    after: PlanTotals
     more_pods_without_node: int
     is_final: bool
 
 
-class Bound(Part):
-    """No consolidation ends below this price. It is found by linear-program, or by resources."""
+class PlanLowerBound(ReportStruct):
+    """Consolidation cannot end below this price. Computed by linear-program or resources."""
 
     price_per_hour: float
     how: str
     note: str
 
 
-class Blocker(Part):
-    """Something that a person can lift, the nodes that it keeps, and what lifting it would save.
+class PlanBlocker(ReportStruct):
+    """A cause that blocks nodes, and the saving from removing only this cause.
 
-    The saving is on top of the plan's, for lifting this blocker alone. Unless it isSimulated, it is
-    an upper limit: the price of the nodes that nothing else keeps. If it isReplanned, it is the
-    difference to a whole plan without the blocker, and may be negative. Otherwise it is an
-    estimate, for lifting the blocker after the last command, once moved workloads may move again.
+    The saving is in addition to the plan's. Without isSimulated it is an upper bound: the price of
+    the nodes that nothing else blocks. With isReplanned it is the difference to a full plan without
+    the blocker, and may be negative. Otherwise it is an estimate for removing the blocker after the
+    last command, once workload cooldowns have expired.
     """
 
     kind: str
@@ -188,8 +181,8 @@ class Blocker(Part):
     is_replanned: bool = False
 
 
-class Pod(Part):
-    """A pod and its requests. One that isFixed (DaemonSet, static) goes with its node."""
+class PlanPod(ReportStruct):
+    """A pod and its requests. A pod with isFixed (DaemonSet, static) is not moved."""
 
     name: str
     cpu: int
@@ -197,19 +190,20 @@ class Pod(Part):
     is_fixed: bool
 
 
-class Stay(Part):
-    """Why a method leaves a node alone when the plan ends."""
+class PlanSkipReason(ReportStruct):
+    """Why a method does not disrupt a node at the end of the plan."""
 
     method: str
     reason: str
     message: str
 
 
-class Node(Part):
-    """A node with its allocatable cpu and memory, and its pods before any move.
+class PlanNode(ReportStruct):
+    """A node with its allocatable CPU and memory, and its pods before any move.
 
-    The commands that launch and remove it are addedBy and removedBy, counted from 0. A node that
-    comes without a command arrivesBefore one. Pending pods are listed where they will be bound.
+    addedBy and removedBy are the indexes of the commands that launch and remove it. For a node from
+    a scale-up, arrivesBefore is the index of the next command. Pending pods are listed on the node
+    that they will be bound to.
     """
 
     name: str
@@ -220,19 +214,19 @@ class Node(Part):
     price_per_hour: float | None
     cpu: int
     memory: int
-    pods: tuple[Pod, ...]
+    pods: tuple[PlanPod, ...]
     added_by: int | None = None
     removed_by: int | None = None
-    stays: tuple[Stay, ...] = ()
+    stays: tuple[PlanSkipReason, ...] = ()
     arrives_before: int | None = None
 
     @property
     def is_new(self) -> bool:
-        """It is not there when the plan begins."""
+        """Whether the node is launched during the plan."""
         return self.added_by is not None or self.arrives_before is not None
 
 
-class LeftOut(Part):
+class PlanIgnoredInput(ReportStruct):
     """A part of the input that was not used."""
 
     file: str
@@ -241,36 +235,36 @@ class LeftOut(Part):
     problem: str
 
 
-class Plan(Part):
-    """What unmoor would do with a cluster as it is at one moment.
+class PlanDocument(ReportStruct):
+    """What unmoor would do with a cluster, starting from one point in time.
 
-    It isComplete when nothing more pays; end says why it ends. It isSafe unless something is
-    missing from the input that could forbid a command. With whatIf it is about another cluster than
-    the real one; it then has a baseline, unless either plan is cut short. The controller is what
-    runs the cluster now. With substitutePriceRegion, the prices are from that region although the
-    cluster is in another. The digest is a checksum of the other fields, by which unmoor apply
-    refuses an edited plan.
+    isComplete means that no further savings are possible; end gives the reason why the plan ends.
+    isSafe is false if the input lacks something that could block a command. With whatIf, the plan
+    is for an edited cluster and has a baseline, unless either plan is cut short. controller names
+    what manages the cluster now. With substitutePriceRegion, prices are from that region instead of
+    the cluster's. digest is a checksum of the other fields, which lets unmoor apply reject an
+    edited plan.
     """
 
     at: datetime
-    commands: tuple[Command, ...]
-    before: Totals
-    after: Totals
-    bound: Bound | None
-    blockers: tuple[Blocker, ...]
-    nodes: tuple[Node, ...]
+    commands: tuple[PlanCommand, ...]
+    before: PlanTotals
+    after: PlanTotals
+    bound: PlanLowerBound | None
+    blockers: tuple[PlanBlocker, ...]
+    nodes: tuple[PlanNode, ...]
     is_complete: bool
     end: str
-    arrivals: tuple[Arrival, ...] = ()
+    arrivals: tuple[PlanScaleUp, ...] = ()
     what_if: tuple[str, ...] = ()
-    baseline: Baseline | msgspec.UnsetType = msgspec.UNSET
+    baseline: PlanBaseline | msgspec.UnsetType = msgspec.UNSET
     source: str = ""
     controller: str = "unmoor"
     prices: str = "unknown"
     substitute_price_region: str | msgspec.UnsetType = msgspec.UNSET
     is_safe: bool = True
     warnings: tuple[str, ...] = ()
-    left_out: tuple[LeftOut, ...] = ()
+    left_out: tuple[PlanIgnoredInput, ...] = ()
     api_version: str = API_VERSION
     kind: str = "Plan"
     digest: str = ""

@@ -1,7 +1,4 @@
-"""The whole plan: its commands, the cluster before and after, the bound, and what is in the way.
-
-Must not: know where the view came from.
-"""
+"""Builds a plan: its commands, the totals before and after, the lower bound and blockers."""
 
 from __future__ import annotations
 
@@ -12,12 +9,12 @@ from statistics import mean
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from unmoor.engine.sites import Tenants
-from unmoor.lifecycle.explaining.vocabulary import translated
+from unmoor.engine.sites import PodUsageCache
+from unmoor.lifecycle.explaining.vocabulary import translate_report
 from unmoor.lifecycle.planning import blockers, document
-from unmoor.lifecycle.planning.commands import MONEY_DIGITS, per_hour, per_month
+from unmoor.lifecycle.planning.commands import MONEY_DIGITS, round_hourly, to_monthly
 from unmoor.lifecycle.planning.projection import Projection
-from unmoor.lifecycle.planning.sequence import Scope, Sequence
+from unmoor.lifecycle.planning.sequence import Planner, PlanScope
 from unmoor.model import names, resources
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import NODES
@@ -26,166 +23,202 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.quantity import QuantityError
 from unmoor.model.snapshot import View
-from unmoor.model.wording import counted, named
+from unmoor.model.wording import format_names, pluralize
 from unmoor.policy import methods, provisionable
-from unmoor.policy.bound import bound_of
-from unmoor.policy.look import Look
+from unmoor.policy.bound import compute_lower_bound
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Reason
 
 
-def plan_of(
+def build_plan(
     view: View,
     moment: Moment,
-    scope: Scope = Scope(),
+    scope: PlanScope = PlanScope(),
     progress: Callable[[str], None] = lambda _: None,
     unedited: Projection | None = None,
-) -> document.Plan:
-    """Return what unmoor would do from ``moment`` on. ``progress`` is told a line at each stage.
+) -> document.PlanDocument:
+    """Return what unmoor would do from ``moment`` on, reporting each stage to ``progress``.
 
-    The view needs the cloud's answer on instance types, and is not changed. ``unedited``: for a
-    what-if, the cluster without it.
+    The view must contain the instance types, and is not modified. For a what-if, ``unedited`` is
+    the cluster without the edits.
     """
-    first = Projection(view, moment)
-    sequence = Sequence(Projection(first, moment), scope)
-    commands: list[document.Command] = []
+    initial = Projection(view, moment)
+    planner = Planner(Projection(initial, moment), scope)
+    commands: list[document.PlanCommand] = []
     progress("looking for the first command")
-    for one in sequence:
-        commands.append(one)
-        progress(f"command {len(commands)}: {one.method} of {counted(len(one.nodes), 'node')}")
+    for command in planner:
+        commands.append(command)
+        progress(
+            f"command {len(commands)}: {command.method} of {pluralize(len(command.nodes), 'node')}"
+        )
     baseline = None
-    if unedited is not None and sequence.is_complete:
+    if unedited is not None and planner.is_complete:
         progress("planning without the what-if")
-        baseline = _baseline(unedited, sequence, commands)
+        baseline = _build_baseline(unedited, planner, commands)
     progress("finding the lower bound")
-    before = _totals(first)
-    return document.Plan(
+    before = _build_totals(initial)
+    return document.PlanDocument(
         at=moment.wall,
-        commands=tuple(replace(one, reason=translated(first, one.reason)) for one in commands),
+        commands=tuple(
+            replace(command, reason=translate_report(initial, command.reason))
+            for command in commands
+        ),
         before=before,
-        after=_totals(sequence.world),
-        bound=_bound(first, commands) if before.price_per_hour else None,
-        blockers=blockers.ranked(first, sequence, progress),
-        nodes=tuple(_nodes(first, sequence, commands)),
-        is_complete=sequence.is_complete,
-        end=sequence.end + _rest_of_roll(sequence, commands),
-        arrivals=tuple(sequence.arrivals.seen),
+        after=_build_totals(planner.projection),
+        bound=_build_bound(initial, commands) if before.price_per_hour else None,
+        blockers=blockers.rank_blockers(initial, planner, progress),
+        nodes=tuple(_build_nodes(initial, planner, commands)),
+        is_complete=planner.is_complete,
+        end=planner.end_reason + _describe_remaining_rollout(planner, commands),
+        arrivals=tuple(planner.scale_up.arrivals),
         baseline=baseline or UNSET,
-        warnings=tuple(_warnings(first, commands)),
+        warnings=tuple(_build_warnings(initial, commands)),
     )
 
 
-def _baseline(
-    unedited: Projection, edited: Sequence, commands: list[document.Command]
-) -> document.Baseline | None:
-    plain = Sequence(unedited, replace(edited.scope, deleted=()))
-    more = _without_node(edited, commands) - _without_node(plain, list(plain))
-    if not plain.is_complete:
+def _build_baseline(
+    unedited: Projection, edited: Planner, commands: list[document.PlanCommand]
+) -> document.PlanBaseline | None:
+    baseline = Planner(unedited, replace(edited.scope, deleted=()))
+    extra_pods = _count_unscheduled_pods(edited, commands) - _count_unscheduled_pods(
+        baseline, list(baseline)
+    )
+    if not baseline.is_complete:
         return None
-    return document.Baseline(_totals(plain.world), more, plain.is_final and edited.is_final)
+    return document.PlanBaseline(
+        _build_totals(baseline.projection), extra_pods, baseline.is_final and edited.is_final
+    )
 
 
-def _without_node(ended: Sequence, commands: list[document.Command]) -> int:
-    """The pods that are still pending, and those that were evicted with nowhere to go."""
-    lost = sum(risk.kind is document.RiskKind.NO_PLACE for one in commands for risk in one.risks)
-    return lost + len(provisionable.find(ended.world, ended.world.moment).pending)
+def _count_unscheduled_pods(planner: Planner, commands: list[document.PlanCommand]) -> int:
+    """Count pods that are still pending or were evicted without a destination."""
+    lost = sum(
+        risk.kind is document.RiskKind.UNSCHEDULABLE
+        for command in commands
+        for risk in command.risks
+    )
+    return lost + len(
+        provisionable.get_pending_pods(planner.projection, planner.projection.moment).unschedulable
+    )
 
 
-def _totals(world: Projection) -> document.Totals:
-    prices = [world.price_of(node) for node in world.sorted(NODES)]
-    known = sum(filter(None, prices)) if any(prices) or not prices else None
-    return document.Totals(len(prices), prices.count(None), per_hour(known), per_month(known))
+def _build_totals(projection: Projection) -> document.PlanTotals:
+    prices = [projection.get_price(node) for node in projection.sorted(NODES)]
+    known_price = sum(filter(None, prices)) if any(prices) or not prices else None
+    return document.PlanTotals(
+        len(prices), prices.count(None), round_hourly(known_price), to_monthly(known_price)
+    )
 
 
-def _is_for_price(command: document.Command) -> bool:
-    return any(row.is_for_price for row in methods.rows({command.method}))
+def _is_cost_driven(command: document.PlanCommand) -> bool:
+    return any(
+        method_spec.is_cost_driven for method_spec in methods.select_methods({command.method})
+    )
 
 
-def _bound(world: Projection, commands: list[document.Command]) -> document.Bound | None:
-    found = bound_of(Look(world, world.moment))
-    if found is None:
+def _build_bound(
+    projection: Projection, commands: list[document.PlanCommand]
+) -> document.PlanLowerBound | None:
+    bound = compute_lower_bound(DisruptionContext(projection, projection.moment))
+    if bound is None:
         return None
-    notes = [found.why] if found.why else []
-    if not all(map(_is_for_price, commands)):
+    notes = [bound.fallback_reason] if bound.fallback_reason else []
+    if not all(map(_is_cost_driven, commands)):
         notes.append("it bounds consolidation alone: other methods may end below it")
-    return document.Bound(round(found.usd_per_h, MONEY_DIGITS), str(found.how), "; ".join(notes))
+    return document.PlanLowerBound(
+        round(bound.usd_per_h, MONEY_DIGITS), str(bound.method), "; ".join(notes)
+    )
 
 
-def _rest_of_roll(sequence: Sequence, commands: list[document.Command]) -> str:
-    """A roll that the plan cuts short goes on node by node, so its length can be told."""
-    if sequence.is_complete or not commands or _is_for_price(commands[-1]):
+def _describe_remaining_rollout(planner: Planner, commands: list[document.PlanCommand]) -> str:
+    """Estimate how long a rolling replacement continues after the plan is cut short."""
+    if planner.is_complete or not commands or _is_cost_driven(commands[-1]):
         return ""
     method = commands[-1].method
-    left = sum(one.method == method and not one.is_refusal for one in sequence.verdicts)
-    each_s = mean(one.duration_seconds for one in commands if one.method == method)
-    words = f"{method} wants {counted(left, 'more node')}"
-    minutes = ceil(left * each_s / 60)
-    return f" ({words}, roughly {format_duration(minutes * 60)})" if left else ""
+    remaining = sum(
+        verdict.method == method and not verdict.is_refusal for verdict in planner.verdicts
+    )
+    each_s = mean(command.duration_seconds for command in commands if command.method == method)
+    message = f"{method} wants {pluralize(remaining, 'more node')}"
+    minutes = ceil(remaining * each_s / 60)
+    return f" ({message}, roughly {format_duration(minutes * 60)})" if remaining else ""
 
 
-def _nodes(
-    first: Projection, sequence: Sequence, commands: list[document.Command]
-) -> Iterator[document.Node]:
-    removed = {name: at for at, one in enumerate(commands) for name in one.nodes}
-    added = {new.name: at for at, one in enumerate(commands) for new in one.replacements}
-    stays: dict[str, list[document.Stay]] = {}
-    for one in sequence.verdicts:
-        stay = document.Stay(str(one.method), str(one.reason), translated(first, one.message))
-        if not one.is_refusal:
+def _build_nodes(
+    initial: Projection, planner: Planner, commands: list[document.PlanCommand]
+) -> Iterator[document.PlanNode]:
+    removed = {name: index for index, command in enumerate(commands) for name in command.nodes}
+    added = {
+        new.name: index for index, command in enumerate(commands) for new in command.replacements
+    }
+    skip_reasons: dict[str, list[document.PlanSkipReason]] = {}
+    for verdict in planner.verdicts:
+        skip_reason = document.PlanSkipReason(
+            str(verdict.method), str(verdict.reason), translate_report(initial, verdict.message)
+        )
+        if not verdict.is_refusal:
             message = "it is a candidate, but the plan ends before its turn"
-            stay = replace(stay, reason=str(Reason.NEXT_COMMAND), message=message)
-        stays.setdefault(one.subject.name, []).append(stay)
-    arrivals = sequence.arrivals.seen
-    arrives = {new.name: one.before_command for one in arrivals for new in one.launched}
-    guests: dict[str, list[Pod]] = {}
-    pending = {"/".join(pod.key): pod for pod in first.pods_without_node()}
-    for binding in (each for one in arrivals for each in one.bound):
-        guests.setdefault(binding.to, []).append(pending[binding.pod])
-    for node in (*first.sorted(NODES), *sequence.world.launched.values()):
-        there = (*first.pods_on(node.name), *guests.get(node.name, ()))
+            skip_reason = replace(skip_reason, reason=str(Reason.NEXT_COMMAND), message=message)
+        skip_reasons.setdefault(verdict.subject.name, []).append(skip_reason)
+    arrivals = planner.scale_up.arrivals
+    arrives = {new.name: arrival.before_command for arrival in arrivals for new in arrival.launched}
+    nominated: dict[str, list[Pod]] = {}
+    pending = {"/".join(pod.key): pod for pod in initial.pods_without_node()}
+    for binding in (binding for arrival in arrivals for binding in arrival.bound):
+        nominated.setdefault(binding.to, []).append(pending[binding.pod])
+    for node in (*initial.sorted(NODES), *planner.projection.launched.values()):
+        node_pods = (*initial.pods_on(node.name), *nominated.get(node.name, ()))
         yield replace(
-            _node(first, node, there, sequence.caches.usage),
+            _build_node(initial, node, node_pods, planner.caches.usage),
             arrives_before=arrives.get(node.name),
             added_by=added.get(node.name),
             removed_by=removed.get(node.name),
-            stays=tuple(stays.get(node.name, ())),
+            stays=tuple(skip_reasons.get(node.name, ())),
         )
 
 
-def _node(first: Projection, node: Node, pods: Iterable[Pod], tenants: Tenants) -> document.Node:
+def _build_node(
+    initial: Projection, node: Node, pods: Iterable[Pod], usage_cache: PodUsageCache
+) -> document.PlanNode:
     labels, cpu, memory = node.metadata.labels, resources.CPU, resources.MEMORY
     try:
-        room = resources.parse_resources(node.status.allocatable)
+        allocatable = resources.parse_resources(node.status.allocatable)
     except QuantityError:
-        room = {}
-    there = ((pod, tenants.of(pod).used) for pod in pods if not pod.is_terminal)
-    return document.Node(
+        allocatable = {}
+    usages = ((pod, usage_cache.for_pod(pod).used) for pod in pods if not pod.is_terminal)
+    return document.PlanNode(
         name=node.name,
         provisioner=node.provisioner_name,
         instance_type=labels.get(names.INSTANCE_TYPE, ""),
         zone=labels.get(names.ZONE, ""),
-        capacity_type=names.capacity_type_in(labels),
-        price_per_hour=first.price_of(node),
-        cpu=room.get(cpu, 0),
-        memory=room.get(memory, 0),
+        capacity_type=names.get_capacity_type(labels),
+        price_per_hour=initial.get_price(node),
+        cpu=allocatable.get(cpu, 0),
+        memory=allocatable.get(memory, 0),
         pods=tuple(
-            document.Pod("/".join(pod.key), has.get(cpu, 0), has.get(memory, 0), pod.is_of_its_node)
-            for pod, has in there
+            document.PlanPod(
+                "/".join(pod.key), used.get(cpu, 0), used.get(memory, 0), pod.is_of_its_node
+            )
+            for pod, used in usages
         ),
     )
 
 
-def _warnings(first: Projection, commands: list[document.Command]) -> Iterator[str]:
-    if going := tuple(node.name for node in first.sorted(NODES) if node.is_deleting):
+def _build_warnings(initial: Projection, commands: list[document.PlanCommand]) -> Iterator[str]:
+    if deleting := tuple(node.name for node in initial.sorted(NODES) if node.is_deleting):
         yield (
-            f"going already, and counted both before and after: {named(going)}; "
+            f"going already, and counted both before and after: {format_names(deleting)}; "
             "room is kept for the pods there"
         )
-    if pending := provisionable.find(first, first.moment).pending:
+    if pending := provisionable.get_pending_pods(initial, initial.moment).unschedulable:
         yield (
-            f"pending: {counted(len(pending), 'pod')}; they get room before any moved pod, and "
+            f"pending: {pluralize(len(pending), 'pod')}; they get room before any moved pod, and "
             "new nodes where a Provisioner can make them"
         )
-    for one in commands:
-        closed = tuple(budget.name for budget in one.budgets if budget.allowed <= 0)
-        if closed and not methods.rows({one.method}):
-            yield f"the drain of {named(one.nodes)} waits until {named(closed)} allows an eviction"
+    for command in commands:
+        exhausted = tuple(budget.name for budget in command.budgets if budget.allowed <= 0)
+        if exhausted and not methods.select_methods({command.method}):
+            yield (
+                f"the drain of {format_names(command.nodes)} waits until {format_names(exhausted)} "
+                "allows an eviction"
+            )

@@ -1,6 +1,6 @@
-"""Which commands come, one after the other? The controller's loop, on a projection (001:13-24).
+"""Runs the controller's disruption loop on a projection to produce a plan's commands.
 
-Must not: choose a command other than by ``policy.methods``.
+Commands come only from the controller's own methods.
 """
 
 from __future__ import annotations
@@ -11,188 +11,227 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.plan import Plan
+from unmoor.engine.plan import SchedulingResult
 from unmoor.lifecycle import doubtful
 from unmoor.lifecycle.planning import commands, document
-from unmoor.lifecycle.planning.arrivals import Arrivals
-from unmoor.lifecycle.planning.caches import Caches
-from unmoor.lifecycle.planning.destinations import Destinations
+from unmoor.lifecycle.planning.arrivals import ScaleUpSimulator
+from unmoor.lifecycle.planning.caches import PlanCaches
+from unmoor.lifecycle.planning.destinations import PlacementPredictor
 from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model.base import Key
 from unmoor.model.disruption import DisruptedNode
 from unmoor.model.duration import format_duration
 from unmoor.model.kinds import NODES
 from unmoor.model.node import Node
-from unmoor.model.wording import counted
+from unmoor.model.wording import pluralize
 from unmoor.policy import brakes, candidates, methods, worth
 from unmoor.policy.command import Command
-from unmoor.policy.look import Look
+from unmoor.policy.look import DisruptionContext
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-NODE_STEPS = 50_000
-"""By default a plan has so many commands, divided by the nodes: each takes a look at them all."""
-STEPS_LEAST = 10
-WAIT_S = 900.0
+MAX_NODE_STEPS = 50_000
+"""The default command limit is this, divided by the node count: each pass visits all nodes."""
+MIN_STEPS = 10
+DEFAULT_WAIT_S = 900.0
 ROUNDING_S = 0.05
 """Verdicts round the time left to a tenth of a second."""
 
 
-class Scope(msgspec.Struct, frozen=True, kw_only=True):
-    """What a plan is about; an empty set means all.
+class PlanScope(msgspec.Struct, frozen=True, kw_only=True):
+    """What a plan covers. An empty set means all.
 
-    ``steps``: so many commands at most; None: as many as the cluster's size allows. ``wait_s``: the
-    plan goes on after an idle time up to this, as for an empty node's TTL. ``deleted``: nodes that
-    a person deletes first. ``prices_all``: simulate every blocker, however long that takes.
+    ``steps``: the command limit; None derives it from the cluster size. ``wait_s``: the longest
+    idle time to plan across, such as an empty node's TTL. ``deleted``: nodes that the user deletes
+    first. ``price_all_blockers``: simulate every blocker, however long that takes.
     """
 
     steps: int | None = None
     methods: frozenset[str] = frozenset()
     provisioners: frozenset[str] = frozenset()
     nodes: frozenset[str] = frozenset()
-    wait_s: float = WAIT_S
+    wait_s: float = DEFAULT_WAIT_S
     deleted: tuple[str, ...] = ()
-    prices_all: bool = False
+    price_all_blockers: bool = False
 
-    def has(self, node: Node) -> bool:
-        """True when the node may go in this plan; any node may take pods."""
+    def includes(self, node: Node) -> bool:
+        """Return whether the plan may remove the node. Any node may receive pods."""
         is_named = not self.nodes or node.name in self.nodes
         return is_named and (not self.provisioners or node.provisioner_name in self.provisioners)
 
 
-class Sequence:
-    """Iterate once to carry the commands out on ``world``; the attributes then say how it ended."""
+class Planner:
+    """Iterate once to apply commands to ``projection``; attributes then hold the result."""
 
     def __init__(
         self,
-        world: Projection,
-        scope: Scope,
-        caches: Caches | None = None,
+        projection: Projection,
+        scope: PlanScope,
+        caches: PlanCaches | None = None,
         *,
         is_scored: bool = True,
     ) -> None:
-        """Plan nothing yet. ``caches``: those of a sequence on a similar world, to save time.
+        """Create a planner. ``caches`` may come from a planner for a similar cluster.
 
-        ``is_scored``: moved pods land by the scheduler's scores; otherwise they are packed.
+        With ``is_scored``, moved pods are placed by default scoring; otherwise they are bin packed.
         """
-        self.world, self.scope = world, scope
-        self.end = ""
+        self.projection, self.scope = projection, scope
+        self.end_reason = ""
         self.is_complete = False
         self.is_final = False
-        """It is complete, and no longer wait would change that."""
+        """The plan is complete, and a longer wait would not change it."""
         self.verdicts: tuple[Verdict, ...] = ()
-        """What the methods say of the nodes that are left."""
-        self.caches = caches or Caches()
-        self._destinations = Destinations(world, self.caches.usage, is_on=is_scored)
-        self.arrivals = Arrivals(world, self.caches)
-        self._guests: dict[Key, str] = {}
+        """The methods' verdicts for the remaining nodes."""
+        self.caches = caches or PlanCaches()
+        self._predictor = PlacementPredictor(projection, self.caches.usage, is_enabled=is_scored)
+        self.scale_up = ScaleUpSimulator(projection, self.caches)
+        self._nominations: dict[Key, str] = {}
 
-    def __iter__(self) -> Iterator[document.Command]:
-        """Yield each command when it has been carried out."""
-        world, began = self.world, self.world.moment
+    def __iter__(self) -> Iterator[document.PlanCommand]:
+        """Yield each command after applying it."""
+        projection, started = self.projection, self.projection.moment
         steps = self.scope.steps
         if steps is None:
-            steps = max(NODE_STEPS // max(len(world.all(NODES)), 1), STEPS_LEAST)
-        self.arrivals.admit_ready()
-        for number in range(steps):
-            command = self._deletion() if self.scope.deleted and not number else self._next(number)
+            steps = max(MAX_NODE_STEPS // max(len(projection.all(NODES)), 1), MIN_STEPS)
+        self.scale_up.initialize_ready_nodes()
+        for index in range(steps):
+            command = (
+                self._build_deletion()
+                if self.scope.deleted and not index
+                else self._next_command(index)
+            )
             if command is None:
                 return
-            start_s = world.moment.mono - began.mono
-            is_estimate = bool(number or self.arrivals.seen)
-            done = commands.carried_out(world, command, start_s, is_estimate=is_estimate)
-            risks = (*commands.stranded_risks(done, self._destinations.stranded), *done.risks)
-            reserved, first = _reserved(self._guests, command, done), self._destinations.first
-            yield replace(done, risks=risks, reserved=reserved, evict_first=first)
-        self._stop(f"stopped after {counted(steps, 'command')}; more may pay: raise --steps")
+            start_s = projection.moment.mono - started.mono
+            is_estimate = bool(index or self.scale_up.arrivals)
+            described = commands.execute_and_describe(
+                projection, command, start_s, is_estimate=is_estimate
+            )
+            risks = (
+                *commands.find_pending_risks(described, self._predictor.unschedulable),
+                *described.risks,
+            )
+            reserved, evict_first = (
+                _build_reservations(self._nominations, command, described),
+                self._predictor.evict_first,
+            )
+            yield replace(described, risks=risks, reserved=reserved, evict_first=evict_first)
+        self._stop(f"stopped after {pluralize(steps, 'command')}; more may pay: raise --steps")
 
-    def _look(self) -> Look:
-        view, moment = self.world.freeze(), self.world.moment
-        self.caches.simulator.rests.clear()
-        look = Look(view, moment, self.caches.simulator, doubtful.doubts(view, {}, moment))
-        look.roster.narrow(self.scope.has)
-        return look
+    def _new_context(self) -> DisruptionContext:
+        view, moment = self.projection.freeze(), self.projection.moment
+        self.caches.simulator.throttles.clear()
+        ctx = DisruptionContext(
+            view, moment, self.caches.simulator, doubtful.find_exclusions(view, {}, moment)
+        )
+        ctx.candidate_cache.restrict(self.scope.includes)
+        return ctx
 
-    def _next(self, number: int) -> Command | None:
-        if held := brakes.why(self.world, -inf, self.world.moment):
-            self._stop(f"no node is made to go now: {'; '.join(held)}")
+    def _next_command(self, index: int) -> Command | None:
+        if open_breakers := brakes.list_open_breakers(
+            self.projection, -inf, self.projection.moment
+        ):
+            self._stop(f"no node is made to go now: {'; '.join(open_breakers)}")
             return None
         idle_s = 0.0
         while True:
-            # The first look is at the cluster as it is, like the controller's.
-            is_first = not (number or idle_s)
+            # Like the controller's, the first pass sees the cluster unchanged.
+            is_first = not (index or idle_s)
             if not is_first:
-                self.arrivals.admit(number)
-            look = self._look()
-            proposal = methods.propose(look, self.scope.methods)
+                self.scale_up.sync(index)
+            ctx = self._new_context()
+            proposal = methods.propose(ctx, self.scope.methods)
             if proposal.command is not None:
-                self._guests = _guests(look)
-                return self._destinations.predicted(proposal.command, look)
-            has_changed = is_first and self.arrivals.admit(number)
-            arrival_s = 0.0 if has_changed else self.arrivals.next_s
-            wait_s = _next_look_s(look, proposal.verdicts, arrival_s)
+                self._nominations = _get_nominations(ctx)
+                return self._predictor.predict(proposal.command, ctx)
+            has_changed = is_first and self.scale_up.sync(index)
+            arrival_s = 0.0 if has_changed else self.scale_up.next_ready_s
+            wait_s = _get_next_pass_s(ctx, proposal.verdicts, arrival_s)
             if (idle_s := idle_s + wait_s) > self.scope.wait_s:
                 break
-            self.world.pass_time(wait_s)
-        self.is_complete, self.verdicts, self.end = True, proposal.verdicts, "nothing more pays"
+            self.projection.advance_time(wait_s)
+        self.is_complete, self.verdicts, self.end_reason = (
+            True,
+            proposal.verdicts,
+            "nothing more pays",
+        )
         self.is_final = idle_s == inf
         if not self.is_final:
             minutes = format_duration(-(-idle_s // 60) * 60)
-            self.end += f" for the next {minutes}; raise --wait to plan beyond that"
+            self.end_reason += f" for the next {minutes}; raise --wait to plan beyond that"
         return None
 
-    def _stop(self, why: str) -> None:
-        """End early; what keeps nodes is found without any simulation."""
-        look = self._look()
-        found = (
-            candidates.find(look.view, row.method, row.wants, look.moment, look.roster)
-            for row in methods.rows(self.scope.methods)
+    def _stop(self, reason: str) -> None:
+        """End early, collecting verdicts without any simulation."""
+        ctx = self._new_context()
+        scans = (
+            candidates.scan_nodes(
+                ctx.view,
+                method_spec.method,
+                method_spec.should_disrupt,
+                ctx.moment,
+                ctx.candidate_cache,
+            )
+            for method_spec in methods.select_methods(self.scope.methods)
         )
-        self.verdicts = tuple(one for some in found for of in some.judged for one in of.verdicts)
-        self.end = why
+        self.verdicts = tuple(
+            verdict for scan in scans for result in scan.results for verdict in result.verdicts
+        )
+        self.end_reason = reason
 
-    def _deletion(self) -> Command:
-        """R17: a deleted node goes whatever protects it, and whether its pods find room or not."""
+    def _build_deletion(self) -> Command:
+        """Deleting a node ignores protections and whether its pods fit elsewhere (R17)."""
         nodes = []
-        for node in filter(None, map(self.world.node, self.scope.deleted)):
-            machine = self.world.machine_of(node)
-            behind = (machine.name, machine.uid) if machine else ()
-            nodes.append(DisruptedNode(node.name, node.uid, *behind))
-        look = self._look()
-        simulation = look.simulation
-        self._guests = _guests(look)
+        for node in filter(None, map(self.projection.node, self.scope.deleted)):
+            machine = self.projection.machine_for_node(node)
+            machine_ref = (machine.name, machine.uid) if machine else ()
+            nodes.append(DisruptedNode(node.name, node.uid, *machine_ref))
+        ctx = self._new_context()
+        simulation = ctx.simulation
+        self._nominations = _get_nominations(ctx)
         command = Command(
             method=Method.TERMINATION,
             reason="deleted by a person",
             nodes=tuple(nodes),
-            plan=simulation.without(self.scope.deleted).plan if simulation else Plan(),
+            plan=simulation.simulate_removal(self.scope.deleted).plan
+            if simulation
+            else SchedulingResult(),
         )
-        return self._destinations.predicted(command, look)
+        return self._predictor.predict(command, ctx)
 
 
-def _guests(look: Look) -> dict[Key, str]:
-    """Where the look's simulation, if it needed one, has put the pods that wait for a node."""
-    return look.simulation.guests if look.is_simulated and look.simulation else {}
+def _get_nominations(ctx: DisruptionContext) -> dict[Key, str]:
+    """Return where this pass's simulation, if it ran one, nominated the pending pods."""
+    return ctx.simulation.nominated_pods if ctx.is_simulated and ctx.simulation else {}
 
 
-def _reserved(
-    guests: dict[Key, str], command: Command, done: document.Command
-) -> tuple[document.Binding, ...]:
-    pairs = zip(command.replacements, done.replacements, strict=True)
-    called = {planned.name: one.name for planned, one in pairs}
-    places = {key: command.plan.placements.get(key, at) for key, at in guests.items()}
+def _build_reservations(
+    nominations: dict[Key, str], command: Command, described: document.PlanCommand
+) -> tuple[document.PlanBinding, ...]:
+    pairs = zip(command.replacements, described.replacements, strict=True)
+    plan_names = {planned.name: replacement.name for planned, replacement in pairs}
+    targets = {key: command.plan.placements.get(key, target) for key, target in nominations.items()}
     return tuple(
-        document.Binding("/".join(key), called.get(at, at))
-        for key, at in places.items()
-        if done.moves and at not in done.nodes
+        document.PlanBinding("/".join(key), plan_names.get(target, target))
+        for key, target in targets.items()
+        if described.moves and target not in described.nodes
     )
 
 
-def _next_look_s(look: Look, verdicts: tuple[Verdict, ...], arrival_s: float) -> float:
-    """Seconds until the first look after a timer's end or an arrival; infinite without either."""
-    left = [float(one.evidence["left_s"]) for one in verdicts if one.reason is Reason.TTL_RUNNING]
-    if any(one.reason is Reason.NOT_WORTH_IT for one in verdicts):
-        left += [(one.until - look.moment.wall).total_seconds() for one in worth.moved(look)]
+def _get_next_pass_s(
+    ctx: DisruptionContext, verdicts: tuple[Verdict, ...], arrival_s: float
+) -> float:
+    """Return seconds until the first pass after a timer or a launch ends, else infinity."""
+    delays = [
+        float(verdict.evidence["left_s"])
+        for verdict in verdicts
+        if verdict.reason is Reason.TTL_RUNNING
+    ]
+    if any(verdict.reason is Reason.NOT_WORTH_IT for verdict in verdicts):
+        delays += [
+            (cooldown.until - ctx.moment.wall).total_seconds()
+            for cooldown in worth.get_workload_cooldowns(ctx)
+        ]
     if arrival_s < inf:
-        left.append(arrival_s)
-    poll_s = max(look.view.settings.cadence.deprovisioning_poll_s, 1.0)
-    return look.moment.tick_s(poll_s, min(left) - ROUNDING_S) if left else inf
+        delays.append(arrival_s)
+    poll_s = max(ctx.view.settings.cadence.deprovisioning_poll_s, 1.0)
+    return ctx.moment.until_tick_s(poll_s, min(delays) - ROUNDING_S) if delays else inf

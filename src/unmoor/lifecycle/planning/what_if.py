@@ -1,8 +1,7 @@
-"""How would the cluster be after an edit? ``--set``, ``--delete``, ``--image`` and ``--at``.
+"""What-if edits of a projection: ``--set``, ``--delete``, ``--image`` and ``--at``.
 
-Each function edits a projection, and raises WhatIfError with what is wrong and what to write.
-
-Must not: accept an edit that changes nothing because it is misspelt.
+Each function raises WhatIfError with the problem and the fix. A misspelled edit is rejected rather
+than ignored.
 """
 
 from __future__ import annotations
@@ -23,12 +22,12 @@ from unmoor.lifecycle.planning.projection import Projection
 from unmoor.model import duration, kinds, node_template, provisioner, settings
 from unmoor.model.base import ObjectMeta
 from unmoor.model.cluster import ConfigMap
-from unmoor.model.disruption_budget import PodDisruptionBudget, counts_of
-from unmoor.model.drift_fields import Reason
+from unmoor.model.disruption_budget import PodDisruptionBudget, compute_pdb_counts
+from unmoor.model.drift_fields import DriftReason
 from unmoor.model.kinds import Resource
 from unmoor.model.machine import MACHINE_DRIFTED
-from unmoor.model.moment import rfc3339, utc
-from unmoor.model.wording import counted, joined
+from unmoor.model.moment import rfc3339, to_utc
+from unmoor.model.wording import join_limited, pluralize
 from unmoor.policy import made_from
 
 KINDS: dict[str, Resource[Any]] = {
@@ -38,10 +37,10 @@ KINDS: dict[str, Resource[Any]] = {
     "ec2nodeclass": kinds.NODE_TEMPLATES,
     "node": kinds.NODES,
     "pod": kinds.PODS,
-    "pdb": kinds.BUDGETS,
+    "pdb": kinds.PDBS,
 }
-AHEAD_MAX_S = 10 * 366 * 86_400
-EDIT = re.compile(
+MAX_AHEAD_S = 10 * 366 * 86_400
+EDIT_PATTERN = re.compile(
     r"(?P<object>[^=]+?)\.(?P<path>(?:spec|metadata)\.[^=]+)=(?P<value>.*)", re.DOTALL
 )
 _PERCENT = re.compile(r"(100|[0-9]{1,2})%")
@@ -52,188 +51,207 @@ class WhatIfError(ValueError):
     """An edit that cannot be made."""
 
 
-def one_of(what: str, given: str, known: Collection[str]) -> str:
-    """Return ``given`` if it is known; else raise, with what may have been meant."""
-    if given in known:
-        return given
-    near = get_close_matches(given, known, n=1)
-    hint = f'did you mean "{near[0]}"?' if near else f"there are: {joined(sorted(known)) or 'none'}"
-    raise WhatIfError(f'there is no {what} "{given}"; {hint}')
+def require_choice(noun: str, value: str, choices: Collection[str]) -> str:
+    """Return ``value`` if it is one of ``choices``; otherwise raise with a suggestion."""
+    if value in choices:
+        return value
+    matches = get_close_matches(value, choices, n=1)
+    hint = (
+        f'did you mean "{matches[0]}"?'
+        if matches
+        else f"there are: {join_limited(sorted(choices)) or 'none'}"
+    )
+    raise WhatIfError(f'there is no {noun} "{value}"; {hint}')
 
 
-def _find(world: Projection, text: str, allowed: Collection[str]) -> Any:
+def _find_object(projection: Projection, text: str, allowed: Collection[str]) -> Any:
     kind, _, name = text.partition("/")
     if kind.lower() not in allowed:
-        raise WhatIfError(f'"{text}": write KIND/NAME, the kind being one of {joined(allowed)}')
-    there = world.all(KINDS[kind.lower()])
-    known = {"/".join(filter(None, key)): one for key, one in there.items()}
-    return known[one_of(kind, name, known)]
+        raise WhatIfError(
+            f'"{text}": write KIND/NAME, the kind being one of {join_limited(allowed)}'
+        )
+    objects = projection.all(KINDS[kind.lower()])
+    by_name = {"/".join(filter(None, key)): obj for key, obj in objects.items()}
+    return by_name[require_choice(kind, name, by_name)]
 
 
-def delete(world: Projection, texts: Iterable[str]) -> tuple[str, ...]:
-    """Remove ``pdb/NS/NAME`` and ``pod/NS/NAME``; return the ``node/NAME``, which are drained."""
+def delete_objects(projection: Projection, texts: Iterable[str]) -> tuple[str, ...]:
+    """Remove ``pdb/NS/NAME`` and ``pod/NS/NAME``. Return the ``node/NAME`` entries to drain."""
     nodes = {}
-    for one in [_find(world, text, ("node", "pod", "pdb")) for text in texts]:
-        if not isinstance(one, kinds.NODES.type):
-            world.drop(one)
-        elif one.is_deleting:
-            raise WhatIfError(f"node {one.name} is going already; leave it out")
+    for obj in [_find_object(projection, text, ("node", "pod", "pdb")) for text in texts]:
+        if not isinstance(obj, kinds.NODES.type):
+            projection.drop(obj)
+        elif obj.is_deleting:
+            raise WhatIfError(f"node {obj.name} is going already; leave it out")
         else:
-            nodes[one.name] = one
+            nodes[obj.name] = obj
     return tuple(nodes)
 
 
-def set_fields(world: Projection, texts: Collection[str]) -> None:
+def set_fields(projection: Projection, texts: Collection[str]) -> None:
     """Apply ``KIND/NAME.PATH=VALUE`` and ``settings.KEY=VALUE``; they are validated together."""
-    edited, data, before = {}, {}, dict(world.all(kinds.BUDGETS))
+    edited, data, before = {}, {}, dict(projection.all(kinds.PDBS))
     for text in texts:
         if text.startswith("settings.") and "=" in text:
             key, _, value = text.removeprefix("settings.").partition("=")
-            data[one_of("setting", key, [one.key for one in settings.SETTINGS])] = value
+            data[require_choice("setting", key, [setting.key for setting in settings.SETTINGS])] = (
+                value
+            )
     if data:
-        _set_settings(world, data)
-    for text in (one for one in texts if not (one.startswith("settings.") and "=" in one)):
-        said = EDIT.fullmatch(text)
-        if said is None or not said["path"].startswith(_EDITABLE):
+        _set_settings(projection, data)
+    for text in (text for text in texts if not (text.startswith("settings.") and "=" in text)):
+        match = EDIT_PATTERN.fullmatch(text)
+        if match is None or not match["path"].startswith(_EDITABLE):
             raise WhatIfError(
                 f'"{text}": write KIND/NAME.spec.FIELD=VALUE, KIND/NAME.metadata.labels.KEY=VALUE '
                 "(or annotations), or settings.KEY=VALUE"
             )
-        old = _find(world, said["object"], KINDS)
-        edited[kinds.ref_of(old)] = new = with_field(
-            old, said["path"], said["value"], said["object"]
+        old = _find_object(projection, match["object"], KINDS)
+        edited[kinds.object_ref(old)] = new = with_field(
+            old, match["path"], match["value"], match["object"]
         )
         if isinstance(new, PodDisruptionBudget) and new.spec.selector != old.spec.selector:
             raise WhatIfError(f'"{text}": a plan cannot recount a budget with another selector')
-        world.put(new)
-    for one in edited.values():
-        _validate(one)
-        if isinstance(one, PodDisruptionBudget) and one.spec != before[one.key].spec:
-            world.put(_recounted(one))
+        projection.put(new)
+    for obj in edited.values():
+        _validate(obj)
+        if isinstance(obj, PodDisruptionBudget) and obj.spec != before[obj.key].spec:
+            projection.put(_recompute_pdb_status(obj))
     if texts:
-        world.mark(disruption_conditions.PARTS)
+        projection.update_conditions(disruption_conditions.CHECKS)
 
 
-def _recounted(budget: PodDisruptionBudget) -> PodDisruptionBudget:
-    """With the status that the disruption controller would write for the same pods."""
-    spec, status, called = budget.spec, budget.status, f"pdb/{'/'.join(budget.key)}"
-    given = [one for one in (spec.min_available, spec.max_unavailable) if one is not None]
-    if len(given) != 1:
+def _recompute_pdb_status(pdb: PodDisruptionBudget) -> PodDisruptionBudget:
+    """Return the PDB with the status that the disruption controller would write."""
+    spec, status, subject = pdb.spec, pdb.status, f"pdb/{'/'.join(pdb.key)}"
+    amounts = [
+        amount for amount in (spec.min_available, spec.max_unavailable) if amount is not None
+    ]
+    if len(amounts) != 1:
         raise WhatIfError(
-            f"{called}: exactly one of spec.minAvailable and spec.maxUnavailable must be set; "
+            f"{subject}: exactly one of spec.minAvailable and spec.maxUnavailable must be set; "
             "--set the other one to null"
         )
-    if not (given[0] >= 0 if isinstance(given[0], int) else _PERCENT.fullmatch(given[0])):
-        raise WhatIfError(f'{called}: "{given[0]}" is no number of pods: write 2, or 50%')
-    desired, allowed = counts_of(spec, status.expected_pods, status.current_healthy)
+    if not (amounts[0] >= 0 if isinstance(amounts[0], int) else _PERCENT.fullmatch(amounts[0])):
+        raise WhatIfError(f'{subject}: "{amounts[0]}" is no number of pods: write 2, or 50%')
+    desired, allowed = compute_pdb_counts(spec, status.expected_pods, status.current_healthy)
     return replace(
-        budget, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
+        pdb, status=replace(status, desired_healthy=desired, disruptions_allowed=allowed)
     )
 
 
-def _set_settings(world: Projection, data: dict[str, str]) -> None:
-    meta = ObjectMeta(name=world.identity.settings_name, namespace=world.identity.namespace)
-    held = world.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(metadata=meta)
-    before = held.data
-    world.put(replace(held, data=before | data))
-    world.settings, errors = settings.read(before | data)
+def _set_settings(projection: Projection, data: dict[str, str]) -> None:
+    meta = ObjectMeta(
+        name=projection.identity.settings_name, namespace=projection.identity.namespace
+    )
+    config_map = projection.get(kinds.CONFIG_MAPS, meta.name, meta.namespace) or ConfigMap(
+        metadata=meta
+    )
+    before = config_map.data
+    projection.put(replace(config_map, data=before | data))
+    projection.settings, errors = settings.read(before | data)
     for error in errors:
         if error not in settings.read(before)[1]:
             raise WhatIfError(str(error))
-    world.stamp()  # drift may have been switched on
+    projection.backfill_hashes()  # drift may have been switched on
 
 
-def _validate(one: Any) -> None:
+def _validate(obj: Any) -> None:
     for kind, module in ((kinds.PROVISIONERS, provisioner), (kinds.NODE_TEMPLATES, node_template)):
-        if isinstance(one, kind.type) and (errors := module.validate(one)):
+        if isinstance(obj, kind.type) and (errors := module.validate(obj)):
             raise WhatIfError(str(errors[0]))
 
 
-def with_field(old: Any, path: str, text: str, called: str) -> Any:
-    """Return an edited copy. ``text`` is JSON where the field takes that; null removes it."""
+def with_field(old: Any, path: str, text: str, subject: str) -> Any:
+    """Return an edited copy. ``text`` is parsed as JSON if possible; null removes the field."""
     values: list[Any] = [text]
     with suppress(msgspec.MsgspecError, RecursionError):
         values.insert(0, msgspec.json.decode(text))
     steps, problems = re.sub(r"\[(\d+)\]", r".\1", path).split("."), []
     for value in values:
         body = msgspec.json.decode(msgspec.json.encode(old))
-        body = _with(body, inspect.type_info(type(old)), steps, value)
+        body = _set_path(body, inspect.type_info(type(old)), steps, value)
         try:
             return msgspec.convert(body, type(old))
         except msgspec.ValidationError as error:
             problems.append(error)
-    raise WhatIfError(f'{called}: {path} cannot be "{text}": {problems[0]}')
+    raise WhatIfError(f'{subject}: {path} cannot be "{text}": {problems[0]}')
 
 
-def _with(body: Any, shape: inspect.Type, steps: list[str], value: Any) -> Any:
-    if isinstance(shape, inspect.UnionType):
-        shape = next(one for one in shape.types if not isinstance(one, inspect.NoneType))
+def _set_path(body: Any, type_info: inspect.Type, steps: list[str], value: Any) -> Any:
+    if isinstance(type_info, inspect.UnionType):
+        type_info = next(
+            member for member in type_info.types if not isinstance(member, inspect.NoneType)
+        )
     if not steps:
-        return _checked(shape, value)
-    step, *rest = steps
-    match shape:
+        return _check_fields(type_info, value)
+    step, *remaining = steps
+    match type_info:
         case inspect.StructType():
-            fields = {one.encode_name: one.type for one in shape.fields}
-            inner = fields[one_of("field", step, fields)]
-            value = _with((body or {}).get(step), inner, rest, value)
+            fields = {field.encode_name: field.type for field in type_info.fields}
+            inner = fields[require_choice("field", step, fields)]
+            value = _set_path((body or {}).get(step), inner, remaining, value)
         case inspect.DictType():
             step = ".".join(steps)  # label keys have dots
         case inspect.VarTupleType():
             items = [*(body or ()), None]
-            at = int(one_of("index", step, [*map(str, range(len(items)))]))
-            items[at] = _with(items[at], shape.item_type, rest, value)
-            return [one for one in items if one is not None]
+            index = int(require_choice("index", step, [*map(str, range(len(items)))]))
+            items[index] = _set_path(items[index], type_info.item_type, remaining, value)
+            return [item for item in items if item is not None]
         case _:
             raise WhatIfError(f'there is no field "{step}": what stands before it is a plain value')
-    return {key: one for key, one in {**(body or {}), step: value}.items() if one is not None}
+    return {key: item for key, item in {**(body or {}), step: value}.items() if item is not None}
 
 
-def _checked(shape: inspect.Type, value: Any) -> Any:
-    """Refuse unknown fields inside a JSON value, too."""
-    if isinstance(shape, inspect.StructType) and isinstance(value, dict):
+def _check_fields(type_info: inspect.Type, value: Any) -> Any:
+    """Reject unknown fields inside a JSON value."""
+    if isinstance(type_info, inspect.StructType) and isinstance(value, dict):
         for key, inner in value.items():
-            _with({}, shape, [key], inner)
-    elif isinstance(shape, inspect.VarTupleType) and isinstance(value, list):
+            _set_path({}, type_info, [key], inner)
+    elif isinstance(type_info, inspect.VarTupleType) and isinstance(value, list):
         for inner in value:
-            _with(None, shape.item_type, [], inner)
+            _set_path(None, type_info.item_type, [], inner)
     return value
 
 
-def set_image(world: Projection, text: str) -> list[str]:
-    """Apply ``[TEMPLATE=]IMAGE``: the machines of that node template, or all, drift (002).
+def set_image(projection: Projection, text: str) -> list[str]:
+    """Apply ``[TEMPLATE=]IMAGE``: mark the machines of that template, or all, as drifted.
 
-    Return warnings. No object says which image a machine has, so none is taken to have this one.
+    Return warnings. No object records a machine's image, so none is assumed to have this one.
     """
     template, _, image = text.rpartition("=")
     if not image:
         raise WhatIfError(f'"{text}": write IMAGE or TEMPLATE=IMAGE, as in default=ami-0abc')
-    uses = {one.name: made_from.template_name(one) for one in world.sorted(kinds.PROVISIONERS)}
+    template_names = {
+        pool.name: made_from.get_template_name(pool)
+        for pool in projection.sorted(kinds.PROVISIONERS)
+    }
     if template:
-        one_of("node template in use", template, set(uses.values()) - {""})
-    condition = conditions.true(MACHINE_DRIFTED, Reason.IMAGE, f"image -> {image}")
-    drifted, exempt = [disruption_conditions.Part(MACHINE_DRIFTED, condition)], 0
-    for name in (name for name, used in uses.items() if template in {"", used}):
-        for machine in world.machines_in(name):
-            if made_from.is_on(world.settings, machine):
-                world.set_conditions(machine, drifted)
+        require_choice("node template in use", template, set(template_names.values()) - {""})
+    condition = conditions.true(MACHINE_DRIFTED, DriftReason.IMAGE, f"image -> {image}")
+    drifted, exempt = [disruption_conditions.ConditionResult(MACHINE_DRIFTED, condition)], 0
+    for name in (name for name, used in template_names.items() if template in {"", used}):
+        for machine in projection.list_original_machines(name):
+            if made_from.is_drift_enabled(projection.settings, machine):
+                projection.set_conditions(machine, drifted)
             else:
                 exempt += 1
     remedy = "--set settings.featureGates.driftEnabled=true shows their roll"
-    return [f"drift is off for {counted(exempt, 'machine')}; {remedy}"] if exempt else []
+    return [f"drift is off for {pluralize(exempt, 'machine')}; {remedy}"] if exempt else []
 
 
-def go_to(world: Projection, text: str) -> None:
-    """Go ahead to an RFC 3339 time, or by ``+DURATION``, with nothing done meanwhile."""
-    now = world.moment.wall
+def advance_to(projection: Projection, text: str) -> None:
+    """Advance to an RFC 3339 time, or by ``+DURATION``, without running any command."""
+    now = projection.moment.wall
     try:
         if text.startswith("+"):
             hours = re.sub(r"^\+([0-9.]+)d", lambda days: f"+{float(days[1]) * 24:f}h", text)
             ahead_s = duration.parse(hours[1:])
         else:
             at = datetime.fromisoformat(text)
-            ahead_s = (utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()
+            ahead_s = (to_utc(at.replace(tzinfo=at.tzinfo or now.tzinfo)) - now).total_seconds()
     except ValueError:
         raise WhatIfError(f'"{text}" is no time: write {rfc3339(now)}, +36h or +2d') from None
-    if not 0 <= ahead_s <= AHEAD_MAX_S:
+    if not 0 <= ahead_s <= MAX_AHEAD_S:
         raise WhatIfError(f'"{text}" is not within ten years after the input, {rfc3339(now)}')
-    world.pass_time(ahead_s)
+    projection.advance_time(ahead_s)

@@ -1,4 +1,4 @@
-"""What is the next step for a node that shuts down, or has? The state machines (004).
+"""State machines for graceful and non-graceful node shutdown.
 
-Must not: import its modules here; the node agent loads only those that it needs.
+This file imports no submodule, so that the node agent loads only those that it needs.
 """

@@ -1,11 +1,8 @@
-"""What is the next step of a node's shutdown manager? (004:15-97)
+"""The state machine of the node shutdown manager.
 
-    advance(state, input, moment) -> Transition(state, effects, wake_at)
-
-Three parts move independently, so that none waits for another's port: the link to logind
-(``inhibitor``), the shutdown under way (``phases``), and what the Node says (``Marks``).
-
-Must not: know whether pods are ended by a kubelet, the API or a container runtime.
+``reconcile(state, input, moment)`` returns the new state, effects and a wake time. Three parts
+advance independently, so that none blocks on another's port: the logind connection (``inhibitor``),
+the shutdown in progress (``phases``) and the Node's status (``NodeMarks``).
 """
 
 from __future__ import annotations
@@ -16,42 +13,48 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from unmoor.lifecycle.shutdown import inhibitor, phases, protocol
-from unmoor.lifecycle.shutdown.inhibitor import Calling, GaveUp, Link, Waiting, Watching
+from unmoor.lifecycle.shutdown.inhibitor import (
+    CallingLogind,
+    LogindBackoff,
+    LogindConnection,
+    LogindStartFailed,
+    WatchingLogind,
+)
 from unmoor.lifecycle.shutdown.protocol import (
     RETRY_S,
     AbandonKills,
-    Bus,
     BusLost,
     Call,
+    CallDone,
+    CallFailed,
     CheckVolumes,
-    Done,
     Effect,
-    Failed,
-    Flush,
+    FlushStatuses,
+    FrozenValue,
     Input,
-    Kill,
+    KillPod,
     ListPods,
-    Load,
+    LoadRecord,
     Log,
-    Mark,
+    LogindCall,
+    MarkNode,
     MarksSeen,
     Notice,
-    Override,
     PodBound,
     Record,
-    Save,
+    SaveRecord,
     SetGauges,
-    Signal,
-    Stop,
+    ShutdownSignal,
+    StopRequested,
     Tick,
-    Value,
+    WriteDropIn,
     discard,
 )
 from unmoor.model.moment import Moment, earliest
 from unmoor.policy.shutdown.config import Config
 
 WITHDRAW_S = phases.FLUSH_S
-"""How long an exit waits for the marks of a shutdown that is over to be removed."""
+"""How long an exit waits for the marks of an ended shutdown to be removed."""
 DETECTED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown event")
 CANCELLED = Notice("Normal", "Shutdown", "Shutdown manager detected shutdown cancellation")
 EXCEEDED = Notice(
@@ -62,40 +65,40 @@ EXCEEDED = Notice(
 UNMOUNT_FAILED = (
     "Failed while waiting for all the volumes belonging to Pods in this group to unmount"
 )
-_FAILURES: dict[type, str] = {
-    Load: "Failed to load graceful shutdown state",
-    Save: "Failed to store graceful shutdown state",
-    Mark: "Failed to update the node",
+_FAILURE_MESSAGES: dict[type, str] = {
+    LoadRecord: "Failed to load graceful shutdown state",
+    SaveRecord: "Failed to store graceful shutdown state",
+    MarkNode: "Failed to update the node",
     ListPods: "Failed to list the active pods",
     CheckVolumes: UNMOUNT_FAILED,
-    Flush: "Failed to flush statuses",
+    FlushStatuses: "Failed to flush statuses",
     Notice: "Failed to publish an event",
 }
 
 
-class Marks(Value):
-    """Whether the Node should say, and does say, that it shuts down. None: unknown.
+class NodeMarks(FrozenValue):
+    """Whether the Node should be, and is, marked as shutting down. None means unknown.
 
-    One write at a time, so that a withdrawal never overtakes its announcement.
+    One write runs at a time, so that a removal never overtakes the write that it undoes.
     """
 
-    wanted: bool | None = None
+    desired: bool | None = None
     written: bool | None = None
     is_writing: bool = False
     retry_at: float | None = None
 
 
-class State(Value):
-    """``run``: the shutdown under way. ``stored``: the record that an earlier process left.
+class ShutdownState(FrozenValue):
+    """``run``: the shutdown in progress. ``stored``: the record of an earlier process.
 
-    ``is_killer_remote``: a kill is a request that may not have arrived yet.
-    ``exit_at``: until when a process that is told to stop waits for its marks to be removed.
+    ``is_killer_remote``: a kill is an API request that may not have arrived yet. ``exit_at``: until
+    when a stopping process waits for its marks to be removed.
     """
 
     config: Config
-    link: Link
-    marks: Marks = Marks()
-    run: phases.Run | None = None
+    logind: LogindConnection
+    marks: NodeMarks = NodeMarks()
+    run: phases.ShutdownRun | None = None
     runs: int = 0
     stored: Record = Record()
     is_killer_remote: bool = False
@@ -105,55 +108,57 @@ class State(Value):
 
     @property
     def is_shutting_down(self) -> bool:
-        """True from the signal until a cancel: no pod is admitted (004:46)."""
+        """True from the signal until a cancellation. No pod is admitted meanwhile."""
         return self.run is not None
 
     @property
     def is_finished(self) -> bool:
         """True when the phases are over and the lock is released."""
-        return self.run is not None and isinstance(self.run.stage, phases.Finished)
+        return self.run is not None and isinstance(self.run.stage, phases.ShutdownFinished)
 
     @property
     def is_starting(self) -> bool:
-        """True until the first start has succeeded or is given up."""
-        is_over = self.link.has_started or isinstance(self.link.stage, GaveUp)
+        """True until the first start has succeeded or run out of attempts."""
+        is_over = self.logind.has_started or isinstance(self.logind.stage, LogindStartFailed)
         return self.config.is_active and not is_over
 
 
-class Transition(Value):
+class Transition(FrozenValue):
     """The new state, the effects to start in order, and the monotonic time for a ``Tick``."""
 
-    state: State
+    state: ShutdownState
     effects: tuple[Effect, ...]
     wake_at: float | None = None
 
 
 def start(config: Config, *, is_killer_remote: bool = False) -> Transition:
-    """Begin. An inactive manager only removes what an earlier one has left on the Node (R22)."""
-    state = State(config, Link(config.requested_s), is_killer_remote=is_killer_remote)
+    """Return the first transition. An inactive manager only removes leftover marks (R22)."""
+    state = ShutdownState(
+        config, LogindConnection(config.requested_s), is_killer_remote=is_killer_remote
+    )
     if config.is_active:
-        return Transition(state, (Load(),))
-    marks = Marks(wanted=False, is_writing=True)
-    return Transition(replace(state, marks=marks), (Mark(is_shutting_down=False),))
+        return Transition(state, (LoadRecord(),))
+    marks = NodeMarks(desired=False, is_writing=True)
+    return Transition(replace(state, marks=marks), (MarkNode(is_shutting_down=False),))
 
 
-def advance(state: State, event: Input, moment: Moment) -> Transition:
-    """Take one input, then do all that is due. A late or malformed input does no harm."""
+def reconcile(state: ShutdownState, event: Input, moment: Moment) -> Transition:
+    """Handle one input, then do everything that is due. Late or malformed inputs are safe."""
     out: list[Effect] = []
-    state = _take(state, event, moment, out)
-    link, marks, run = state.link, state.marks, state.run
-    if isinstance(link.stage, Waiting) and moment.mono >= link.stage.until:
-        link = inhibitor.call(link, link.stage.then, out)
-    if isinstance(link.stage, GaveUp) and run is None:
-        marks = replace(marks, wanted=False)
-    marks = _write(marks, moment, out)
+    state = _handle_input(state, event, moment, out)
+    logind, marks, run = state.logind, state.marks, state.run
+    if isinstance(logind.stage, LogindBackoff) and moment.mono >= logind.stage.until:
+        logind = inhibitor.call(logind, logind.stage.next_stage, out)
+    if isinstance(logind.stage, LogindStartFailed) and run is None:
+        marks = replace(marks, desired=False)
+    marks = _sync_marks(marks, moment, out)
     if run is not None:
         run = phases.proceed(run, moment, out, is_announced=marks.written is True)
-        if isinstance(run.stage, phases.Finished):
-            link = inhibitor.release(link, out)
-    after = _exiting(replace(state, link=link, marks=marks, run=run), moment)
+        if isinstance(run.stage, phases.ShutdownFinished):
+            logind = inhibitor.release(logind, out)
+    after = _update_exit(replace(state, logind=logind, marks=marks, run=run), moment)
     wake_at = earliest(
-        link.stage.until if isinstance(link.stage, Waiting) else None,
+        logind.stage.until if isinstance(logind.stage, LogindBackoff) else None,
         marks.retry_at,
         None if after.may_exit else after.exit_at,
         run.wake_at if run else None,
@@ -161,143 +166,155 @@ def advance(state: State, event: Input, moment: Moment) -> Transition:
     return Transition(after, tuple(out), wake_at)
 
 
-def call_limit_s(state: State, call: Call, moment: Moment) -> float:
-    """Seconds after which a call that starts now has failed.
+def call_limit_s(state: ShutdownState, call: Call, moment: Moment) -> float:
+    """Return the timeout of a call that starts now.
 
-    No remote kill is given up before its phase ends: higher priorities would overtake a pod that
-    was never told to stop (R73).
+    A remote kill does not time out before its phase ends: higher priorities would otherwise
+    overtake a pod that was never signalled (R73).
     """
-    if state.is_killer_remote and isinstance(call, Kill) and state.run is not None:
+    if state.is_killer_remote and isinstance(call, KillPod) and state.run is not None:
         return max(protocol.limit_s(call), state.run.phase_left_s(moment))
     return protocol.limit_s(call)
 
 
-def _exiting(state: State, moment: Moment) -> State:
-    """A process that is told to stop first finishes the phases, or removes its marks."""
+def _update_exit(state: ShutdownState, moment: Moment) -> ShutdownState:
+    """A stopping process first finishes the phases, or removes its marks."""
     if not state.is_stopping:
         return state
     if state.is_shutting_down:
         return replace(state, exit_at=None, may_exit=state.is_finished)
     exit_at = moment.after(WITHDRAW_S) if state.exit_at is None else state.exit_at
-    must_withdraw = state.runs > 0 or isinstance(state.link.stage, GaveUp)
+    must_withdraw = state.runs > 0 or isinstance(state.logind.stage, LogindStartFailed)
     is_marked = must_withdraw and state.marks.written is not False
     return replace(state, exit_at=exit_at, may_exit=not is_marked or moment.mono >= exit_at)
 
 
-def _take(state: State, event: Input, moment: Moment, out: list[Effect]) -> State:
+def _handle_input(
+    state: ShutdownState, event: Input, moment: Moment, out: list[Effect]
+) -> ShutdownState:
     match event:
         case MarksSeen() if state.marks.written is False:
             return replace(state, marks=replace(state.marks, written=None))
         case Tick() | MarksSeen():
             return state
-        case Signal(value):
+        case ShutdownSignal(value):
             if isinstance(value, bool):
-                return _signalled(state, moment, out, is_preparing=value)
+                return _handle_signal(state, moment, out, is_preparing=value)
             out.append(Log("warning", "Ignored a malformed PrepareForShutdown", repr(value)))
             return state
-        case Stop():
+        case StopRequested():
             return replace(state, is_stopping=True)
         case PodBound(pod):
             return replace(state, run=state.run and phases.add_late(state.run, pod, moment, out))
         case BusLost():
             error = "the connection to the system bus was lost"
-            return replace(state, link=inhibitor.fail(state.link, error, moment, out))
-        case Done() | Failed():
-            out += _reports(event)
-            return _answered(state, event, moment, out)
+            return replace(state, logind=inhibitor.fail(state.logind, error, moment, out))
+        case CallDone() | CallFailed():
+            out += _log_effects(event)
+            return _handle_result(state, event, moment, out)
         case never:
             assert_never(never)
 
 
-def _signalled(state: State, moment: Moment, out: list[Effect], *, is_preparing: bool) -> State:
-    link = state.link
-    if isinstance(link.stage, Calling):
-        link = replace(link, stage=replace(link.stage, is_overtaken=True))
+def _handle_signal(
+    state: ShutdownState, moment: Moment, out: list[Effect], *, is_preparing: bool
+) -> ShutdownState:
+    logind = state.logind
+    if isinstance(logind.stage, CallingLogind):
+        logind = replace(logind, stage=replace(logind.stage, saw_signal=True))
     if not is_preparing:
         state = _cancel(state, moment, out)
-        if isinstance(link.stage, Watching):
-            link = inhibitor.acquire(link, out)
+        if isinstance(logind.stage, WatchingLogind):
+            logind = inhibitor.acquire(logind, out)
     elif state.run is None or state.is_finished:
         state = _begin(replace(state, stored=Record()), moment, out)
-    # A signal proves the link: from here on it is never given up, or a cancel would be missed.
-    return replace(state, link=replace(link, has_started=True))
+    # A signal proves that the connection works. From now on it is retried forever, so that no
+    # cancellation is missed.
+    return replace(state, logind=replace(logind, has_started=True))
 
 
-def _begin(state: State, moment: Moment, out: list[Effect]) -> State:
-    limit_s = max(state.link.limit_s, state.link.requested_s)
+def _begin(state: ShutdownState, moment: Moment, out: list[Effect]) -> ShutdownState:
+    limit_s = max(state.logind.limit_s, state.logind.requested_s)
     out += [DETECTED, Log("info", DETECTED.message)]
-    marks = _write(replace(state.marks, wanted=True, retry_at=None), moment, out)
+    marks = _sync_marks(replace(state.marks, desired=True, retry_at=None), moment, out)
     run = phases.begin(state.runs + 1, state.config.buckets, state.stored, limit_s, moment, out)
     return replace(state, marks=marks, run=run, runs=run.number, stored=Record())
 
 
-def _cancel(state: State, moment: Moment, out: list[Effect]) -> State:
-    """R22: phases not begun are dropped; pods that were told to stop go on stopping."""
+def _cancel(state: ShutdownState, moment: Moment, out: list[Effect]) -> ShutdownState:
+    """Drop the phases that have not begun; pods already signalled keep terminating (R22)."""
     if state.run is not None:
         out += [CANCELLED, Log("info", CANCELLED.message)]
         if state.is_killer_remote:
             out.append(AbandonKills())
-        if not isinstance(state.run.stage, phases.Saving | phases.Finished):
+        if not isinstance(state.run.stage, phases.SavingRecord | phases.ShutdownFinished):
             phases.record_end(state.run, moment, out)
-    return replace(state, marks=replace(state.marks, wanted=False), run=None, stored=Record())
+    return replace(state, marks=replace(state.marks, desired=False), run=None, stored=Record())
 
 
-def _write(marks: Marks, moment: Moment, out: list[Effect]) -> Marks:
-    if marks.is_writing or marks.wanted is None or marks.wanted == marks.written:
+def _sync_marks(marks: NodeMarks, moment: Moment, out: list[Effect]) -> NodeMarks:
+    if marks.is_writing or marks.desired is None or marks.desired == marks.written:
         return marks
     if marks.retry_at is not None and moment.mono < marks.retry_at:
         return marks
-    out.append(Mark(marks.wanted))
-    return Marks(marks.wanted, is_writing=True)
+    out.append(MarkNode(marks.desired))
+    return NodeMarks(marks.desired, is_writing=True)
 
 
-def _answered(state: State, answer: Done | Failed, moment: Moment, out: list[Effect]) -> State:
-    match answer.call:
-        case Load():
-            if isinstance(answer, Done) and isinstance(record := answer.result, Record):
+def _handle_result(
+    state: ShutdownState, outcome: CallDone | CallFailed, moment: Moment, out: list[Effect]
+) -> ShutdownState:
+    match outcome.call:
+        case LoadRecord():
+            if isinstance(outcome, CallDone) and isinstance(record := outcome.result, Record):
                 out.append(SetGauges(record))
                 state = replace(state, stored=record)
-            return replace(state, link=inhibitor.call(state.link, Calling(Bus("connect")), out))
-        case Mark(written) if isinstance(answer, Done):
-            return replace(state, marks=Marks(state.marks.wanted, written))
-        case Mark():
-            return replace(state, marks=Marks(state.marks.wanted, retry_at=moment.after(RETRY_S)))
-        case Bus() | Override():
-            return _logind_answered(state, answer, moment, out)
+            return replace(
+                state,
+                logind=inhibitor.call(state.logind, CallingLogind(LogindCall("connect")), out),
+            )
+        case MarkNode(written) if isinstance(outcome, CallDone):
+            return replace(state, marks=NodeMarks(state.marks.desired, written))
+        case MarkNode():
+            return replace(
+                state, marks=NodeMarks(state.marks.desired, retry_at=moment.after(RETRY_S))
+            )
+        case LogindCall() | WriteDropIn():
+            return _handle_logind_result(state, outcome, moment, out)
         case _ if state.run is not None:
-            return replace(state, run=phases.answered(state.run, answer, moment, out))
+            return replace(state, run=phases.handle_result(state.run, outcome, moment, out))
         case _:
             return state
 
 
-def _logind_answered(
-    state: State, answer: Done | Failed, moment: Moment, out: list[Effect]
-) -> State:
-    link, stage = state.link, state.link.stage
-    result = answer.result if isinstance(answer, Done) else None
-    if not isinstance(stage, Calling) or stage.call != answer.call:
-        out += discard(answer)
+def _handle_logind_result(
+    state: ShutdownState, outcome: CallDone | CallFailed, moment: Moment, out: list[Effect]
+) -> ShutdownState:
+    logind, stage = state.logind, state.logind.stage
+    result = outcome.result if isinstance(outcome, CallDone) else None
+    if not isinstance(stage, CallingLogind) or stage.call != outcome.call:
+        out += discard(outcome)
         return state
-    if answer.call != Bus("is_preparing") or not isinstance(result, bool):
-        return replace(state, link=inhibitor.answered(link, stage, answer, moment, out))
-    # The property makes up for the signals sent while nobody listened.
-    if not (state.is_shutting_down if stage.is_overtaken else result):
-        return replace(_cancel(state, moment, out), link=inhibitor.acquire(link, out))
+    if outcome.call != LogindCall("is_preparing") or not isinstance(result, bool):
+        return replace(state, logind=inhibitor.handle_result(logind, stage, outcome, moment, out))
+    # The property covers signals that were sent while there was no subscription.
+    if not (state.is_shutting_down if stage.saw_signal else result):
+        return replace(_cancel(state, moment, out), logind=inhibitor.acquire(logind, out))
     if state.run is None:
         state = _begin(state, moment, out)
-    return replace(state, link=inhibitor.watch(link))  # logind would refuse a lock now
+    return replace(state, logind=inhibitor.watch(logind))  # logind would refuse a lock now
 
 
-def _reports(answer: Done | Failed) -> list[Effect]:
-    """What people are told of an outcome, however late it comes."""
-    match answer:
-        case Failed(Kill(pod=pod), error, is_timeout):
-            why = "timeout waiting to kill pod" if is_timeout else error
-            log = Log("warning", "Failed to terminate a pod", f"{'/'.join(pod.key)}: {why}")
+def _log_effects(outcome: CallDone | CallFailed) -> list[Effect]:
+    """Return the log lines and events for a call's outcome, however late it arrives."""
+    match outcome:
+        case CallFailed(KillPod(pod=pod), error, is_timeout):
+            cause = "timeout waiting to kill pod" if is_timeout else error
+            log = Log("warning", "Failed to terminate a pod", f"{'/'.join(pod.key)}: {cause}")
             return [log, replace(EXCEEDED, pod=pod)] if is_timeout else [log]
-        case Failed(call, error) if type(call) in _FAILURES:
-            return [Log("warning", _FAILURES[type(call)], error)]
-        case Done(CheckVolumes(pods=pods, is_last=True), Mapping() as mounts):
+        case CallFailed(call, error) if type(call) in _FAILURE_MESSAGES:
+            return [Log("warning", _FAILURE_MESSAGES[type(call)], error)]
+        case CallDone(CheckVolumes(pods=pods, is_last=True), Mapping() as mounts):
             errors = phases.still_mounted(pods, mounts)
             return [Log("warning", UNMOUNT_FAILED, "; ".join(errors))] if errors else []
         case _:

@@ -1,12 +1,11 @@
-"""What is the next step towards a subscription and a delay lock at logind? (004:26-28)
+"""Subscribes to logind and takes a delay inhibitor lock.
 
-    connect -> subscribe -> read the limit -> read PreparingForShutdown
-            -> [write the drop-in -> reload -> read the limit, up to 5 times] -> lock -> watch
+The sequence: connect, subscribe, read the delay limit, read PreparingForShutdown, lock, watch. If
+the limit is too short, a drop-in is written and logind reloaded before locking, and the limit is
+read up to 5 times.
 
-The subscription comes first, so that no signal is lost in between. Any failure starts the sequence
-again. Functions append their effects to ``out``.
-
-Must not: know pods, or release the lock at the end of a shutdown (``graceful`` does).
+Subscribing comes first, so that no signal is lost. Any failure restarts the sequence. Functions
+append their effects to ``out``.
 """
 
 from __future__ import annotations
@@ -17,65 +16,67 @@ from msgspec.structs import replace
 
 from unmoor.lifecycle.shutdown.protocol import (
     RETRY_S,
-    Bus,
+    CallDone,
+    CallFailed,
     Disconnect,
-    Done,
     Effect,
-    Failed,
+    FrozenValue,
     Log,
-    Override,
-    Release,
-    Value,
+    LogindCall,
+    ReleaseLock,
+    WriteDropIn,
 )
 from unmoor.model.duration import format_go
-from unmoor.model.moment import Moment, doubled_s
+from unmoor.model.moment import Moment, exponential_delay_s
 
 START_ATTEMPTS = 7
-"""Of the first start, 1, 2, 4, ... 32 s apart (R71). Reconnects have no limit."""
-START_WAIT_MOST_S = 32.0
+"""Attempts of the first start, 1, 2, 4, ... 32 s apart (R71). Reconnects are unlimited."""
+MAX_START_BACKOFF_S = 32.0
 POLL_WAITS_S = (0.1, 0.2, 0.4, 0.8)
 """Between the reads of the limit after a reload, which logind does asynchronously."""
 START_FAILED = "Failed to start node shutdown manager"
 
 
-class Off(Value):
+class LogindInactive(FrozenValue):
     """Not started, or the feature is inactive."""
 
 
-class Calling(Value):
-    """A call is under way. ``read``: which read after a reload it is, else 0.
+class CallingLogind(FrozenValue):
+    """A call is in flight. ``poll_attempt`` numbers the reads after a reload, and is else 0.
 
-    ``is_overtaken``: a signal has come meanwhile, and may be newer than the answer.
+    ``saw_signal``: a signal arrived meanwhile, and may be newer than the result.
     """
 
-    call: Bus | Override
-    read: int = 0
-    is_overtaken: bool = False
+    call: LogindCall | WriteDropIn
+    poll_attempt: int = 0
+    saw_signal: bool = False
 
 
-class Waiting(Value):
+class LogindBackoff(FrozenValue):
     """A pause before a retry or the next read."""
 
     until: float
-    then: Calling
+    next_stage: CallingLogind
 
 
-class Watching(Value):
+class WatchingLogind(FrozenValue):
     """Subscribed; and holding the lock, unless the node is shutting down."""
 
 
-class GaveUp(Value):
+class LogindStartFailed(FrozenValue):
     """Every attempt of the first start has failed."""
 
 
-Stage: TypeAlias = Off | Calling | Waiting | Watching | GaveUp
+LogindStage: TypeAlias = (
+    LogindInactive | CallingLogind | LogindBackoff | WatchingLogind | LogindStartFailed
+)
 
 
-class Link(Value):
-    """The link to logind. ``error``: of the last attempt, "" once one has succeeded."""
+class LogindConnection(FrozenValue):
+    """The logind connection. ``error`` is the last attempt's, or "" after a success."""
 
     requested_s: int
-    stage: Stage = Off()
+    stage: LogindStage = LogindInactive()
     lock: int | None = None
     limit_s: float = 0.0
     has_started: bool = False
@@ -83,91 +84,105 @@ class Link(Value):
     error: str = ""
 
 
-def call(link: Link, stage: Calling, out: list[Effect]) -> Link:
+def call(conn: LogindConnection, stage: CallingLogind, out: list[Effect]) -> LogindConnection:
     """Make the next call."""
     out.append(stage.call)
-    return replace(link, stage=stage)
+    return replace(conn, stage=stage)
 
 
-def release(link: Link, out: list[Effect]) -> Link:
-    """Close the lock and forget its number, which the system may give to another file."""
-    if link.lock is not None:
-        out.append(Release(link.lock))
-    return replace(link, lock=None)
+def release(conn: LogindConnection, out: list[Effect]) -> LogindConnection:
+    """Close the lock and forget its descriptor, which the system may reuse."""
+    if conn.lock is not None:
+        out.append(ReleaseLock(conn.lock))
+    return replace(conn, lock=None)
 
 
-def acquire(link: Link, out: list[Effect]) -> Link:
+def acquire(conn: LogindConnection, out: list[Effect]) -> LogindConnection:
     """Take a new lock; raise logind's limit first if it is too short."""
-    is_short = link.limit_s < link.requested_s
-    return call(link, Calling(Override(link.requested_s) if is_short else Bus("inhibit")), out)
+    is_short = conn.limit_s < conn.requested_s
+    return call(
+        conn,
+        CallingLogind(WriteDropIn(conn.requested_s) if is_short else LogindCall("inhibit")),
+        out,
+    )
 
 
-def watch(link: Link) -> Link:
+def watch(conn: LogindConnection) -> LogindConnection:
     """End the start sequence."""
-    return replace(link, stage=Watching(), has_started=True, failures=0, error="")
+    return replace(conn, stage=WatchingLogind(), has_started=True, failures=0, error="")
 
 
-def fail(link: Link, error: str, moment: Moment, out: list[Effect]) -> Link:
+def fail(conn: LogindConnection, error: str, moment: Moment, out: list[Effect]) -> LogindConnection:
     """Disconnect, and try again later. A lock that is held stays: it needs no connection."""
-    link = replace(link, failures=link.failures + 1, error=error)
+    conn = replace(conn, failures=conn.failures + 1, error=error)
     out.append(Disconnect())
-    if link.has_started:
+    if conn.has_started:
         out.append(Log("warning", "Reconnecting to logind", error))
         wait_s = RETRY_S
     else:
         out.append(
-            Log("error", START_FAILED, f"{error} (attempt {link.failures} of {START_ATTEMPTS})")
+            Log("error", START_FAILED, f"{error} (attempt {conn.failures} of {START_ATTEMPTS})")
         )
-        if link.failures >= START_ATTEMPTS:
-            return replace(link, stage=GaveUp())
-        wait_s = doubled_s(RETRY_S, link.failures - 1, START_WAIT_MOST_S)
-    return replace(link, stage=Waiting(moment.after(wait_s), Calling(Bus("connect"))))
+        if conn.failures >= START_ATTEMPTS:
+            return replace(conn, stage=LogindStartFailed())
+        wait_s = exponential_delay_s(RETRY_S, conn.failures - 1, MAX_START_BACKOFF_S)
+    return replace(
+        conn, stage=LogindBackoff(moment.after(wait_s), CallingLogind(LogindCall("connect")))
+    )
 
 
-def answered(
-    link: Link, stage: Calling, answer: Done | Failed, moment: Moment, out: list[Effect]
-) -> Link:
-    """Go on after the call of ``stage``. A valid ``is_preparing`` is the caller's to handle."""
-    match answer:
-        case Failed():
-            return fail(link, _explained(answer), moment, out)
-        case Done(Bus("connect")):
-            return call(link, Calling(Bus("subscribe")), out)
-        case Done(Bus("subscribe")):
-            return call(link, Calling(Bus("delay_limit_s")), out)
-        case Done(Bus("delay_limit_s"), int() | float() as limit_s):
-            return _limit_read(replace(link, limit_s=limit_s), stage.read, moment, out)
-        case Done(Override()):
-            return call(link, Calling(Bus("reload")), out)
-        case Done(Bus("reload")):
-            return call(link, Calling(Bus("delay_limit_s"), read=1), out)
-        case Done(Bus("inhibit"), int(lock)):
-            return watch(replace(release(link, out), lock=lock))
+def handle_result(
+    conn: LogindConnection,
+    stage: CallingLogind,
+    outcome: CallDone | CallFailed,
+    moment: Moment,
+    out: list[Effect],
+) -> LogindConnection:
+    """Continue after the call of ``stage``. The caller handles a valid ``is_preparing``."""
+    match outcome:
+        case CallFailed():
+            return fail(conn, _describe_failure(outcome), moment, out)
+        case CallDone(LogindCall("connect")):
+            return call(conn, CallingLogind(LogindCall("subscribe")), out)
+        case CallDone(LogindCall("subscribe")):
+            return call(conn, CallingLogind(LogindCall("delay_limit_s")), out)
+        case CallDone(LogindCall("delay_limit_s"), int() | float() as limit_s):
+            return _handle_limit(replace(conn, limit_s=limit_s), stage.poll_attempt, moment, out)
+        case CallDone(WriteDropIn()):
+            return call(conn, CallingLogind(LogindCall("reload")), out)
+        case CallDone(LogindCall("reload")):
+            return call(conn, CallingLogind(LogindCall("delay_limit_s"), poll_attempt=1), out)
+        case CallDone(LogindCall("inhibit"), int(lock)):
+            return watch(replace(release(conn, out), lock=lock))
         case _:
-            return fail(link, f"unexpected answer from logind: {answer}", moment, out)
+            return fail(conn, f"unexpected answer from logind: {outcome}", moment, out)
 
 
-def _explained(failure: Failed) -> str:
+def _describe_failure(failure: CallFailed) -> str:
     match failure.call:
-        case Override():
+        case WriteDropIn():
             return f"unable to override inhibit delay by shutdown manager: {failure.error}"
-        case Bus("subscribe"):
+        case LogindCall("subscribe"):
             return f"failed to monitor shutdown: {failure.error}"
         case _:
             return failure.error
 
 
-def _limit_read(link: Link, read: int, moment: Moment, out: list[Effect]) -> Link:
-    if not read:
-        return call(link, Calling(Bus("is_preparing")), out)
-    if link.limit_s >= link.requested_s:
-        return acquire(link, out)
-    if read <= len(POLL_WAITS_S):
-        again = Calling(Bus("delay_limit_s"), read + 1)
-        return replace(link, stage=Waiting(moment.after(POLL_WAITS_S[read - 1]), again))
+def _handle_limit(
+    conn: LogindConnection, attempt: int, moment: Moment, out: list[Effect]
+) -> LogindConnection:
+    if not attempt:
+        return call(conn, CallingLogind(LogindCall("is_preparing")), out)
+    if conn.limit_s >= conn.requested_s:
+        return acquire(conn, out)
+    if attempt <= len(POLL_WAITS_S):
+        next_read = CallingLogind(LogindCall("delay_limit_s"), attempt + 1)
+        return replace(
+            conn, stage=LogindBackoff(moment.after(POLL_WAITS_S[attempt - 1]), next_read)
+        )
     error = (
-        f"node shutdown manager was timed out after {read} attempts waiting for logind "
-        f"InhibitDelayMaxSec to update to {format_go(link.requested_s)} (ShutdownGracePeriod), "
-        f"current value is {format_go(link.limit_s)}"
+        f"node shutdown manager was timed out after {attempt} attempts waiting for logind "
+        f"InhibitDelayMaxSec to update to {format_go(conn.requested_s)} (ShutdownGracePeriod), "
+        f"current value is {format_go(conn.limit_s)}"
     )
-    return fail(link, error, moment, out)
+    return fail(conn, error, moment, out)

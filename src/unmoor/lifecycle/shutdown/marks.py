@@ -1,8 +1,7 @@
-"""What does an agent beside a kubelet write to its Node? A cordon, a taint and a condition (R72).
+"""The cordon, taint and condition that the node agent writes to its Node (R72).
 
-Each function returns the next strategic merge patch, or None when the Node is as it should be.
-
-Must not: write the Ready condition, which is the kubelet's, or remove another's cordon (R27).
+Each function returns the next strategic merge patch, or None if the Node is up to date. The agent
+never writes the kubelet's Ready condition, or removes a cordon that it did not set (R27).
 """
 
 from __future__ import annotations
@@ -12,10 +11,10 @@ from datetime import datetime
 
 import msgspec
 
-from unmoor.lifecycle.effects import Patch, cordon, describe, patch_as_seen
+from unmoor.lifecycle.effects import Patch, cordon, patch_if_unchanged, patch_metadata
 from unmoor.model import names, taint
-from unmoor.model.base import JSON, condition_of
-from unmoor.model.moment import doubled_s, rfc3339
+from unmoor.model.base import JSON, find_condition
+from unmoor.model.moment import exponential_delay_s, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown import status
@@ -24,17 +23,17 @@ CLAIM = names.SHUTDOWN_CLAIM
 CONDITION = "ShuttingDown"
 TAINT = taint.Taint(key=names.SHUTTING_DOWN, effect=taint.NO_SCHEDULE)
 """Keeps out the DaemonSet pods that tolerate a cordon. NoExecute would ignore the phases."""
-FIRST_PAUSE_S, PAUSE_MOST_S = 0.2, 60.0
+MIN_BACKOFF_S, MAX_BACKOFF_S = 0.2, 60.0
 
 
 def announce(node: Node, now: datetime) -> Patch | None:
-    """First cordon and taint together, then the condition."""
+    """Set the cordon and the taint together, then the condition."""
     if not taint.has(node.spec.taints, TAINT):
         body = cordon(node, claim=CLAIM).body
         body["spec"]["taints"] = list(msgspec.to_builtins((*node.spec.taints, TAINT)))
-        return patch_as_seen(node, body)
-    said = condition_of(node.status.conditions, CONDITION)
-    if said is not None and said.is_true:
+        return patch_if_unchanged(node, body)
+    existing = find_condition(node.status.conditions, CONDITION)
+    if existing is not None and existing.is_true:
         return None
     condition = {
         "status": "True",
@@ -46,50 +45,50 @@ def announce(node: Node, now: datetime) -> Patch | None:
     return _with_condition(node, condition)
 
 
-def keep_out(pod: Pod) -> bool:
-    """False for a newly bound pod that tolerates the taint, or has not passed a scheduler."""
-    is_scheduled = condition_of(pod.status.conditions, "PodScheduled") is not None
+def is_repelled_by_taint(pod: Pod) -> bool:
+    """Return False for a pod that tolerates the taint or bypassed the scheduler."""
+    is_scheduled = find_condition(pod.status.conditions, "PodScheduled") is not None
     return is_scheduled and not taint.tolerates_all(pod.spec.tolerations, (TAINT,))
 
 
 def withdraw(node: Node, managers: Sequence[JSON] = ()) -> Patch | None:
-    """Remove the marks. A command or a deletion that has begun meanwhile inherits the cordon.
+    """Remove the marks. A command or a deletion that began meanwhile inherits the cordon.
 
-    ``managers``: the Node's ``managedFields``. Only they show that a person has lifted our cordon
-    and set another while the agent was off.
+    ``managers``: the Node's ``managedFields``. Only they show that a user replaced our cordon while
+    the agent was down.
     """
     if node.has_shutdown_claim or taint.has(node.spec.taints, TAINT):
-        left = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
-        body: JSON = {"spec": {"taints": left or None}}
+        remaining = list(msgspec.to_builtins(taint.without(node.spec.taints, [TAINT])))
+        body: JSON = {"spec": {"taints": remaining or None}}
         if node.has_shutdown_claim and _is_cordoned_by_another(managers):
             body["metadata"] = {"annotations": {names.CORDONED: None}}
         elif node.has_shutdown_claim:
-            heir = node.disruption or ("termination" if node.is_deleting else None)
-            body["metadata"] = {"annotations": {names.CORDONED: heir}}
-            if heir is None:
+            new_claim = node.disruption or ("termination" if node.is_deleting else None)
+            body["metadata"] = {"annotations": {names.CORDONED: new_claim}}
+            if new_claim is None:
                 body["spec"]["unschedulable"] = None
-        return patch_as_seen(node, body)
-    if condition_of(node.status.conditions, CONDITION) is None:
+        return patch_if_unchanged(node, body)
+    if find_condition(node.status.conditions, CONDITION) is None:
         return None
     return _with_condition(node, {"$patch": "delete"})
 
 
 def maintain(node: Node, published: str | None) -> Patch | None:
-    """Keep the settings published (None: remove them), and give up a cordon that was lifted.
+    """Keep the config annotation current (None removes it), and drop a stale cordon claim.
 
-    Whoever cordons the node after that is a person.
+    After that, any new cordon counts as a user's.
     """
     changes: dict[str, str | None] = {}
     if node.metadata.annotations.get(names.SHUTDOWN_CONFIG) != published:
         changes[names.SHUTDOWN_CONFIG] = published
     if is_cordon_lifted(node):
         changes[names.CORDONED] = None
-    return describe(node, annotations=changes) if changes else None
+    return patch_metadata(node, annotations=changes) if changes else None
 
 
-def maintenance_pause_s(writes: int) -> float:
-    """The wait after so many writes in a row, failed or not: somebody may write another value."""
-    return doubled_s(FIRST_PAUSE_S, writes, PAUSE_MOST_S)
+def maintenance_backoff_s(writes: int) -> float:
+    """Return the wait after consecutive writes, failed or not: another writer may compete."""
+    return exponential_delay_s(MIN_BACKOFF_S, writes, MAX_BACKOFF_S)
 
 
 def is_cordon_lifted(node: Node) -> bool:
@@ -102,10 +101,10 @@ def _is_cordoned_by_another(managers: Sequence[JSON]) -> bool:
     return any(
         "f:unschedulable" in fields.get("f:spec", {})
         and f"f:{names.CORDONED}" not in fields.get("f:metadata", {}).get("f:annotations", {})
-        for fields in (one.get("fieldsV1") or {} for one in managers)
+        for fields in (entry.get("fieldsV1") or {} for entry in managers)
     )
 
 
 def _with_condition(node: Node, fields: JSON) -> Patch:
     body = {"status": {"conditions": [{"type": CONDITION, **fields}]}}
-    return patch_as_seen(node, body, subresource="status")
+    return patch_if_unchanged(node, body, subresource="status")

@@ -1,18 +1,18 @@
-"""When does the controller set and remove the out-of-service taint? (004:218-238, ADR 0025)
+"""Sets and removes the out-of-service taint.
 
-| the node | what is done |
-|---|---|
-| not Ready, silent, proven to be powered off | tainted, if ``unmoor.outOfService`` is on |
-| has our taint, is Ready and clean (or Ready for ``cadence.detachLimit``) | taint removed |
-| has our taint, is not Ready, and its kubelet is back | taint removed: it may keep CNI pods off |
-| has our taint, is not clean, and its machine is on again | taint removed: the proof has lapsed |
-| has a person's or another installation's taint | never changed; a warning while it is Ready |
-| is uncordoned, but its agent claims a cordon | claim removed: the agent may be off (R27) |
+With ``unmoor.outOfService``, a NotReady node is tainted once its Lease is stale and its instance is
+proven to be powered off. Our taint is removed when:
 
-Removal does not depend on the setting or on a pause. All state is on the Node.
+* the node is Ready and its old pods and volumes are gone, or ``cadence.detachLimit`` has passed;
+* the kubelet is back while the node is NotReady, since the taint may keep CNI pods off;
+* the instance is powered on again while old pods or volumes are left.
 
-Must not: delete a pod or detach a volume (kube-controller-manager does), or ask anybody about a
-node that is Ready.
+Removal ignores the setting and pauses. A taint set by a user or another installation is never
+changed, but causes a warning while the node is Ready. A stale cordon claim of the agent is removed,
+since the agent may be down (R27).
+
+All state is on the Node. kube-controller-manager deletes the pods and detaches the volumes. The
+power state of a Ready node is never queried.
 """
 
 from __future__ import annotations
@@ -20,21 +20,25 @@ from __future__ import annotations
 import msgspec
 
 from unmoor.lifecycle import telling
-from unmoor.lifecycle.effects import Publish, patch_as_seen
+from unmoor.lifecycle.effects import Publish, patch_if_unchanged
 from unmoor.lifecycle.shutdown import marks, tainting
-from unmoor.lifecycle.step import Step, join, spoken
+from unmoor.lifecycle.step import Step, join, report_step
 from unmoor.model import names
 from unmoor.model.fencing import PowerState
-from unmoor.model.kinds import ref_of
+from unmoor.model.kinds import object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.snapshot import View
 from unmoor.model.taint import Taint
 from unmoor.policy.shutdown import power, taint_record
-from unmoor.policy.shutdown.situation import Situation, outlook, situation_of
+from unmoor.policy.shutdown.situation import (
+    LostNodeStatus,
+    describe_next_steps,
+    get_lost_node_status,
+)
 from unmoor.policy.verdict import Method, Reason, Verdict
 
-_REMOVED = {
+_REMOVAL_MESSAGES = {
     "recovered": "its kubelet is back, and its old pods and volumes are gone",
     "expired": "it has been Ready for cadence.detachLimit, though old pods or volumes are left",
     "powered-on": "its machine is powered on again, and old pods or volumes are left",
@@ -42,130 +46,150 @@ _REMOVED = {
 
 
 class Memory(msgspec.Struct, frozen=True):
-    """Droppable. ``ready_at``: since when we see it Ready (monotonic).
+    """``ready_at``: since when the node has been seen Ready (monotonic).
 
-    ``removing``: why we last tried to remove our taint; it is told once the view shows it gone.
+    ``removal_reason``: of the last removal attempt; it is published once the taint is gone.
     """
 
     uid: str
-    heartbeat: power.Heartbeat | None = None
+    heartbeat: power.LeaseHeartbeat | None = None
     ready_at: float | None = None
-    removing: str = ""
-    told: dict[Publish, float] = {}
+    removal_reason: str = ""
+    published: dict[Publish, float] = {}
 
 
-def concerns(view: View, node: Node) -> bool:
-    """True when there may be something to do or to say about this node."""
-    if names.OUT_OF_SERVICE_RECORD in node.metadata.annotations or taint_record.taints_of(node):
+def is_relevant(view: View, node: Node) -> bool:
+    """Check whether this node may need a patch or an event."""
+    if (
+        names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
+        or taint_record.get_out_of_service_taints(node)
+    ):
         return True
     return marks.is_cordon_lifted(node) or (view.settings.out_of_service and not node.is_ready)
 
 
-def advance(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
-    """Take one step for the node called ``key``."""
+def reconcile(view: View, key: str, memory: Memory | None, moment: Moment) -> Step[Memory]:
+    """Take one step for the node named ``key``."""
     node = view.node(key)
     if node is None:
         return Step()
-    before = memory if memory is not None and memory.uid == node.uid else Memory(node.uid)
+    previous = memory if memory is not None and memory.uid == node.uid else Memory(node.uid)
     if node.is_ready:
-        ready_at = moment.mono if before.ready_at is None else before.ready_at
-        known = Memory(node.uid, ready_at=ready_at)
+        ready_at = moment.mono if previous.ready_at is None else previous.ready_at
+        state = Memory(node.uid, ready_at=ready_at)
     else:
-        known = Memory(node.uid, power.heartbeat(view, node, before.heartbeat, moment))
-    step = _decide(view, node, known, moment)
-    if before.removing and taint_record.ours(view, node) is None:
-        step = join(step, spoken(_removed(node, before.removing)))
-    effects, told = telling.once(view, step.effects, before.told, moment)
-    kept = msgspec.structs.replace(step.memory or known, told=told)
+        state = Memory(node.uid, power.update_heartbeat(view, node, previous.heartbeat, moment))
+    step = _decide(view, node, state, moment)
+    if previous.removal_reason and taint_record.get_managed_taint(view, node) is None:
+        step = join(step, report_step(_removed_verdict(node, previous.removal_reason)))
+    effects, published = telling.deduplicate(view, step.effects, previous.published, moment)
+    new_memory = msgspec.structs.replace(step.memory or state, published=published)
     return msgspec.structs.replace(
-        step, effects=effects, memory=kept if concerns(view, node) else None
+        step, effects=effects, memory=new_memory if is_relevant(view, node) else None
     )
 
 
-def _decide(view: View, node: Node, known: Memory, moment: Moment) -> Step[Memory]:
-    is_managed = taint_record.is_managed(view, node)
+def _decide(view: View, node: Node, state: Memory, moment: Moment) -> Step[Memory]:
+    is_managed = taint_record.is_taint_managed(view, node)
     if is_managed and marks.is_cordon_lifted(node) and not view.identity.is_observing:
-        # At its next boot the agent would take a person's later cordon for its own.
+        # After its next boot the agent would mistake a user's later cordon for its own.
         body = {"metadata": {"annotations": {names.CORDONED: None}}}
-        return Step(effects=(patch_as_seen(node, body, why="the agent's cordon was lifted"),))
-    if (ours := taint_record.ours(view, node)) is not None:
-        return _with_our_taint(view, node, ours, known, moment)
-    if taint_record.taints_of(node):
-        return _report(view, node, situation_of(view, node, moment), moment)
-    if known.heartbeat is None:
+        return Step(
+            effects=(patch_if_unchanged(node, body, cause="the agent's cordon was lifted"),)
+        )
+    if (own_taint := taint_record.get_managed_taint(view, node)) is not None:
+        return _reconcile_own_taint(view, node, own_taint, state, moment)
+    if taint_record.get_out_of_service_taints(node):
+        return _report(view, node, get_lost_node_status(view, node, moment), moment)
+    if state.heartbeat is None:
         is_left_over = is_managed and names.OUT_OF_SERVICE_RECORD in node.metadata.annotations
         return Step(effects=(tainting.remove(node, (), "recovered"),) if is_left_over else ())
     if view.settings.out_of_service and is_managed:
-        return _prove(view, node, known.heartbeat.silent_at, moment)
+        return _taint_if_powered_off(view, node, state.heartbeat.silent_at, moment)
     return Step()
 
 
-def _prove(view: View, node: Node, silent_at: float, moment: Moment) -> Step[Memory]:
+def _taint_if_powered_off(view: View, node: Node, silent_at: float, moment: Moment) -> Step[Memory]:
     if moment.mono < silent_at:
         return Step(wake_at=min(silent_at, moment.after(view.settings.cadence.power_poll_s)))
-    asking = tainting.ask(view, node, silent_at, moment)
-    reading = power.read(view, node, silent_at, moment)
+    query_step = tainting.query_power_state(view, node, silent_at, moment)
+    reading = power.read_power_state(view, node, silent_at, moment)
     if reading is None:
-        return asking
+        return query_step
     if reading.state is not PowerState.OFF:
-        return asking if asking.effects else join(asking, spoken(_unproven(node, reading)))
-    if held := taint_record.why_held(view, node, moment):
-        return join(asking, spoken(_held(node, reading, held)))
-    # Also when the next question is due: behind a long queue, it would be due every time.
+        return (
+            query_step
+            if query_step.effects
+            else join(query_step, report_step(_unproven_verdict(node, reading)))
+        )
+    if blocker := taint_record.check_taint_blocked(view, node, moment):
+        return join(query_step, report_step(_blocked_verdict(node, reading, blocker)))
+    # Taint even if the next query is due: behind a long work queue, it always would be.
     return Step(effects=(tainting.add(view, node, reading, moment, by="controller"),))
 
 
-def _with_our_taint(
-    view: View, node: Node, ours: Taint, known: Memory, moment: Moment
+def _reconcile_own_taint(
+    view: View, node: Node, own_taint: Taint, state: Memory, moment: Moment
 ) -> Step[Memory]:
-    found = situation_of(view, node, moment)
-    is_clean = found.is_clean
+    situation = get_lost_node_status(view, node, moment)
+    is_clean = situation.is_clean
     waiting = Step[Memory](wake_at=moment.after(view.settings.cadence.power_poll_s))
-    beat, reason = known.heartbeat, ""
-    if beat is None:
-        assert known.ready_at is not None
-        is_expired = moment.mono >= known.ready_at + view.settings.cadence.detach_limit_s
+    heartbeat, reason = state.heartbeat, ""
+    if heartbeat is None:
+        assert state.ready_at is not None
+        is_expired = moment.mono >= state.ready_at + view.settings.cadence.detach_limit_s
         reason = "recovered" if is_clean else "expired" if is_expired else ""
-    elif beat.is_renewing(moment):
+    elif heartbeat.is_renewing(moment):
         reason = "recovered" if is_clean else "powered-on"
-    elif moment.mono >= beat.silent_at and not is_clean:
-        waiting = tainting.ask(view, node, beat.silent_at, moment)
-        reading = power.read(view, node, beat.silent_at, moment)
+    elif moment.mono >= heartbeat.silent_at and not is_clean:
+        waiting = tainting.query_power_state(view, node, heartbeat.silent_at, moment)
+        reading = power.read_power_state(view, node, heartbeat.silent_at, moment)
         reason = "powered-on" if reading is not None and reading.is_running else ""
     if not reason or view.identity.is_observing:
-        return join(waiting, _report(view, node, found, moment))
-    removal = tainting.remove(node, (ours,), reason)
-    return Step(effects=(removal,), memory=msgspec.structs.replace(known, removing=reason))
+        return join(waiting, _report(view, node, situation, moment))
+    removal = tainting.remove(node, (own_taint,), reason)
+    return Step(effects=(removal,), memory=msgspec.structs.replace(state, removal_reason=reason))
 
 
-def _report(view: View, node: Node, found: Situation, moment: Moment) -> Step[Memory]:
-    """Say where a tainted node stands. Of our own taint, the event does not count pods down."""
-    record = taint_record.record_of(node) if taint_record.automatic(node) else None
-    again_at = moment.after(view.settings.cadence.event_dedupe_s)
+def _report(view: View, node: Node, situation: LostNodeStatus, moment: Moment) -> Step[Memory]:
+    """Report a tainted node. For our own taint, the message omits the pods that are left."""
+    record = (
+        taint_record.read_taint_record(node) if taint_record.get_controller_taint(node) else None
+    )
+    requeue_at = moment.after(view.settings.cadence.event_dedupe_s)
     if node.is_ready:
-        is_ours = taint_record.ours(view, node) is not None
-        return spoken(_ready_but_tainted(node, is_ours=is_ours), wake_at=again_at)
-    why = record.proof if record else "; ".join(("a person set the taint", *outlook(found)))
+        is_own_taint = taint_record.get_managed_taint(view, node) is not None
+        return report_step(
+            _ready_but_tainted_verdict(node, is_own_taint=is_own_taint), wake_at=requeue_at
+        )
+    cause = (
+        record.proof
+        if record
+        else "; ".join(("a person set the taint", *describe_next_steps(situation)))
+    )
     verdict = Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.OUT_OF_SERVICE,
-        message=f"node {node.name} is tainted out-of-service: {why}",
-        evidence={"pods_left": len(found.pods_left), "volumes_left": len(found.volumes_left)},
+        message=f"node {node.name} is tainted out-of-service: {cause}",
+        evidence={
+            "pods_left": len(situation.pods_left),
+            "volumes_left": len(situation.volumes_left),
+        },
         event="OutOfService",
         is_refusal=False,
     )
-    return spoken(verdict, wake_at=again_at)
+    return report_step(verdict, wake_at=requeue_at)
 
 
-def _ready_but_tainted(node: Node, *, is_ours: bool) -> Verdict:
+def _ready_but_tainted_verdict(node: Node, *, is_own_taint: bool) -> Verdict:
     remedy = (
         "unmoor removes it when the old pods and volumes are gone"
-        if is_ours
+        if is_own_taint
         else f"remove it with `unmoor rescue node/{node.name} --remove-taint`"
     )
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.READY_BUT_OUT_OF_SERVICE,
         message=(
@@ -177,9 +201,9 @@ def _ready_but_tainted(node: Node, *, is_ours: bool) -> Verdict:
     )
 
 
-def _unproven(node: Node, reading: power.Reading) -> Verdict:
+def _unproven_verdict(node: Node, reading: power.PowerReading) -> Verdict:
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.NOT_PROVEN_OFF,
         message=(
@@ -192,23 +216,25 @@ def _unproven(node: Node, reading: power.Reading) -> Verdict:
     )
 
 
-def _held(node: Node, reading: power.Reading, held: str) -> Verdict:
+def _blocked_verdict(node: Node, reading: power.PowerReading, blocker: str) -> Verdict:
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.OUT_OF_SERVICE_HELD,
-        message=f"node {node.name} would be tainted out-of-service ({reading.detail}), but {held}",
+        message=(
+            f"node {node.name} would be tainted out-of-service ({reading.detail}), but {blocker}"
+        ),
         event="OutOfServiceHeld",
     )
 
 
-def _removed(node: Node, reason: str) -> Verdict:
-    why = _REMOVED[reason]
+def _removed_verdict(node: Node, reason: str) -> Verdict:
+    cause = _REMOVAL_MESSAGES[reason]
     return Verdict(
-        subject=ref_of(node),
+        subject=object_ref(node),
         method=Method.SHUTDOWN,
         reason=Reason.BACK_IN_SERVICE,
-        message=f"the out-of-service taint of node {node.name} is removed: {why}",
+        message=f"the out-of-service taint of node {node.name} is removed: {cause}",
         evidence={"reason": reason},
         event="BackInService",
         is_warning=reason != "recovered",

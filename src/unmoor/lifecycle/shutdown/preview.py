@@ -1,7 +1,4 @@
-"""What would a graceful shutdown of this node do? Shared by ``explain shutdown`` and ``check``.
-
-Must not: group or time pods itself (``policy.shutdown.schedule``).
-"""
+"""Preview of a node's graceful shutdown, shared by ``explain shutdown`` and ``check``."""
 
 from __future__ import annotations
 
@@ -13,87 +10,100 @@ from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
 from unmoor.policy.shutdown import published
-from unmoor.policy.shutdown.attach_detach import volumes_of
+from unmoor.policy.shutdown.attach_detach import get_pod_volumes
 from unmoor.policy.shutdown.config import Config
-from unmoor.policy.shutdown.schedule import Schedule, ScheduledPod, schedule
-from unmoor.policy.shutdown.situation import named
+from unmoor.policy.shutdown.schedule import ScheduledPod, ShutdownSchedule, build_schedule
+from unmoor.policy.shutdown.situation import format_items
 
-RAISE_LIMIT = (
+RAISE_LIMIT_REMEDY = (
     "shorten the periods, or raise InhibitDelayMaxSec; `unmoor agent --check-config` on the node "
     "names the file that sets it"
 )
-MORE_TIME = "lengthen the phase, or give the pod the priority of a longer one"
-LATER_PHASE = (
+MORE_TIME_REMEDY = "lengthen the phase, or give the pod the priority of a longer one"
+LATER_PHASE_REMEDY = (
     "give the plugin a higher priority than those pods, such as system-node-critical, and add a "
     "phase for that priority if there is none"
 )
 
 
-class Overrides(msgspec.Struct, frozen=True):
-    """What to assume in place of the agent's annotation. ``limit_s``: ``InhibitDelayMaxSec``."""
+class ShutdownOverrides(msgspec.Struct, frozen=True):
+    """Values that override the agent's annotation. ``limit_s`` is ``InhibitDelayMaxSec``."""
 
     config: Config | None = None
     limit_s: float | None = None
 
 
-class Preview(msgspec.Struct, frozen=True):
-    """``error``: why the agent has no lock. ``spared``: running pods that it does not stop."""
+class ShutdownPreview(msgspec.Struct, frozen=True):
+    """A shutdown schedule, the agent's inhibitor lock error, and the pods it does not stop."""
 
-    schedule: Schedule
+    schedule: ShutdownSchedule
     error: str
-    spared: tuple[str, ...]
+    skipped_pods: tuple[str, ...]
 
 
-def preview_of(view: View, node: Node, overrides: Overrides) -> Preview | None:
-    """Lay out the node's shutdown; None when no configuration is known.
+def preview_shutdown(
+    view: View, node: Node, overrides: ShutdownOverrides
+) -> ShutdownPreview | None:
+    """Return the node's shutdown schedule, or None if no configuration is known.
 
-    A node without an agent is taken to be shut down by its kubelet, which stops static pods too.
+    Without an agent, the kubelet is assumed to run the shutdown; it also stops static pods.
     """
-    agent = published.of_node(node)
-    # The published limit does not hold for other periods: the agent would raise it for them.
-    used = agent if overrides.config is None else published.Published(overrides.config)
-    if used is None:
+    agent = published.read_agent_annotation(node)
+    # The published limit does not apply to overridden periods: the agent would raise it.
+    effective = agent if overrides.config is None else published.AgentAnnotation(overrides.config)
+    if effective is None:
         return None
-    stopped, spared = [], []
+    stopped, skipped = [], []
     for pod in view.pods_on(node.name):
         if agent is None or published.is_terminated_by_agent(pod, agent.own_pod):
             stopped.append(pod)
         elif not pod.is_terminal:
-            spared.append("/".join(pod.key))
-    limit_s = used.limit_s if overrides.limit_s is None else overrides.limit_s
-    return Preview(schedule(used.config, stopped, limit_s), used.error, tuple(spared))
+            skipped.append("/".join(pod.key))
+    limit_s = effective.limit_s if overrides.limit_s is None else overrides.limit_s
+    return ShutdownPreview(
+        build_schedule(effective.config, stopped, limit_s), effective.error, tuple(skipped)
+    )
 
 
-def shortfall(pod: ScheduledPod) -> str:
-    """Say why the pod may be killed before its own grace period ends; "" if it cannot be."""
+def describe_shortfall(pod: ScheduledPod) -> str:
+    """Return why the pod may be killed before its grace period ends, or "" if it cannot."""
     if pod.is_cut_off:
         return f"logind's limit may pass before its {pod.grace_s}s are over"
     return f"it asks for {pod.own_grace_s}s and gets {pod.grace_s}s" if pod.is_shortened else ""
 
 
-def about_limit(planned: Schedule) -> str:
+def describe_limit(plan: ShutdownSchedule) -> str:
     """Compare the sum of the phases with logind's limit."""
-    limit = "unknown" if planned.limit_s is None else f"{planned.limit_s:g}s"
-    return f"the phases add up to {planned.requested_s}s; logind's InhibitDelayMaxSec is {limit}"
+    limit = "unknown" if plan.limit_s is None else f"{plan.limit_s:g}s"
+    return f"the phases add up to {plan.requested_s}s; logind's InhibitDelayMaxSec is {limit}"
 
 
-def early_plugins(view: View, node: Node, planned: Schedule) -> Iterator[tuple[Pod, str]]:
-    """Yield each CSI node plugin that stops no later than a user of its volumes, and say so."""
-    phase_of = {
-        (pod.namespace, pod.name): number
-        for number, phase in enumerate(planned.phases, start=1)
+def find_early_csi_plugins(
+    view: View, node: Node, plan: ShutdownSchedule
+) -> Iterator[tuple[Pod, str]]:
+    """Yield each CSI node plugin that stops no later than a pod using it, with a message."""
+    phase_by_pod = {
+        (pod.namespace, pod.name): phase_number
+        for phase_number, phase in enumerate(plan.phases, start=1)
         for pod in phase.pods
     }
-    pods = [pod for pod in view.pods_on(node.name) if pod.key in phase_of]
+    pods = [pod for pod in view.pods_on(node.name) if pod.key in phase_by_pod]
     for plugin in pods:
-        served = {one.host_path.csi_driver for one in plugin.spec.volumes if one.host_path}
-        for driver in sorted(served - {""}):
-            number = phase_of[plugin.key]
-            late = (pod for pod in pods if phase_of[pod.key] >= number)
-            if users := ["/".join(pod.key) for pod in late if driver in _drivers(view, pod)]:
-                stops = f"the node plugin of {driver} stops in phase {number}"
-                yield plugin, f"{stops}, but has to unmount the volumes of {named(users, 'pod')}"
+        drivers = {
+            volume.host_path.csi_driver for volume in plugin.spec.volumes if volume.host_path
+        }
+        for driver in sorted(drivers - {""}):
+            phase_number = phase_by_pod[plugin.key]
+            late = (pod for pod in pods if phase_by_pod[pod.key] >= phase_number)
+            if users := [
+                "/".join(pod.key) for pod in late if driver in _get_csi_drivers(view, pod)
+            ]:
+                prefix = f"the node plugin of {driver} stops in phase {phase_number}"
+                yield (
+                    plugin,
+                    f"{prefix}, but has to unmount the volumes of {format_items(users, 'pod')}",
+                )
 
 
-def _drivers(view: View, pod: Pod) -> set[str]:
-    return {one.driver for one in volumes_of(pod, view)[0]}
+def _get_csi_drivers(view: View, pod: Pod) -> set[str]:
+    return {volume.driver for volume in get_pod_volumes(pod, view)[0]}

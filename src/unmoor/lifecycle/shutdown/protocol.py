@@ -1,9 +1,7 @@
-"""What goes into the state machine of a graceful shutdown, and what comes out?
+"""Inputs and effects of the graceful shutdown state machine.
 
-A *call* is an effect that takes time: it ends in exactly one ``Done`` or ``Failed``, within
-``limit_s``. The other effects are immediate and have no answer. Effects are started in order.
-
-Must not: decide anything.
+A *call* is an effect that takes time: it ends in exactly one ``CallDone`` or ``CallFailed``, within
+``limit_s``. The other effects are immediate and have no result. Effects start in order.
 """
 
 from __future__ import annotations
@@ -24,52 +22,52 @@ RETRY_S = 1.0
 
 
 @dataclass_transform(frozen_default=True)
-class Value(msgspec.Struct, frozen=True):
+class FrozenValue(msgspec.Struct, frozen=True):
     """An immutable state, input or effect."""
 
 
-class Record(Value):
-    """The last shutdown, as the state file and the two gauges have it. None: not yet."""
+class Record(FrozenValue):
+    """The last shutdown's times, as in the state file and the two gauges. None: not yet."""
 
     start_time: datetime | None = None
     end_time: datetime | None = None
 
 
-class Load(Value):
+class LoadRecord(FrozenValue):
     """Read the stored record."""
 
 
-class Save(Value):
+class SaveRecord(FrozenValue):
     """Store the record."""
 
     record: Record
 
 
-class Bus(Value):
+class LogindCall(FrozenValue):
     """Call a method of logind's port that takes no argument."""
 
     method: Literal["connect", "subscribe", "delay_limit_s", "is_preparing", "reload", "inhibit"]
 
 
-class Override(Value):
+class WriteDropIn(FrozenValue):
     """Write logind's drop-in."""
 
     limit_s: int
 
 
-class Mark(Value):
+class MarkNode(FrozenValue):
     """Announce the shutdown on the Node, or withdraw the announcement."""
 
     is_shutting_down: bool
 
 
-class ListPods(Value):
-    """Ask for the active pods. ``run`` numbers the shutdown, so that late answers are known."""
+class ListPods(FrozenValue):
+    """List the active pods. ``run`` numbers the shutdown, to recognize late results."""
 
     run: int
 
 
-class Kill(Value):
+class KillPod(FrozenValue):
     """Terminate one pod."""
 
     run: int
@@ -77,21 +75,21 @@ class Kill(Value):
     grace_s: int
 
 
-class CheckVolumes(Value):
-    """Ask which volumes of these pods are mounted. The last answer is only logged."""
+class CheckVolumes(FrozenValue):
+    """List the mounted volumes of these pods. With ``is_last``, the result is only logged."""
 
     run: int
     pods: tuple[Pod, ...]
     is_last: bool = False
 
 
-class Flush(Value):
-    """Bring all statuses to the API server."""
+class FlushStatuses(FrozenValue):
+    """Send all pending pod statuses to the API server."""
 
     run: int
 
 
-class Notice(Value):
+class Notice(FrozenValue):
     """Publish a Kubernetes event about a pod or, without one, about the node."""
 
     type: Literal["Normal", "Warning"]
@@ -100,79 +98,79 @@ class Notice(Value):
     pod: Pod | None = None
 
 
-class Release(Value):
+class ReleaseLock(FrozenValue):
     """Close an inhibitor lock."""
 
     lock: int
 
 
-class Disconnect(Value):
+class Disconnect(FrozenValue):
     """Close the bus connection and abandon the calls on it. Locks stay."""
 
 
-class AbandonKills(Value):
-    """Cancel the kills that have not returned. They get no answer."""
+class AbandonKills(FrozenValue):
+    """Cancel the kills that have not returned. They produce no result."""
 
 
-class SetGauges(Value):
+class SetGauges(FrozenValue):
     """Publish the start and the end time (R24)."""
 
     record: Record
 
 
-class Log(Value):
-    """One log line: a constant message, and what varies."""
+class Log(FrozenValue):
+    """One log line: a constant message and a variable detail."""
 
     level: Literal["info", "warning", "error"]
     message: str
     detail: str = ""
 
 
-NodeCall: TypeAlias = Mark | ListPods | CheckVolumes | Flush | Notice
-Call: TypeAlias = Load | Save | Bus | Override | Kill | NodeCall
-Immediate: TypeAlias = Release | Disconnect | AbandonKills | SetGauges | Log
+NodeCall: TypeAlias = MarkNode | ListPods | CheckVolumes | FlushStatuses | Notice
+Call: TypeAlias = LoadRecord | SaveRecord | LogindCall | WriteDropIn | KillPod | NodeCall
+Immediate: TypeAlias = ReleaseLock | Disconnect | AbandonKills | SetGauges | Log
 Effect: TypeAlias = Call | Immediate
 Mounts: TypeAlias = Mapping[str, Sequence[str]]
 """The names of mounted volumes by pod uid."""
 Result: TypeAlias = Record | Sequence[Pod] | Mounts | bool | int | float | None
 
 
-class Tick(Value):
+class Tick(FrozenValue):
     """The wake time has come."""
 
 
-class Signal(Value):
+class ShutdownSignal(FrozenValue):
     """``PrepareForShutdown`` with its argument, which should be a bool."""
 
     value: object
 
 
-class BusLost(Value):
+class BusLost(FrozenValue):
     """The stream of signals has ended."""
 
 
-class PodBound(Value):
+class PodBound(FrozenValue):
     """A pod to terminate has appeared on a node that cannot reject it at admission."""
 
     pod: Pod
 
 
-class MarksSeen(Value):
-    """The Node or a running pod says that the node shuts down."""
+class MarksSeen(FrozenValue):
+    """The Node or a running pod is marked as shutting down."""
 
 
-class Stop(Value):
-    """The process is asked to exit."""
+class StopRequested(FrozenValue):
+    """The process should exit."""
 
 
-class Done(Value):
+class CallDone(FrozenValue):
     """A call has returned."""
 
     call: Call
     result: Result = None
 
 
-class Failed(Value):
+class CallFailed(FrozenValue):
     """A call has raised, or has not returned in time."""
 
     call: Call
@@ -180,18 +178,20 @@ class Failed(Value):
     is_timeout: bool = False
 
 
-Input: TypeAlias = Tick | Signal | BusLost | PodBound | MarksSeen | Stop | Done | Failed
+Input: TypeAlias = (
+    Tick | ShutdownSignal | BusLost | PodBound | MarksSeen | StopRequested | CallDone | CallFailed
+)
 
 
-def discard(event: Input) -> tuple[Release, ...]:
-    """What must be done about an input that nobody waits for any more: a lock in it is closed."""
+def discard(event: Input) -> tuple[ReleaseLock, ...]:
+    """Return the cleanup for an input that is no longer awaited: closing a lock in it."""
     match event:
-        case Done(Bus("inhibit"), int(lock)):
-            return (Release(lock),)
+        case CallDone(LogindCall("inhibit"), int(lock)):
+            return (ReleaseLock(lock),)
         case _:
             return ()
 
 
 def limit_s(call: Call) -> float:
-    """Seconds after which a call is cancelled and has failed."""
-    return schedule.kill_limit_s(call.grace_s) if isinstance(call, Kill) else CALL_LIMIT_S
+    """Return the timeout of a call, in seconds."""
+    return schedule.get_kill_timeout_s(call.grace_s) if isinstance(call, KillPod) else CALL_LIMIT_S

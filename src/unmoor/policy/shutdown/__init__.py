@@ -1,4 +1,4 @@
-"""What happens to the pods and volumes of a node that shuts down, gracefully or not? (004)
+"""Graceful and non-graceful node shutdown.
 
-Must not: import its modules here; the node agent loads only those that it needs.
+No submodule is imported here, so that the node agent loads only what it needs.
 """

@@ -1,9 +1,7 @@
-"""Which CSI volumes does a pod want attached, and when may one be detached from a node?
+"""The attach and detach decisions of Kubernetes' attach-detach controller.
 
-These are the decisions of Kubernetes' attach-detach controller. Every CSI PersistentVolume counts
-as attachable, as it does in a cluster without CSIDriver objects.
-
-Must not: read a clock. Times are monotonic seconds that the caller hands in.
+Every CSI PersistentVolume counts as attachable, as in a cluster without CSIDriver objects. Times
+are monotonic seconds passed in by the caller.
 """
 
 from __future__ import annotations
@@ -15,7 +13,7 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
-from unmoor.engine.volumes import claims_of
+from unmoor.engine.volumes import get_claim_names
 from unmoor.model import names
 from unmoor.model.base import Key
 from unmoor.model.kinds import CLAIMS, VOLUMES
@@ -30,7 +28,7 @@ _CSI = "kubernetes.io/csi/"
 _SHARED_MODES = frozenset(("ReadWriteMany", "ReadOnlyMany"))
 
 
-class Attachable(msgspec.Struct, frozen=True):
+class AttachableVolume(msgspec.Struct, frozen=True):
     """A CSI volume. ``name`` is its PersistentVolume's, or the handle where that is unknown."""
 
     name: str
@@ -40,48 +38,48 @@ class Attachable(msgspec.Struct, frozen=True):
 
     @property
     def unique_name(self) -> str:
-        """What a node's ``volumesInUse`` and ``volumesAttached`` call it."""
+        """Its name in a node's ``volumesInUse`` and ``volumesAttached``."""
         return f"{_CSI}{self.driver}^{self.handle}"
 
-    def attachment_name(self, node_name: str) -> str:
+    def get_attachment_name(self, node_name: str) -> str:
         """Return the name of its VolumeAttachment for a node."""
         return "csi-" + hashlib.sha256((self.handle + self.driver + node_name).encode()).hexdigest()
 
 
-def attachable(volume: PersistentVolume | None) -> Attachable | None:
-    """Return what is attached for a PersistentVolume; None unless it has a CSI source."""
+def to_attachable(volume: PersistentVolume | None) -> AttachableVolume | None:
+    """Return the attachable volume of a PersistentVolume, or None without a CSI source."""
     if volume is None or volume.spec.csi is None:
         return None
     csi, modes = volume.spec.csi, volume.spec.access_modes
     is_shared = not modes or not _SHARED_MODES.isdisjoint(modes)
-    return Attachable(volume.name, csi.driver, csi.volume_handle, is_shared)
+    return AttachableVolume(volume.name, csi.driver, csi.volume_handle, is_shared)
 
 
-def from_unique_name(text: str) -> Attachable | None:
+def from_unique_name(text: str) -> AttachableVolume | None:
     """Read an entry of a node's status; None if it is not a CSI volume."""
     driver, _, handle = text.removeprefix(_CSI).partition("^")
-    return Attachable(handle, driver, handle) if text.startswith(_CSI) and handle else None
+    return AttachableVolume(handle, driver, handle) if text.startswith(_CSI) and handle else None
 
 
-def volumes_of(pod: Pod, view: View) -> tuple[tuple[Attachable, ...], tuple[Key, ...]]:
+def get_pod_volumes(pod: Pod, view: View) -> tuple[tuple[AttachableVolume, ...], tuple[Key, ...]]:
     """Return the pod's attachable volumes, and its claims that have no known volume yet."""
-    found, unbound = [], []
-    for name in claims_of(pod):
+    volumes, unbound = [], []
+    for name in get_claim_names(pod):
         claim = view.get(CLAIMS, name, pod.namespace)
         volume = view.get(VOLUMES, claim.spec.volume_name) if claim and claim.is_bound else None
         if volume is None:
             unbound.append((pod.namespace, name))
-        elif one := attachable(volume):
-            found.append(one)
-    return tuple(found), tuple(unbound)
+        elif csi_volume := to_attachable(volume):
+            volumes.append(csi_volume)
+    return tuple(volumes), tuple(unbound)
 
 
-def is_managed(node: Node) -> bool:
+def is_controller_attach_enabled(node: Node) -> bool:
     """True if the node's kubelet leaves attaching and detaching to the controller."""
     return names.CONTROLLER_MANAGED_ATTACH in node.metadata.annotations
 
 
-def wants_volumes(pod: Pod) -> bool:
+def needs_volumes(pod: Pod) -> bool:
     """False once the pod has finished, or is terminating with no container running.
 
     Only the kubelet reports that a container has stopped: without it, the pod must be removed.
@@ -89,41 +87,41 @@ def wants_volumes(pod: Pod) -> bool:
     if pod.is_terminal:
         return False
     statuses = pod.status.container_statuses + pod.status.init_container_statuses
-    return not pod.is_deleting or any(one.state.may_be_running for one in statuses)
+    return not pod.is_deleting or any(status.state.may_be_running for status in statuses)
 
 
-class Attached(msgspec.Struct, frozen=True):
-    """What the controller remembers of one volume that is, or may be, attached to one node."""
+class AttachmentState(msgspec.Struct, frozen=True):
+    """The controller's state for a volume that is, or may be, attached to a node."""
 
-    volume: Attachable
+    volume: AttachableVolume
     is_mounted: bool = True
     is_reported: bool = False
     """It belongs in ``volumesAttached``; otherwise the attachment is uncertain."""
     is_detaching: bool = False
     detach_requested_at: float | None = None
 
-    def seen_on(self, node: Node | None) -> Attached:
-        """Copy ``volumesInUse``. Of a node that is gone, the last report stands."""
+    def with_node_status(self, node: Node | None) -> AttachmentState:
+        """Update from ``volumesInUse``. If the node is gone, keep its last report."""
         if node is None:
             return self
         return replace(self, is_mounted=self.volume.unique_name in node.status.volumes_in_use)
 
-    def desired(self, *, is_attached: bool) -> Attached:
-        """A pod wants it here: clear the timer."""
+    def mark_desired(self, *, is_attached: bool) -> AttachmentState:
+        """Clear the detach timer, because a pod needs the volume here."""
         return replace(self, detach_requested_at=None, is_reported=is_attached)
 
-    def undesired(self, now: float) -> Attached:
-        """No pod wants it here: start the timer, unless it runs."""
+    def mark_undesired(self, now: float) -> AttachmentState:
+        """Start the detach timer unless it is running, because no pod needs the volume here."""
         is_running = self.detach_requested_at is not None
         return self if is_running else replace(self, detach_requested_at=now)
 
-    def unreported(self) -> Attached:
-        """It has been taken out of ``volumesAttached``."""
+    def mark_unreported(self) -> AttachmentState:
+        """Record that the volume was removed from ``volumesAttached``."""
         return replace(self, is_reported=False)
 
 
-class Detach(StrEnum):
-    """What to do with a volume that no pod wants. The last two are forced: the metric's reasons."""
+class DetachDecision(StrEnum):
+    """What to do with an unneeded volume. The last two are the forced-detach metric reasons."""
 
     WAIT = "wait"
     VERIFY = "verify"
@@ -132,36 +130,38 @@ class Detach(StrEnum):
     OUT_OF_SERVICE = "out-of-service"
 
 
-def expires_at(attached: Attached, options: ControllerManagerOptions) -> float | None:
-    """Return the last moment of the wait for the unmount; None if no timer applies."""
+def get_unmount_deadline(
+    attached: AttachmentState, options: ControllerManagerOptions
+) -> float | None:
+    """Return when the wait for the unmount ends, or None if no timer applies."""
     if attached.detach_requested_at is None or options.disable_force_detach_on_timeout:
         return None
     return attached.detach_requested_at + options.max_wait_for_unmount_s
 
 
-def decide(
-    attached: Attached, node: Node | None, now: float, options: ControllerManagerOptions
-) -> Detach:
-    """Decide about a volume that no pod wants on ``node`` (None: the node is gone).
+def decide_detach(
+    attached: AttachmentState, node: Node | None, now: float, options: ControllerManagerOptions
+) -> DetachDecision:
+    """Decide how to detach a volume that no pod needs on ``node`` (None if it is gone).
 
-    The timeout takes a mounted volume only from a node that is not Ready; the taint from any.
+    The timeout force-detaches a mounted volume only from a NotReady node; the taint from any node.
     """
-    limit = expires_at(attached, options)
+    limit = get_unmount_deadline(attached, options)
     is_expired = limit is not None and now > limit
     if is_out_of_service(node, options):
-        return Detach.TIMEOUT if is_expired else Detach.OUT_OF_SERVICE
+        return DetachDecision.TIMEOUT if is_expired else DetachDecision.OUT_OF_SERVICE
     if not attached.is_mounted:
-        return Detach.TIMEOUT if is_expired else Detach.VERIFY
+        return DetachDecision.TIMEOUT if is_expired else DetachDecision.VERIFY
     is_healthy = node is not None and node.is_ready
-    return Detach.TIMEOUT if is_expired and not is_healthy else Detach.WAIT
+    return DetachDecision.TIMEOUT if is_expired and not is_healthy else DetachDecision.WAIT
 
 
-def multi_attach_message(volume: str, namespace: str, users: Collection[Key]) -> str:
+def format_multi_attach_error(volume: str, namespace: str, users: Collection[Key]) -> str:
     """Return the text of ``FailedAttachVolume`` for a pod in ``namespace``.
 
     ``users``: the pods that have the volume elsewhere. Those of other namespaces are only counted.
     """
-    local = sorted(name for where, name in users if where == namespace)
+    local = sorted(name for pod_namespace, name in users if pod_namespace == namespace)
     parts = [f"pod(s) {', '.join(local)}"] if local else []
     if others := len(users) - len(local):
         parts.append(f"{others} pod(s) in different namespaces")
@@ -171,7 +171,7 @@ def multi_attach_message(volume: str, namespace: str, users: Collection[Key]) ->
     return f'Multi-Attach error for volume "{volume}" Volume is already {state}'
 
 
-def forced_detach_message(volume: str, node_name: str, waited_s: float) -> str:
+def format_forced_detach(volume: str, node_name: str, waited_s: float) -> str:
     """Return the warning about a mounted volume that is detached on timeout (R26)."""
     return (
         f'Volume "{volume}" is force detached from node "{node_name}", which did not unmount it '

@@ -1,9 +1,7 @@
-"""Which priority buckets does a KubeletConfiguration ask for, and is it valid? (004:30-38, 60-70)
+"""Parses and validates the graceful shutdown fields of a KubeletConfiguration.
 
-What the kubelet refuses is refused in the kubelet's words. What it accepts silently, but can hardly
-be meant, is a warning. An invalid configuration leaves the feature off.
-
-Must not: read a file, or know any pod.
+Errors use the kubelet's wording. Values that the kubelet accepts but that are probably mistakes
+produce warnings. An invalid configuration disables the feature.
 """
 
 from __future__ import annotations
@@ -25,10 +23,10 @@ GATE = "GracefulNodeShutdown"
 PRIORITY_GATE = "GracefulNodeShutdownBasedOnPodPriority"
 CRITICAL_PRIORITY = 2_000_000_000
 """Pods of this priority and above are critical."""
-TOTAL_MAX_S = duration.DURATION_LIMIT_NS // 10**9
+MAX_TOTAL_S = duration.MAX_DURATION_NS // 10**9
 """The longest Go duration, 292 years: the table has the same limit as the two periods."""
 _SIMILARITY = 0.8
-"""From this ratio on, an unknown key counts as a misspelling."""
+"""An unknown key at least this similar to a known one counts as a misspelling."""
 
 
 class Bucket(msgspec.Struct, frozen=True, rename="camel"):
@@ -53,8 +51,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
         if not self.gate:
             return ()
         if self.priority_gate and self.by_priority:
-            ordered = sorted(self.by_priority, key=lambda one: one.priority)
-            return tuple(Bucket(one.priority, max(one.period_s, 0)) for one in ordered)
+            ordered = sorted(self.by_priority, key=lambda bucket: bucket.priority)
+            return tuple(Bucket(bucket.priority, max(bucket.period_s, 0)) for bucket in ordered)
         if self.period_s <= 0 or not 0 <= self.critical_period_s <= self.period_s:
             return ()
         # Rounded to nanoseconds first: 2.3 - 1.3 is less than 1 in floating point.
@@ -69,7 +67,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     @property
     def requested_s(self) -> int:
         """The delay that logind must allow: the sum of all buckets."""
-        return sum(one.period_s for one in self.buckets)
+        return sum(bucket.period_s for bucket in self.buckets)
 
 
 class Parsed(msgspec.Struct, frozen=True):
@@ -86,94 +84,104 @@ def parse(document: object) -> Parsed:
     Never raises: every error is collected.
     """
     errors: list[str] = []
-    fields = _mapping("KubeletConfiguration", document, errors)
-    gates = _mapping("featureGates", fields.get("featureGates"), errors)
-    period_s = _duration_s(PERIOD, fields.get(PERIOD), errors)
+    fields = _parse_mapping("KubeletConfiguration", document, errors)
+    gates = _parse_mapping("featureGates", fields.get("featureGates"), errors)
+    period_s = _parse_duration_s(PERIOD, fields.get(PERIOD), errors)
     config = Config(
         period_s=period_s or 0.0,
-        critical_period_s=_duration_s(CRITICAL_PERIOD, fields.get(CRITICAL_PERIOD), errors) or 0.0,
-        by_priority=_table(fields.get(BY_PRIORITY), errors),
-        gate=_gate(GATE, gates.get(GATE), errors),
-        priority_gate=_gate(PRIORITY_GATE, gates.get(PRIORITY_GATE), errors),
+        critical_period_s=_parse_duration_s(CRITICAL_PERIOD, fields.get(CRITICAL_PERIOD), errors)
+        or 0.0,
+        by_priority=_parse_buckets(fields.get(BY_PRIORITY), errors),
+        gate=_parse_gate(GATE, gates.get(GATE), errors),
+        priority_gate=_parse_gate(PRIORITY_GATE, gates.get(PRIORITY_GATE), errors),
     )
     if config.gate and period_s is not None and config.critical_period_s > period_s:
-        critical = _named(CRITICAL_PERIOD, config.critical_period_s)
-        errors.append(f"{critical} must be <= {_named(PERIOD, period_s)}")
-    errors.extend(_violations(config))
-    unknown = tuple(_unknown_keys(fields, gates))
+        critical = _format_field(CRITICAL_PERIOD, config.critical_period_s)
+        errors.append(f"{critical} must be <= {_format_field(PERIOD, period_s)}")
+    errors.extend(_validate(config))
+    unknown = tuple(_find_unknown_keys(fields, gates))
     if errors:
         invalid = tuple(f"invalid configuration: {error}" for error in errors)
         return Parsed(errors=invalid, warnings=unknown)
-    return Parsed(config, warnings=(*unknown, *_warnings(config)))
+    return Parsed(config, warnings=(*unknown, *_find_warnings(config)))
 
 
-def _unknown_keys(fields: Mapping[object, object], gates: Mapping[object, object]) -> Iterator[str]:
-    yield from _misspelt(
+def _find_unknown_keys(
+    fields: Mapping[object, object], gates: Mapping[object, object]
+) -> Iterator[str]:
+    yield from _find_misspelled(
         "KubeletConfiguration",
         fields,
         "shutdown",
         (PERIOD, CRITICAL_PERIOD, BY_PRIORITY, "featureGates"),
     )
-    yield from _misspelt("featureGates", gates, "graceful", (GATE, PRIORITY_GATE, f"Windows{GATE}"))
+    yield from _find_misspelled(
+        "featureGates", gates, "graceful", (GATE, PRIORITY_GATE, f"Windows{GATE}")
+    )
     if isinstance(table := fields.get(BY_PRIORITY), list | tuple):
         for index, entry in enumerate(table):
             if isinstance(entry, Mapping):
-                yield from _misspelt(f"{BY_PRIORITY}[{index}]", entry, "", ("priority", SECONDS))
+                yield from _find_misspelled(
+                    f"{BY_PRIORITY}[{index}]", entry, "", ("priority", SECONDS)
+                )
 
 
-def _misspelt(
-    where: str, keys: Iterable[object], word: str, known: tuple[str, ...]
+def _find_misspelled(
+    path: str, keys: Iterable[object], word: str, known_keys: tuple[str, ...]
 ) -> Iterator[str]:
     """Warn of each unknown key that contains ``word`` or resembles a known one."""
     for key in keys:
-        if isinstance(key, str) and key not in known:
+        if isinstance(key, str) and key not in known_keys:
             cutoff = 0 if word in key.lower() else _SIMILARITY
-            shown = key[: duration.TEXT_LIMIT_CHARS]
-            for meant in get_close_matches(shown, known, n=1, cutoff=cutoff):
-                yield f"{where}: unknown key {shown!r} is ignored; did you mean {meant}?"
+            shown = key[: duration.MAX_TEXT_CHARS]
+            for suggestion in get_close_matches(shown, known_keys, n=1, cutoff=cutoff):
+                yield f"{path}: unknown key {shown!r} is ignored; did you mean {suggestion}?"
 
 
-def _violations(config: Config) -> Iterator[str]:
+def _validate(config: Config) -> Iterator[str]:
     periods = {PERIOD: config.period_s, CRITICAL_PERIOD: config.critical_period_s}
     has_period = max(periods.values()) > 0
     for field, seconds in periods.items():
         if config.gate and seconds != 0 and seconds < 1:
-            yield f"{_named(field, seconds)} must be either zero or otherwise >= 1 sec"
+            yield f"{_format_field(field, seconds)} must be either zero or otherwise >= 1 sec"
     if has_period and not config.gate:
         yield f"specifying {PERIOD} or {CRITICAL_PERIOD} requires feature gate {GATE}"
     if config.by_priority and not config.priority_gate:
         yield f"Specifying {BY_PRIORITY} requires feature gate {PRIORITY_GATE}"
     elif config.by_priority and has_period:
         yield f"Cannot specify both {BY_PRIORITY} and {PERIOD} at the same time"
-    if config.by_priority and config.requested_s > TOTAL_MAX_S:
-        yield f"the sum of {SECONDS}, {config.requested_s}, must be <= {TOTAL_MAX_S}"
+    if config.by_priority and config.requested_s > MAX_TOTAL_S:
+        yield f"the sum of {SECONDS}, {config.requested_s}, must be <= {MAX_TOTAL_S}"
 
 
-def _warnings(config: Config) -> Iterator[str]:
+def _find_warnings(config: Config) -> Iterator[str]:
     if config.is_active and not config.by_priority:
         regular, critical = config.buckets
-        reserved = _named(CRITICAL_PERIOD, config.critical_period_s)
+        reserved = _format_field(CRITICAL_PERIOD, config.critical_period_s)
         if not regular.period_s:  # R23
-            total = _named(PERIOD, config.period_s)
+            total = _format_field(PERIOD, config.period_s)
             yield f"{reserved} takes all of {total}: regular pods get 0 s; raise {PERIOD}"
         if not critical.period_s:
             yield f"{reserved}: critical pods get 0 s; set it to a part of {PERIOD}"
     if config.by_priority and not config.gate:
         yield f"{BY_PRIORITY} has no effect: turn on feature gate {GATE}"
-    for index, one in enumerate(config.by_priority):
-        if one.period_s <= 0:
+    for index, bucket in enumerate(config.by_priority):
+        if bucket.period_s <= 0:
             field = f"{BY_PRIORITY}[{index}].{SECONDS}"
-            yield f"{field} is {one.period_s}: pods of priority {one.priority} get 0 s; raise it"
-    for priority, count in Counter(one.priority for one in config.by_priority).items():
+            yield (
+                f"{field} is {bucket.period_s}: pods of priority {bucket.priority} get 0 s; raise "
+                "it"
+            )
+    for priority, count in Counter(bucket.priority for bucket in config.by_priority).items():
         if count > 1:
             yield f"{BY_PRIORITY} has priority {priority} {count} times: keep one entry"
 
 
-def _named(field: str, seconds: float) -> str:
+def _format_field(field: str, seconds: float) -> str:
     return f"{field} {{{duration.format_go(seconds)}}}"
 
 
-def quoted(value: object) -> str:
+def quote_value(value: object) -> str:
     """Return any decoded value, shortened for a message."""
     try:
         return reprlib.repr(value)
@@ -181,30 +189,30 @@ def quoted(value: object) -> str:
         return "(too large to show)"
 
 
-def _wrong(field: str, value: object, wanted: str) -> str:
-    return f"{field} {quoted(value)} must be {wanted}"
+def _type_error(field: str, value: object, expected: str) -> str:
+    return f"{field} {quote_value(value)} must be {expected}"
 
 
-def _mapping(field: str, value: object, errors: list[str]) -> Mapping[object, object]:
+def _parse_mapping(field: str, value: object, errors: list[str]) -> Mapping[object, object]:
     if isinstance(value, Mapping):
         return value
     if value is not None:
-        errors.append(_wrong(field, value, "a mapping"))
+        errors.append(_type_error(field, value, "a mapping"))
     return {}
 
 
-def _gate(name: str, value: object, errors: list[str]) -> bool:
+def _parse_gate(name: str, value: object, errors: list[str]) -> bool:
     if not isinstance(value, bool | None):
-        errors.append(_wrong(f"featureGates.{name}", value, "true or false"))
+        errors.append(_type_error(f"featureGates.{name}", value, "true or false"))
     return value is not False
 
 
-def _duration_s(field: str, value: object, errors: list[str]) -> float | None:
+def _parse_duration_s(field: str, value: object, errors: list[str]) -> float | None:
     """0 when absent, None when unreadable."""
     if value is None:
         return 0.0
     if not isinstance(value, str):
-        errors.append(_wrong(field, value, "a duration with a unit, as in 30s"))
+        errors.append(_type_error(field, value, "a duration with a unit, as in 30s"))
         return None
     try:
         return duration.parse(value)
@@ -213,24 +221,24 @@ def _duration_s(field: str, value: object, errors: list[str]) -> float | None:
         return None
 
 
-def _table(value: object, errors: list[str]) -> tuple[Bucket, ...]:
+def _parse_buckets(value: object, errors: list[str]) -> tuple[Bucket, ...]:
     if not isinstance(value, list | tuple):
         if value is not None:
-            errors.append(_wrong(BY_PRIORITY, value, f"a list of priority and {SECONDS}"))
+            errors.append(_type_error(BY_PRIORITY, value, f"a list of priority and {SECONDS}"))
         return ()
     buckets = []
     for index, item in enumerate(value):
         field = f"{BY_PRIORITY}[{index}]"
-        entry = _mapping(field, item, errors)
-        priority = _integer(f"{field}.priority", entry.get("priority"), 32, errors)
-        period_s = _integer(f"{field}.{SECONDS}", entry.get(SECONDS), 64, errors)
+        entry = _parse_mapping(field, item, errors)
+        priority = _parse_integer(f"{field}.priority", entry.get("priority"), 32, errors)
+        period_s = _parse_integer(f"{field}.{SECONDS}", entry.get(SECONDS), 64, errors)
         buckets.append(Bucket(priority, period_s))
     return tuple(buckets)
 
 
-def _integer(field: str, value: object, bits: int, errors: list[str]) -> int:
+def _parse_integer(field: str, value: object, bits: int, errors: list[str]) -> int:
     if type(value) is int and -(2 ** (bits - 1)) <= value < 2 ** (bits - 1):
         return value
     if value is not None:
-        errors.append(_wrong(field, value, f"a {bits}-bit integer"))
+        errors.append(_type_error(field, value, f"a {bits}-bit integer"))
     return 0

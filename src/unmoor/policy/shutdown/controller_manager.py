@@ -1,7 +1,4 @@
-"""The options of kube-controller-manager that govern a non-graceful shutdown, and its taint.
-
-Must not: read a command line.
-"""
+"""The kube-controller-manager options and the taint for non-graceful node shutdown."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ class ControllerManagerOptions(msgspec.Struct, frozen=True, kw_only=True):
     """How many terminated pods are kept; 0 or less keeps all."""
     disable_force_detach_on_timeout: bool = False
     node_out_of_service_volume_detach: bool = True
-    """The feature gate. Off, the taint is like any other."""
+    """The feature gate. If disabled, the taint has no special meaning."""
     max_wait_for_unmount_s: float = 360.0
     pod_gc_period_s: float = 20.0
     quarantine_s: float = 40.0
@@ -32,5 +29,5 @@ def is_out_of_service(node: Node | None, options: ControllerManagerOptions) -> b
     return (
         node is not None
         and options.node_out_of_service_volume_detach
-        and any(one.key == names.OUT_OF_SERVICE for one in node.spec.taints)
+        and any(taint.key == names.OUT_OF_SERVICE for taint in node.spec.taints)
     )

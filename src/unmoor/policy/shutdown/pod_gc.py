@@ -1,6 +1,6 @@
-"""Which pods does the pod garbage collector delete by force, and what does it write first?
+"""The force-delete decisions of Kubernetes' pod garbage collector.
 
-Must not: read tolerations. They matter only to what starts a deletion (R25).
+Tolerations are ignored here: they only affect whether a deletion starts (R25).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ def is_blocked_on_finalizers(pod: Pod) -> bool:
     return is_forced and pod.is_terminal and bool(meta.finalizers)
 
 
-def over_threshold(pods: Collection[Pod], threshold: int) -> list[Pod]:
+def select_over_threshold(pods: Collection[Pod], threshold: int) -> list[Pod]:
     """Return the terminated pods to delete: evicted ones first, then by age, then by name.
 
     Those blocked on finalizers count towards ``threshold`` but are never returned.
@@ -45,19 +45,21 @@ def over_threshold(pods: Collection[Pod], threshold: int) -> list[Pod]:
         return []
     terminated = [pod for pod in pods if pod.is_terminal]
     candidates = [pod for pod in terminated if not is_blocked_on_finalizers(pod)]
-    return heapq.nsmallest(max(len(terminated) - threshold, 0), candidates, key=_order)
+    return heapq.nsmallest(max(len(terminated) - threshold, 0), candidates, key=_sort_key)
 
 
-def _order(pod: Pod) -> tuple[bool, float, str, str]:
+def _sort_key(pod: Pod) -> tuple[bool, float, str, str]:
     is_evicted = pod.status.phase == "Failed" and pod.status.reason == "Evicted"
     created = pod.metadata.creation_timestamp
     return (not is_evicted, created.timestamp() if created else 0.0, pod.name, pod.namespace)
 
 
-def reason_for(pod: Pod, node: Node | None, options: ControllerManagerOptions) -> GCReason | None:
-    """Return which of the other three passes takes the pod; ``node`` is its node in the cache.
+def get_gc_reason(
+    pod: Pod, node: Node | None, options: ControllerManagerOptions
+) -> GCReason | None:
+    """Return which of the other three passes deletes the pod. ``node`` is from the cache.
 
-    ``ORPHANED`` holds only once the quarantine is over and a live read finds no node either.
+    ``ORPHANED`` applies only after the quarantine, and if a live read also finds no node.
     """
     if is_blocked_on_finalizers(pod):
         return None
@@ -70,18 +72,18 @@ def reason_for(pod: Pod, node: Node | None, options: ControllerManagerOptions) -
     return None
 
 
-def status_patch(pod: Pod, reason: GCReason, now: datetime) -> JSON | None:
+def build_status_patch(pod: Pod, reason: GCReason, now: datetime) -> JSON | None:
     """Return the strategic merge patch that must succeed before the deletion; None for none."""
     if pod.is_terminal:
         return None
     status: JSON = {"phase": "Failed"}
     if reason is GCReason.ORPHANED:
         message = "PodGC: node no longer exists"
-        status["conditions"] = [disruption_target("DeletionByPodGC", message, now)]
+        status["conditions"] = [build_disruption_target("DeletionByPodGC", message, now)]
     return {"status": status}
 
 
-def disruption_target(reason: str, message: str, now: datetime) -> JSON:
-    """Return the pod condition that says who deletes a pod."""
-    why = {"reason": reason, "message": message, "lastTransitionTime": rfc3339(now)}
-    return {"type": "DisruptionTarget", "status": "True", **why}
+def build_disruption_target(reason: str, message: str, now: datetime) -> JSON:
+    """Return the DisruptionTarget condition for a pod that is being deleted."""
+    details = {"reason": reason, "message": message, "lastTransitionTime": rfc3339(now)}
+    return {"type": "DisruptionTarget", "status": "True", **details}

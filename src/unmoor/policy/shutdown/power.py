@@ -1,10 +1,9 @@
-"""Is the machine of a node proven to be powered off? (004:233, R74)
+"""Decides whether a node's machine is proven to be powered off (R74).
 
-Proof is a recent answer about this one machine, to a question put after its kubelet fell silent:
-"stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either says that the
-machine is on, there is no proof.
-
-Must not: take a list, an error, "not found" or silence for proof.
+Proof is a recent response about this machine, requested after its kubelet stopped heartbeating:
+"stopped" or "terminated" from the cloud, or "off" from the fencing plug-in. If either source
+reports the machine as on, there is no proof. A list result, an error, "not found" or a missing
+response is never proof.
 """
 
 from __future__ import annotations
@@ -14,25 +13,25 @@ from datetime import datetime
 import msgspec
 
 from unmoor.model import names
-from unmoor.model.base import condition_of
+from unmoor.model.base import find_condition
 from unmoor.model.fencing import PowerState
 from unmoor.model.instance import CloudInstance
 from unmoor.model.kinds import LEASES
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
-from unmoor.model.observation import Answer, Asked
+from unmoor.model.observation import Observation, QueryKind
 from unmoor.model.snapshot import View
-from unmoor.policy.ownership import is_our_scheme
+from unmoor.policy.ownership import is_managed_scheme
 
 LEASE_DURATION_S = 40.0
 """A kubelet that has not renewed its Lease for this long is silent (the kubelet's default)."""
 
 
-class Heartbeat(msgspec.Struct, frozen=True):
-    """What was seen of the Lease of a node that is not Ready.
+class LeaseHeartbeat(msgspec.Struct, frozen=True):
+    """The observed Lease of a NotReady node.
 
-    ``silent_at``: from when on its kubelet counts as silent (monotonic). ``has_renewed``: we saw a
-    renewal happen, which holds whatever the node's clock shows.
+    ``silent_at`` is the monotonic time from which the kubelet counts as silent. ``has_renewed``
+    means that a renewal was observed, which does not depend on the node's clock.
     """
 
     renew_time: datetime | None
@@ -44,95 +43,108 @@ class Heartbeat(msgspec.Struct, frozen=True):
         return self.has_renewed and moment.mono < self.silent_at
 
 
-class Reading(msgspec.Struct, frozen=True):
-    """The power state, a clause that says how it is known, and "cloud", "fencing" or "".
+class PowerReading(msgspec.Struct, frozen=True):
+    """A power state, how it is known, and its source: "cloud", "fencing" or "".
 
-    ``is_going``: the machine is being terminated, so it does not start again.
-    ``expires_at``: until when "off" is proof (monotonic).
+    ``is_terminating`` machines do not start again. "Off" is proof until ``expires_at`` (monotonic).
     """
 
     state: PowerState
     detail: str
     source: str = ""
-    is_going: bool = False
+    is_terminating: bool = False
     expires_at: float = 0.0
 
     @property
     def is_running(self) -> bool:
-        """True when it is on. A stopped machine that is being terminated only seems to be."""
-        return self.state is PowerState.ON and not self.is_going
+        """Whether the machine is on. A stopped machine only appears so while it terminates."""
+        return self.state is PowerState.ON and not self.is_terminating
 
 
-def heartbeat(view: View, node: Node, before: Heartbeat | None, moment: Moment) -> Heartbeat:
-    """Bring ``before`` up to date. A Lease's stamp counts at first sight, then only its changes."""
+def update_heartbeat(
+    view: View, node: Node, previous: LeaseHeartbeat | None, moment: Moment
+) -> LeaseHeartbeat:
+    """Update ``previous``. The Lease's timestamp is used once; later only changes count."""
     lease = view.get(LEASES, node.name, names.NODE_LEASES)
     renew_time = None if lease is None else lease.spec.renew_time
-    if before is not None:
-        if renew_time in {None, before.renew_time}:
-            return before
-        return Heartbeat(renew_time, moment.after(LEASE_DURATION_S), has_renewed=True)
+    if previous is not None:
+        if renew_time in {None, previous.renew_time}:
+            return previous
+        return LeaseHeartbeat(renew_time, moment.after(LEASE_DURATION_S), has_renewed=True)
     last = renew_time or node.metadata.creation_timestamp or moment.wall
-    ready = condition_of(node.status.conditions, "Ready")
+    ready = find_condition(node.status.conditions, "Ready")
     lost_at = ready.last_transition_time if ready and ready.status == "Unknown" else None
     if lost_at is not None and last <= lost_at:  # the control plane has waited already
-        return Heartbeat(renew_time, moment.mono)
+        return LeaseHeartbeat(renew_time, moment.mono)
     age_s = min(max(moment.since_s(last), 0.0), LEASE_DURATION_S)
-    return Heartbeat(renew_time, moment.after(LEASE_DURATION_S - age_s))
+    return LeaseHeartbeat(renew_time, moment.after(LEASE_DURATION_S - age_s))
 
 
-def questions(view: View, node: Node) -> tuple[tuple[Asked, str], ...]:
-    """Return (question, subject) for each source that may know this node's machine."""
-    is_in_cloud = bool(node.provider_id) and is_our_scheme(node.provider_id, view.identity)
+def list_power_queries(view: View, node: Node) -> tuple[tuple[QueryKind, str], ...]:
+    """Return (query kind, subject) for each source that may know the node's machine."""
+    is_in_cloud = bool(node.provider_id) and is_managed_scheme(node.provider_id, view.identity)
     return (
-        *(((Asked.INSTANCE, node.provider_id),) if is_in_cloud else ()),
-        *(((Asked.POWER, node.uid),) if view.identity.has_fencing else ()),
+        *(((QueryKind.INSTANCE, node.provider_id),) if is_in_cloud else ()),
+        *(((QueryKind.POWER, node.uid),) if view.identity.has_fencing else ()),
     )
 
 
-def read(view: View, node: Node, since: float, moment: Moment) -> Reading | None:
-    """Combine the answers to questions put at ``since`` (monotonic) or later.
+def read_power_state(view: View, node: Node, since: float, moment: Moment) -> PowerReading | None:
+    """Combine the responses to queries sent at or after ``since`` (monotonic).
 
-    Returns None while a source has not answered such a question.
+    Return None until every source has responded to such a query.
     """
     readings = []
-    for asked, subject in questions(view, node):
-        answer = view.answer(asked, subject)
-        if answer is None or answer.asked_at < since:
+    for kind, subject in list_power_queries(view, node):
+        observation = view.observation(kind, subject)
+        if observation is None or observation.requested_at < since:
             return None
-        one = _of_cloud(node, answer) if asked is Asked.INSTANCE else _of_fencing(answer)
-        most_s = view.settings.cadence.power_proof_s
-        if one.state is PowerState.OFF and moment.mono - answer.asked_at > most_s:
-            stale = f"{one.detail}, but was asked over {most_s:g} s ago (cadence.powerProof)"
-            one = Reading(PowerState.UNKNOWN, stale)
-        readings.append(msgspec.structs.replace(one, expires_at=answer.asked_at + most_s))
+        reading = (
+            _from_cloud(node, observation)
+            if kind is QueryKind.INSTANCE
+            else _from_fencing(observation)
+        )
+        max_age_s = view.settings.cadence.power_proof_s
+        if reading.state is PowerState.OFF and moment.mono - observation.requested_at > max_age_s:
+            stale = f"{reading.detail}, but was asked over {max_age_s:g} s ago (cadence.powerProof)"
+            reading = PowerReading(PowerState.UNKNOWN, stale)
+        readings.append(
+            msgspec.structs.replace(reading, expires_at=observation.requested_at + max_age_s)
+        )
     for state in (PowerState.ON, PowerState.OFF):
-        for one in readings:
-            if one.state is state:
-                return one
-    nobody = (
+        for reading in readings:
+            if reading.state is state:
+                return reading
+    no_source = (
         f'no configured cloud knows providerID "{node.provider_id}", and there is no fencing '
         "plug-in (give --cloud or --fencing)"
     )
-    return Reading(PowerState.UNKNOWN, "; ".join(one.detail for one in readings) or nobody)
+    return PowerReading(
+        PowerState.UNKNOWN, "; ".join(reading.detail for reading in readings) or no_source
+    )
 
 
-def _of_cloud(node: Node, answer: Answer[CloudInstance]) -> Reading:
-    found = answer.result
-    if answer.problem is not None and not answer.is_missing:
-        return Reading(PowerState.UNKNOWN, f"the cloud did not answer: {answer.problem.message}")
-    if found is None or found.provider_id != node.provider_id:
-        return Reading(
+def _from_cloud(node: Node, observation: Observation[CloudInstance]) -> PowerReading:
+    instance = observation.result
+    if observation.problem is not None and not observation.is_not_found:
+        return PowerReading(
+            PowerState.UNKNOWN, f"the cloud did not answer: {observation.problem.message}"
+        )
+    if instance is None or instance.provider_id != node.provider_id:
+        return PowerReading(
             PowerState.UNKNOWN,
             f"the cloud does not find {node.provider_id}, which it would also say of a running "
             "machine in another account or region",
         )
-    state = PowerState.OFF if found.state.is_powered_off else PowerState.ON
-    detail = f"the cloud reports {node.provider_id} as {found.state}"
-    return Reading(state, detail, "cloud", found.state.is_going)
+    state = PowerState.OFF if instance.state.is_powered_off else PowerState.ON
+    detail = f"the cloud reports {node.provider_id} as {instance.state}"
+    return PowerReading(state, detail, "cloud", instance.state.is_terminating)
 
 
-def _of_fencing(answer: Answer[PowerState]) -> Reading:
-    if answer.problem is not None:
-        return Reading(PowerState.UNKNOWN, f"the fencing plug-in failed: {answer.problem.message}")
-    state = answer.result or PowerState.UNKNOWN
-    return Reading(state, f"the fencing plug-in reports the power as {state}", "fencing")
+def _from_fencing(observation: Observation[PowerState]) -> PowerReading:
+    if observation.problem is not None:
+        return PowerReading(
+            PowerState.UNKNOWN, f"the fencing plug-in failed: {observation.problem.message}"
+        )
+    state = observation.result or PowerState.UNKNOWN
+    return PowerReading(state, f"the fencing plug-in reports the power as {state}", "fencing")

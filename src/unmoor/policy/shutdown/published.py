@@ -1,8 +1,7 @@
-"""What does an agent tell the cluster about itself? The annotation ``unmoor.dev/shutdown-config``.
+"""The annotation ``unmoor.dev/shutdown-config``, in which an agent publishes its settings.
 
-Its value is JSON: the shutdown fields of a KubeletConfiguration, and the agent's own beside them.
-
-Must not: trust it. Whoever may patch a Node can write anything there.
+The value is JSON: the shutdown fields of a KubeletConfiguration plus the agent's own. It is
+untrusted, since anyone who can patch the Node can write it.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from unmoor.policy.shutdown import config as fields
 from unmoor.policy.shutdown.config import Config
 
 
-class Published(msgspec.Struct, frozen=True):
+class AgentAnnotation(msgspec.Struct, frozen=True):
     """The effective settings of one agent.
 
-    ``limit_s``: logind's ``InhibitDelayMaxSec``, None when unknown. ``error``: why it has no lock.
-    ``own_pod``: ``namespace/name`` of the pod that it runs in, if any.
+    ``limit_s`` is logind's ``InhibitDelayMaxSec``, or None if unknown. ``error`` is why the agent
+    has no inhibitor lock. ``own_pod`` is ``namespace/name`` of the agent's pod, if any.
     """
 
     config: Config
@@ -32,7 +31,7 @@ class Published(msgspec.Struct, frozen=True):
     own_pod: str = ""
 
 
-class _Agent(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
+class _AgentFields(msgspec.Struct, frozen=True, rename="camel", omit_defaults=True):
     inhibit_delay_max_seconds: Annotated[float, msgspec.Meta(ge=0, le=2.0**64 / 1e6)] | None = None
     error: str = ""
     own_pod: str = ""
@@ -43,36 +42,45 @@ def is_terminated_by_agent(pod: Pod, own_pod: str) -> bool:
     return not (pod.is_terminal or pod.is_static or "/".join(pod.key) == own_pod)
 
 
-def encode(published: Published) -> str:
+def encode(annotation: AgentAnnotation) -> str:
     """Return the annotation's value; equal settings give equal text."""
-    config = published.config
-    table = [{"priority": one.priority, fields.SECONDS: one.period_s} for one in config.by_priority]
+    config = annotation.config
+    table = [
+        {"priority": bucket.priority, fields.SECONDS: bucket.period_s}
+        for bucket in config.by_priority
+    ]
     document = {
         fields.PERIOD: format_go(config.period_s),
         fields.CRITICAL_PERIOD: format_go(config.critical_period_s),
         fields.BY_PRIORITY: table,
         "featureGates": {fields.GATE: config.gate, fields.PRIORITY_GATE: config.priority_gate},
-        **msgspec.to_builtins(_Agent(published.limit_s, published.error, published.own_pod)),
+        **msgspec.to_builtins(
+            _AgentFields(annotation.limit_s, annotation.error, annotation.own_pod)
+        ),
     }
     return msgspec.json.encode(document).decode()
 
 
-def of_node(node: Node) -> Published | None:
+def read_agent_annotation(node: Node) -> AgentAnnotation | None:
     """Read the annotation; None without one. An invalid one is inactive, with an ``error``."""
     text = node.metadata.annotations.get(names.SHUTDOWN_CONFIG)
     if text is None:
         return None
     try:
         document = msgspec.json.decode(text)
-        agent = msgspec.convert(document, _Agent)
+        agent = msgspec.convert(document, _AgentFields)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-        return _invalid(node, str(error))
+        return _invalid_annotation(node, str(error))
     parsed = fields.parse(document)
     if parsed.errors:
-        return _invalid(node, parsed.errors[0])
-    return Published(parsed.config, agent.inhibit_delay_max_seconds, agent.error, agent.own_pod)
+        return _invalid_annotation(node, parsed.errors[0])
+    return AgentAnnotation(
+        parsed.config, agent.inhibit_delay_max_seconds, agent.error, agent.own_pod
+    )
 
 
-def _invalid(node: Node, why: str) -> Published:
-    where = f"node/{node.name}: annotation {names.SHUTDOWN_CONFIG}"
-    return Published(Config(), error=f"{where}: {why}; start its agent, or remove the annotation")
+def _invalid_annotation(node: Node, problem: str) -> AgentAnnotation:
+    subject = f"node/{node.name}: annotation {names.SHUTDOWN_CONFIG}"
+    return AgentAnnotation(
+        Config(), error=f"{subject}: {problem}; start its agent, or remove the annotation"
+    )

@@ -1,16 +1,14 @@
-"""What do a node that shuts down and its pods say in the API? (004:40-49, 87-97)
+"""Node and pod status patches for a graceful shutdown.
 
-The texts are the kubelet's; people and tools compare them literally. Patches are strategic
-merge patches for the ``status`` subresource.
-
-Must not: decide when any of it is written.
+The texts are the kubelet's, and tools compare them literally. All patches are strategic merge
+patches for the ``status`` subresource.
 """
 
 from __future__ import annotations
 
 from datetime import datetime
 
-from unmoor.model.base import JSON, condition_of
+from unmoor.model.base import JSON, find_condition
 from unmoor.model.moment import rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
@@ -26,8 +24,8 @@ REJECTED_STATUS_MESSAGE = f"Pod was rejected: {REJECTED_MESSAGE}"
 
 
 def is_announced_by_kubelet(node: Node) -> bool:
-    """True while the Ready condition says that the node shuts down."""
-    ready = condition_of(node.status.conditions, "Ready")
+    """Return whether the Ready condition reports that the node is shutting down."""
+    ready = find_condition(node.status.conditions, "Ready")
     return ready is not None and NOT_READY_MESSAGE in ready.message
 
 
@@ -45,19 +43,19 @@ def not_ready(now: datetime) -> JSON:
 
 
 def rejected() -> JSON:
-    """A pod refused at admission. No toleration, priority or owner exempts one."""
+    """A pod rejected at admission. No toleration, priority or owner exempts it."""
     status = {"phase": "Failed", "reason": REJECTED_REASON, "message": REJECTED_STATUS_MESSAGE}
     return {"status": status}
 
 
 def stopping(pod: Pod, now: datetime) -> JSON:
     """A pod that has been sent SIGTERM: not ready, so that Services stop sending it traffic."""
-    return {"status": {"conditions": [_condition(pod, "Ready", "False", now)]}}
+    return {"status": {"conditions": [_build_condition(pod, "Ready", "False", now)]}}
 
 
 def disrupted(pod: Pod, now: datetime) -> JSON:
     """Why the pod ends: reason, message and DisruptionTarget, without a phase."""
-    target = _condition(pod, "DisruptionTarget", "True", now)
+    target = _build_condition(pod, "DisruptionTarget", "True", now)
     target |= {"reason": DISRUPTION_REASON, "message": TERMINATED_MESSAGE}
     status = {"reason": TERMINATED_REASON, "message": TERMINATED_MESSAGE, "conditions": [target]}
     return {"status": status}
@@ -65,7 +63,7 @@ def disrupted(pod: Pod, now: datetime) -> JSON:
 
 def is_disrupted(pod: Pod) -> bool:
     """True for a pod with the condition that ``disrupted`` sets."""
-    target = condition_of(pod.status.conditions, "DisruptionTarget")
+    target = find_condition(pod.status.conditions, "DisruptionTarget")
     return target is not None and target.message == TERMINATED_MESSAGE
 
 
@@ -80,13 +78,13 @@ def terminated(pod: Pod, now: datetime) -> JSON:
     status = disrupted(pod, now)["status"]
     status["phase"] = "Succeeded" if pod.status.phase == "Succeeded" else "Failed"
     for kind in ("Ready", "ContainersReady", "PodReadyToStartContainers"):
-        status["conditions"].append(_condition(pod, kind, "False", now))
+        status["conditions"].append(_build_condition(pod, kind, "False", now))
     return {"status": status}
 
 
-def _condition(pod: Pod, kind: str, status: str, now: datetime) -> JSON:
+def _build_condition(pod: Pod, kind: str, status: str, now: datetime) -> JSON:
     condition = {"type": kind, "status": status}
-    before = condition_of(pod.status.conditions, kind)
+    before = find_condition(pod.status.conditions, kind)
     if before is None or before.status != status:
         condition["lastTransitionTime"] = rfc3339(now)
     return condition

@@ -1,10 +1,8 @@
-"""Whose out-of-service taint is it, and may the controller set one? (R75)
+"""Ownership of the out-of-service taint, and whether the controller may set it (R75).
 
-Our taint has the documented value, so that tolerations match it. What makes it ours is an
-annotation, written in the same patch, that names our cluster and repeats its ``timeAdded``. A taint
-that a person sets in its place has another time, or none.
-
-Must not: take a taint for ours when in doubt.
+The taint has the documented value, so that tolerations match it. An annotation written in the same
+patch names the cluster and repeats the taint's ``timeAdded``; a manually set taint has another time
+or none. In doubt, a taint is not considered managed.
 """
 
 from __future__ import annotations
@@ -25,11 +23,11 @@ from unmoor.policy import observing, ownership, pause
 TAINT = Taint(key=names.OUT_OF_SERVICE, value="nodeshutdown", effect=NO_EXECUTE)
 
 
-class Record(msgspec.Struct, frozen=True):
-    """Who set the taint, when, and on which proof.
+class TaintRecord(msgspec.Struct, frozen=True):
+    """Who set the taint, when, and with what proof of power-off.
 
-    ``workloads``: (kind, namespace, name) of the ReplicaSets and StatefulSets that had pods there.
-    ``cluster``: the controller's cluster name, which tells installations apart.
+    ``workloads`` holds (kind, namespace, name) of the ReplicaSets and StatefulSets with pods on the
+    node. ``cluster`` distinguishes installations.
     """
 
     by: Literal["controller", "rescue"]
@@ -39,54 +37,54 @@ class Record(msgspec.Struct, frozen=True):
     cluster: str = ""
 
 
-def taints_of(node: Node) -> tuple[Taint, ...]:
+def get_out_of_service_taints(node: Node) -> tuple[Taint, ...]:
     """Return the node's out-of-service taints, whatever their value and effect (R25)."""
-    return tuple(one for one in node.spec.taints if one.key == names.OUT_OF_SERVICE)
+    return tuple(taint for taint in node.spec.taints if taint.key == names.OUT_OF_SERVICE)
 
 
-def record_of(node: Node) -> Record | None:
+def read_taint_record(node: Node) -> TaintRecord | None:
     """Return the node's record; None when it has none, or it cannot be read."""
     text = node.metadata.annotations.get(names.OUT_OF_SERVICE_RECORD)
     try:
-        return msgspec.json.decode(text, type=Record) if text else None
+        return msgspec.json.decode(text, type=TaintRecord) if text else None
     except (msgspec.DecodeError, RecursionError):
         return None
 
 
-def ours(view: View, node: Node) -> Taint | None:
+def get_managed_taint(view: View, node: Node) -> Taint | None:
     """Return the taint that this installation's controller has set."""
-    record, cluster = record_of(node), view.identity.cluster
-    return automatic(node) if record and cluster and record.cluster == cluster else None
+    record, cluster = read_taint_record(node), view.identity.cluster
+    return get_controller_taint(node) if record and cluster and record.cluster == cluster else None
 
 
-def automatic(node: Node) -> Taint | None:
-    """Return the taint that any controller has set. That of ``unmoor rescue`` is a person's."""
-    record = record_of(node)
+def get_controller_taint(node: Node) -> Taint | None:
+    """Return the taint set by any controller. One from ``unmoor rescue`` counts as manual."""
+    record = read_taint_record(node)
     if record is None or record.by != "controller":
         return None
-    written = msgspec.structs.replace(TAINT, time_added=record.at)
-    return written if written in node.spec.taints else None
+    recorded = msgspec.structs.replace(TAINT, time_added=record.at)
+    return recorded if recorded in node.spec.taints else None
 
 
-def is_managed(view: View, node: Node) -> bool:
-    """True for our nodes, and for annotated ones without a Machine, in whatever cloud."""
-    if view.machines_of(node.provider_id):
-        return ownership.is_ours(view, node)
-    return ownership.bears_our_name(node.metadata.annotations, view.identity)
+def is_taint_managed(view: View, node: Node) -> bool:
+    """Return whether the node is managed, or is annotated and has no Machine, in any cloud."""
+    if view.machines_by_provider_id(node.provider_id):
+        return ownership.is_managed_node(view, node)
+    return ownership.has_managed_by_annotation(node.metadata.annotations, view.identity)
 
 
-def why_held(view: View, node: Node, moment: Moment) -> str:
-    """Say which choice of a person keeps the controller from tainting the node, "" for none."""
+def check_taint_blocked(view: View, node: Node, moment: Moment) -> str:
+    """Return the user action or setting that blocks tainting the node, or ""."""
     provisioner = view.provisioner(node.provisioner_name)
     if view.identity.is_observing:
         return "unmoor runs with --observe"
     if view.settings.observe == METHODS:
         return "the setting unmoor.observe names all methods"
-    if provisioner is not None and observing.is_marked(provisioner):
+    if provisioner is not None and observing.has_observe_annotation(provisioner):
         return f'provisioner {provisioner.name} carries the annotation "{names.OBSERVE}"'
-    if record_of(node) is not None and not taints_of(node):
+    if read_taint_record(node) is not None and not get_out_of_service_taints(node):
         return (
             f'somebody removed the taint; remove the annotation "{names.OUT_OF_SERVICE_RECORD}" '
             "to have it set again"
         )
-    return pause.why(view, node, provisioner, moment)
+    return pause.explain_pause(view, node, provisioner, moment)

@@ -1,7 +1,6 @@
-"""Who else lives in the cluster: machines, kubelets, scheduler and controllers, as plain actors.
+"""Simulated Kubernetes controllers.
 
-Each actor speaks to the API port only, so the same code plays in virtual time against the embedded
-server and in real time against a real one (there only machines and kubelets, which it has not).
-
-Must not: know unmoor. They do what the real ones do, and what they do not do is said in each.
+Each one uses only the API port, so the same code runs in virtual time against the embedded server
+and in real time against a real one. They know nothing about unmoor. Each module lists what it
+leaves out of the real controller's behaviour.
 """

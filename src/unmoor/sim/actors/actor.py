@@ -1,12 +1,9 @@
-"""What all actors share: a stage with one mirror of the cluster, and a queue of keys for each.
+"""Base class and shared context of the simulated controllers.
 
-An actor is told of every change (``look``) and marks keys; a marked key is played (``play``), as a
-rule one after the other, on what the mirror shows then, and says when to look again. So an actor is
-driven by level, not by edge: a lost event costs nothing once the next one comes. What the server
-answers is folded into the mirror at once. A port error leaves the key for another try, a little
-later.
-
-Must not: know any particular actor, or poll.
+A controller receives informer events (``on_event``) and enqueues keys. ``sync`` reconciles one key
+from the shared cache and returns when to requeue it. Controllers are level-triggered, so a lost
+event is harmless once the next one arrives. API responses are written to the cache immediately. A
+port error requeues the key with backoff.
 """
 
 from __future__ import annotations
@@ -19,7 +16,7 @@ from typing import Any, ClassVar, Literal, TypeAlias
 
 from unmoor.lifecycle.effects import Publish
 from unmoor.model.base import JSON, Object, Ref
-from unmoor.model.kinds import KINDS, ref_of
+from unmoor.model.kinds import KINDS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.policy.shutdown.controller_manager import ControllerManagerOptions
 from unmoor.runtime.informer import Informer
@@ -31,78 +28,79 @@ NOT_FOUND = 404
 CONFLICT = 409
 
 Seconds: TypeAlias = tuple[float, float]
-"""A delay is drawn evenly from (shortest, longest)."""
+"""A delay drawn uniformly from (min, max)."""
 Key: TypeAlias = tuple[str, ...]
-"""What an actor plays: usually (namespace, name), or a word and a name."""
+"""A work queue key: usually (namespace, name), or a tag and a name."""
 
 
-class Stage:
-    """Where actors meet: the API, the clock, one mirror for all of them, and the dice."""
+class ControllerContext:
+    """The API client, clock, informer cache and seed shared by simulated controllers."""
 
-    def __init__(self, api: Api, clock: Clock, dice: Random, *, at_once: int = 1) -> None:
-        """Draw one seed from ``dice``; every delay follows from it and from who waits.
+    def __init__(self, api: Api, clock: Clock, rng: Random, *, workers: int = 1) -> None:
+        """Take one seed from ``rng``; each delay derives from it and from its subject.
 
-        ``at_once``: how many keys of one actor are played at the same time. One is cheapest, and
-        right where the API answers at once; behind a network, let slow answers not hold up others.
+        ``workers`` is the number of keys that one controller syncs concurrently. One is cheapest
+        and suits an API that responds instantly. Use more over a network, so that a slow response
+        does not block other keys.
         """
         self.api = api
         self.clock = clock
-        self.at_once = at_once
+        self.workers = workers
         self.store = Store()
-        self.tell: Callable[[Publish], None] = _unheard
-        """Who takes the events of actors: nobody, where no person looks at the cluster."""
+        self.record_event: Callable[[Publish], None] = _discard_event
+        """Receives the controllers' events. They are discarded by default."""
         self.options = ControllerManagerOptions()
-        """What the control plane was started with; set it before the actors play."""
+        """kube-controller-manager flags; set them before the controllers start."""
         self.metrics: Counter[str] = Counter()
-        """The actors' counters, by series as Prometheus writes it: ``name{label="value"}``."""
-        self._seed = dice.getrandbits(64)
+        """Counters, keyed by Prometheus series: ``name{label="value"}``."""
+        self._seed = rng.getrandbits(64)
         self._jitter = Random(f"{self._seed}/jitter")
         self.informer = Informer(api, self.store, clock, jitter=self._jitter.random)
 
-    def count(self, metric: str, **labels: str) -> None:
-        """Add one to a counter."""
+    def increment(self, metric: str, **labels: str) -> None:
+        """Increment a counter."""
         pairs = ",".join(f'{label}="{value}"' for label, value in sorted(labels.items()))
         self.metrics[f"{metric}{{{pairs}}}"] += 1
 
-    def draw(self, what: str, who: str, seconds: Seconds) -> float:
-        """Draw a delay. The same question gets the same answer, whatever happened in between."""
+    def random_delay_s(self, purpose: str, subject: str, seconds: Seconds) -> float:
+        """Return a delay that depends only on the seed and the arguments, not on call order."""
         shortest, longest = seconds
         if shortest >= longest:
             return shortest
-        return Random(f"{self._seed}/{what}/{who}").uniform(shortest, longest)
+        return Random(f"{self._seed}/{purpose}/{subject}").uniform(shortest, longest)
 
-    def draw_life_s(self, what: str, who: str, mean_s: float) -> float:
-        """Draw how long something lives that may end at any moment."""
-        return Random(f"{self._seed}/{what}/{who}").expovariate(1.0 / mean_s)
+    def random_lifetime_s(self, purpose: str, subject: str, mean_s: float) -> float:
+        """Return an exponentially distributed lifetime with the given mean."""
+        return Random(f"{self._seed}/{purpose}/{subject}").expovariate(1.0 / mean_s)
 
-    async def run(self, actors: Sequence[Actor]) -> None:
-        """Keep the mirror and let the actors play, until cancelled."""
-        kinds = sorted({kind for actor in actors for kind in actor.kinds})
+    async def run(self, controllers: Sequence[SimController]) -> None:
+        """Run the informer and the controllers until cancelled."""
+        kinds = sorted({kind for controller in controllers for kind in controller.kinds})
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.informer.run([KINDS[kind] for kind in kinds]))
             await self.informer.wait_synced()
-            for actor in actors:
-                actor.enter()
-            for actor in actors:
-                tasks.create_task(actor.run(), name=type(actor).__name__)
+            for controller in controllers:
+                controller.start()
+            for controller in controllers:
+                tasks.create_task(controller.run(), name=type(controller).__name__)
 
     async def read(self, ref: Ref) -> None:
-        """Read an object live into the mirror, if it exists. Other errors are raised."""
+        """Read an object live into the cache. NotFound is ignored; other errors are raised."""
         try:
-            self.store.fold(ref.kind, await self.api.get(ref))
+            self.store.ingest(ref.kind, await self.api.get(ref))
         except ApiError as error:
             if error.code != NOT_FOUND:
                 raise
 
     async def create(self, ref: Ref, body: JSON) -> None:
-        """Create an object; one that is there already is looked at instead."""
+        """Create an object, or fetch it if it already exists."""
         try:
-            answer = await self.api.create(ref, body)
+            response = await self.api.create(ref, body)
         except ApiError as error:
             if error.reason != "AlreadyExists":
                 raise
-            answer = await self.api.get(ref)
-        self.store.fold(ref.kind, answer)
+            response = await self.api.get(ref)
+        self.store.ingest(ref.kind, response)
 
     async def patch(
         self,
@@ -111,136 +109,138 @@ class Stage:
         *,
         how: PatchType = "merge",
         subresource: str = "",
-        seen: Literal["any version", "this version"] = "any version",
+        precondition: Literal["any version", "this version"] = "any version",
     ) -> None:
-        """Patch just this object (its uid); where a list is replaced, just this version of it."""
-        ref = ref_of(obj)
-        sure = {"uid": ref.uid}
-        if seen == "this version":
-            sure["resourceVersion"] = obj.metadata.resource_version
-        exact = {**body, "metadata": {**body.get("metadata", {}), **sure}}
+        """Patch with a UID precondition. Pass "this version" when the patch replaces a list."""
+        ref = object_ref(obj)
+        preconditions = {"uid": ref.uid}
+        if precondition == "this version":
+            preconditions["resourceVersion"] = obj.metadata.resource_version
+        guarded_body = {**body, "metadata": {**body.get("metadata", {}), **preconditions}}
         try:
-            answer = await self.api.patch(ref, exact, how=how, subresource=subresource)
+            response = await self.api.patch(
+                ref, guarded_body, patch_type=how, subresource=subresource
+            )
         except ApiError as error:
-            self._forget_if_gone(ref, error)
+            self._evict_if_not_found(ref, error)
             if error.code == CONFLICT:
                 await self._refresh(ref)
             raise
-        self.store.fold(ref.kind, answer)
+        self.store.ingest(ref.kind, response)
 
     async def delete(self, obj: Object, *, grace_s: int | None = None) -> bool:
-        """Delete just this object; return False if it was gone already."""
-        ref = ref_of(obj)
+        """Delete with a UID precondition; return False if the object was already gone."""
+        ref = object_ref(obj)
         try:
-            answer = await self.api.delete(ref, DeleteOptions(uid=ref.uid, grace_s=grace_s))
+            response = await self.api.delete(ref, DeleteOptions(uid=ref.uid, grace_s=grace_s))
         except ApiError as error:
-            self._forget_if_gone(ref, error)
+            self._evict_if_not_found(ref, error)
             if error.code == NOT_FOUND:
                 return False
             if error.code == CONFLICT:
                 await self._refresh(ref)
             raise
-        if answer.get("kind") == ref.kind:
-            self.store.fold(ref.kind, answer)
+        if response.get("kind") == ref.kind:
+            self.store.ingest(ref.kind, response)
         if grace_s == 0 and not obj.metadata.finalizers:
             self.store.forget(ref.kind, ref.key, ref.uid)
         return True
 
     async def _refresh(self, ref: Ref) -> None:
-        """Somebody else was first: see what they did, before the next try."""
+        """Re-read the object after a conflict, so that the retry sees the other write."""
         try:
-            self.store.fold(ref.kind, await self.api.get(ref))
+            self.store.ingest(ref.kind, await self.api.get(ref))
         except ApiError as error:
-            self._forget_if_gone(ref, error)
+            self._evict_if_not_found(ref, error)
 
-    def _forget_if_gone(self, ref: Ref, error: ApiError) -> None:
+    def _evict_if_not_found(self, ref: Ref, error: ApiError) -> None:
         if error.code == NOT_FOUND:
             self.store.forget(ref.kind, ref.key, ref.uid)
 
 
-def _unheard(event: Publish) -> None:
+def _discard_event(event: Publish) -> None:
     del event
 
 
-class Actor:
-    """One role. Subclasses say which kinds they watch, mark keys, and play them."""
+class SimController:
+    """A simulated controller. Subclasses declare ``kinds``, ``on_event`` and ``sync``."""
 
     kinds: ClassVar[tuple[str, ...]] = ()
 
-    def __init__(self, stage: Stage) -> None:
-        """Wait for ``enter``."""
-        self.stage = stage
-        self.store = stage.store
-        self.api = stage.api
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Create the controller; it receives no events before ``start``."""
+        self.ctx = ctx
+        self.store = ctx.store
+        self.api = ctx.api
         self.queue = WorkQueue()
-        self.problems: dict[Key, str] = {}
-        """What went wrong last with the keys that are to be tried again."""
+        self.errors: dict[Key, str] = {}
+        """The last error of each key that is waiting for a retry."""
         self._ready = asyncio.Event()
-        self._in_play = 0
+        self._active_syncs = 0
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Something changed: mark what it concerns. Called for the actor's own kinds only."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue the keys that a change affects. Called only for ``kinds``."""
         raise NotImplementedError
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Bring one key forward; return when to look again, None for "when it changes"."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Reconcile one key; return when to requeue it, or None to wait for an event."""
         raise NotImplementedError
 
-    def enter(self) -> None:
-        """Look at everything there is, and be told of changes from now on."""
+    def start(self) -> None:
+        """Replay the cached objects as add events, then subscribe to changes."""
         for kind in self.kinds:
             for obj in self.store.sorted(KINDS[kind]):
-                self.look(kind, None, obj)
-        self.store.subscribe(self._told)
+                self.on_event(kind, None, obj)
+        self.store.subscribe(self._dispatch)
 
-    def mark(self, key: Key) -> None:
-        """Play this key as soon as possible."""
+    def enqueue(self, key: Key) -> None:
+        """Sync this key as soon as possible."""
         self.queue.add(key)
         self._ready.set()
 
-    def mark_at(self, key: Key, at: float) -> None:
-        """Play this key at a time, unless it is played earlier anyway."""
-        self.queue.wake(key, at)
+    def enqueue_at(self, key: Key, at: float) -> None:
+        """Sync this key at ``at``, unless it is synced earlier."""
+        self.queue.add_at(key, at)
         self._ready.set()
 
     async def run(self) -> None:
-        """Play marked keys until cancelled."""
+        """Process the work queue until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while True:
-                moment = self.stage.clock.now()
+                moment = self.ctx.clock.now()
                 key = None if self._is_busy else self.queue.take(moment.mono)
                 if key is None:
-                    await self._rest()
+                    await self._wait_for_work()
                     continue
                 assert isinstance(key, tuple)
-                self._in_play += 1
-                if self.stage.at_once == 1:
-                    await self._play(key, moment)
+                self._active_syncs += 1
+                if self.ctx.workers == 1:
+                    await self._process(key, moment)
                 else:
-                    tasks.create_task(self._play(key, moment))
+                    tasks.create_task(self._process(key, moment))
 
     @property
     def _is_busy(self) -> bool:
-        return self._in_play >= self.stage.at_once
+        return self._active_syncs >= self.ctx.workers
 
-    async def _play(self, key: Key, moment: Moment) -> None:
+    async def _process(self, key: Key, moment: Moment) -> None:
         try:
-            wake_at = await self.play(key, moment)
+            wake_at = await self.sync(key, moment)
         except PortError as error:
-            self.problems[key] = str(error)
-            self.queue.failed(key, self.stage.clock.now().mono)
+            self.errors[key] = str(error)
+            self.queue.failed(key, self.ctx.clock.now().mono)
         else:
-            self.problems.pop(key, None)
+            self.errors.pop(key, None)
             self.queue.done(key, wake_at)
         finally:
-            self._in_play -= 1
+            self._active_syncs -= 1
             self._ready.set()
 
-    def _told(self, kind: str, old: Any | None, new: Any | None) -> None:
+    def _dispatch(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind in self.kinds:
-            self.look(kind, old, new)
+            self.on_event(kind, old, new)
 
-    async def _rest(self) -> None:
+    async def _wait_for_work(self) -> None:
         self._ready.clear()
         at = self.queue.next_at()
         if at is None or self._is_busy:

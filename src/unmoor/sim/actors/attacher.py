@@ -1,11 +1,10 @@
-"""The external attacher of every CSI driver: attaching and detaching take time.
+"""The external-attacher of every CSI driver, with attach and detach latency.
 
-It holds each VolumeAttachment with a finalizer until the volume is detached.
+It keeps a finalizer on each VolumeAttachment until the volume is detached. It does not check
+whether a volume is mounted or attached elsewhere, and ignores attachments that the attach/detach
+controller did not create.
 
-Left out: errors of the driver, the finalizer on the PersistentVolume.
-
-Must not: ask whether a volume is mounted or attached elsewhere, or act on an attachment that the
-attach-detach controller did not make.
+Not simulated: driver errors and the finalizer on the PersistentVolume.
 """
 
 from __future__ import annotations
@@ -19,70 +18,76 @@ import msgspec
 from unmoor.model.kinds import ATTACHMENTS
 from unmoor.model.moment import Moment
 from unmoor.model.storage import VolumeAttachment
-from unmoor.sim.actors.actor import Actor, Key, Seconds, Stage
+from unmoor.sim.actors.actor import ControllerContext, Key, Seconds, SimController
 
-_OF_THE_CONTROLLER = re.compile("csi-[0-9a-f]{64}")
+_CONTROLLER_NAME_PATTERN = re.compile("csi-[0-9a-f]{64}")
 
 
 class AttacherDelays(msgspec.Struct, frozen=True, kw_only=True):
-    """How long the storage system takes."""
+    """Latencies of the storage system."""
 
     attach_s: Seconds = (1.0, 4.0)
     detach_s: Seconds = (2.0, 8.0)
 
 
-class Attacher(Actor):
-    """Plays the attacher."""
+class CsiAttacher(SimController):
+    """Attaches and detaches VolumeAttachments."""
 
     kinds: ClassVar[tuple[str, ...]] = (ATTACHMENTS.kind,)
 
     def __init__(
         self,
-        stage: Stage,
+        ctx: ControllerContext,
         delays: AttacherDelays = AttacherDelays(),
-        serves: Callable[[str], bool] = bool,
+        handles_node: Callable[[str], bool] = bool,
     ) -> None:
-        """Take on the attachments of the nodes whose name ``serves`` accepts; by default all."""
-        super().__init__(stage)
+        """Handle attachments on the nodes that ``handles_node`` accepts; by default all."""
+        super().__init__(ctx)
         self.delays = delays
-        self._serves = serves
-        self._since: dict[str, dict[str, float]] = {}
+        self._handles_node = handles_node
+        self._started_at: dict[str, dict[str, float]] = {}
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """An attachment that was taken on is seen through, even if its node goes."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue an attachment. Once accepted, it is handled even if its node is deleted."""
         del kind
         if new is None:
-            self._since.pop(old.uid if old else "", None)
-        elif new.uid in self._since or (
-            _OF_THE_CONTROLLER.fullmatch(new.name) and self._serves(new.spec.node_name)
+            self._started_at.pop(old.uid if old else "", None)
+        elif new.uid in self._started_at or (
+            _CONTROLLER_NAME_PATTERN.fullmatch(new.name) and self._handles_node(new.spec.node_name)
         ):
-            self._since.setdefault(new.uid, {})
-            self.mark((new.name,))
+            self._started_at.setdefault(new.uid, {})
+            self.enqueue((new.name,))
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Bring one attachment a step forward."""
-        one = self.store.get(ATTACHMENTS, key[0])
-        if one is None or one.uid not in self._since:
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Advance one attachment by one step."""
+        attachment = self.store.get(ATTACHMENTS, key[0])
+        if attachment is None or attachment.uid not in self._started_at:
             return None
-        ours = "external-attacher/" + re.sub("[^a-zA-Z0-9-]", "-", one.spec.attacher)
-        others = [name for name in one.metadata.finalizers if name != ours]
-        if ours not in one.metadata.finalizers:
-            if not one.is_deleting:
-                await self._set_finalizers(one, [*others, ours])
-        elif one.is_deleting:
-            if moment.mono < (due := self._due(one, "detach", self.delays.detach_s, moment)):
+        finalizer = "external-attacher/" + re.sub("[^a-zA-Z0-9-]", "-", attachment.spec.attacher)
+        other_finalizers = [name for name in attachment.metadata.finalizers if name != finalizer]
+        if finalizer not in attachment.metadata.finalizers:
+            if not attachment.is_deleting:
+                await self._set_finalizers(attachment, [*other_finalizers, finalizer])
+        elif attachment.is_deleting:
+            if moment.mono < (
+                due := self._due_at(attachment, "detach", self.delays.detach_s, moment)
+            ):
                 return due
-            await self._set_finalizers(one, others)
-        elif not one.status.attached:
-            if moment.mono < (due := self._due(one, "attach", self.delays.attach_s, moment)):
+            await self._set_finalizers(attachment, other_finalizers)
+        elif not attachment.status.attached:
+            if moment.mono < (
+                due := self._due_at(attachment, "attach", self.delays.attach_s, moment)
+            ):
                 return due
-            await self.stage.patch(one, {"status": {"attached": True}}, subresource="status")
+            await self.ctx.patch(attachment, {"status": {"attached": True}}, subresource="status")
         return None
 
-    def _due(self, one: VolumeAttachment, what: str, seconds: Seconds, moment: Moment) -> float:
-        since = self._since[one.uid].setdefault(what, moment.mono)
-        return since + self.stage.draw(what, one.uid, seconds)
+    def _due_at(
+        self, attachment: VolumeAttachment, operation: str, seconds: Seconds, moment: Moment
+    ) -> float:
+        since = self._started_at[attachment.uid].setdefault(operation, moment.mono)
+        return since + self.ctx.random_delay_s(operation, attachment.uid, seconds)
 
-    async def _set_finalizers(self, one: VolumeAttachment, finalizers: list[str]) -> None:
+    async def _set_finalizers(self, attachment: VolumeAttachment, finalizers: list[str]) -> None:
         body = {"metadata": {"finalizers": finalizers or None}}
-        await self.stage.patch(one, body, seen="this version")
+        await self.ctx.patch(attachment, body, precondition="this version")

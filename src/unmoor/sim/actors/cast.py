@@ -1,9 +1,8 @@
-"""Who plays in a cluster that has nobody else, in the order of their entrance.
+"""The simulated components of a self-contained cluster, in start order.
 
-This is the one list: a new actor is a module and a line here. The garbage collector is not on it,
-since it keeps a graph instead of looking at one object at a time; whoever makes a world runs it.
-
-Must not: make machines and kubelets. How long theirs take differs from world to world.
+Register a new controller here. The garbage collector is not listed: it keeps an ownership graph
+instead of syncing keys, and the environment runs it separately. Instances and kubelets are passed
+in, because their delays differ between environments.
 """
 
 from __future__ import annotations
@@ -12,51 +11,51 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from unmoor.model.kinds import Resource
-from unmoor.sim.actors.actor import Actor, Stage
-from unmoor.sim.actors.attach_detach import AttachDetach
-from unmoor.sim.actors.attacher import Attacher, AttacherDelays
-from unmoor.sim.actors.budgets import Budgets
-from unmoor.sim.actors.daemonsets import DaemonSets
-from unmoor.sim.actors.deployments import Deployments, ReplicaSets
-from unmoor.sim.actors.jobs import Jobs
+from unmoor.sim.actors.actor import ControllerContext, SimController
+from unmoor.sim.actors.attach_detach import AttachDetachController
+from unmoor.sim.actors.attacher import AttacherDelays, CsiAttacher
+from unmoor.sim.actors.budgets import PdbController
+from unmoor.sim.actors.daemonsets import DaemonSetController
+from unmoor.sim.actors.deployments import DeploymentController, ReplicaSetController
+from unmoor.sim.actors.jobs import JobController
 from unmoor.sim.actors.kubelet import HollowKubelets
-from unmoor.sim.actors.machines import Machines
-from unmoor.sim.actors.namespaces import Namespaces
-from unmoor.sim.actors.nodelife import NodeLife
-from unmoor.sim.actors.pod_gc import PodGC
-from unmoor.sim.actors.scheduler import Scheduler
-from unmoor.sim.actors.statefulsets import StatefulSets
-from unmoor.sim.actors.volumes import Volumes
+from unmoor.sim.actors.machines import InstanceController
+from unmoor.sim.actors.namespaces import NamespaceController
+from unmoor.sim.actors.nodelife import NodeLifecycleController
+from unmoor.sim.actors.pod_gc import PodGCController
+from unmoor.sim.actors.scheduler import SimScheduler
+from unmoor.sim.actors.statefulsets import StatefulSetController
+from unmoor.sim.actors.volumes import VolumeProvisioner
 
 
-def everybody(
-    machines: Machines,
+def all_components(
+    machines: InstanceController,
     kubelets: HollowKubelets,
     resources: Callable[[], Iterable[Resource[Any]]],
     attacher: AttacherDelays = AttacherDelays(),
-) -> tuple[Actor, ...]:
-    """Return the whole cast; ``resources`` says which kinds the server serves."""
-    return (machines, kubelets, *controllers(machines.stage, resources, attacher))
+) -> tuple[SimController, ...]:
+    """Return every component; ``resources`` lists the kinds that the server serves."""
+    return (machines, kubelets, *control_plane_controllers(machines.ctx, resources, attacher))
 
 
-def controllers(
-    stage: Stage,
+def control_plane_controllers(
+    ctx: ControllerContext,
     resources: Callable[[], Iterable[Resource[Any]]],
     attacher: AttacherDelays = AttacherDelays(),
-) -> tuple[Actor, ...]:
-    """Return what a control plane has beside its API server."""
+) -> tuple[SimController, ...]:
+    """Return the control plane components other than the API server."""
     return (
-        NodeLife(stage),
-        PodGC(stage),
-        Scheduler(stage),
-        Deployments(stage),
-        ReplicaSets(stage),
-        StatefulSets(stage),
-        DaemonSets(stage),
-        Jobs(stage),
-        Budgets(stage),
-        Namespaces(stage, resources),
-        Volumes(stage),
-        AttachDetach(stage),
-        Attacher(stage, attacher),
+        NodeLifecycleController(ctx),
+        PodGCController(ctx),
+        SimScheduler(ctx),
+        DeploymentController(ctx),
+        ReplicaSetController(ctx),
+        StatefulSetController(ctx),
+        DaemonSetController(ctx),
+        JobController(ctx),
+        PdbController(ctx),
+        NamespaceController(ctx, resources),
+        VolumeProvisioner(ctx),
+        AttachDetachController(ctx),
+        CsiAttacher(ctx, attacher),
     )

@@ -1,10 +1,8 @@
-"""DaemonSets: one pod on every node that would take it, bound from the start.
+"""The DaemonSet controller: one pre-bound pod on every eligible node.
 
-Room does not matter, cordons do not matter (the usual tolerations), and a pod that is deleted is
-made again as long as its node is there: that is why a drain leaves these pods alone. When the
-template has changed, pods are deleted as ``maxUnavailable`` allows; there is no surge.
-
-Must not: care whether the pod starts; on a node that is silent, it will not.
+Capacity and cordons are ignored, and a deleted pod is recreated while its node exists, which is why
+a drain skips these pods. After a template change, pods are deleted as ``maxUnavailable`` allows;
+there is no surge.
 """
 
 from __future__ import annotations
@@ -15,23 +13,23 @@ import msgspec
 from msgspec.structs import replace
 
 from unmoor.engine import judge
-from unmoor.engine.selection import content_of
+from unmoor.engine.selection import content_key
 from unmoor.model.base import JSON
-from unmoor.model.disruption_budget import scaled
+from unmoor.model.disruption_budget import scale_int_or_percent
 from unmoor.model.kinds import DAEMON_SETS, NODES, PODS, REVISIONS
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.taint import NO_EXECUTE
 from unmoor.model.workload import DAEMON_TOLERATIONS, DaemonSet
-from unmoor.runtime.reconciler import either
-from unmoor.sim.actors.actor import Key, Stage
-from unmoor.sim.actors.owners import OwnerActor, pod_body, with_labels
-from unmoor.sim.actors.revisions import MARK, Marks, Revisions
+from unmoor.runtime.reconciler import new_or_old
+from unmoor.sim.actors.actor import ControllerContext, Key
+from unmoor.sim.actors.owners import WorkloadController, build_pod, with_labels
+from unmoor.sim.actors.revisions import REVISION_HASH_LABEL, RevisionHistory, RevisionStatus
 
 
-class DaemonSets(OwnerActor):
-    """Keeps the pods of each DaemonSet."""
+class DaemonSetController(WorkloadController):
+    """Manages the pods of each DaemonSet."""
 
     owner = DAEMON_SETS
     kinds: ClassVar[tuple[str, ...]] = (
@@ -41,115 +39,123 @@ class DaemonSets(OwnerActor):
         REVISIONS.kind,
     )
 
-    def __init__(self, stage: Stage) -> None:
-        """Start having said nothing."""
-        super().__init__(stage)
-        self._revisions = Revisions(stage, DAEMON_SETS)
-        self._said: dict[str, JSON] = {}
-        self._wanted: dict[str, dict[bytes, bool]] = {}
-        """By node and pod spec, whether such a pod belongs there; until the node changes."""
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._revisions = RevisionHistory(ctx, DAEMON_SETS)
+        self._last_status: dict[str, JSON] = {}
+        self._should_run_cache: dict[str, dict[bytes, bool]] = {}
+        """Whether a pod should run, by node and pod spec; invalidated when the node changes."""
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """A node that comes, goes or changes concerns every DaemonSet."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue every DaemonSet when a node is added, changed or deleted."""
         if kind != NODES.kind:
-            super().look(kind, old, new)
+            super().on_event(kind, old, new)
             return
-        self._wanted.pop(either(old, new).name, None)
-        if old is None or new is None or _looks_different(old, new):
+        self._should_run_cache.pop(new_or_old(old, new).name, None)
+        if old is None or new is None or _has_node_changed(old, new):
             for key in sorted(self.store.all(DAEMON_SETS)):
-                self.mark(key)
+                self.enqueue(key)
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Make what is missing, delete what is in the wrong place, then say how it stands."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create missing pods, delete misplaced ones and update the status."""
         del moment
         owner = self.store.get(DAEMON_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
-        spec = await self.spec_of(owner)
-        marks = await self._revisions.marks(owner, spec["template"])
-        template = with_labels(_tolerant(spec["template"]), {MARK: marks.newest})
-        probe = msgspec.convert(
-            pod_body(DAEMON_SETS, owner, "probe", template, None), Pod, strict=False
+        spec = await self.get_spec(owner)
+        revision = await self._revisions.sync_revision(owner, spec["template"])
+        template = with_labels(
+            _with_daemon_tolerations(spec["template"]),
+            {REVISION_HASH_LABEL: revision.update_revision},
         )
-        there: dict[str, list[Pod]] = {}
-        for pod in self.store.pods_of(owner.uid):
-            there.setdefault(pod.node_name, []).append(pod)
-        desired, content = 0, content_of(probe.spec)
+        probe = msgspec.convert(
+            build_pod(DAEMON_SETS, owner, "probe", template, None), Pod, strict=False
+        )
+        pods_by_node: dict[str, list[Pod]] = {}
+        for pod in self.store.pods_owned_by(owner.uid):
+            pods_by_node.setdefault(pod.node_name, []).append(pod)
+        desired, content = 0, content_key(probe.spec)
         for node in self.store.sorted(NODES):
-            is_wanted = self._is_wanted(probe, content, node)
-            desired += is_wanted
-            pods = there.get(node.name, [])
-            stays = is_wanted or (bool(pods) and _may_stay(probe, node))
-            await self._keep(owner, node, pods, template if stays else None)
-        await self._renew(owner, spec, desired, marks)
-        await self._report(owner, desired, marks)
+            should_run = self._should_run(probe, content, node)
+            desired += should_run
+            pods = pods_by_node.get(node.name, [])
+            should_keep = should_run or (bool(pods) and _should_continue_running(probe, node))
+            await self._sync_node(owner, node, pods, template if should_keep else None)
+        await self._rolling_update(owner, spec, desired, revision)
+        await self._update_status(owner, desired, revision)
         return None
 
-    def _is_wanted(self, probe: Pod, content: bytes, node: Node) -> bool:
+    def _should_run(self, probe: Pod, content: bytes, node: Node) -> bool:
         is_current = self.store.node(node.name) is node  # It may have changed during a write.
-        known = self._wanted.setdefault(node.name, {}) if is_current else {}
-        if content not in known:
-            known[content] = not judge.placement_refusals(probe, node)
-        return known[content]
+        cached = self._should_run_cache.setdefault(node.name, {}) if is_current else {}
+        if content not in cached:
+            cached[content] = not judge.filter_daemon_pod(probe, node)
+        return cached[content]
 
-    async def _renew(self, owner: DaemonSet, spec: JSON, desired: int, marks: Marks) -> None:
-        """Delete pods of earlier templates, those that are not ready at once."""
+    async def _rolling_update(
+        self, owner: DaemonSet, spec: JSON, desired: int, revision: RevisionStatus
+    ) -> None:
+        """Delete outdated pods; unready ones do not count against maxUnavailable."""
         strategy = spec.get("updateStrategy") or {}
         rolling = strategy.get("rollingUpdate") or {}
         if strategy.get("type") == "OnDelete":
             return
-        pods = self.pods_of(owner)
-        may_miss = max(scaled(rolling.get("maxUnavailable", 1), desired), 1)
-        missing = desired - sum(pod.is_ready for pod in pods)
+        pods = self.active_pods(owner)
+        max_unavailable = max(scale_int_or_percent(rolling.get("maxUnavailable", 1), desired), 1)
+        unavailable = desired - sum(pod.is_ready for pod in pods)
         outdated = sorted(
-            (pod for pod in pods if marks.is_outdated(pod)),
+            (pod for pod in pods if revision.is_outdated(pod)),
             key=lambda pod: (pod.is_ready, pod.name),
         )
         for pod in outdated:
-            if not pod.is_ready or missing < may_miss:
-                missing += pod.is_ready
-                await self.stage.delete(pod)
+            if not pod.is_ready or unavailable < max_unavailable:
+                unavailable += pod.is_ready
+                await self.ctx.delete(pod)
 
-    async def _keep(
-        self, owner: DaemonSet, node: Node, there: list[Pod], template: JSON | None
+    async def _sync_node(
+        self, owner: DaemonSet, node: Node, pods: list[Pod], template: JSON | None
     ) -> None:
-        if template is not None and not there:
-            more = {"nodeName": node.name}
-            await self.make_pod(owner, f"{owner.name}-{node.name}", template, more)
-        for pod in there:
+        if template is not None and not pods:
+            overrides = {"nodeName": node.name}
+            await self.create_pod(owner, f"{owner.name}-{node.name}", template, overrides)
+        for pod in pods:
             if not pod.is_deleting and (template is None or pod.is_terminal):
-                await self.stage.delete(pod)
+                await self.ctx.delete(pod)
 
-    async def _report(self, owner: DaemonSet, desired: int, marks: Marks) -> None:
-        pods = self.pods_of(owner)
+    async def _update_status(
+        self, owner: DaemonSet, desired: int, revision: RevisionStatus
+    ) -> None:
+        pods = self.active_pods(owner)
         ready = sum(pod.is_ready for pod in pods)
         status = {
             "desiredNumberScheduled": desired,
             "currentNumberScheduled": len(pods),
-            "updatedNumberScheduled": sum(not marks.is_outdated(pod) for pod in pods),
+            "updatedNumberScheduled": sum(not revision.is_outdated(pod) for pod in pods),
             "numberMisscheduled": 0,
             "numberReady": ready,
             "numberAvailable": ready,
             "observedGeneration": owner.metadata.generation,
         }
-        if self._said.get(owner.uid) != status:
-            await self.say(owner, status)
-            self._said[owner.uid] = status
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
 
 
-def _may_stay(probe: Pod, node: Node) -> bool:
-    """A NoSchedule taint, as on a node that shuts down, keeps new pods out and removes none."""
-    taints = tuple(one for one in node.spec.taints if one.effect == NO_EXECUTE)
-    return not judge.placement_refusals(
-        probe, replace(node, spec=replace(node.spec, taints=taints))
-    )
+def _should_continue_running(probe: Pod, node: Node) -> bool:
+    """A NoSchedule taint, as on a node that is shutting down, removes no running pod."""
+    taints = tuple(taint for taint in node.spec.taints if taint.effect == NO_EXECUTE)
+    return not judge.filter_daemon_pod(probe, replace(node, spec=replace(node.spec, taints=taints)))
 
 
-def _looks_different(old: Node, new: Node) -> bool:
+def _has_node_changed(old: Node, new: Node) -> bool:
     return old.spec != new.spec or old.metadata.labels != new.metadata.labels
 
 
-def _tolerant(template: JSON) -> JSON:
+def _with_daemon_tolerations(template: JSON) -> JSON:
     spec = template.get("spec", {})
-    usual = msgspec.to_builtins(DAEMON_TOLERATIONS)
-    return {**template, "spec": {**spec, "tolerations": [*(spec.get("tolerations") or []), *usual]}}
+    defaults = msgspec.to_builtins(DAEMON_TOLERATIONS)
+    return {
+        **template,
+        "spec": {**spec, "tolerations": [*(spec.get("tolerations") or []), *defaults]},
+    }

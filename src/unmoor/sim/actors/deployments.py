@@ -1,8 +1,9 @@
-"""Deployments and ReplicaSets: as many equal pods as asked for, under names that never come back.
+"""The Deployment and ReplicaSet controllers.
 
-A new template gets a ReplicaSet that takes over step by step, as the strategy allows (``rollout``).
+Pod names are never reused. A new template gets a new ReplicaSet, which grows within ``maxSurge``
+while the old ones shrink within ``maxUnavailable``, unready pods first. Each sync takes one step.
 
-Must not: place pods, or replace one that is still there and counts.
+Not simulated: minReadySeconds, progress deadlines and proportional scaling.
 """
 
 from __future__ import annotations
@@ -16,290 +17,306 @@ from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.pod import Pod
 from unmoor.model.workload import Deployment, ReplicaSet
 from unmoor.sim.actors import rollout
-from unmoor.sim.actors.actor import Key, Stage
+from unmoor.sim.actors.actor import ControllerContext, Key
 from unmoor.sim.actors.owners import (
-    OwnerActor,
-    digest,
-    numbered,
-    reference,
+    WorkloadController,
+    controller_reference,
+    hash_template,
+    next_name_suffix,
     with_labels,
 )
-from unmoor.sim.actors.rollout import Bounds, Standing
+from unmoor.sim.actors.rollout import ReplicaSetState, RolloutBounds
 
 TEMPLATE_HASH = "pod-template-hash"
 REVISION = "deployment.kubernetes.io/revision"
-"""Which template of its Deployment a ReplicaSet has, counted in the order of their use."""
-DESIRED = "deployment.kubernetes.io/desired-replicas"
-MOST = "deployment.kubernetes.io/max-replicas"
+"""The ReplicaSet's revision number within its Deployment."""
+DESIRED_REPLICAS = "deployment.kubernetes.io/desired-replicas"
+MAX_REPLICAS = "deployment.kubernetes.io/max-replicas"
 _NOT_COPIED = {
     REVISION,
-    DESIRED,
-    MOST,
+    DESIRED_REPLICAS,
+    MAX_REPLICAS,
     "deployment.kubernetes.io/revision-history",
     names.LAST_APPLIED,
 }
-"""Annotations of a Deployment that are not those of its ReplicaSets."""
+"""Deployment annotations that are not copied to ReplicaSets."""
 
 
-class ReplicaSets(OwnerActor):
-    """Creates what is missing, deletes what is too much."""
+class ReplicaSetController(WorkloadController):
+    """Creates and deletes pods to match each ReplicaSet's replica count."""
 
     owner = REPLICA_SETS
     kinds: ClassVar[tuple[str, ...]] = (REPLICA_SETS.kind, PODS.kind)
 
-    def __init__(self, stage: Stage) -> None:
-        """Start without numbers."""
-        super().__init__(stage)
-        self._next: dict[str, int] = {}
-        self._said: dict[str, JSON] = {}
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._next_suffix: dict[str, int] = {}
+        self._last_status: dict[str, JSON] = {}
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Bring one ReplicaSet to its size, then say how it stands."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Scale one ReplicaSet and update its status."""
         del moment
         owner = self.store.get(REPLICA_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
-        wanted = owner.spec.desired
-        pods = self.pods_of(owner)
-        if len(pods) < wanted:
-            await self._add(owner, wanted - len(pods))
-        elif len(pods) > wanted:
-            for pod in sorted(pods, key=_dispensable)[: len(pods) - wanted]:
-                await self.stage.delete(pod)
-        await self._report(owner)
+        desired = owner.spec.desired
+        pods = self.active_pods(owner)
+        if len(pods) < desired:
+            await self._create_pods(owner, desired - len(pods))
+        elif len(pods) > desired:
+            for pod in sorted(pods, key=_deletion_order)[: len(pods) - desired]:
+                await self.ctx.delete(pod)
+        await self._update_status(owner)
         return None
 
-    async def _add(self, owner: ReplicaSet, count: int) -> None:
-        template = (await self.spec_of(owner))["template"]
-        if owner.uid not in self._next:
-            self._next[owner.uid] = numbered(self.store.pods_of(owner.uid))
+    async def _create_pods(self, owner: ReplicaSet, count: int) -> None:
+        template = (await self.get_spec(owner))["template"]
+        if owner.uid not in self._next_suffix:
+            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
         for _ in range(count):
-            await self.make_pod(owner, f"{owner.name}-{self._next[owner.uid]}", template)
-            self._next[owner.uid] += 1
+            await self.create_pod(owner, f"{owner.name}-{self._next_suffix[owner.uid]}", template)
+            self._next_suffix[owner.uid] += 1
 
-    async def _report(self, owner: ReplicaSet) -> None:
-        pods = self.pods_of(owner)
+    async def _update_status(self, owner: ReplicaSet) -> None:
+        pods = self.active_pods(owner)
         ready = sum(pod.is_ready for pod in pods)
         status = {
             "replicas": len(pods),
             "fullyLabeledReplicas": len(pods),
             "readyReplicas": ready,
             "availableReplicas": ready,
-            "terminatingReplicas": self.terminating(owner),
+            "terminatingReplicas": self.count_terminating(owner),
             "observedGeneration": owner.metadata.generation,
         }
-        if self._said.get(owner.uid) != status:
-            await self.say(owner, status)
-            self._said[owner.uid] = status
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
 
 
-class Deployments(OwnerActor):
-    """Keeps one ReplicaSet for each Deployment, and retires those of earlier templates."""
+class DeploymentController(WorkloadController):
+    """Keeps a ReplicaSet for each Deployment's template and scales down the old ones."""
 
     owner = DEPLOYMENTS
     kinds: ClassVar[tuple[str, ...]] = (DEPLOYMENTS.kind, REPLICA_SETS.kind)
 
-    def __init__(self, stage: Stage) -> None:
-        """Start having said nothing."""
-        super().__init__(stage)
-        self._said: dict[str, JSON] = {}
-        self._decided: dict[tuple[str, str], tuple[str, str]] = {}
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._last_status: dict[str, JSON] = {}
+        self._condition_times: dict[tuple[str, str], tuple[str, str]] = {}
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Bring the ReplicaSets of one Deployment to their sizes, then say how it stands."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Scale one Deployment's ReplicaSets and update its status."""
         owner = self.store.get(DEPLOYMENTS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
-        spec = await self.spec_of(owner)
-        name = await (self._hold(owner) if spec.get("paused") else self._roll(owner, spec))
-        await self._report(owner, spec, name, moment)
+        spec = await self.get_spec(owner)
+        name = await (
+            self._sync_paused(owner) if spec.get("paused") else self._sync_rollout(owner, spec)
+        )
+        await self._update_status(owner, spec, name, moment)
         return None
 
-    async def _hold(self, owner: Deployment) -> str:
-        """Keep the size and change no template; return the name of the newest set.
+    async def _sync_paused(self, owner: Deployment) -> str:
+        """Apply scaling without a rollout; return the name of the newest ReplicaSet.
 
-        A set that is alone has the whole size. Of several, as they stand in the middle of a
-        rollout, the newest gets what another size adds or takes away.
+        A single active ReplicaSet gets all replicas. In the middle of a rollout, the newest one
+        absorbs the change.
         """
-        sets = sorted(self._sets(owner), key=_revision)
+        sets = sorted(self._replica_sets(owner), key=_revision)
         if not sets:
             return ""
-        wanted = owner.spec.desired
-        active = [one for one in sets if one.spec.replicas != 0]
-        chosen = active[0] if len(active) == 1 else sets[-1]
-        size, marks = wanted, {DESIRED: str(wanted)}
+        desired = owner.spec.desired
+        active = [rs for rs in sets if rs.spec.replicas != 0]
+        target = active[0] if len(active) == 1 else sets[-1]
+        size, rs_annotations = desired, {DESIRED_REPLICAS: str(desired)}
         if len(active) > 1:
-            known = sets[-1].metadata.annotations.get(DESIRED, "")
-            more = wanted - int(known) if known.isdigit() else 0
-            size = max(chosen.spec.desired + more, 0)
-        if chosen.spec.replicas != size:
-            body = {"metadata": {"annotations": marks}, "spec": {"replicas": size}}
-            await self.stage.patch(chosen, body)
+            last_desired = sets[-1].metadata.annotations.get(DESIRED_REPLICAS, "")
+            delta = desired - int(last_desired) if last_desired.isdigit() else 0
+            size = max(target.spec.desired + delta, 0)
+        if target.spec.replicas != size:
+            body = {"metadata": {"annotations": rs_annotations}, "spec": {"replicas": size}}
+            await self.ctx.patch(target, body)
         return sets[-1].name
 
-    async def _roll(self, owner: Deployment, spec: JSON) -> str:
-        """Bring the set of this template closer to its size, or else others; return its name."""
-        mark = digest(spec["template"])
-        name = f"{owner.name}-{mark}"
-        wanted = owner.spec.desired
+    async def _sync_rollout(self, owner: Deployment, spec: JSON) -> str:
+        """Scale the template's ReplicaSet, or else the old ones; return its name."""
+        template_hash = hash_template(spec["template"])
+        name = f"{owner.name}-{template_hash}"
+        desired = owner.spec.desired
         current = self.store.get(REPLICA_SETS, name, owner.namespace)
-        if current is None and (current := await self._alike(owner, spec["template"])) is not None:
+        if (
+            current is None
+            and (current := await self._find_by_template(owner, spec["template"])) is not None
+        ):
             name = current.name
-        sets = sorted(self._sets(owner), key=_revision)
-        newest = max((_revision(one) for one in sets), default=0)
-        limits = rollout.bounds(spec.get("strategy") or {}, wanted)
-        olds = [one for one in sets if one.name != name]
-        if limits.is_recreate and await self._clear(olds):
+        sets = sorted(self._replica_sets(owner), key=_revision)
+        newest = max((_revision(rs) for rs in sets), default=0)
+        limits = rollout.resolve_bounds(spec.get("strategy") or {}, desired)
+        old_sets = [rs for rs in sets if rs.name != name]
+        if limits.is_recreate and await self._scale_old_to_zero(old_sets):
             return name
-        there = 0 if current is None else current.spec.desired
-        size = rollout.newest_size(wanted, limits, there, [_standing(one) for one in olds])
+        current_size = 0 if current is None else current.spec.desired
+        size = rollout.new_replica_set_size(
+            desired, limits, current_size, [_replica_set_state(rs) for rs in old_sets]
+        )
         if current is None:
-            body = _replica_set(owner, name, mark, spec)
+            body = _build_replica_set(owner, name, template_hash, spec)
             body["spec"]["replicas"] = size
-            body["metadata"]["annotations"] = _marks(owner, limits, newest + 1)
-            await self.stage.create(REPLICA_SETS.ref(name, owner.namespace), body)
+            body["metadata"]["annotations"] = _replica_set_annotations(owner, limits, newest + 1)
+            await self.ctx.create(REPLICA_SETS.ref(name, owner.namespace), body)
             return name
-        # A template that is used again is the newest again.
+        # A reused template becomes the newest revision.
         is_newest = newest and _revision(current) == newest
-        marks = _marks(owner, limits, newest if is_newest else newest + 1)
-        if there != size or marks.items() - current.metadata.annotations.items():
-            body = {"metadata": {"annotations": marks}, "spec": {"replicas": size}}
-            await self.stage.patch(current, body)
+        rs_annotations = _replica_set_annotations(
+            owner, limits, newest if is_newest else newest + 1
+        )
+        if current_size != size or rs_annotations.items() - current.metadata.annotations.items():
+            body = {"metadata": {"annotations": rs_annotations}, "spec": {"replicas": size}}
+            await self.ctx.patch(current, body)
         else:
-            await self._retire(wanted, limits, current, olds)
+            await self._scale_down_old(desired, limits, current, old_sets)
         return name
 
-    async def _clear(self, olds: list[ReplicaSet]) -> bool:
-        """Let all earlier pods go; True as long as one of them is there."""
-        for old in olds:
+    async def _scale_old_to_zero(self, old_sets: list[ReplicaSet]) -> bool:
+        """Scale the old ReplicaSets to zero; return True while any of their pods is running."""
+        for old in old_sets:
             if old.spec.replicas != 0:
-                await self.stage.patch(old, {"spec": {"replicas": 0}})
-        pods = (pod for old in olds for pod in self.store.pods_of(old.uid))
+                await self.ctx.patch(old, {"spec": {"replicas": 0}})
+        pods = (pod for old in old_sets for pod in self.store.pods_owned_by(old.uid))
         return any(not pod.is_terminal for pod in pods)
 
-    async def _retire(
-        self, wanted: int, limits: Bounds, current: ReplicaSet, olds: list[ReplicaSet]
+    async def _scale_down_old(
+        self, desired: int, limits: RolloutBounds, current: ReplicaSet, old_sets: list[ReplicaSet]
     ) -> None:
-        """Let as many earlier pods go as may be missed now."""
-        standing = [_standing(old) for old in olds]
-        sizes = rollout.old_sizes(wanted, limits, _standing(current), standing)
-        for old in olds:
+        old_states = [_replica_set_state(old) for old in old_sets]
+        sizes = rollout.old_replica_set_sizes(
+            desired, limits, _replica_set_state(current), old_states
+        )
+        for old in old_sets:
             if old.name in sizes:
-                await self.stage.patch(old, {"spec": {"replicas": sizes[old.name]}})
+                await self.ctx.patch(old, {"spec": {"replicas": sizes[old.name]}})
 
-    async def _alike(self, owner: Deployment, template: JSON) -> ReplicaSet | None:
-        """The set that another server's controller has made of this template, under its name."""
-        wanted = _unmarked(template)
-        for one in self._sets(owner):
-            if _unmarked((await self.spec_of(one))["template"]) == wanted:
-                return one
+    async def _find_by_template(self, owner: Deployment, template: JSON) -> ReplicaSet | None:
+        """Find a ReplicaSet that another controller created for this template."""
+        target = _without_hash_label(template)
+        for rs in self._replica_sets(owner):
+            if _without_hash_label((await self.get_spec(rs))["template"]) == target:
+                return rs
         return None
 
-    def _sets(self, owner: Deployment) -> list[ReplicaSet]:
-        found = []
-        for one in self.store.sorted(REPLICA_SETS):
-            controller = one.metadata.controller
+    def _replica_sets(self, owner: Deployment) -> list[ReplicaSet]:
+        owned = []
+        for rs in self.store.sorted(REPLICA_SETS):
+            controller = rs.metadata.controller
             if controller is not None and controller.uid == owner.uid:
-                found.append(one)
-        return found
+                owned.append(rs)
+        return owned
 
-    async def _report(self, owner: Deployment, spec: JSON, name: str, moment: Moment) -> None:
-        sets = self._sets(owner)
-        ready = sum(one.status.ready_replicas for one in sets)
-        updated = sum(one.status.replicas for one in sets if one.name == name)
+    async def _update_status(
+        self, owner: Deployment, spec: JSON, name: str, moment: Moment
+    ) -> None:
+        sets = self._replica_sets(owner)
+        ready = sum(rs.status.ready_replicas for rs in sets)
+        updated = sum(rs.status.replicas for rs in sets if rs.name == name)
         status = {
-            "replicas": sum(one.status.replicas for one in sets),
+            "replicas": sum(rs.status.replicas for rs in sets),
             "updatedReplicas": updated,
             "readyReplicas": ready,
             "availableReplicas": ready,
             "unavailableReplicas": max(owner.spec.desired - ready, 0),
             "observedGeneration": owner.metadata.generation,
-            "terminatingReplicas": sum(self.terminating(one) for one in sets),
+            "terminatingReplicas": sum(self.count_terminating(rs) for rs in sets),
             "conditions": self._conditions(owner, spec, name, sets, moment),
         }
-        revision = str(max((_revision(one) for one in sets), default=0))
-        said = {"metadata": {"annotations": {REVISION: revision}}, "status": status}
-        if self._said.get(owner.uid) != said:
-            await self.stage.patch(owner, said, subresource="status")
-            self._said[owner.uid] = said
+        revision = str(max((_revision(rs) for rs in sets), default=0))
+        body = {"metadata": {"annotations": {REVISION: revision}}, "status": status}
+        if self._last_status.get(owner.uid) != body:
+            await self.ctx.patch(owner, body, subresource="status")
+            self._last_status[owner.uid] = body
 
     def _conditions(
         self, owner: Deployment, spec: JSON, name: str, sets: list[ReplicaSet], moment: Moment
     ) -> list[JSON]:
-        """Whether enough pods are ready, and whether the newest set has replaced all others."""
-        wanted = owner.spec.desired
-        ready = sum(one.status.ready_replicas for one in sets)
+        """Build the Available and Progressing conditions."""
+        desired = owner.spec.desired
+        ready = sum(rs.status.ready_replicas for rs in sets)
         available = ("Available", "True", "MinimumReplicasAvailable")
-        has = "has"
-        if ready < wanted - rollout.bounds(spec.get("strategy") or {}, wanted).unavailable:
-            available, has = ("Available", "False", "MinimumReplicasUnavailable"), "does not have"
-        newest = [one.status for one in sets if one.name == name]
-        is_done = [one.ready_replicas for one in newest] == [wanted] and ready == wanted
-        how = "has successfully progressed." if is_done else "is progressing."
+        verb = "has"
+        if (
+            ready
+            < desired - rollout.resolve_bounds(spec.get("strategy") or {}, desired).unavailable
+        ):
+            available, verb = ("Available", "False", "MinimumReplicasUnavailable"), "does not have"
+        newest = [rs.status for rs in sets if rs.name == name]
+        is_done = [rs.ready_replicas for rs in newest] == [desired] and ready == desired
+        progress_text = "has successfully progressed." if is_done else "is progressing."
         reason = "NewReplicaSetAvailable" if is_done else "ReplicaSetUpdated"
-        progress = ("Progressing", "True", reason, f'ReplicaSet "{name}" {how}')
+        progress = ("Progressing", "True", reason, f'ReplicaSet "{name}" {progress_text}')
         if spec.get("paused"):
             progress = ("Progressing", "Unknown", "DeploymentPaused", "Deployment is paused")
         return [
-            self._condition(owner, *available, f"Deployment {has} minimum availability.", moment),
+            self._condition(owner, *available, f"Deployment {verb} minimum availability.", moment),
             self._condition(owner, *progress, moment),
         ]
 
     def _condition(
         self, owner: Deployment, kind: str, status: str, reason: str, message: str, moment: Moment
     ) -> JSON:
-        """One condition; when it was decided is remembered here."""
-        known = self._decided.get((owner.uid, kind))
-        if known is None or known[0] != reason:
-            known = self._decided[owner.uid, kind] = (reason, rfc3339(moment.wall))
+        """Build a condition, keeping its timestamp while the reason is unchanged."""
+        transition = self._condition_times.get((owner.uid, kind))
+        if transition is None or transition[0] != reason:
+            transition = self._condition_times[owner.uid, kind] = (reason, rfc3339(moment.wall))
         return {
             "type": kind,
             "status": status,
             "reason": reason,
             "message": message,
-            "lastTransitionTime": known[1],
-            "lastUpdateTime": known[1],
+            "lastTransitionTime": transition[1],
+            "lastUpdateTime": transition[1],
         }
 
 
-def _revision(one: ReplicaSet) -> int:
-    text = one.metadata.annotations.get(REVISION, "")
+def _revision(rs: ReplicaSet) -> int:
+    text = rs.metadata.annotations.get(REVISION, "")
     return int(text) if text.isdigit() else 0
 
 
-def _dispensable(pod: Pod) -> tuple[bool, bool, int, str]:
-    """Which pod goes first: unbound, not ready, cheap to delete, then by name."""
+def _deletion_order(pod: Pod) -> tuple[bool, bool, int, str]:
+    """Sort key for scale-down: unbound, not ready, lowest deletion cost, then name."""
     cost = pod.metadata.annotations.get(names.POD_DELETION_COST, "0")
-    price = int(cost) if cost.lstrip("-").isdigit() else 0
-    return (bool(pod.node_name), pod.is_ready, price, pod.name)
+    parsed_cost = int(cost) if cost.lstrip("-").isdigit() else 0
+    return (bool(pod.node_name), pod.is_ready, parsed_cost, pod.name)
 
 
-def _standing(one: ReplicaSet) -> Standing:
-    """As its status says, which may be late: more than its size has are not counted on."""
-    size = one.spec.desired
-    return Standing(one.name, size, min(size, one.status.ready_replicas))
+def _replica_set_state(rs: ReplicaSet) -> ReplicaSetState:
+    """The status can be stale, so availability is capped at the desired size."""
+    size = rs.spec.desired
+    return ReplicaSetState(rs.name, size, min(size, rs.status.ready_replicas))
 
 
-def _marks(owner: Deployment, limits: Bounds, revision: int) -> dict[str, str]:
-    """What the newest set is annotated with: its revision, its size, and what its owner says."""
-    wanted = owner.spec.desired
-    said = {k: v for k, v in owner.metadata.annotations.items() if k not in _NOT_COPIED}
-    sizes = {DESIRED: str(wanted), MOST: str(wanted + limits.surge)}
-    return {**said, REVISION: str(revision), **sizes}
+def _replica_set_annotations(
+    owner: Deployment, limits: RolloutBounds, revision: int
+) -> dict[str, str]:
+    """Return the owner's annotations plus the revision and replica counts."""
+    desired = owner.spec.desired
+    copied = {k: v for k, v in owner.metadata.annotations.items() if k not in _NOT_COPIED}
+    sizes = {DESIRED_REPLICAS: str(desired), MAX_REPLICAS: str(desired + limits.surge)}
+    return {**copied, REVISION: str(revision), **sizes}
 
 
-def _unmarked(template: JSON) -> JSON:
-    """The template without what tells its set from others."""
+def _without_hash_label(template: JSON) -> JSON:
     metadata = template.get("metadata") or {}
     labels = {k: v for k, v in (metadata.get("labels") or {}).items() if k != TEMPLATE_HASH}
     return {**template, "metadata": {**metadata, "labels": labels}}
 
 
-def _replica_set(owner: Deployment, name: str, hashed: str, spec: JSON) -> JSON:
-    mark = {TEMPLATE_HASH: hashed}
-    template = with_labels(spec["template"], mark)
+def _build_replica_set(owner: Deployment, name: str, template_hash: str, spec: JSON) -> JSON:
+    hash_label = {TEMPLATE_HASH: template_hash}
+    template = with_labels(spec["template"], hash_label)
     selector = spec["selector"]
-    match_labels = {**selector.get("matchLabels", {}), **mark}
+    match_labels = {**selector.get("matchLabels", {}), **hash_label}
     return {
         "apiVersion": REPLICA_SETS.api_version,
         "kind": REPLICA_SETS.kind,
@@ -307,7 +324,7 @@ def _replica_set(owner: Deployment, name: str, hashed: str, spec: JSON) -> JSON:
             "name": name,
             "namespace": owner.namespace,
             "labels": template["metadata"]["labels"],
-            "ownerReferences": [reference(DEPLOYMENTS, owner)],
+            "ownerReferences": [controller_reference(DEPLOYMENTS, owner)],
         },
         "spec": {
             "selector": {**selector, "matchLabels": match_labels},

@@ -1,13 +1,11 @@
-"""Which objects must go because their owners have gone? The garbage collector.
+"""The garbage collector: deletes objects whose owners are gone.
 
-As the real one: a graph of who owns whom by uid, kept from watches of every kind, and one worker.
-An object whose owners are all absent is deleted; a reference to an absent owner beside a living one
-is taken off; an owner that is deleted in the foreground waits for the dependents that block it, and
-one that is deleted as an orphan first loses its dependents.
+As in kube-controller-manager, it is an API client with an ownership graph by UID and one worker. An
+object with no remaining owner is deleted, and a dangling reference next to a live one is removed.
+Foreground deletion waits for blocking dependents; orphan deletion first removes the dependents'
+references.
 
-The graph may be late, so what is done is decided on the object as it is now, and carries its uid.
-
-Must not: know the server. It is a client like kube-controller-manager's.
+The graph can be stale, so each action is decided on a live read and carries the UID.
 """
 
 from __future__ import annotations
@@ -20,18 +18,18 @@ from typing import Any
 from unmoor.model.base import JSON, Ref
 from unmoor.model.kinds import EVENTS, Resource
 from unmoor.runtime.informer import Informer
-from unmoor.runtime.ports import Api, ApiError, Broken, Clock, DeleteOptions, PortError
+from unmoor.runtime.ports import Api, ApiError, Clock, DeleteOptions, PortError, Undecodable
 
 FOREGROUND = "foregroundDeletion"
 ORPHAN = "orphan"
 RETRY_AFTER_S = 0.5
-"""Pause after something failed; it is tried again behind everything that waits by then."""
+"""Pause after a failure; the item is then retried at the back of the queue."""
 
 _NOT_FOUND = 404
 
 
-class _Item:
-    """One object in the graph. ``owners``: uid of each owner, and whether it is blocked by this."""
+class _GraphNode:
+    """An object in the graph. ``owners`` maps each owner UID to blockOwnerDeletion."""
 
     __slots__ = ("finalizers", "is_deleting", "owners", "ref", "references")
 
@@ -41,31 +39,32 @@ class _Item:
         self.finalizers: list[str] = meta.get("finalizers") or []
         self.is_deleting = "deletionTimestamp" in meta
         self.owners = {
-            str(one["uid"]): bool(one.get("blockOwnerDeletion")) for one in self.references
+            str(reference["uid"]): bool(reference.get("blockOwnerDeletion"))
+            for reference in self.references
         }
 
     @property
-    def is_waiting(self) -> bool:
-        """Being deleted in the foreground: it waits for its dependents."""
+    def is_deleting_dependents(self) -> bool:
+        """True during foreground deletion."""
         return self.is_deleting and FOREGROUND in self.finalizers
 
     @property
     def is_orphaning(self) -> bool:
-        """Being deleted, and its dependents shall stay."""
+        """True during orphan deletion."""
         return self.is_deleting and ORPHAN in self.finalizers
 
 
 class GarbageCollector:
-    """Run it as a task; cancel it to stop it. Never raises for what the server says."""
+    """Run it as a task and cancel it to stop. API errors are retried, never raised."""
 
     def __init__(self, api: Api, clock: Clock, *, resources: Iterable[Resource[Any]]) -> None:
-        """Watch these kinds, but for Events; owners of other kinds count as present."""
+        """Watch these kinds, except Events. Owners of other kinds count as present."""
         self._api = api
         self._clock = clock
-        resources = [one for one in resources if one.kind != EVENTS.kind]
+        resources = [resource for resource in resources if resource.kind != EVENTS.kind]
         self._resources = [resource.raw() for resource in resources]
-        self._kinds = {(one.group, one.kind): one for one in resources}
-        self._items: dict[str, _Item] = {}
+        self._kinds = {(resource.group, resource.kind): resource for resource in resources}
+        self._items: dict[str, _GraphNode] = {}
         self._dependents: dict[str, dict[str, None]] = {}
         self._queue: deque[str] = deque()
         self._queued: set[str] = set()
@@ -76,26 +75,26 @@ class GarbageCollector:
         """Collect until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._informer.run(self._resources))
-            tasks.create_task(self._attend_all())
+            tasks.create_task(self._run_worker())
 
-    # ------------------------------------------------------------------------- the graph (a Sink)
+    # Graph maintenance (the informer's Sink).
 
-    def begin(self, resource: Resource[Any]) -> None:
-        """Nothing to do: nobody but the informer writes here."""
+    def begin_list(self, resource: Resource[Any]) -> None:
+        """Do nothing: only the informer writes to the graph."""
 
-    def replacing(
+    def replace_steps(
         self,
         resource: Resource[Any],
         objects: Sequence[Any],
         version: str,  # noqa: ARG002
-        broken: Sequence[Broken] = (),  # noqa: ARG002 - plain JSON is never broken
+        undecodable: Sequence[Undecodable] = (),  # noqa: ARG002  # raw JSON always decodes
     ) -> Iterator[None]:
-        """Take a complete list of one kind, all at once."""
-        there = {obj["metadata"]["uid"] for obj in objects}
+        """Replace all objects of one kind in a single step."""
+        listed_uids = {obj["metadata"]["uid"] for obj in objects}
         gone = [
             item.ref.uid
             for item in self._items.values()
-            if item.ref.kind == resource.kind and item.ref.uid not in there
+            if item.ref.kind == resource.kind and item.ref.uid not in listed_uids
         ]
         for obj in objects:
             self.put(resource, obj)
@@ -104,47 +103,46 @@ class GarbageCollector:
         yield from ()
 
     def put(self, resource: Resource[Any], obj: Any) -> None:
-        """Take an object's new state."""
+        """Handle an added or updated object."""
         meta = obj["metadata"]
         uid = meta["uid"]
         old = self._items.get(uid)
-        if old is not None and _is_as_before(old, meta):
+        if old is not None and _is_unchanged(old, meta):
             return
         ref = resource.ref(meta["name"], meta.get("namespace", ""), uid)
-        new = self._items[uid] = _Item(ref, meta)
-        before = old.owners if old is not None else {}
-        for owner in before:
+        new = self._items[uid] = _GraphNode(ref, meta)
+        old_owners = old.owners if old is not None else {}
+        for owner in old_owners:
             if owner not in new.owners:
-                self._detach(owner, uid)
+                self._remove_edge(owner, uid)
         for owner in new.owners:
             self._dependents.setdefault(owner, {})[uid] = None
-        self._wake(old, new)
+        self._enqueue_affected(old, new)
 
     def drop(self, resource: Resource[Any], obj: Any) -> None:  # noqa: ARG002
-        """Take an object's deletion."""
+        """Handle a deleted object."""
         self._remove(obj["metadata"]["uid"])
 
-    def mark_broken(self, resource: Resource[Any], broken: Broken) -> None:
-        """Nothing to do: plain JSON is never broken."""
+    def mark_undecodable(self, resource: Resource[Any], undecodable: Undecodable) -> None:
+        """Do nothing: raw JSON always decodes."""
 
-    def _wake(self, old: _Item | None, new: _Item) -> None:
-        """Queue what this change concerns."""
-        if new.is_waiting or new.is_orphaning:
+    def _enqueue_affected(self, old: _GraphNode | None, new: _GraphNode) -> None:
+        if new.is_deleting_dependents or new.is_orphaning:
             self._enqueue(new.ref.uid)
-        if new.is_waiting and not (old is not None and old.is_waiting):
+        if new.is_deleting_dependents and not (old is not None and old.is_deleting_dependents):
             for dependent in self._dependents.get(new.ref.uid, ()):
                 self._enqueue(dependent)
         owners = (self._items.get(owner) for owner in new.owners)
-        if any(owner is None or owner.is_waiting for owner in owners):
+        if any(owner is None or owner.is_deleting_dependents for owner in owners):
             self._enqueue(new.ref.uid)
         if old is not None:
-            self._wake_waiting(old.owners)
+            self._enqueue_waiting_owners(old.owners)
 
-    def _wake_waiting(self, owners: Iterable[str]) -> None:
-        """Owners that wait for their dependents may wait for one less."""
+    def _enqueue_waiting_owners(self, owners: Iterable[str]) -> None:
+        """Requeue owners in foreground deletion, which may have lost a blocking dependent."""
         for uid in owners:
             owner = self._items.get(uid)
-            if owner is not None and owner.is_waiting:
+            if owner is not None and owner.is_deleting_dependents:
                 self._enqueue(uid)
 
     def _remove(self, uid: str) -> None:
@@ -153,17 +151,17 @@ class GarbageCollector:
             self._enqueue(dependent)
         if item is not None:
             for owner in item.owners:
-                self._detach(owner, uid)
-            self._wake_waiting(item.owners)
+                self._remove_edge(owner, uid)
+            self._enqueue_waiting_owners(item.owners)
 
-    def _detach(self, owner: str, uid: str) -> None:
+    def _remove_edge(self, owner: str, uid: str) -> None:
         dependents = self._dependents.get(owner)
         if dependents is not None:
             dependents.pop(uid, None)
             if not dependents:
                 del self._dependents[owner]
 
-    # ------------------------------------------------------------------------------------ the work
+    # The worker.
 
     def _enqueue(self, uid: str) -> None:
         if uid not in self._queued:
@@ -171,14 +169,14 @@ class GarbageCollector:
             self._queue.append(uid)
             self._work.set()
 
-    async def _attend_all(self) -> None:
+    async def _run_worker(self) -> None:
         await self._informer.wait_synced()
         while True:
             while self._queue:
                 uid = self._queue.popleft()
                 self._queued.discard(uid)
                 try:
-                    await self._attend(uid)
+                    await self._process_item(uid)
                 except PortError as error:
                     if isinstance(error, ApiError) and error.code == _NOT_FOUND:
                         continue
@@ -187,34 +185,34 @@ class GarbageCollector:
             self._work.clear()
             await self._work.wait()
 
-    async def _attend(self, uid: str) -> None:
+    async def _process_item(self, uid: str) -> None:
         item = self._items.get(uid)
         if item is None:
             return
         if item.is_orphaning:
             await self._orphan(item)
-        elif item.is_waiting:
+        elif item.is_deleting_dependents:
             await self._wait_for_dependents(item)
         elif item.owners and not item.is_deleting:
-            await self._judge(item)
+            await self._attempt_to_delete(item)
 
-    async def _judge(self, item: _Item) -> None:
-        """Delete an object without owners, or take the absent ones off."""
-        latest = await self._latest(item)
+    async def _attempt_to_delete(self, item: _GraphNode) -> None:
+        """Delete an object with no live owner, or remove its dangling references."""
+        latest = await self._get_latest(item)
         references = latest["metadata"].get("ownerReferences") or []
         if not references:
             return
-        waiting, absent, solid = [], [], []
+        waiting, dangling, solid = [], [], []
         for reference in references:
-            owner = await self._owner(item, reference)
+            owner = await self._resolve_owner(item, reference)
             if owner is None:
-                absent.append(reference)
-            elif owner.is_waiting:
+                dangling.append(reference)
+            elif owner.is_deleting_dependents:
                 waiting.append(reference)
             else:
                 solid.append(reference)
         if solid:
-            if waiting or absent:
+            if waiting or dangling:
                 await self._set_owners(latest, item, solid)
             return
         options = DeleteOptions(uid=item.ref.uid, propagation="Background")
@@ -225,26 +223,26 @@ class GarbageCollector:
             options = DeleteOptions(uid=item.ref.uid, propagation="Foreground")
         await self._api.delete(item.ref, options)
 
-    async def _owner(self, item: _Item, reference: JSON) -> _Item | None:
-        """The owner as the graph or the server knows it, None when it is absent."""
-        known = self._items.get(reference["uid"])
-        if known is not None:
-            return known
+    async def _resolve_owner(self, item: _GraphNode, reference: JSON) -> _GraphNode | None:
+        """Look the owner up in the graph, then on the server; None if it is gone."""
+        cached = self._items.get(reference["uid"])
+        if cached is not None:
+            return cached
         group = reference["apiVersion"].rpartition("/")[0]
         resource = self._kinds.get((group, reference["kind"]))
         if resource is None:
-            return _Item(item.ref, {})
+            return _GraphNode(item.ref, {})
         namespace = item.ref.namespace if resource.is_namespaced else ""
         ref = resource.ref(reference["name"], namespace, reference["uid"])
         try:
-            found = await self._api.get(ref)
+            owner = await self._api.get(ref)
         except ApiError as error:
             if error.code == _NOT_FOUND:
                 return None
             raise
-        return _Item(ref, found["metadata"]) if found["metadata"]["uid"] == ref.uid else None
+        return _GraphNode(ref, owner["metadata"]) if owner["metadata"]["uid"] == ref.uid else None
 
-    async def _wait_for_dependents(self, item: _Item) -> None:
+    async def _wait_for_dependents(self, item: _GraphNode) -> None:
         blocking = [
             dependent
             for dependent in self._dependents.get(item.ref.uid, ())
@@ -257,15 +255,15 @@ class GarbageCollector:
             if not self._items[uid].is_deleting:
                 self._enqueue(uid)
 
-    async def _orphan(self, item: _Item) -> None:
+    async def _orphan(self, item: _GraphNode) -> None:
         for uid in list(self._dependents.get(item.ref.uid, ())):
             dependent = self._items.get(uid)
             if dependent is None:
                 continue
             try:
-                latest = await self._latest(dependent)
+                latest = await self._get_latest(dependent)
                 references = latest["metadata"].get("ownerReferences") or []
-                kept = [one for one in references if one["uid"] != item.ref.uid]
+                kept = [reference for reference in references if reference["uid"] != item.ref.uid]
                 if len(kept) < len(references):
                     await self._set_owners(latest, dependent, kept)
             except ApiError as error:
@@ -273,29 +271,29 @@ class GarbageCollector:
                     raise
         await self._remove_finalizer(item, ORPHAN)
 
-    async def _latest(self, item: _Item) -> JSON:
+    async def _get_latest(self, item: _GraphNode) -> JSON:
         latest = await self._api.get(item.ref)
         if latest["metadata"]["uid"] != item.ref.uid:
             raise ApiError(_NOT_FOUND, "NotFound", f"{item.ref} is another one now")
         return latest
 
-    async def _set_owners(self, latest: JSON, item: _Item, kept: list[JSON]) -> None:
+    async def _set_owners(self, latest: JSON, item: _GraphNode, kept: list[JSON]) -> None:
         await self._patch(latest, item, {"ownerReferences": kept or None})
 
-    async def _remove_finalizer(self, item: _Item, finalizer: str) -> None:
-        latest = await self._latest(item)
+    async def _remove_finalizer(self, item: _GraphNode, finalizer: str) -> None:
+        latest = await self._get_latest(item)
         finalizers = latest["metadata"].get("finalizers") or []
         if finalizer in finalizers:
-            kept = [one for one in finalizers if one != finalizer]
+            kept = [name for name in finalizers if name != finalizer]
             await self._patch(latest, item, {"finalizers": kept or None})
 
-    async def _patch(self, latest: JSON, item: _Item, fields: JSON) -> None:
+    async def _patch(self, latest: JSON, item: _GraphNode, fields: JSON) -> None:
         version = latest["metadata"]["resourceVersion"]
         await self._api.patch(item.ref, {"metadata": {**fields, "resourceVersion": version}})
 
 
-def _is_as_before(item: _Item, meta: JSON) -> bool:
-    """Most changes of an object do not concern us; this has to be quick."""
+def _is_unchanged(item: _GraphNode, meta: JSON) -> bool:
+    """Fast path: most updates change nothing that the graph tracks."""
     references = meta.get("ownerReferences") or ()
     finalizers = meta.get("finalizers") or ()
     return (

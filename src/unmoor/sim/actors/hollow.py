@@ -1,9 +1,6 @@
-"""What a kubelet without containers writes: the bodies of nodes, leases and pod statuses.
+"""Builders for what a hollow kubelet writes: Nodes, Leases and pod statuses.
 
-Pure functions from what is there to what the kubelet says about it, in a form that a real API
-server accepts.
-
-Must not: send anything, or decide when.
+They are pure functions, and a real API server accepts their output.
 """
 
 from __future__ import annotations
@@ -21,30 +18,28 @@ from unmoor.model.kinds import CSI_NODES, LEASES, NODES
 from unmoor.model.moment import rfc3339, rfc3339_micro
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
-from unmoor.model.storage import csi_node_with
+from unmoor.model.storage import build_csi_node
 from unmoor.model.taint import NO_SCHEDULE
 
 LEASE_DURATION_S = 40
-"""How long a kubelet's lease is good for (kubelet default)."""
+"""The kubelet's default lease duration."""
 KUBELET_VERSION = "v1.36.3"
 
-STARTING = "container runtime network not ready"
-"""The message of a Ready condition that becomes true by itself."""
-KILLED_CODE = 137
-"""The exit code of a container that did not stop in time."""
-INTERRUPTED_CODE = 143
-"""The exit code of a container whose work was not done when it was told to stop."""
+STARTING_MESSAGE = "container runtime network not ready"
+"""The Ready condition's message while a node is starting."""
+SIGKILL_EXIT_CODE = 137
+SIGTERM_EXIT_CODE = 143
 
 _PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure")
 
 
-def node(instance: Instance, kind: InstanceType | None) -> JSON:
-    """The Node that the kubelet on ``instance`` registers: not ready, so nothing comes yet."""
+def node_body(instance: Instance, instance_type: InstanceType | None) -> JSON:
+    """Build the Node that the instance's kubelet registers, with the not-ready taint."""
     spec = instance.spec
     labels = {
         names.OS: "linux",
         **spec.labels,
-        **(kind.labels if kind else {}),
+        **(instance_type.labels if instance_type else {}),
         names.HOSTNAME: instance.name,
         names.INSTANCE_TYPE: spec.instance_type,
         names.ZONE: spec.zone,
@@ -61,29 +56,31 @@ def node(instance: Instance, kind: InstanceType | None) -> JSON:
         },
         "spec": {
             "providerID": instance.provider_id,
-            "taints": [*(dict(one) for one in spec.taints), not_ready],
+            "taints": [*(dict(taint) for taint in spec.taints), not_ready],
         },
     }
 
 
-def csi_node(instance: Instance) -> JSON:
-    """The CSINode with the instance's volume limits."""
-    body = msgspec.to_builtins(csi_node_with(instance.name, instance.spec.node.volume_limits))
+def csi_node_body(instance: Instance) -> JSON:
+    """Build the CSINode with the instance's volume limits."""
+    body = msgspec.to_builtins(build_csi_node(instance.name, instance.spec.node.volume_limits))
     return {"apiVersion": CSI_NODES.api_version, "kind": CSI_NODES.kind, **body}
 
 
-def first_status(name: str, kind: InstanceType | None, now: datetime) -> JSON:
-    """What a kubelet says first: what the machine has, and that it is not ready."""
-    arch = kind.arch if kind else "amd64"
+def initial_node_status(name: str, instance_type: InstanceType | None, now: datetime) -> JSON:
+    """Build the first node status: capacity, and Ready False."""
+    arch = instance_type.arch if instance_type else "amd64"
     amounts: dict[str, Any] = {}
-    if kind is not None:
-        amounts["capacity"] = resources.render(kind.capacity)
-        amounts["allocatable"] = resources.render(kind.allocatable)
+    if instance_type is not None:
+        amounts["capacity"] = resources.render(instance_type.capacity)
+        amounts["allocatable"] = resources.render(instance_type.allocatable)
     conditions = [ready_condition(now, is_ready=False)]
-    conditions += [_condition(kind, "False", "Kubelet", now) for kind in _PRESSURES]
+    conditions += [_condition(pressure, "False", "Kubelet", now) for pressure in _PRESSURES]
     info = {
         "architecture": arch,
-        "operatingSystem": kind.labels.get(names.OS, "linux") if kind else "linux",
+        "operatingSystem": instance_type.labels.get(names.OS, "linux")
+        if instance_type
+        else "linux",
         "kubeletVersion": KUBELET_VERSION,
         "containerRuntimeVersion": "hollow://1",
         "osImage": "unmoor hollow node",
@@ -101,26 +98,26 @@ def first_status(name: str, kind: InstanceType | None, now: datetime) -> JSON:
 
 
 def ready_condition(now: datetime, *, is_ready: bool) -> JSON:
-    """The Ready condition at its transition."""
+    """Build the Ready condition for a transition at ``now``."""
     if not is_ready:
         condition = _condition("Ready", "False", "KubeletNotReady", now)
-        return {**condition, "message": STARTING}
+        return {**condition, "message": STARTING_MESSAGE}
     condition = _condition("Ready", "True", "KubeletReady", now)
     return {**condition, "message": "kubelet is posting ready status"}
 
 
-def restarted(instance: Instance) -> JSON:
-    """The status of a node whose machine was powered on again: a new boot id."""
+def boot_id_patch(instance: Instance) -> JSON:
+    """Build the status patch with a new boot ID after a power-on."""
     return {"status": {"nodeInfo": {"bootID": f"{instance.uid}-{instance.status.restarts}"}}}
 
 
-def heartbeat(now: datetime) -> JSON:
-    """The status of a node about which there is nothing new."""
+def heartbeat_patch(now: datetime) -> JSON:
+    """Build a status patch that only updates the heartbeat time."""
     return {"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": rfc3339(now)}]}}
 
 
-def lease(owner: Node, now: datetime) -> JSON:
-    """A node's lease. It goes with its node."""
+def lease_body(owner: Node, now: datetime) -> JSON:
+    """Build a node's Lease, owned by the node."""
     return {
         "apiVersion": LEASES.api_version,
         "kind": LEASES.kind,
@@ -144,21 +141,24 @@ def lease(owner: Node, now: datetime) -> JSON:
     }
 
 
-def renewal(now: datetime) -> JSON:
-    """What changes when a lease is renewed."""
+def lease_renewal_patch(now: datetime) -> JSON:
+    """Build the patch that renews a Lease."""
     return {"spec": {"renewTime": rfc3339_micro(now)}}
 
 
-def started(pod: Pod, address: str, now: datetime, *, is_ready: bool) -> JSON:
-    """A pod whose containers run."""
+def running_pod_status(pod: Pod, address: str, now: datetime, *, is_ready: bool) -> JSON:
+    """Build the status of a pod whose containers are running."""
     state = {"running": {"startedAt": rfc3339(now)}}
-    word = "True" if is_ready else "False"
+    ready_status = "True" if is_ready else "False"
     conditions = [
         _pod_condition("Initialized", "True", now),
-        _pod_condition("Ready", word, now),
-        _pod_condition("ContainersReady", word, now),
+        _pod_condition("Ready", ready_status, now),
+        _pod_condition("ContainersReady", ready_status, now),
     ]
-    statuses = [_container(one.name, state, is_ready=is_ready) for one in pod.spec.containers]
+    statuses = [
+        _container_status(container.name, state, is_ready=is_ready)
+        for container in pod.spec.containers
+    ]
     return {
         "status": {
             "phase": "Running",
@@ -171,13 +171,13 @@ def started(pod: Pod, address: str, now: datetime, *, is_ready: bool) -> JSON:
     }
 
 
-def ready_again(now: datetime) -> JSON:
-    """A running pod that somebody else had declared not ready."""
+def pod_ready_patch(now: datetime) -> JSON:
+    """Build the patch that restores Ready on a running pod."""
     return {"status": {"conditions": [_pod_condition("Ready", "True", now)]}}
 
 
-def ended(pod: Pod, exit_code: int, now: datetime) -> JSON:
-    """A pod whose containers have ended."""
+def terminated_pod_status(pod: Pod, exit_code: int, now: datetime) -> JSON:
+    """Build the status of a pod whose containers have exited."""
     reason = "Completed" if exit_code == 0 else "Error"
     terminated = {
         "exitCode": exit_code,
@@ -186,10 +186,14 @@ def ended(pod: Pod, exit_code: int, now: datetime) -> JSON:
         "startedAt": rfc3339(pod.status.start_time or now),
     }
     state = {"terminated": terminated}
-    statuses = [_container(one.name, state, is_ready=False) for one in pod.spec.containers]
-    why = {"reason": "PodCompleted"} if exit_code == 0 else {"reason": "PodFailed"}
+    statuses = [
+        _container_status(container.name, state, is_ready=False)
+        for container in pod.spec.containers
+    ]
+    condition_reason = {"reason": "PodCompleted"} if exit_code == 0 else {"reason": "PodFailed"}
     conditions = [
-        {**_pod_condition(kind, "False", now), **why} for kind in ("Ready", "ContainersReady")
+        {**_pod_condition(kind, "False", now), **condition_reason}
+        for kind in ("Ready", "ContainersReady")
     ]
     return {
         "status": {
@@ -200,13 +204,13 @@ def ended(pod: Pod, exit_code: int, now: datetime) -> JSON:
     }
 
 
-def stopped_code(run_s: float | None) -> int:
-    """The exit code of a container that stops when told: a server is done, a task is not."""
-    return 0 if run_s is None else INTERRUPTED_CODE
+def graceful_exit_code(run_s: float | None) -> int:
+    """Return the exit code after SIGTERM: 0 for a server, 143 for an unfinished task."""
+    return 0 if run_s is None else SIGTERM_EXIT_CODE
 
 
-def address_of(pod: Pod) -> str:
-    """An address for the pod: made up, the same for the same pod."""
+def fake_pod_ip(pod: Pod) -> str:
+    """Return a made-up IP address derived from the pod's UID."""
     number = int.from_bytes(msgspec.json.encode(pod.uid)[-9:-1], "big")
     return f"10.{number % 251}.{number // 251 % 251}.{1 + number // 63001 % 250}"
 
@@ -226,7 +230,7 @@ def _pod_condition(kind: str, status: str, now: datetime) -> JSON:
     return {"type": kind, "status": status, "lastTransitionTime": rfc3339(now)}
 
 
-def _container(name: str, state: JSON, *, is_ready: bool) -> JSON:
+def _container_status(name: str, state: JSON, *, is_ready: bool) -> JSON:
     return {
         "name": name,
         "image": "hollow",

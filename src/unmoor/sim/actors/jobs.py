@@ -1,10 +1,8 @@
-"""Jobs: pods that end, again and again until enough have succeeded or too many failed.
+"""The Job controller: creates pods until enough have succeeded or too many have failed.
 
-A pod that is deleted before it has ended counts as failed, as in a real cluster; which pods have
-been counted is remembered here. Pods end by themselves when they say so (the kubelet's
-``run-seconds``).
-
-Must not: restart a pod; each try is a new one.
+A pod deleted before it finishes counts as failed, as in a real cluster. Counted pods are tracked in
+memory. Pods finish according to the kubelet's ``run-seconds`` annotation, and are never restarted
+in place.
 """
 
 from __future__ import annotations
@@ -15,14 +13,14 @@ from unmoor.model.base import JSON
 from unmoor.model.kinds import JOBS, PODS
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.workload import Job
-from unmoor.sim.actors.actor import Key, Stage
-from unmoor.sim.actors.owners import OwnerActor, numbered
+from unmoor.sim.actors.actor import ControllerContext, Key
+from unmoor.sim.actors.owners import WorkloadController, next_name_suffix
 
-BACK_OFF_LIMIT = 6
-"""Failures that a Job survives, unless it says otherwise (API reference: batch/v1 JobSpec)."""
+DEFAULT_BACKOFF_LIMIT = 6
+"""The default of batch/v1 ``JobSpec.backoffLimit``."""
 
-_BEFORE = {"Complete": "SuccessCriteriaMet", "Failed": "FailureTarget"}
-"""What is said first of a Job that ends so."""
+_INTERIM_CONDITIONS = {"Complete": "SuccessCriteriaMet", "Failed": "FailureTarget"}
+"""The condition that precedes each terminal condition."""
 _REASONS = {
     "Complete": {
         "reason": "CompletionsReached",
@@ -35,22 +33,22 @@ _REASONS = {
 }
 
 
-class Jobs(OwnerActor):
-    """Keeps the pods of each Job and counts how they ended."""
+class JobController(WorkloadController):
+    """Manages the pods of each Job and counts their outcomes."""
 
     owner = JOBS
     kinds: ClassVar[tuple[str, ...]] = (JOBS.kind, PODS.kind)
 
-    def __init__(self, stage: Stage) -> None:
-        """Start without numbers."""
-        super().__init__(stage)
-        self._next: dict[str, int] = {}
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty counts."""
+        super().__init__(ctx)
+        self._next_suffix: dict[str, int] = {}
         self._succeeded: dict[str, set[str]] = {}
         self._failed: dict[str, set[str]] = {}
-        self._said: dict[str, JSON] = {}
+        self._last_status: dict[str, JSON] = {}
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Count how each pod ends, seen or unseen."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Record each pod's outcome; one deleted before it finishes counts as failed."""
         if kind == PODS.kind:
             pod = new if new is not None else old
             controller = pod.metadata.controller if pod is not None else None
@@ -60,60 +58,60 @@ class Jobs(OwnerActor):
                 self._succeeded.setdefault(controller.uid, set()).add(pod.uid)
             elif pod.status.phase == "Failed" or new is None:
                 self._failed.setdefault(controller.uid, set()).add(pod.uid)
-        super().look(kind, old, new)
+        super().on_event(kind, old, new)
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Make the next tries, or finish."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create the next pods, or finish the Job."""
         owner = self.store.get(JOBS, key[1], key[0])
         if owner is None or owner.is_deleting or owner.is_finished:
             return None
-        spec = await self.spec_of(owner)
+        spec = await self.get_spec(owner)
         completions = owner.spec.completions or 1
         succeeded = max(len(self._succeeded.get(owner.uid, ())), owner.status.succeeded)
         failed = max(len(self._failed.get(owner.uid, ())), owner.status.failed)
         if succeeded >= completions:
-            await self._report(owner, succeeded, failed, moment, "Complete")
+            await self._update_status(owner, succeeded, failed, moment, "Complete")
             return None
-        if failed > spec.get("backoffLimit", BACK_OFF_LIMIT):
-            for pod in self.pods_of(owner):
-                await self.stage.delete(pod)
-            await self._report(owner, succeeded, failed, moment, "Failed")
+        if failed > spec.get("backoffLimit", DEFAULT_BACKOFF_LIMIT):
+            for pod in self.active_pods(owner):
+                await self.ctx.delete(pod)
+            await self._update_status(owner, succeeded, failed, moment, "Failed")
             return None
-        wanted = min(owner.spec.parallelism or 1, completions - succeeded)
-        for _ in range(wanted - len(self.pods_of(owner))):
-            await self._add(owner, spec)
-        await self._report(owner, succeeded, failed, moment)
+        desired_active = min(owner.spec.parallelism or 1, completions - succeeded)
+        for _ in range(desired_active - len(self.active_pods(owner))):
+            await self._create_next_pod(owner, spec)
+        await self._update_status(owner, succeeded, failed, moment)
         return None
 
-    async def _add(self, owner: Job, spec: JSON) -> None:
-        if owner.uid not in self._next:
-            self._next[owner.uid] = numbered(self.store.pods_of(owner.uid))
-        name = f"{owner.name}-{self._next[owner.uid]}"
-        await self.make_pod(owner, name, spec["template"])
-        self._next[owner.uid] += 1
+    async def _create_next_pod(self, owner: Job, spec: JSON) -> None:
+        if owner.uid not in self._next_suffix:
+            self._next_suffix[owner.uid] = next_name_suffix(self.store.pods_owned_by(owner.uid))
+        name = f"{owner.name}-{self._next_suffix[owner.uid]}"
+        await self.create_pod(owner, name, spec["template"])
+        self._next_suffix[owner.uid] += 1
 
-    async def _report(
-        self, owner: Job, succeeded: int, failed: int, moment: Moment, end: str = ""
+    async def _update_status(
+        self, owner: Job, succeeded: int, failed: int, moment: Moment, outcome: str = ""
     ) -> None:
-        pods = self.pods_of(owner)
+        pods = self.active_pods(owner)
         status: JSON = {
-            "terminating": self.terminating(owner),
+            "terminating": self.count_terminating(owner),
             "uncountedTerminatedPods": {},
-            "active": 0 if end else len(pods),
+            "active": 0 if outcome else len(pods),
             "ready": sum(pod.is_ready for pod in pods),
             "succeeded": succeeded,
             "failed": failed,
         }
         now = rfc3339(moment.wall)
-        before = self._said.get(owner.uid)
-        if end:
+        last_status = self._last_status.get(owner.uid)
+        if outcome:
             times = {"lastProbeTime": now, "lastTransitionTime": now}
             status["conditions"] = [
-                {"type": one, "status": "True", **_REASONS[end], **times}
-                for one in (_BEFORE[end], end)
+                {"type": condition_type, "status": "True", **_REASONS[outcome], **times}
+                for condition_type in (_INTERIM_CONDITIONS[outcome], outcome)
             ]
-        if end == "Complete":
+        if outcome == "Complete":
             status["completionTime"] = now
-        if before != status:
-            await self.say(owner, status if before else {**status, "startTime": now})
-            self._said[owner.uid] = status
+        if last_status != status:
+            await self.patch_status(owner, status if last_status else {**status, "startTime": now})
+            self._last_status[owner.uid] = status

@@ -1,9 +1,8 @@
-"""How does a hollow kubelet take part in a graceful shutdown? Admission, kills and Ready.
+"""The hollow kubelet's side of graceful node shutdown: admission, pod kills and Ready.
 
-These are the ports ``LocalNode`` and ``Killer`` of a manager that runs inside the kubelet. A kill
-is a request to the kubelet's pod worker, which writes the statuses and retries what fails.
-
-Must not: decide order or time (``lifecycle.shutdown``), or delete a pod.
+It implements the ``LocalNode`` and ``Killer`` ports for a shutdown manager inside the kubelet. A
+kill is a request to the pod worker, which writes the statuses and retries failures. It never
+deletes a pod.
 """
 
 from __future__ import annotations
@@ -18,43 +17,43 @@ from unmoor.lifecycle.effects import Publish
 from unmoor.lifecycle.shutdown import protocol
 from unmoor.lifecycle.shutdown.protocol import Notice
 from unmoor.model.base import JSON, Object
-from unmoor.model.kinds import NODES, PODS, ref_of
+from unmoor.model.kinds import NODES, PODS, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.policy.shutdown import schedule, status
 from unmoor.sim.actors import hollow
-from unmoor.sim.actors.actor import Key, Stage
-from unmoor.sim.actors.mounts import Mounts
+from unmoor.sim.actors.actor import ControllerContext, Key
+from unmoor.sim.actors.mounts import VolumeManager
 
-ADMISSION_S = 1.0
-"""A rejection takes time, or an owner that replaces the pod at once would stop virtual time."""
+REJECTION_DELAY_S = 1.0
+"""Without a delay, a controller that replaces rejected pods would livelock virtual time."""
 
 
-class Kubelets(Protocol):
-    """What a shutdown needs of the hollow kubelets."""
+class KubeletOperations(Protocol):
+    """The kubelet operations that a shutdown needs."""
 
-    stage: Stage
-    mounts: Mounts
+    ctx: ControllerContext
+    mounts: VolumeManager
 
-    def mark(self, key: Key) -> None:
-        """Play this key soon."""
+    def enqueue(self, key: Key) -> None:
+        """Sync this key as soon as possible."""
         ...
 
-    def has_machine(self, node_name: str) -> bool:
-        """True for a simulated node whose machine has power."""
+    def has_power(self, node_name: str) -> bool:
+        """Return whether the node is simulated and powered on."""
         ...
 
-    def plays(self, node_name: str) -> bool:
-        """True while that node's kubelet runs."""
+    def is_running(self, node_name: str) -> bool:
+        """Return whether the node's kubelet is running."""
         ...
 
     def crash(self, node_name: str, for_s: float) -> None:
-        """Silence one kubelet for a while."""
+        """Stop one kubelet for a while."""
         ...
 
     def stops_at(self, pod: Pod, moment: Moment) -> float:
-        """When the pod's containers exit after their first SIGTERM, which is now at the latest."""
+        """Return when the pod's containers exit; the first call counts as SIGTERM."""
         ...
 
 
@@ -64,14 +63,14 @@ class _Kill(msgspec.Struct):
 
 
 class KubeletShutdown:
-    """One node's side of its shutdown manager."""
+    """The kubelet ports of one node's shutdown manager."""
 
-    def __init__(self, kubelets: Kubelets, name: str) -> None:
-        """No pod is being killed yet."""
+    def __init__(self, kubelets: KubeletOperations, name: str) -> None:
+        """Start with no kills in progress."""
         self.on_kill: Callable[[str, str], None] = lambda _namespace, _name: None
         """Called when the kill of a pod starts."""
         self._kubelets = kubelets
-        self._stage = kubelets.stage
+        self._ctx = kubelets.ctx
         self._name = name
         self._kills: dict[str, _Kill] = {}
         self._admitted: set[str] = set()
@@ -80,8 +79,8 @@ class KubeletShutdown:
     # The ports.
 
     async def active_pods(self) -> Sequence[Pod]:
-        """The node's pods that have not finished. Whichever comes later is not admitted."""
-        pods = [pod for pod in self._stage.store.pods_on(self._name) if not pod.is_terminal]
+        """Return the node's non-terminal pods. Pods that arrive later are not admitted."""
+        pods = [pod for pod in self._ctx.store.pods_on(self._name) if not pod.is_terminal]
         self._admitted = {pod.uid for pod in pods}
         return pods
 
@@ -89,29 +88,29 @@ class KubeletShutdown:
         """Set Ready to False (R21)."""
         node = await self._live_node()
         if not status.is_announced_by_kubelet(node):
-            await self._post(node, status.not_ready(self._stage.clock.now().wall))
+            await self._patch_status(node, status.not_ready(self._ctx.clock.now().wall))
             await self._publish_readiness("NodeNotReady")
 
     async def withdraw(self) -> None:
         """Set Ready to True, if it is False because of a shutdown."""
         node = await self._live_node()
         if status.is_announced_by_kubelet(node):
-            ready = hollow.ready_condition(self._stage.clock.now().wall, is_ready=True)
-            await self._post(node, {"status": {"conditions": [ready]}})
+            ready = hollow.ready_condition(self._ctx.clock.now().wall, is_ready=True)
+            await self._patch_status(node, {"status": {"conditions": [ready]}})
             await self._publish_readiness("NodeReady")
-        self._kubelets.mark(("node", self._name))
+        self._kubelets.enqueue(("node", self._name))
 
     async def publish(self, notice: Notice) -> None:
-        """Hand an event to the stage."""
-        about = notice.pod or self._stage.store.node(self._name)
-        if about is not None:
+        """Record an event."""
+        subject = notice.pod or self._ctx.store.node(self._name)
+        if subject is not None:
             event = Publish(
-                regarding=ref_of(about),
+                regarding=object_ref(subject),
                 reason=notice.reason,
                 message=notice.message,
                 is_warning=notice.type == "Warning",
             )
-            self._stage.tell(event)
+            self._ctx.record_event(event)
 
     async def mounted(self, pods: Sequence[Pod]) -> protocol.Mounts:
         """A volume counts as mounted until it has left the node's ``volumesInUse``."""
@@ -124,25 +123,25 @@ class KubeletShutdown:
 
     async def kill(self, pod: Pod, grace_s: int) -> None:
         """Return when the pod's final status is written. A second kill can only shorten it."""
-        current = self._stage.store.get(PODS, pod.name, pod.namespace)
+        current = self._ctx.store.get(PODS, pod.name, pod.namespace)
         if current is None or current.uid != pod.uid:
             return
         self.on_kill(pod.namespace, pod.name)
-        sigkill_at = self._stage.clock.now().after(schedule.effective_grace_s(current, grace_s))
+        sigkill_at = self._ctx.clock.now().after(schedule.get_effective_grace_s(current, grace_s))
         kill = self._kills.setdefault(pod.uid, _Kill(sigkill_at))
         kill.sigkill_at = min(kill.sigkill_at, sigkill_at)
-        self._kubelets.mark(("pod", *pod.key))
+        self._kubelets.enqueue(("pod", *pod.key))
         await kill.done.wait()
 
     # The pod worker.
 
     def handles(self, pod: Pod, *, is_shutting_down: bool) -> bool:
-        """True for a pod that is being killed, or must be rejected."""
+        """Return whether the pod is being killed or must be rejected."""
         is_new = pod.status.phase == "Pending" and pod.uid not in self._admitted
         return pod.uid in self._kills or (is_shutting_down and is_new and not pod.is_deleting)
 
-    async def play(self, pod: Pod, moment: Moment) -> float | None:
-        """Bring such a pod forward; return when to look again."""
+    async def sync(self, pod: Pod, moment: Moment) -> float | None:
+        """Advance a pod's kill or rejection; return when to requeue."""
         kill = self._kills.get(pod.uid)
         if kill is None:
             return await self._reject(pod, moment)
@@ -150,39 +149,41 @@ class KubeletShutdown:
         due = min(stops_at, kill.sigkill_at, moment.at(pod.gone_by) if pod.gone_by else stops_at)
         if moment.mono < due and not pod.is_terminal:
             if pod.is_ready:
-                await self._post(pod, status.stopping(pod, moment.wall))
+                await self._patch_status(pod, status.stopping(pod, moment.wall))
             return due
         body = status.terminated(pod, moment.wall)
         if pod.status.phase == "Running":
-            code = hollow.KILLED_CODE if due < stops_at else hollow.INTERRUPTED_CODE
-            containers = hollow.ended(pod, code, moment.wall)["status"]["containerStatuses"]
-            for one in containers:  # `kubectl get` prefers a container's reason to the pod's
-                one["state"]["terminated"]["reason"] = status.TERMINATED_REASON
+            code = hollow.SIGKILL_EXIT_CODE if due < stops_at else hollow.SIGTERM_EXIT_CODE
+            containers = hollow.terminated_pod_status(pod, code, moment.wall)["status"][
+                "containerStatuses"
+            ]
+            for container in containers:  # `kubectl get` prefers a container's reason to the pod's
+                container["state"]["terminated"]["reason"] = status.TERMINATED_REASON
             body["status"]["containerStatuses"] = containers
-        await self._post(pod, body)
+        await self._patch_status(pod, body)
         self.forget(pod)
-        return moment.mono  # it may be waiting for its deletion too
+        return moment.mono  # it may also be waiting for deletion
 
     def forget(self, pod: Pod) -> None:
-        """The pod has ended, or is gone."""
+        """Drop the state of a pod that has finished or is gone."""
         self._reject_at.pop(pod.uid, None)
         if kill := self._kills.pop(pod.uid, None):
             kill.done.set()
 
     async def _reject(self, pod: Pod, moment: Moment) -> float | None:
-        due = self._reject_at.setdefault(pod.uid, moment.after(ADMISSION_S))
+        due = self._reject_at.setdefault(pod.uid, moment.after(REJECTION_DELAY_S))
         if moment.mono < due:
             return due
-        await self._post(pod, status.rejected())
+        await self._patch_status(pod, status.rejected())
         await self.publish(Notice("Warning", status.REJECTED_REASON, status.REJECTED_MESSAGE, pod))
         return None
 
     async def _live_node(self) -> Node:
-        """Not the mirror's, which may lack a write whose answer was lost."""
-        return msgspec.convert(await self._stage.api.get(NODES.ref(self._name)), Node, strict=False)
+        """Bypass the cache, which can miss a write whose response was lost."""
+        return msgspec.convert(await self._ctx.api.get(NODES.ref(self._name)), Node, strict=False)
 
     async def _publish_readiness(self, reason: str) -> None:
         await self.publish(Notice("Normal", reason, f"Node {self._name} status is now: {reason}"))
 
-    async def _post(self, obj: Object, body: JSON) -> None:
-        await self._stage.patch(obj, body, how="strategic", subresource="status")
+    async def _patch_status(self, obj: Object, body: JSON) -> None:
+        await self._ctx.patch(obj, body, how="strategic", subresource="status")

@@ -1,11 +1,7 @@
-"""What becomes of a namespace that is deleted? It is emptied, and then let go.
+"""The namespace controller: empties a terminating namespace, then finalizes it.
 
-As the real namespace controller: everything in it is deleted, pods with their grace period, and
-what finalizers hold is waited for. When nothing is left, our own finalizer of it is taken off.
-
-It does not say in the namespace's conditions what it waits for.
-
-Must not: create anything, or force anything to go.
+Everything in it is deleted, honouring grace periods and finalizers. The ``kubernetes`` finalizer is
+removed once nothing is left. Namespace conditions are not written.
 """
 
 from __future__ import annotations
@@ -17,58 +13,59 @@ from unmoor.model.base import Ref
 from unmoor.model.kinds import KINDS, NAMESPACES, Resource
 from unmoor.model.moment import Moment
 from unmoor.runtime.ports import ApiError, DeleteOptions, Query
-from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key, Stage
+from unmoor.sim.actors.actor import NOT_FOUND, ControllerContext, Key, SimController
 
-LOOK_S = 1.0
-"""How soon it is looked again whether what was deleted is gone."""
-OWN = "kubernetes"
-"""The finalizer that is ours to take off."""
+POLL_INTERVAL_S = 1.0
+"""How often to check whether the deleted content is gone."""
+KUBERNETES_FINALIZER = "kubernetes"
 
 
-def known_kinds() -> Iterable[Resource[Any]]:
-    """The kinds of objects that are looked for when nobody says which there are."""
+def default_resources() -> Iterable[Resource[Any]]:
+    """Return the resources to delete when the caller provides no discovery."""
     return KINDS.values()
 
 
-class Namespaces(Actor):
+class NamespaceController(SimController):
     """Empties namespaces that are being deleted."""
 
     kinds: ClassVar[tuple[str, ...]] = (NAMESPACES.kind,)
 
     def __init__(
-        self, stage: Stage, served: Callable[[], Iterable[Resource[Any]]] = known_kinds
+        self,
+        ctx: ControllerContext,
+        served: Callable[[], Iterable[Resource[Any]]] = default_resources,
     ) -> None:
-        """``served``: which kinds there are at the moment."""
-        super().__init__(stage)
+        """``served`` returns the resources that the server currently serves."""
+        super().__init__(ctx)
         self._served = served
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:  # noqa: ARG002
-        """A namespace that is being deleted is emptied."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:  # noqa: ARG002
+        """Enqueue a terminating namespace."""
         if new is not None and new.metadata.deletion_timestamp is not None:
-            self.mark(new.key)
+            self.enqueue(new.key)
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Delete what is there; let the namespace go when nothing is."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Delete the namespace's content, and finalize it once it is empty."""
         namespace = self.store.get(NAMESPACES, key[1])
         if namespace is None or namespace.metadata.deletion_timestamp is None:
             return None
-        if await self._empty(key[1]):
-            return moment.mono + LOOK_S
-        await self._release(key[1])
+        if await self._delete_content(key[1]):
+            return moment.mono + POLL_INTERVAL_S
+        await self._finalize(key[1])
         return None
 
-    async def _empty(self, namespace: str) -> bool:
-        """Delete everything that is not on its way already; say whether anything was there."""
-        is_there = False
-        for resource in [one.raw() for one in self._served() if one.is_namespaced]:
+    async def _delete_content(self, namespace: str) -> bool:
+        """Delete every object that is not yet terminating; return whether any exists."""
+        has_content = False
+        for resource in [served.raw() for served in self._served() if served.is_namespaced]:
             page = await self.api.list(resource, Query(namespace=namespace))
             for obj in page.items:
-                is_there = True
+                has_content = True
                 meta = obj["metadata"]
                 if "deletionTimestamp" not in meta:
                     ref = resource.ref(meta["name"], namespace, meta["uid"])
                     await self._delete(ref)
-        return is_there
+        return has_content
 
     async def _delete(self, ref: Ref) -> None:
         options = DeleteOptions(uid=ref.uid, propagation="Background")
@@ -78,14 +75,18 @@ class Namespaces(Actor):
             if error.code != NOT_FOUND:
                 raise
 
-    async def _release(self, name: str) -> None:
+    async def _finalize(self, name: str) -> None:
         ref = NAMESPACES.ref(name)
         try:
             latest = await self.api.get(ref)
             spec = latest.get("spec") or {}
-            if OWN not in (spec.get("finalizers") or ()):
+            if KUBERNETES_FINALIZER not in (spec.get("finalizers") or ()):
                 return
-            finalizers = [one for one in spec.get("finalizers") or () if one != OWN]
+            finalizers = [
+                finalizer
+                for finalizer in spec.get("finalizers") or ()
+                if finalizer != KUBERNETES_FINALIZER
+            ]
             body = {**latest, "spec": {**spec, "finalizers": finalizers}}
             await self.api.replace(ref, body, subresource="finalize")
         except ApiError as error:

@@ -1,8 +1,6 @@
-"""What controllers of pods share: finding out which owner a change concerns, and making a pod.
+"""Shared code of the workload controllers: mapping events to owners, and creating pods.
 
-Templates are read from the API when a pod is made, because the mirror keeps only what unmoor reads.
-
-Must not: know how many pods an owner wants, or which.
+Templates are read from the API, because the cache keeps only the fields that unmoor uses.
 """
 
 from __future__ import annotations
@@ -14,81 +12,85 @@ from typing import Any, ClassVar
 import msgspec
 
 from unmoor.model.base import JSON, Object
-from unmoor.model.kinds import PODS, Resource, ref_of
+from unmoor.model.kinds import PODS, Resource, object_ref
 from unmoor.model.pod import Pod
-from unmoor.sim.actors.actor import Actor, Key, Stage
+from unmoor.sim.actors.actor import ControllerContext, Key, SimController
 
 HASH_CHARS = 10
 
 
-class OwnerActor(Actor):
-    """A controller of one kind; its keys are the (namespace, name) of its objects."""
+class WorkloadController(SimController):
+    """A controller for one workload kind, keyed by (namespace, name)."""
 
     owner: ClassVar[Resource[Any]]
     kinds: ClassVar[tuple[str, ...]] = ()
 
-    def __init__(self, stage: Stage) -> None:
-        """Start without templates."""
-        super().__init__(stage)
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with an empty spec cache."""
+        super().__init__(ctx)
         self._specs: dict[str, tuple[int, JSON]] = {}
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """An owner concerns itself, what it controls its owner."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue a changed owner, or the owner of a changed dependent."""
         if kind == self.owner.kind:
             if new is not None:
-                self.mark(new.key)
+                self.enqueue(new.key)
             elif old is not None:
                 self._specs.pop(old.uid, None)
         else:
-            for key in self._owners(old, new):
-                self.mark(key)
+            for key in self._owner_keys(old, new):
+                self.enqueue(key)
 
-    def _owners(self, *objects: Object | None) -> list[Key]:
-        found: list[Key] = []
+    def _owner_keys(self, *objects: Object | None) -> list[Key]:
+        keys: list[Key] = []
         for obj in objects:
             controller = obj.metadata.controller if obj is not None else None
             if obj is None or controller is None or controller.kind != self.owner.kind:
                 continue
             key = (obj.namespace, controller.name)
-            if key not in found:
-                found.append(key)
-        return found
+            if key not in keys:
+                keys.append(key)
+        return keys
 
-    def pods_of(self, owner: Object) -> list[Pod]:
-        """The owner's pods that are neither finished nor on their way out."""
-        return [p for p in self.store.pods_of(owner.uid) if not p.is_terminal and not p.is_deleting]
+    def active_pods(self, owner: Object) -> list[Pod]:
+        """Return the owner's pods that are neither terminal nor terminating."""
+        return [
+            pod
+            for pod in self.store.pods_owned_by(owner.uid)
+            if not pod.is_terminal and not pod.is_deleting
+        ]
 
-    def terminating(self, owner: Object) -> int:
-        """How many of the owner's pods are on their way out."""
-        pods = self.store.pods_of(owner.uid)
+    def count_terminating(self, owner: Object) -> int:
+        """Count the owner's terminating pods."""
+        pods = self.store.pods_owned_by(owner.uid)
         return sum(pod.is_deleting and not pod.is_terminal for pod in pods)
 
-    async def spec_of(self, owner: Object) -> JSON:
-        """The whole spec of an owner, read once for each generation."""
-        known = self._specs.get(owner.uid)
-        if known is not None and known[0] == owner.metadata.generation:
-            return known[1]
-        body = await self.api.get(ref_of(owner))
+    async def get_spec(self, owner: Object) -> JSON:
+        """Return the owner's full spec, cached per generation."""
+        cached = self._specs.get(owner.uid)
+        if cached is not None and cached[0] == owner.metadata.generation:
+            return cached[1]
+        body = await self.api.get(object_ref(owner))
         spec: JSON = body["spec"]
         if body["metadata"].get("uid") == owner.uid:
             self._specs[owner.uid] = (body["metadata"].get("generation", 0), spec)
         return spec
 
-    async def make_pod(
-        self, owner: Object, name: str, template: JSON, more: JSON | None = None
+    async def create_pod(
+        self, owner: Object, name: str, template: JSON, overrides: JSON | None = None
     ) -> None:
-        """Create one pod from a template; ``more`` goes over the template's spec."""
-        await self.stage.create(
-            PODS.ref(name, owner.namespace), pod_body(self.owner, owner, name, template, more)
+        """Create a pod from a template; ``overrides`` replaces fields of its spec."""
+        await self.ctx.create(
+            PODS.ref(name, owner.namespace), build_pod(self.owner, owner, name, template, overrides)
         )
 
-    async def say(self, owner: Object, status: JSON) -> None:
-        """Write the status of an owner."""
-        await self.stage.patch(owner, {"status": status}, subresource="status")
+    async def patch_status(self, owner: Object, status: JSON) -> None:
+        """Patch the owner's status."""
+        await self.ctx.patch(owner, {"status": status}, subresource="status")
 
 
-def reference(resource: Resource[Any], owner: Object) -> JSON:
-    """An owner reference that makes ``owner`` the controller."""
+def controller_reference(resource: Resource[Any], owner: Object) -> JSON:
+    """Build a controller owner reference to ``owner``."""
     return {
         "apiVersion": resource.api_version,
         "kind": resource.kind,
@@ -99,25 +101,25 @@ def reference(resource: Resource[Any], owner: Object) -> JSON:
     }
 
 
-def pod_body(
-    resource: Resource[Any], owner: Object, name: str, template: JSON, more: JSON | None
+def build_pod(
+    resource: Resource[Any], owner: Object, name: str, template: JSON, overrides: JSON | None
 ) -> JSON:
-    """A pod as the template wants it; ``more`` goes over the template's spec."""
-    given = template.get("metadata", {})
-    spec: JSON = {**template.get("spec", {}), **(more or {})}
+    """Build a pod from a template; ``overrides`` replaces fields of its spec."""
+    template_meta = template.get("metadata", {})
+    spec: JSON = {**template.get("spec", {}), **(overrides or {})}
     metadata: JSON = {
         "name": name,
         "generateName": f"{owner.name}-",
         "namespace": owner.namespace,
-        "labels": dict(given.get("labels", {})),
-        "annotations": dict(given.get("annotations", {})),
-        "ownerReferences": [reference(resource, owner)],
+        "labels": dict(template_meta.get("labels", {})),
+        "annotations": dict(template_meta.get("annotations", {})),
+        "ownerReferences": [controller_reference(resource, owner)],
     }
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
 def with_labels(template: JSON, labels: dict[str, str]) -> JSON:
-    """The template with more labels."""
+    """Return the template with additional labels."""
     metadata = template.get("metadata", {})
     return {
         **template,
@@ -125,13 +127,13 @@ def with_labels(template: JSON, labels: dict[str, str]) -> JSON:
     }
 
 
-def digest(template: JSON) -> str:
-    """What tells a template from others, short enough for a name."""
+def hash_template(template: JSON) -> str:
+    """Return a hash of the template that is short enough for a name."""
     text = msgspec.json.encode(template, order="sorted")
     return hashlib.sha256(text).hexdigest()[:HASH_CHARS]
 
 
-def numbered(pods: Iterable[Pod]) -> int:
-    """The number after the highest that ends one of these pods' names."""
-    tails = (pod.name.rpartition("-")[2] for pod in pods)
-    return max((int(tail) + 1 for tail in tails if tail.isdigit()), default=0)
+def next_name_suffix(pods: Iterable[Pod]) -> int:
+    """Return one more than the highest numeric suffix among the pod names."""
+    suffixes = (pod.name.rpartition("-")[2] for pod in pods)
+    return max((int(suffix) + 1 for suffix in suffixes if suffix.isdigit()), default=0)

@@ -1,8 +1,6 @@
-"""The attachable volumes of pods, looked up once, and which nodes a change concerns.
+"""A cache of each pod's attachable volumes.
 
-A pod keeps the volumes that it was found to have, even if somebody deletes its claim.
-
-Must not: send anything.
+A pod keeps its resolved volumes even if its claim is deleted.
 """
 
 from __future__ import annotations
@@ -13,49 +11,51 @@ from unmoor.model.base import Key
 from unmoor.model.kinds import CLAIMS, PODS, VOLUMES
 from unmoor.model.pod import Pod
 from unmoor.model.snapshot import View
-from unmoor.policy.shutdown.attach_detach import Attachable, volumes_of
+from unmoor.policy.shutdown.attach_detach import AttachableVolume, get_pod_volumes
 
 KINDS = (PODS.kind, CLAIMS.kind, VOLUMES.kind)
 
 
 def has_claims(pod: Pod) -> bool:
     """True if one of the pod's volumes comes from a PersistentVolumeClaim."""
-    return any(one.persistent_volume_claim or one.ephemeral for one in pod.spec.volumes)
+    return any(volume.persistent_volume_claim or volume.ephemeral for volume in pod.spec.volumes)
 
 
-class PodVolumes:
-    """A cache for one actor, which passes on every change of ``KINDS``."""
+class PodVolumeCache:
+    """One controller's cache. The controller must pass it every event for ``KINDS``."""
 
     def __init__(self, view: View) -> None:
-        """Look things up in the live ``view``."""
+        """Resolve claims from the live ``view``."""
         self._view = view
-        self._known: dict[str, tuple[Attachable, ...]] = {}
-        self._waiting: dict[Key, set[str]] = {}
+        self._resolved: dict[str, tuple[AttachableVolume, ...]] = {}
+        self._nodes_by_unbound_claim: dict[Key, set[str]] = {}
 
-    def of(self, pod: Pod) -> tuple[Attachable, ...]:
-        """Return the volumes of those of the pod's claims that are bound."""
-        if pod.uid in self._known or not has_claims(pod):
-            return self._known.get(pod.uid, ())
-        found, unbound = volumes_of(pod, self._view)
+    def get(self, pod: Pod) -> tuple[AttachableVolume, ...]:
+        """Return the volumes of the pod's bound claims."""
+        if pod.uid in self._resolved or not has_claims(pod):
+            return self._resolved.get(pod.uid, ())
+        attachable, unbound = get_pod_volumes(pod, self._view)
         for claim in unbound:
-            self._waiting.setdefault(claim, set()).add(pod.node_name)
+            self._nodes_by_unbound_claim.setdefault(claim, set()).add(pod.node_name)
         if not unbound:
-            self._known[pod.uid] = found
-        return found
+            self._resolved[pod.uid] = attachable
+        return attachable
 
     def is_complete(self, pod: Pod) -> bool:
-        """True once ``of`` has found a volume for every claim of a pod that has some."""
-        return pod.uid in self._known
+        """Return whether ``get`` has resolved all claims of a pod that has any."""
+        return pod.uid in self._resolved
 
-    def changed(self, kind: str, old: Any | None, new: Any | None) -> list[str]:
-        """Take note of a change; return the names of the nodes that it concerns."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> list[str]:
+        """Handle a change; return the names of the affected nodes."""
         if kind == PODS.kind:
             if old is not None and (new is None or new.uid != old.uid):
-                self._known.pop(old.uid, None)
+                self._resolved.pop(old.uid, None)
             return [
-                one.node_name for one in (old, new) if one and one.node_name and has_claims(one)
+                pod.node_name for pod in (old, new) if pod and pod.node_name and has_claims(pod)
             ]
         if new is None:
             return []
-        claims = (new,) if kind == CLAIMS.kind else self._view.claims_of(new.name)
-        return sorted(node for claim in claims for node in self._waiting.pop(claim.key, ()))
+        claims = (new,) if kind == CLAIMS.kind else self._view.claims_by_volume(new.name)
+        return sorted(
+            node for claim in claims for node in self._nodes_by_unbound_claim.pop(claim.key, ())
+        )

@@ -1,11 +1,9 @@
-"""The controllers of a cluster that was restored from a dump.
+"""Controllers for a cluster restored from a dump.
 
-A dump may lack owners and templates, and no operator runs here. So a pod that goes is replaced by
-a copy of itself, whatever controls it, and nothing changes until somebody removes a pod.
+A dump can lack owners and templates, and no operators run. A deleted pod is therefore replaced by a
+copy of itself, whatever its controller. Restored pods and running nodes are never modified.
 
-Left out: rollouts, the end of Jobs, the status of owners, attaching volumes.
-
-Must not: change a restored pod, or a restored node that is up.
+Not simulated: rollouts, Job completion, owner status and volume attachment.
 """
 
 from __future__ import annotations
@@ -16,25 +14,25 @@ from typing import Any, ClassVar
 
 import msgspec
 
-from unmoor.lifecycle.planning.arrivals import due_at
+from unmoor.lifecycle.planning.arrivals import get_ready_at
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON, Ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.workload import DaemonSet
-from unmoor.sim.actors.actor import Actor, Key, Stage
-from unmoor.sim.actors.budgets import Budgets
-from unmoor.sim.actors.daemonsets import DaemonSets
+from unmoor.sim.actors.actor import ControllerContext, Key, SimController
+from unmoor.sim.actors.budgets import PdbController
+from unmoor.sim.actors.daemonsets import DaemonSetController
 from unmoor.sim.actors.hollow import ready_condition
 
-PREFIX_CHARS = 200
+MAX_NAME_PREFIX_CHARS = 200
 _COPIED = ("namespace", "labels", "annotations", "ownerReferences")
 _NOT_COPIED = ("nodeName", "schedulerName", "ephemeralContainers")
 
 
-def workload_of(pod: Pod) -> str:
-    """Return the uid of the controller that would replace the pod elsewhere, "" for none."""
+def workload_uid(pod: Pod) -> str:
+    """Return the UID of the controller that would recreate the pod elsewhere, or ""."""
     owner = pod.metadata.controller
     return "" if owner is None or pod.is_of_its_node else owner.uid
 
@@ -44,153 +42,160 @@ def _keeps_name(pod: Pod) -> bool:
     return owner is not None and owner.kind == kinds.STATEFUL_SETS.kind
 
 
-class Successors(Actor):
-    """Replaces a pod when its deletion begins; one of a StatefulSet when it is gone."""
+class PodReplacer(SimController):
+    """Replaces a pod when it starts terminating; a StatefulSet pod once it is gone."""
 
     kinds: ClassVar[tuple[str, ...]] = ("Pod",)
 
-    def __init__(self, stage: Stage, read: Callable[[Ref], JSON]) -> None:
-        """``read`` returns a whole object without waiting."""
-        super().__init__(stage)
+    def __init__(self, ctx: ControllerContext, read: Callable[[Ref], JSON]) -> None:
+        """``read`` returns a full object synchronously."""
+        super().__init__(ctx)
         self._read = read
         self._bodies: dict[Key, JSON] = {}
-        self._due: dict[str, Pod] = {}
-        self._dismissed: set[str] = set()
-        self._made = 0
+        self._to_replace: dict[str, Pod] = {}
+        self._handled: set[str] = set()
+        self._created_count = 0
         self.origin: dict[Key, Key] = {}
-        """For each pod by (namespace, name), the first pod in its line of successors."""
+        """Maps each pod's key to the key of the original pod that it replaces."""
         self.replicas: Counter[str] = Counter()
-        """How many pods each controller, by uid, is to have."""
+        """Desired replicas by controller UID."""
 
-    def enter(self) -> None:
-        """Take the pods that there are for the pods that are wanted."""
+    def start(self) -> None:
+        """Take the existing pods as the desired state."""
         for pod in self.store.sorted(kinds.PODS):
             is_replaced = pod.is_deleting and not _keeps_name(pod)
-            if workload_of(pod) and not pod.is_terminal and not is_replaced:
-                self._bodies[pod.key] = self._read(kinds.ref_of(pod))
+            if workload_uid(pod) and not pod.is_terminal and not is_replaced:
+                self._bodies[pod.key] = self._read(kinds.object_ref(pod))
                 self.origin[pod.key] = pod.key
-                self.replicas[workload_of(pod)] += 1
-        super().enter()
+                self.replicas[workload_uid(pod)] += 1
+        super().start()
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Mark each pod that goes, once."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue each deleted pod once."""
         del kind
-        if old is None or old.key not in self._bodies or old.uid in self._dismissed:
+        if old is None or old.key not in self._bodies or old.uid in self._handled:
             return
         if new is None or (new.is_deleting and not _keeps_name(old)):
-            self._dismissed.add(old.uid)
-            self._due[old.uid] = old
-            self.mark((old.uid,))
+            self._handled.add(old.uid)
+            self._to_replace[old.uid] = old
+            self.enqueue((old.uid,))
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Create one successor."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create one replacement pod."""
         del moment
-        pod = self._due[key[0]]
-        await self._copy(pod, self.origin[pod.key])
-        del self._due[key[0]]
+        pod = self._to_replace[key[0]]
+        await self._create_copy(pod, self.origin[pod.key])
+        del self._to_replace[key[0]]
         return None
 
-    async def scale_up(self, like: Pod) -> None:
-        """Give a restored pod's controller one more pod like it."""
-        self.replicas[workload_of(like)] += 1
-        await self._copy(like, None)
+    async def scale_up(self, template_pod: Pod) -> None:
+        """Add a copy of a restored pod to its workload."""
+        self.replicas[workload_uid(template_pod)] += 1
+        await self._create_copy(template_pod, None)
 
     async def scale_down(self, pod: Pod) -> None:
-        """Delete a pod for good."""
-        self.replicas[workload_of(pod)] -= 1
-        self._dismissed.add(pod.uid)
-        await self.stage.delete(pod)
+        """Delete a pod without replacing it."""
+        self.replicas[workload_uid(pod)] -= 1
+        self._handled.add(pod.uid)
+        await self.ctx.delete(pod)
 
-    async def _copy(self, pod: Pod, origin: Key | None) -> None:
+    async def _create_copy(self, pod: Pod, origin: Key | None) -> None:
         body = self._bodies[pod.key]
-        self._made += 1
+        self._created_count += 1
         name = body["metadata"]["name"]
-        name = name if _keeps_name(pod) else f"{name[:PREFIX_CHARS]}-r{self._made}"
+        name = (
+            name if _keeps_name(pod) else f"{name[:MAX_NAME_PREFIX_CHARS]}-r{self._created_count}"
+        )
         ref = kinds.PODS.ref(name, pod.namespace)
         self._bodies[ref.key], self.origin[ref.key] = body, origin or ref.key
-        meta = {key: one for key, one in body["metadata"].items() if key in _COPIED}
-        spec = {key: one for key, one in body.get("spec", {}).items() if key not in _NOT_COPIED}
-        await self.stage.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
+        meta = {key: value for key, value in body["metadata"].items() if key in _COPIED}
+        spec = {key: value for key, value in body.get("spec", {}).items() if key not in _NOT_COPIED}
+        await self.ctx.create(ref, {"metadata": meta | {"name": name}, "spec": spec})
 
 
-class RestoredBudgets(Budgets):
-    """Also expects the pods of operators, as their scale subresource would report them."""
+class ReplayPdbController(PdbController):
+    """Also counts the pods of operators, as their scale subresource would."""
 
-    def __init__(self, successors: Successors) -> None:
-        """Ask ``successors`` for the sizes that no object tells."""
-        super().__init__(successors.stage)
-        self._replicas = successors.replicas
+    def __init__(self, replacer: PodReplacer) -> None:
+        """Use the replica counts of ``replacer`` for owners that have no known scale."""
+        super().__init__(replacer.ctx)
+        self._replicas = replacer.replicas
 
-    def _expected(self, pods: list[Pod]) -> int:
-        custom = {workload_of(pod) for pod in pods if self._scaled_owner(pod) is None}
-        return super()._expected(pods) + sum(self._replicas[uid] for uid in custom)
+    def _expected_pods(self, pods: list[Pod]) -> int:
+        custom_owners = {workload_uid(pod) for pod in pods if self._scale_owner(pod) is None}
+        return super()._expected_pods(pods) + sum(self._replicas[uid] for uid in custom_owners)
 
 
-class RestoredDaemonSets(DaemonSets):
-    """Serves new nodes only."""
+class ReplayDaemonSetController(DaemonSetController):
+    """Creates DaemonSet pods on new nodes only."""
 
     _restored: frozenset[str] = frozenset()
 
-    def enter(self) -> None:
-        """Note the nodes that have their pods already."""
+    def start(self) -> None:
+        """Record the restored nodes, which already have their pods."""
         self._restored = frozenset(node.uid for node in self.store.sorted(kinds.NODES))
-        super().enter()
+        super().start()
 
-    async def _keep(
-        self, owner: DaemonSet, node: Node, there: list[Pod], template: JSON | None
+    async def _sync_node(
+        self, owner: DaemonSet, node: Node, pods: list[Pod], template: JSON | None
     ) -> None:
         if node.uid not in self._restored:
-            await super()._keep(owner, node, there, template)
+            await super()._sync_node(owner, node, pods, template)
 
 
-class StartingNodes(Actor):
-    """Makes the nodes ready that were starting in the dump, when a plan expects them to be."""
+class StartingNodeController(SimController):
+    """Makes nodes that were starting in the dump ready at the time a plan expects."""
 
     kinds: ClassVar[tuple[str, ...]] = ("Node", "Machine")
 
-    def enter(self) -> None:
-        """Set the time for each."""
-        super().enter()
+    def start(self) -> None:
+        """Schedule each starting node."""
+        super().start()
         for machine in self.store.sorted(kinds.MACHINES):
-            if machine.node_name and (at := due_at(machine, self.stage.clock.now())) is not None:
-                self.mark_at((machine.node_name,), at)
+            if (
+                machine.node_name
+                and (at := get_ready_at(machine, self.ctx.clock.now())) is not None
+            ):
+                self.enqueue_at((machine.node_name,), at)
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Later nodes are their kubelets' to start."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Ignore events: later nodes are started by their kubelets."""
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Do the rest of what its kubelet and the cloud controller had to do."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Finish the startup work of the kubelet and the cloud controller."""
         if node := self.store.node(key[0]):
-            kept = [one for one in node.spec.taints if one.identity not in names.EPHEMERAL_TAINTS]
-            await self.stage.patch(node, {"spec": {"taints": msgspec.to_builtins(kept)}})
+            kept = [
+                taint for taint in node.spec.taints if taint.identity not in names.EPHEMERAL_TAINTS
+            ]
+            await self.ctx.patch(node, {"spec": {"taints": msgspec.to_builtins(kept)}})
             body = {"status": {"conditions": [ready_condition(moment.wall, is_ready=True)]}}
-            await self.stage.patch(node, body, how="strategic", subresource="status")
+            await self.ctx.patch(node, body, how="strategic", subresource="status")
         return None
 
 
-class NodeAgents(Actor):
-    """What CNI and CSI drivers do: lift the startup taints of new nodes, and detach volumes."""
+class NodeAgentController(SimController):
+    """Simulates CNI and CSI agents: removes startup taints and detaches volumes."""
 
     kinds: ClassVar[tuple[str, ...]] = ("Node", "Pod", "Machine", "VolumeAttachment")
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """Mark a node that is starting, or that has lost a pod with volumes."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue a node that is starting or has lost a pod with volumes."""
         if kind == "Node" and new is not None and not new.is_initialized:
-            self.mark((new.name,))
+            self.enqueue((new.name,))
         elif kind == "Pod" and new is None and old is not None and old.spec.volumes:
-            self.mark((old.node_name,))
+            self.enqueue((old.node_name,))
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Serve one node."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Detach a node's unused volumes and remove its startup taints."""
         del moment
         await self._detach(key[0])
         node = self.store.node(key[0])
-        if node and node.is_ready and (machine := self.store.machine_of(node)):
-            startup = {one.identity for one in machine.spec.startup_taints}
-            kept = [one for one in node.spec.taints if one.identity not in startup]
+        if node and node.is_ready and (machine := self.store.machine_for_node(node)):
+            startup = {taint.identity for taint in machine.spec.startup_taints}
+            kept = [taint for taint in node.spec.taints if taint.identity not in startup]
             if len(kept) < len(node.spec.taints):
                 body = {"spec": {"taints": msgspec.to_builtins(kept)}}
-                await self.stage.patch(node, body, seen="this version")
+                await self.ctx.patch(node, body, precondition="this version")
         return None
 
     async def _detach(self, node: str) -> None:
@@ -200,7 +205,9 @@ class NodeAgents(Actor):
             for volume in pod.spec.volumes
             if (claim := volume.persistent_volume_claim) or volume.ephemeral
         }
-        for one in self.store.attachments_on(node):
-            claims = self.store.claims_of(one.spec.source.persistent_volume_name or "")
+        for attachment in self.store.attachments_on(node):
+            claims = self.store.claims_by_volume(
+                attachment.spec.source.persistent_volume_name or ""
+            )
             if used.isdisjoint(claim.key for claim in claims):
-                await self.stage.delete(one)
+                await self.ctx.delete(attachment)

@@ -1,10 +1,8 @@
-"""Which templates has an owner had? Each is a ControllerRevision, numbered in the order of use.
+"""ControllerRevision history for StatefulSets and DaemonSets.
 
-A pod bears the mark of the revision that it was made of. While an owner has one revision, all its
-pods are of that one, whatever their mark: a cluster that was loaded without its revisions keeps its
-pods. Old revisions are kept (a real controller keeps ten).
-
-Must not: make pods, or delete them.
+A pod is labelled with the revision it was created from. While an owner has only one revision, all
+its pods count as current, so a cluster loaded without revisions keeps its pods. Old revisions are
+never pruned (the real controllers keep ten).
 """
 
 from __future__ import annotations
@@ -16,38 +14,41 @@ import msgspec
 
 from unmoor.model import names
 from unmoor.model.base import JSON, Object, without_nulls
-from unmoor.model.kinds import REVISIONS, STATEFUL_SETS, Resource, ref_of
+from unmoor.model.kinds import REVISIONS, STATEFUL_SETS, Resource, object_ref
 from unmoor.model.pod import Pod
 from unmoor.model.workload import ControllerRevision
-from unmoor.sim.actors.actor import Stage
-from unmoor.sim.actors.owners import digest, reference
+from unmoor.sim.actors.actor import ControllerContext
+from unmoor.sim.actors.owners import controller_reference, hash_template
 
-MARK = "controller-revision-hash"
+REVISION_HASH_LABEL = "controller-revision-hash"
 
 
-class Marks(msgspec.Struct, frozen=True):
-    """``newest``: what new pods are marked with. ``has_older``: there were other templates."""
+class RevisionStatus(msgspec.Struct, frozen=True):
+    """The revision label for new pods, and whether older revisions exist."""
 
-    newest: str
+    update_revision: str
     has_older: bool
 
     def is_outdated(self, pod: Pod) -> bool:
-        """The pod was made of an earlier template."""
-        return self.has_older and pod.metadata.labels.get(MARK, "") != self.newest
+        """Return whether the pod was created from an earlier template."""
+        return (
+            self.has_older
+            and pod.metadata.labels.get(REVISION_HASH_LABEL, "") != self.update_revision
+        )
 
 
-class Revisions:
-    """The history of all owners of one kind."""
+class RevisionHistory:
+    """The revisions of all owners of one kind."""
 
-    def __init__(self, stage: Stage, resource: Resource[Any]) -> None:
-        """Start without knowing anybody's."""
-        self._stage = stage
+    def __init__(self, ctx: ControllerContext, resource: Resource[Any]) -> None:
+        """Index the cached revisions and follow changes."""
+        self._ctx = ctx
         self._resource = resource
-        self._known: dict[str, tuple[int, str]] = {}
+        self._names: dict[str, tuple[int, str]] = {}
         self._by_owner: dict[str, dict[str, ControllerRevision]] = {}
-        for one in stage.store.sorted(REVISIONS):
-            self._index(REVISIONS.kind, None, one)
-        stage.store.subscribe(self._index)
+        for revision in ctx.store.sorted(REVISIONS):
+            self._index(REVISIONS.kind, None, revision)
+        ctx.store.subscribe(self._index)
 
     def _index(self, kind: str, old: Any | None, new: Any | None) -> None:
         if kind != REVISIONS.kind:
@@ -57,66 +58,68 @@ class Revisions:
         if new is not None and (owner := new.metadata.controller):
             self._by_owner.setdefault(owner.uid, {})[new.name] = new
 
-    async def marks(self, owner: Object, template: JSON) -> Marks:
-        """Write down the template if it is new or used again; return who is marked how."""
-        there = dict(self._by_owner.get(owner.uid, {}))
-        name = await self._name(owner, template, there.values())
-        number = max((one.revision for one in there.values()), default=0)
-        current = there.pop(name, None)
+    async def sync_revision(self, owner: Object, template: JSON) -> RevisionStatus:
+        """Record the template as the latest revision if it is new or reused."""
+        existing = dict(self._by_owner.get(owner.uid, {}))
+        name = await self._revision_name(owner, template, existing.values())
+        number = max((revision.revision for revision in existing.values()), default=0)
+        current = existing.pop(name, None)
         if current is None:
-            body = self._body(owner, name, template, number + 1)
-            await self._stage.create(REVISIONS.ref(name, owner.namespace), body)
+            body = self._build_revision(owner, name, template, number + 1)
+            await self._ctx.create(REVISIONS.ref(name, owner.namespace), body)
         elif current.revision < number:
-            await self._stage.patch(current, {"revision": number + 1})
-        return Marks(self._mark(owner, name), has_older=bool(there))
+            await self._ctx.patch(current, {"revision": number + 1})
+        return RevisionStatus(self._label_value(owner, name), has_older=bool(existing))
 
-    async def _name(
-        self, owner: Object, template: JSON, there: Iterable[ControllerRevision]
+    async def _revision_name(
+        self, owner: Object, template: JSON, existing: Iterable[ControllerRevision]
     ) -> str:
-        """The name of the template's revision, which another server's controller may have given."""
-        known = self._known.get(owner.uid)
-        if known is not None and known[0] == owner.metadata.generation:
-            return known[1]
-        name = f"{owner.name}-{digest(template)}"
-        by_name = {one.name: one for one in there}
+        """Return the template's revision name, reusing one that another controller chose."""
+        cached = self._names.get(owner.uid)
+        if cached is not None and cached[0] == owner.metadata.generation:
+            return cached[1]
+        name = f"{owner.name}-{hash_template(template)}"
+        by_name = {revision.name: revision for revision in existing}
         if name not in by_name:
             for other in sorted(by_name):
-                body = await self._stage.api.get(ref_of(by_name[other]))
-                if _template_in(body) == without_nulls(template):
+                body = await self._ctx.api.get(object_ref(by_name[other]))
+                if _extract_template(body) == without_nulls(template):
                     name = other
-        self._known[owner.uid] = (owner.metadata.generation, name)
+        self._names[owner.uid] = (owner.metadata.generation, name)
         return name
 
-    def _mark(self, owner: Object, name: str) -> str:
-        """StatefulSets mark pods with the name, DaemonSets with its last part."""
+    def _label_value(self, owner: Object, name: str) -> str:
+        """StatefulSets use the full revision name, DaemonSets only its hash."""
         return name if self._resource is STATEFUL_SETS else name.removeprefix(f"{owner.name}-")
 
-    def _body(self, owner: Object, name: str, template: JSON, number: int) -> JSON:
+    def _build_revision(self, owner: Object, name: str, template: JSON, number: int) -> JSON:
         labels = (template.get("metadata") or {}).get("labels") or {}
-        said = {k: v for k, v in owner.metadata.annotations.items() if k != names.LAST_APPLIED}
+        copied_annotations = {
+            k: v for k, v in owner.metadata.annotations.items() if k != names.LAST_APPLIED
+        }
         return {
             "apiVersion": REVISIONS.api_version,
             "kind": REVISIONS.kind,
             "metadata": {
                 "name": name,
                 "namespace": owner.namespace,
-                "labels": {**labels, MARK: self._mark(owner, name)},
-                "annotations": said,
-                "ownerReferences": [reference(self._resource, owner)],
+                "labels": {**labels, REVISION_HASH_LABEL: self._label_value(owner, name)},
+                "annotations": copied_annotations,
+                "ownerReferences": [controller_reference(self._resource, owner)],
             },
-            "data": _patch(template),
+            "data": _revision_data(template),
             "revision": number,
         }
 
 
-def _patch(template: JSON) -> JSON:
-    """What brings the template back; kubectl compares it as text, so its order counts."""
+def _revision_data(template: JSON) -> JSON:
+    """Build the patch that restores the template. kubectl compares it as text, so sort it."""
     patch = {"spec": {"template": {**template, "$patch": "replace"}}}
-    found: JSON = msgspec.json.decode(msgspec.json.encode(patch, order="sorted"))
-    return found
+    data: JSON = msgspec.json.decode(msgspec.json.encode(patch, order="sorted"))
+    return data
 
 
-def _template_in(body: JSON) -> JSON:
+def _extract_template(body: JSON) -> JSON:
     template = ((body.get("data") or {}).get("spec") or {}).get("template") or {}
-    found: JSON = without_nulls({k: v for k, v in template.items() if k != "$patch"})
-    return found
+    stripped: JSON = without_nulls({k: v for k, v in template.items() if k != "$patch"})
+    return stripped

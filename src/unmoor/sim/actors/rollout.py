@@ -1,12 +1,4 @@
-"""How large may the sets of a Deployment be next? Its strategy, as arithmetic (API reference).
-
-One call is one step: a new template's set grows into the room that ``maxSurge`` leaves, and earlier
-ones shrink by what ``maxUnavailable`` lets be missed, first by pods that are not ready anyway. The
-caller asks again when something has changed. What it does not know: pods that must be ready for a
-while, deadlines, and a new size spread over several sets.
-
-Must not: read or write anything.
-"""
+"""Rolling update arithmetic."""
 
 from __future__ import annotations
 
@@ -14,72 +6,79 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from unmoor.model.base import JSON
-from unmoor.model.disruption_budget import scaled
+from unmoor.model.disruption_budget import scale_int_or_percent
 
-USUAL = "25%"
-"""Both bounds, where nothing is said."""
+DEFAULT_ROLLING_BOUND = "25%"
+"""The default of both maxSurge and maxUnavailable."""
 
 
-class Bounds(NamedTuple):
-    """In pods: how many more than asked for there may be, and how many fewer available."""
+class RolloutBounds(NamedTuple):
+    """maxSurge and maxUnavailable, in pods."""
 
     surge: int
     unavailable: int
     is_recreate: bool = False
-    """All pods of earlier templates are gone before the first new one is made."""
+    """All old pods must be gone before the first new one is created."""
 
 
-class Standing(NamedTuple):
-    """One set: the size it has been given, and how many of these pods are available."""
+class ReplicaSetState(NamedTuple):
+    """A ReplicaSet's desired size and its number of available pods."""
 
     name: str
     size: int
     available: int
 
 
-def bounds(strategy: JSON, wanted: int) -> Bounds:
-    """What a Deployment's ``spec.strategy`` means for so many pods."""
+def resolve_bounds(strategy: JSON, desired: int) -> RolloutBounds:
+    """Resolve a Deployment's ``spec.strategy`` for a replica count."""
     if strategy.get("type") == "Recreate":
-        return Bounds(0, wanted, is_recreate=True)
+        return RolloutBounds(0, desired, is_recreate=True)
     rolling = strategy.get("rollingUpdate") or {}
-    surge = _rounded(rolling.get("maxSurge"), wanted, is_up=True)
-    unavailable = _rounded(rolling.get("maxUnavailable"), wanted, is_up=False)
+    surge = _resolve_bound(rolling.get("maxSurge"), desired, round_up=True)
+    unavailable = _resolve_bound(rolling.get("maxUnavailable"), desired, round_up=False)
     if not surge and not unavailable:
-        unavailable = 1  # else nothing could ever move
-    return Bounds(surge, min(unavailable, wanted))
+        unavailable = 1  # otherwise the rollout cannot progress
+    return RolloutBounds(surge, min(unavailable, desired))
 
 
-def newest_size(wanted: int, limits: Bounds, size: int, olds: Sequence[Standing]) -> int:
-    """The next size of the newest set, which has ``size`` now (0: it is not there yet)."""
-    if size >= wanted:
-        return wanted
-    room = wanted + limits.surge - size - sum(old.size for old in olds)
-    return size + min(wanted - size, max(room, 0))
+def new_replica_set_size(
+    desired: int, limits: RolloutBounds, size: int, old_sets: Sequence[ReplicaSetState]
+) -> int:
+    """Return the next size of the new ReplicaSet; ``size`` is 0 if it does not exist."""
+    if size >= desired:
+        return desired
+    headroom = desired + limits.surge - size - sum(old.size for old in old_sets)
+    return size + min(desired - size, max(headroom, 0))
 
 
-def old_sizes(
-    wanted: int, limits: Bounds, newest: Standing, olds: Sequence[Standing]
+def old_replica_set_sizes(
+    desired: int,
+    limits: RolloutBounds,
+    newest: ReplicaSetState,
+    old_sets: Sequence[ReplicaSetState],
 ) -> dict[str, int]:
-    """The next sizes of earlier sets, oldest first in ``olds``; only those that change."""
-    least = wanted - limits.unavailable
-    everybody = newest.size + sum(old.size for old in olds)
-    spare = everybody - least - (newest.size - newest.available)
-    sizes = {old.name: old.size for old in olds}
-    for old in olds:
-        idle = min(old.size - old.available, max(spare, 0))
-        sizes[old.name] -= idle
-        spare -= idle
-    spare = min(spare, newest.available + sum(old.available for old in olds) - least)
-    for old in olds:
-        taken = min(sizes[old.name], max(spare, 0))
-        sizes[old.name] -= taken
-        spare -= taken
-    return {old.name: sizes[old.name] for old in olds if sizes[old.name] != old.size}
+    """Return the next sizes of the old ReplicaSets that change; pass them oldest first."""
+    min_available = desired - limits.unavailable
+    total = newest.size + sum(old.size for old in old_sets)
+    removable = total - min_available - (newest.size - newest.available)
+    sizes = {old.name: old.size for old in old_sets}
+    for old in old_sets:
+        unavailable = min(old.size - old.available, max(removable, 0))
+        sizes[old.name] -= unavailable
+        removable -= unavailable
+    removable = min(
+        removable, newest.available + sum(old.available for old in old_sets) - min_available
+    )
+    for old in old_sets:
+        removed = min(sizes[old.name], max(removable, 0))
+        sizes[old.name] -= removed
+        removable -= removed
+    return {old.name: sizes[old.name] for old in old_sets if sizes[old.name] != old.size}
 
 
-def _rounded(value: Any, wanted: int, *, is_up: bool) -> int:
-    """A number of pods; of percentages, more pods are rounded up, missing ones down."""
-    value = USUAL if value is None else value
-    if is_up or isinstance(value, int):
-        return max(scaled(value, wanted), 0)
-    return scaled(value, 100 * wanted) // 100
+def _resolve_bound(value: Any, desired: int, *, round_up: bool) -> int:
+    """Percentages round up for maxSurge and down for maxUnavailable."""
+    value = DEFAULT_ROLLING_BOUND if value is None else value
+    if round_up or isinstance(value, int):
+        return max(scale_int_or_percent(value, desired), 0)
+    return scale_int_or_percent(value, 100 * desired) // 100

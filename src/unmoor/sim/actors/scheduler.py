@@ -1,17 +1,12 @@
-"""The scheduler: a pending pod goes to the best of the nodes that may take it.
+"""The simulated kube-scheduler: binds each pending pod to the best feasible node.
 
-Which may and which is best, ``placing`` says: the engine judges as kube-scheduler filters, and the
-scores are those of its default profile. A new pod is looked at once, at once; one that fitted
-nowhere is looked at again when something has changed that may let it in, but not more often than
-once in a second. As long as nobody waits, it does nothing. A pod with a claim that waits for its
-first consumer has the claim marked with the node that was chosen, and is bound once somebody has
-bound the claim. A pod whose ``schedulerName`` is another's is left to that one.
+Filtering and default-profile scoring come from the engine. A new pod is scheduled immediately. An
+unschedulable pod is retried after a relevant change, at most once per second. For a
+WaitForFirstConsumer claim, the selected node is written to the claim and the pod is bound once the
+claim is. Pods with another ``schedulerName`` are ignored.
 
-Left out: preemption; volumes that are attached though their pods are gone; Services and
-ReplicationControllers, whose pods kube-scheduler spreads by itself even if nobody else owns them;
-the images that a node has; scoring only some nodes of a large cluster.
-
-Must not: move a pod, or remember anything that the cluster does not say.
+Not simulated: preemption, volumes still attached after their pods are gone, default spreading for
+Services and ReplicationControllers, image locality, and percentageOfNodesToScore.
 """
 
 from __future__ import annotations
@@ -19,13 +14,13 @@ from __future__ import annotations
 import re
 from typing import Any, ClassVar
 
-from unmoor.engine.scheduler.floor import Floor
-from unmoor.engine.scheduler.placing import No, musts_of, place
-from unmoor.engine.volumes import claims_of
-from unmoor.engine.wish import Wish
+from unmoor.engine.scheduler.floor import Cache
+from unmoor.engine.scheduler.placing import FitError, build_required_pod_info, schedule_pod
+from unmoor.engine.volumes import get_claim_names
+from unmoor.engine.wish import PodInfo
 from unmoor.lifecycle.effects import Publish
 from unmoor.model import names
-from unmoor.model.base import JSON, condition_of
+from unmoor.model.base import JSON, find_condition
 from unmoor.model.kinds import (
     CLAIMS,
     CSI_NODES,
@@ -36,29 +31,29 @@ from unmoor.model.kinds import (
     STATEFUL_SETS,
     STORAGE_CLASSES,
     VOLUMES,
-    ref_of,
+    object_ref,
 )
 from unmoor.model.moment import Moment, rfc3339
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.storage import PersistentVolumeClaim
 from unmoor.runtime.ports import ApiError, PortError
-from unmoor.sim.actors.actor import CONFLICT, NOT_FOUND, Actor, Key, Stage
+from unmoor.sim.actors.actor import CONFLICT, NOT_FOUND, ControllerContext, Key, SimController
 
-FRESH: Key = ("fresh pods",)
-WAITING: Key = ("waiting pods",)
-"""The two keys: pods that are new, and all that wait, are looked at together, in their order."""
+ACTIVE_QUEUE: Key = ("fresh pods",)
+UNSCHEDULABLE_QUEUE: Key = ("waiting pods",)
+"""The two queue keys: one for new pods, and one for all pending pods."""
 RETRY_S = 1.0
-"""How long changes that make room are collected before those that wait are looked at again."""
-MINE = frozenset(("", "default-scheduler"))
-"""Values of ``schedulerName``. "" is the server's default, not filled in yet."""
+"""How long changes are batched before unschedulable pods are retried."""
+SCHEDULER_NAMES = frozenset(("", "default-scheduler"))
+"""Handled values of ``schedulerName``; "" means not yet defaulted."""
 UNSCHEDULABLE = "Unschedulable"
-"""Why a pod that no node takes is not scheduled (API reference: core/v1 PodCondition)."""
-GATED = "Scheduling is blocked due to non-empty scheduling gates"
+"""The reason of the PodScheduled condition when no node fits."""
+GATED_MESSAGE = "Scheduling is blocked due to non-empty scheduling gates"
 _NUMBER = re.compile(r"\d+")
 
 
-class Scheduler(Actor):
+class SimScheduler(SimController):
     """Binds pending pods."""
 
     kinds: ClassVar[tuple[str, ...]] = (
@@ -73,153 +68,159 @@ class Scheduler(Actor):
         STORAGE_CLASSES.kind,
     )
 
-    def __init__(self, stage: Stage) -> None:
-        """Start with nobody waiting."""
-        super().__init__(stage)
-        self._fresh: set[tuple[str, str]] = set()
-        self._waiting: set[tuple[str, str]] = set()
-        self._sociable: set[tuple[str, str]] = set()
-        self._bound: dict[str, tuple[str, Wish]] = {}
-        self._reserved: dict[str, tuple[str, Wish]] = {}
-        """Room is held, as the real one does, for pods whose volumes are being made."""
-        self._floor = Floor(self.store)
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty queues."""
+        super().__init__(ctx)
+        self._active: set[tuple[str, str]] = set()
+        self._unschedulable: set[tuple[str, str]] = set()
+        self._topology_dependent: set[tuple[str, str]] = set()
+        self._assumed: dict[str, tuple[str, PodInfo]] = {}
+        self._reserved: dict[str, tuple[str, PodInfo]] = {}
+        """Capacity reserved for pods whose volumes are being provisioned."""
+        self._cache = Cache(self.store)
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """A pod that waits, or something that may let pods in that wait."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Queue a pending pod, or retry unschedulable pods after a relevant change."""
         if kind == PODS.kind:
-            self._look_at_pod(old, new)
+            self._on_pod_event(old, new)
         elif kind in {NODES.kind, CSI_NODES.kind}:
-            one = new or old
-            if one is not None and _has_changed(old, new):
-                self._floor.forget(one.name)
-                self._look_again()
+            obj = new or old
+            if obj is not None and _has_changed(old, new):
+                self._cache.invalidate(obj.name)
+                self._retry_unschedulable()
         elif kind == NAMESPACES.kind:
-            self._floor.forget_all()  # Whom a namespace selector means.
-            self._look_again()
+            self._cache.invalidate_all()  # Namespace selectors may match differently.
+            self._retry_unschedulable()
         elif kind not in {REPLICA_SETS.kind, STATEFUL_SETS.kind}:
-            self._floor.forget_volumes()
-            self._look_again()
+            self._cache.invalidate_volumes()
+            self._retry_unschedulable()
 
-    def _look_at_pod(self, old: Pod | None, new: Pod | None) -> None:
-        if new is not None and _waits(new):
-            if new.spec.scheduler_name not in MINE:
+    def _on_pod_event(self, old: Pod | None, new: Pod | None) -> None:
+        if new is not None and _is_pending(new):
+            if new.spec.scheduler_name not in SCHEDULER_NAMES:
                 return
-            was = old if old is not None and _waits(old) else None
-            if was is None or was.spec != new.spec:
-                self._fresh.add(new.key)
-                self.mark(FRESH)
+            old_pending = old if old is not None and _is_pending(old) else None
+            if old_pending is None or old_pending.spec != new.spec:
+                self._active.add(new.key)
+                self.enqueue(ACTIVE_QUEUE)
             return
         for pod in (old, new):
             if pod is not None:
-                self._fresh.discard(pod.key)
-                self._waiting.discard(pod.key)
-                self._sociable.discard(pod.key)
-                self._release(pod)
-        if _weighs_the_same(old, new):
+                self._active.discard(pod.key)
+                self._unschedulable.discard(pod.key)
+                self._topology_dependent.discard(pod.key)
+                self._unreserve(pod)
+        if _is_irrelevant_update(old, new):
             return
-        one = new or old
-        assert one is not None
-        expected = self._bound.pop(one.uid, None)
+        changed = new or old
+        assert changed is not None
+        expected = self._assumed.pop(changed.uid, None)
         as_expected = expected is not None and new is not None and new.node_name == expected[0]
-        if not as_expected or one.is_terminal or one.is_deleting:
-            for name in (one.node_name, expected[0] if expected is not None else ""):
-                self._floor.forget(name)
-        if new is None or new.is_terminal or self._sociable:
-            self._look_again()
+        if not as_expected or changed.is_terminal or changed.is_deleting:
+            for name in (changed.node_name, expected[0] if expected is not None else ""):
+                self._cache.invalidate(name)
+        if new is None or new.is_terminal or self._topology_dependent:
+            self._retry_unschedulable()
 
-    def _look_again(self) -> None:
-        if self._waiting:
-            self.mark_at(WAITING, self.stage.clock.now().after(RETRY_S))
+    def _retry_unschedulable(self) -> None:
+        if self._unschedulable:
+            self.enqueue_at(UNSCHEDULABLE_QUEUE, self.ctx.clock.now().after(RETRY_S))
 
-    def _wait(self, pod: Pod) -> None:
-        """Look at it again; where others are may matter to it, or only what room they leave."""
-        self._waiting.add(pod.key)
+    def _add_unschedulable(self, pod: Pod) -> None:
+        """Track the pod for retries, noting whether other pods' placement matters to it."""
+        self._unschedulable.add(pod.key)
         if pod.spec.topology_spread_constraints or pod.spec.affinity is not None:
-            self._sociable.add(pod.key)
+            self._topology_dependent.add(pod.key)
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Place every pod of this key for which there is a place."""
-        keys = self._fresh if key == FRESH else self._waiting | self._fresh
-        found = (self.store.get(PODS, name, namespace) for namespace, name in sorted(keys))
-        pods = [pod for pod in found if pod is not None and pod.uid not in self._bound]
-        hopeless: dict[str, list[tuple[Pod, No]]] = {}
-        for pod in sorted(pods, key=_order):
-            self._fresh.discard(pod.key)
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Try to schedule every pod in this queue."""
+        keys = self._active if key == ACTIVE_QUEUE else self._unschedulable | self._active
+        queued = (self.store.get(PODS, name, namespace) for namespace, name in sorted(keys))
+        pods = [pod for pod in queued if pod is not None and pod.uid not in self._assumed]
+        failures_by_owner: dict[str, list[tuple[Pod, FitError]]] = {}
+        for pod in sorted(pods, key=_queue_order):
+            self._active.discard(pod.key)
             if pod.is_gated:
-                await self._say(pod, "SchedulingGated", GATED, moment)
+                await self._record_failure(pod, "SchedulingGated", GATED_MESSAGE, moment)
                 continue
             owner = pod.metadata.controller
-            known = hopeless.setdefault(owner.uid, []) if owner is not None else []
-            no = next((why for twin, why in known if _is_twin(pod, twin)), None)
-            if no is None:
-                no = await self._place(pod)
-                if no is None:
+            failures = failures_by_owner.setdefault(owner.uid, []) if owner is not None else []
+            failure = next(
+                (
+                    cached_failure
+                    for failed_pod, cached_failure in failures
+                    if _is_equivalent(pod, failed_pod)
+                ),
+                None,
+            )
+            if failure is None:
+                failure = await self._schedule_pod(pod)
+                if failure is None:
                     continue
-                # Nothing in this pass makes room, so its twins fit nowhere, either.
-                known.append((pod, no))
-            self._wait(pod)
-            await self._say(pod, UNSCHEDULABLE, str(no), moment)
+                # Nothing in this pass frees capacity, so equivalent pods fail too.
+                failures.append((pod, failure))
+            self._add_unschedulable(pod)
+            await self._record_failure(pod, UNSCHEDULABLE, str(failure), moment)
         return None
 
-    def choose(self, wish: Wish, floor: Floor) -> str | No:
-        """Return the node for a pod, or why there is none; a subclass may choose otherwise."""
-        return place(wish, floor)
+    def select_node(self, pod_info: PodInfo, cache: Cache) -> str | FitError:
+        """Return the node for a pod, or why there is none. Subclasses may override it."""
+        return schedule_pod(pod_info, cache)
 
-    async def _place(self, pod: Pod) -> No | None:
-        """Bind the pod to the best node, or have its claims bound first; say why there is none."""
-        self._release(pod)
-        self._floor.refresh([*self._bound.values(), *self._reserved.values()])
-        wish = musts_of(pod, self.store)
-        found = self.choose(wish, self._floor)
-        if isinstance(found, No):
-            return found
-        claims = self._unbound(pod)
+    async def _schedule_pod(self, pod: Pod) -> FitError | None:
+        """Bind the pod, or select a node for its claims first; return the failure, if any."""
+        self._unreserve(pod)
+        self._cache.refresh([*self._assumed.values(), *self._reserved.values()])
+        pod_info = build_required_pod_info(pod, self.store)
+        result = self.select_node(pod_info, self._cache)
+        if isinstance(result, FitError):
+            return result
+        claims = self._unbound_claims(pod)
         if not claims:
-            await self._bind(pod, wish, found)
+            await self._bind(pod, pod_info, result)
             return None
-        self._wait(pod)
-        self._reserved[pod.uid] = (found, wish)
-        self._floor.take(found, wish)
+        self._add_unschedulable(pod)
+        self._reserved[pod.uid] = (result, pod_info)
+        self._cache.assume(result, pod_info)
         for claim in claims:
             if names.SELECTED_NODE not in claim.metadata.annotations:
-                mark = {"metadata": {"annotations": {names.SELECTED_NODE: found}}}
-                await self.stage.patch(claim, mark)
+                body = {"metadata": {"annotations": {names.SELECTED_NODE: result}}}
+                await self.ctx.patch(claim, body)
         return None
 
-    def _release(self, pod: Pod) -> None:
-        """Hold no room for a pod any more: it is looked at anew, or does not wait."""
-        held = self._reserved.pop(pod.uid, None)
-        if held is not None:
-            self._floor.forget(held[0])
+    def _unreserve(self, pod: Pod) -> None:
+        reservation = self._reserved.pop(pod.uid, None)
+        if reservation is not None:
+            self._cache.invalidate(reservation[0])
 
-    def _unbound(self, pod: Pod) -> list[PersistentVolumeClaim]:
-        found = (self.store.get(CLAIMS, name, pod.namespace) for name in claims_of(pod))
-        return [claim for claim in found if claim is not None and not claim.spec.volume_name]
+    def _unbound_claims(self, pod: Pod) -> list[PersistentVolumeClaim]:
+        claims = (self.store.get(CLAIMS, name, pod.namespace) for name in get_claim_names(pod))
+        return [claim for claim in claims if claim is not None and not claim.spec.volume_name]
 
-    async def _bind(self, pod: Pod, wish: Wish, node: str) -> None:
-        """Bind. A pod that is gone or bound does not take up room there after all."""
-        ref = ref_of(pod)
+    async def _bind(self, pod: Pod, pod_info: PodInfo, node: str) -> None:
+        """Assume and bind the pod, and forget the assumption if the bind fails."""
+        ref = object_ref(pod)
         body = {
             "apiVersion": "v1",
             "kind": "Binding",
             "metadata": {"name": pod.name, "namespace": pod.namespace, "uid": pod.uid},
             "target": {"apiVersion": "v1", "kind": "Node", "name": node},
         }
-        self._bound[pod.uid] = (node, wish)
-        self._floor.take(node, wish)
+        self._assumed[pod.uid] = (node, pod_info)
+        self._cache.assume(node, pod_info)
         try:
             await self.api.create(ref, body, subresource="binding")
         except PortError as error:
-            self._bound.pop(pod.uid, None)
-            self._floor.forget(node)
+            self._assumed.pop(pod.uid, None)
+            self._cache.invalidate(node)
             if not isinstance(error, ApiError) or error.code not in {NOT_FOUND, CONFLICT}:
-                self._fresh.add(pod.key)
+                self._active.add(pod.key)
                 raise
 
-    async def _say(self, pod: Pod, reason: str, message: str, moment: Moment) -> None:
-        """A real scheduler's condition and event, said when there is something else to say."""
-        known = condition_of(pod.status.conditions, "PodScheduled")
-        if known is not None and _NUMBER.sub("#", known.message) == _NUMBER.sub("#", message):
+    async def _record_failure(self, pod: Pod, reason: str, message: str, moment: Moment) -> None:
+        """Write kube-scheduler's condition and event, unless only numbers in them changed."""
+        existing = find_condition(pod.status.conditions, "PodScheduled")
+        if existing is not None and _NUMBER.sub("#", existing.message) == _NUMBER.sub("#", message):
             return
         condition: JSON = {
             "type": "PodScheduled",
@@ -230,42 +231,42 @@ class Scheduler(Actor):
         }
         body = {"status": {"conditions": [condition]}}
         try:
-            await self.stage.patch(pod, body, how="strategic", subresource="status")
+            await self.ctx.patch(pod, body, how="strategic", subresource="status")
         except ApiError as error:
             if error.code not in {NOT_FOUND, CONFLICT}:
                 raise
             return
         if reason == UNSCHEDULABLE:
-            about = ref_of(pod)
-            self.stage.tell(
+            pod_ref = object_ref(pod)
+            self.ctx.record_event(
                 Publish(
-                    regarding=about, reason="FailedScheduling", message=message, is_warning=True
+                    regarding=pod_ref, reason="FailedScheduling", message=message, is_warning=True
                 )
             )
 
 
-def _waits(pod: Pod) -> bool:
+def _is_pending(pod: Pod) -> bool:
     return not pod.node_name and not pod.is_deleting and not pod.is_terminal
 
 
-def _order(pod: Pod) -> tuple[int, str, str, str]:
+def _queue_order(pod: Pod) -> tuple[int, str, str, str]:
     """Higher priority first, then older, then by name."""
     created = pod.metadata.creation_timestamp
     stamp = created.isoformat() if created else ""
     return (-(pod.spec.priority or 0), stamp, pod.namespace, pod.name)
 
 
-def _is_twin(one: Pod, other: Pod) -> bool:
-    """What holds for one holds for the other; claims are everybody's own."""
+def _is_equivalent(pod: Pod, other: Pod) -> bool:
+    """Pods with claims are never equivalent, since each has its own."""
     return (
-        one.spec == other.spec
-        and one.metadata.labels == other.metadata.labels
-        and not claims_of(one)
+        pod.spec == other.spec
+        and pod.metadata.labels == other.metadata.labels
+        and not get_claim_names(pod)
     )
 
 
-def _weighs_the_same(old: Pod | None, new: Pod | None) -> bool:
-    """Nothing has changed about a pod that matters to others."""
+def _is_irrelevant_update(old: Pod | None, new: Pod | None) -> bool:
+    """Return whether the update cannot affect the scheduling of other pods."""
     return (
         old is not None
         and new is not None
@@ -278,7 +279,7 @@ def _weighs_the_same(old: Pod | None, new: Pod | None) -> bool:
 
 
 def _has_changed(old: Any | None, new: Any | None) -> bool:
-    """The change may let a pod in that was refused before, or the other way round."""
+    """Return whether the change can affect which pods fit on the node."""
     if not isinstance(old, Node) or not isinstance(new, Node):
         return True
     return (

@@ -1,15 +1,11 @@
-"""StatefulSets: pods with names of their own, one after the other.
+"""The StatefulSet controller.
 
-The pod of an ordinal is made again under the same name, once the old one is really gone; with the
-policy OrderedReady the next ordinal waits until the one before is ready. When the template has
-changed, pods are replaced one by one from the end. Before a pod is made, it gets the claims that it
-lacks, from the claim templates.
+A pod is recreated under the same name once the old one is gone, so a pod stuck on a dead node
+blocks its replacement. With OrderedReady, each ordinal waits for the previous one to be ready.
+After a template change, pods are replaced one at a time from the highest ordinal. Missing claims
+are created from the claim templates before the pod.
 
-Left out: claims go with nobody, whatever the retention policy says, and one that somebody deletes
-comes back with the next pod only.
-
-Must not: provide volumes, or force a pod away. One that is stuck on a dead node blocks its
-successor, as it should.
+Not simulated: the claim retention policy. A deleted claim is only recreated with the next pod.
 """
 
 from __future__ import annotations
@@ -21,55 +17,66 @@ from unmoor.model.kinds import CLAIMS, PODS, REVISIONS, STATEFUL_SETS
 from unmoor.model.moment import Moment
 from unmoor.model.pod import Pod
 from unmoor.model.workload import StatefulSet
-from unmoor.sim.actors.actor import Key, Stage
-from unmoor.sim.actors.owners import OwnerActor, with_labels
-from unmoor.sim.actors.revisions import MARK, Marks, Revisions
+from unmoor.sim.actors.actor import ControllerContext, Key
+from unmoor.sim.actors.owners import WorkloadController, with_labels
+from unmoor.sim.actors.revisions import REVISION_HASH_LABEL, RevisionHistory, RevisionStatus
 
 POD_NAME = "statefulset.kubernetes.io/pod-name"
 POD_INDEX = "apps.kubernetes.io/pod-index"
 
 
-class StatefulSets(OwnerActor):
-    """Keeps the pods 0 to n-1 of each StatefulSet."""
+class StatefulSetController(WorkloadController):
+    """Manages pods 0 to n-1 of each StatefulSet."""
 
     owner = STATEFUL_SETS
     kinds: ClassVar[tuple[str, ...]] = (STATEFUL_SETS.kind, PODS.kind, REVISIONS.kind)
 
-    def __init__(self, stage: Stage) -> None:
-        """Start having said nothing."""
-        super().__init__(stage)
-        self._revisions = Revisions(stage, STATEFUL_SETS)
-        self._said: dict[str, JSON] = {}
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with empty caches."""
+        super().__init__(ctx)
+        self._revisions = RevisionHistory(ctx, STATEFUL_SETS)
+        self._last_status: dict[str, JSON] = {}
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Make or remove what is next in order, then say how it stands."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Create or delete the next pod in order, then update the status."""
         del moment
         owner = self.store.get(STATEFUL_SETS, key[1], key[0])
         if owner is None or owner.is_deleting:
             return None
-        spec = await self.spec_of(owner)
-        marks = await self._revisions.marks(owner, spec["template"])
-        wanted = owner.spec.desired
+        spec = await self.get_spec(owner)
+        revision = await self._revisions.sync_revision(owner, spec["template"])
+        desired = owner.spec.desired
         is_ordered = spec.get("podManagementPolicy", "OrderedReady") != "Parallel"
-        there = {pod.name: pod for pod in self.store.pods_of(owner.uid)}
-        marked = {**spec, "template": with_labels(spec["template"], {MARK: marks.newest})}
-        is_complete = await self._fill(owner, marked, wanted, is_ordered=is_ordered)
-        if is_complete and not await self._shrink(owner, there, wanted):
-            await self._renew(spec, [there[f"{owner.name}-{n}"] for n in range(wanted)], marks)
-        await self._report(owner, wanted, marks)
+        pods_by_name = {pod.name: pod for pod in self.store.pods_owned_by(owner.uid)}
+        labelled_spec = {
+            **spec,
+            "template": with_labels(
+                spec["template"], {REVISION_HASH_LABEL: revision.update_revision}
+            ),
+        }
+        is_complete = await self._ensure_pods(owner, labelled_spec, desired, is_ordered=is_ordered)
+        if is_complete and not await self._scale_down(owner, pods_by_name, desired):
+            await self._rolling_update(
+                spec,
+                [pods_by_name[f"{owner.name}-{ordinal}"] for ordinal in range(desired)],
+                revision,
+            )
+        await self._update_status(owner, desired, revision)
         return None
 
-    async def _fill(self, owner: StatefulSet, spec: JSON, wanted: int, *, is_ordered: bool) -> bool:
-        """True when every ordinal has its pod, ready."""
-        there = {pod.name: pod for pod in self.store.pods_of(owner.uid)}
+    async def _ensure_pods(
+        self, owner: StatefulSet, spec: JSON, desired: int, *, is_ordered: bool
+    ) -> bool:
+        """Create missing pods; return True if every ordinal has a ready pod."""
+        pods_by_name = {pod.name: pod for pod in self.store.pods_owned_by(owner.uid)}
         is_complete = True
-        for ordinal in range(wanted):
+        for ordinal in range(desired):
             name = f"{owner.name}-{ordinal}"
-            pod = there.get(name)
+            pod = pods_by_name.get(name)
             if pod is None:
-                await self._make(owner, name, ordinal, spec)
+                await self._create_ordinal(owner, name, ordinal, spec)
             elif pod.is_terminal and not pod.is_deleting:
-                await self.stage.delete(pod)
+                await self.ctx.delete(pod)
             elif pod.is_ready and not pod.is_deleting:
                 continue
             is_complete = False
@@ -77,74 +84,95 @@ class StatefulSets(OwnerActor):
                 return False
         return is_complete
 
-    async def _make(self, owner: StatefulSet, name: str, ordinal: int, spec: JSON) -> None:
+    async def _create_ordinal(
+        self, owner: StatefulSet, name: str, ordinal: int, spec: JSON
+    ) -> None:
         template = with_labels(spec["template"], {POD_NAME: name, POD_INDEX: str(ordinal)})
-        more: JSON = {"hostname": name}
+        overrides: JSON = {"hostname": name}
         if spec.get("serviceName"):
-            more["subdomain"] = spec["serviceName"]
+            overrides["subdomain"] = spec["serviceName"]
         if claims := spec.get("volumeClaimTemplates"):
-            named = {one["metadata"]["name"]: one for one in claims}
-            for volume, claim in named.items():
-                await self._claim(owner, f"{volume}-{name}", claim, spec)
-            given = template.get("spec", {}).get("volumes") or ()
-            more["volumes"] = [
-                *({"name": one, **_claimed(f"{one}-{name}")} for one in named),
-                *(one for one in given if one["name"] not in named),
+            claims_by_name = {
+                claim_template["metadata"]["name"]: claim_template for claim_template in claims
+            }
+            for volume, claim in claims_by_name.items():
+                await self._create_claim(owner, f"{volume}-{name}", claim, spec)
+            template_volumes = template.get("spec", {}).get("volumes") or ()
+            overrides["volumes"] = [
+                *(
+                    {"name": volume_name, **_claim_source(f"{volume_name}-{name}")}
+                    for volume_name in claims_by_name
+                ),
+                *(
+                    template_volume
+                    for template_volume in template_volumes
+                    if template_volume["name"] not in claims_by_name
+                ),
             ]
-        await self.make_pod(owner, name, template, more)
+        await self.create_pod(owner, name, template, overrides)
 
-    async def _claim(self, owner: StatefulSet, name: str, template: JSON, spec: JSON) -> None:
-        """Make the claim, unless it is there: a pod that comes back finds its volume."""
-        given = template["metadata"]
-        labels = {**given.get("labels", {}), **spec["selector"].get("matchLabels", {})}
-        meta = {**given, "name": name, "namespace": owner.namespace, "labels": labels}
+    async def _create_claim(
+        self, owner: StatefulSet, name: str, template: JSON, spec: JSON
+    ) -> None:
+        """Create the claim unless it exists, so a recreated pod keeps its volume."""
+        template_meta = template["metadata"]
+        labels = {**template_meta.get("labels", {}), **spec["selector"].get("matchLabels", {})}
+        meta = {**template_meta, "name": name, "namespace": owner.namespace, "labels": labels}
         kind = {"apiVersion": CLAIMS.api_version, "kind": CLAIMS.kind}
         ref = CLAIMS.ref(name, owner.namespace)
-        await self.stage.create(ref, {**kind, "metadata": meta, "spec": template.get("spec", {})})
+        await self.ctx.create(ref, {**kind, "metadata": meta, "spec": template.get("spec", {})})
 
-    async def _shrink(self, owner: StatefulSet, there: dict[str, Pod], wanted: int) -> bool:
-        """The highest ordinal goes first, and is gone before the next one goes; False for none."""
-        expected = {f"{owner.name}-{ordinal}" for ordinal in range(wanted)}
-        surplus = sorted((pod for name, pod in there.items() if name not in expected), key=_ordinal)
+    async def _scale_down(
+        self, owner: StatefulSet, pods_by_name: dict[str, Pod], desired: int
+    ) -> bool:
+        """Delete the highest surplus ordinal, one at a time; return False if there is none."""
+        expected = {f"{owner.name}-{ordinal}" for ordinal in range(desired)}
+        surplus = sorted(
+            (pod for name, pod in pods_by_name.items() if name not in expected), key=_ordinal
+        )
         if surplus and not surplus[-1].is_deleting:
-            await self.stage.delete(surplus[-1])
+            await self.ctx.delete(surplus[-1])
         return bool(surplus)
 
-    async def _renew(self, spec: JSON, pods: list[Pod], marks: Marks) -> None:
-        """Delete the last pod of an earlier template. All pods are ready when this is asked."""
+    async def _rolling_update(self, spec: JSON, pods: list[Pod], revision: RevisionStatus) -> None:
+        """Delete the highest outdated pod. Called only when all pods are ready."""
         strategy = spec.get("updateStrategy") or {}
-        first = (strategy.get("rollingUpdate") or {}).get("partition", 0)
-        outdated = [pod for pod in pods[first:] if marks.is_outdated(pod)]
+        partition = (strategy.get("rollingUpdate") or {}).get("partition", 0)
+        outdated = [pod for pod in pods[partition:] if revision.is_outdated(pod)]
         if outdated and strategy.get("type") != "OnDelete":
-            await self.stage.delete(outdated[-1])
+            await self.ctx.delete(outdated[-1])
 
-    async def _report(self, owner: StatefulSet, wanted: int, marks: Marks) -> None:
-        pods = self.pods_of(owner)
+    async def _update_status(
+        self, owner: StatefulSet, desired: int, revision: RevisionStatus
+    ) -> None:
+        pods = self.active_pods(owner)
         ready = sum(pod.is_ready for pod in pods)
-        updated = sum(not marks.is_outdated(pod) for pod in pods)
+        updated = sum(not revision.is_outdated(pod) for pod in pods)
         current = owner.status.current_revision
-        if not current or updated == len(pods) == wanted:
-            current = marks.newest
+        if not current or updated == len(pods) == desired:
+            current = revision.update_revision
         status = {
             "replicas": len(pods),
             "readyReplicas": ready,
             "availableReplicas": ready,
-            "currentReplicas": updated if current == marks.newest else len(pods) - updated,
+            "currentReplicas": updated
+            if current == revision.update_revision
+            else len(pods) - updated,
             "updatedReplicas": updated,
             "currentRevision": current,
-            "updateRevision": marks.newest,
+            "updateRevision": revision.update_revision,
             "collisionCount": 0,
             "observedGeneration": owner.metadata.generation,
         }
-        if self._said.get(owner.uid) != status:
-            await self.say(owner, status)
-            self._said[owner.uid] = status
+        if self._last_status.get(owner.uid) != status:
+            await self.patch_status(owner, status)
+            self._last_status[owner.uid] = status
 
 
-def _claimed(claim: str) -> JSON:
+def _claim_source(claim: str) -> JSON:
     return {"persistentVolumeClaim": {"claimName": claim}}
 
 
 def _ordinal(pod: Pod) -> int:
-    tail = pod.name.rpartition("-")[2]
-    return int(tail) if tail.isdigit() else -1
+    suffix = pod.name.rpartition("-")[2]
+    return int(suffix) if suffix.isdigit() else -1

@@ -1,18 +1,13 @@
-"""Provides the volumes that claims ask for, and the claims of pods' own volumes.
+"""Dynamic provisioning and binding of volumes, and claims for ephemeral volumes.
 
-A claim whose class waits for its first consumer gets a volume once the scheduler has marked it with
-a node; the volume can be reached from the node's zone, or from that node alone where it has none
-(by its hostname: kube-scheduler looks at no name). A claim of another class gets one at once, to be
-reached from everywhere. A node that is gone is taken off the claim, so that the scheduler chooses
-anew. A claim that names its volume itself is bound to it once there is such a volume. Claim and
-volume say so in their status, and the claim gets the volume's capacity; a volume of nobody's is
-Available.
+A WaitForFirstConsumer claim is provisioned once the scheduler selects a node. The volume is
+restricted to that node's zone, or to its hostname label if it has no zone. Other claims immediately
+get an unrestricted volume. If the selected node is gone, the annotation is removed so that the
+scheduler picks again. A claim with ``volumeName`` is bound once that volume exists. An unclaimed
+volume becomes Available.
 
-Left out: ``allowedTopologies`` of classes that do not wait, whether a volume is large enough,
-volumes that somebody made beforehand and no claim names, two claims that name one volume, classes
-that provide nothing, the end of a volume.
-
-Must not: attach anything, or look at pods but for the claims that they bring along.
+Not simulated: ``allowedTopologies`` of Immediate classes, size checks, matching of pre-provisioned
+volumes, two claims for one volume, classes without a provisioner, and volume deletion.
 """
 
 from __future__ import annotations
@@ -20,25 +15,25 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, ClassVar
 
-from unmoor.engine.volumes import MIGRATED, NO_PROVISIONER, claims_of, default_class
+from unmoor.engine.volumes import MIGRATED_DRIVERS, NO_PROVISIONER, default_class, get_claim_names
 from unmoor.model import names
 from unmoor.model.base import JSON, Object
-from unmoor.model.kinds import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, ref_of
+from unmoor.model.kinds import CLAIMS, NODES, PODS, STORAGE_CLASSES, VOLUMES, object_ref
 from unmoor.model.moment import Moment
 from unmoor.model.node import Node
 from unmoor.model.pod import Pod
 from unmoor.model.storage import PersistentVolumeClaim, StorageClass
 from unmoor.runtime.ports import ApiError
-from unmoor.runtime.reconciler import either
-from unmoor.sim.actors.actor import NOT_FOUND, Actor, Key, Stage
+from unmoor.runtime.reconciler import new_or_old
+from unmoor.sim.actors.actor import NOT_FOUND, ControllerContext, Key, SimController
 
 _POD = "Pod"
 _CLAIM = "PersistentVolumeClaim"
 _VOLUME = "PersistentVolume"
 
 
-class Volumes(Actor):
-    """Binds claims."""
+class VolumeProvisioner(SimController):
+    """Provisions volumes and binds claims."""
 
     kinds: ClassVar[tuple[str, ...]] = (
         NODES.kind,
@@ -48,55 +43,59 @@ class Volumes(Actor):
         STORAGE_CLASSES.kind,
     )
 
-    def __init__(self, stage: Stage) -> None:
-        """Know of no claim yet."""
-        super().__init__(stage)
-        self._unprovided: set[Key] = set()
+    def __init__(self, ctx: ControllerContext) -> None:
+        """Start with no claims."""
+        super().__init__(ctx)
+        self._unprovisioned: set[Key] = set()
 
-    def look(self, kind: str, old: Any | None, new: Any | None) -> None:
-        """A claim, a pod with volumes of its own, or whatever a claim may wait for."""
+    def on_event(self, kind: str, old: Any | None, new: Any | None) -> None:
+        """Enqueue claims, pods with ephemeral volumes, and claims that a change unblocks."""
         if kind == PODS.kind:
-            if old is None and new is not None and any(one.ephemeral for one in new.spec.volumes):
-                self.mark((_POD, *new.key))
+            if (
+                old is None
+                and new is not None
+                and any(volume.ephemeral for volume in new.spec.volumes)
+            ):
+                self.enqueue((_POD, *new.key))
         elif kind == CLAIMS.kind:
-            self._unprovided.discard(either(old, new).key)
+            self._unprovisioned.discard(new_or_old(old, new).key)
             if new is not None and not new.spec.volume_name:
-                self._unprovided.add(new.key)
+                self._unprovisioned.add(new.key)
             if new is not None and not new.is_bound:
-                self.mark((_CLAIM, *new.key))
+                self.enqueue((_CLAIM, *new.key))
             elif new is None and old is not None:
-                self._mark_pods(old)
+                self._enqueue_pods(old)
         elif kind == VOLUMES.kind:
             if old is None and new is not None:
-                self._mark_claims(one.key for one in self.store.claims_of(new.name))
-                self.mark((_VOLUME, *new.key))
+                self._enqueue_claims(claim.key for claim in self.store.claims_by_volume(new.name))
+                self.enqueue((_VOLUME, *new.key))
         elif (new is None) if kind == NODES.kind else (new is not None):
-            self._mark_claims(self._unprovided)
+            self._enqueue_claims(self._unprovisioned)
 
-    def _mark_pods(self, claim: PersistentVolumeClaim) -> None:
-        """A claim is gone: a pod with a volume of its own may have waited for its name."""
+    def _enqueue_pods(self, claim: PersistentVolumeClaim) -> None:
+        """Enqueue pods whose ephemeral volume was waiting for the deleted claim's name."""
         for key, pod in sorted(self.store.all(PODS).items()):
-            is_near = pod.namespace == claim.namespace and any(
-                one.ephemeral for one in pod.spec.volumes
+            has_ephemeral = pod.namespace == claim.namespace and any(
+                volume.ephemeral for volume in pod.spec.volumes
             )
-            if is_near and claim.name in claims_of(pod):
-                self.mark((_POD, *key))
+            if has_ephemeral and claim.name in get_claim_names(pod):
+                self.enqueue((_POD, *key))
 
-    def _mark_claims(self, keys: Iterable[Key]) -> None:
+    def _enqueue_claims(self, keys: Iterable[Key]) -> None:
         for key in sorted(keys):
-            self.mark((_CLAIM, *key))
+            self.enqueue((_CLAIM, *key))
 
-    async def play(self, key: Key, moment: Moment) -> float | None:
-        """Bring one claim or volume forward, or make the claims of one pod."""
+    async def sync(self, key: Key, moment: Moment) -> float | None:
+        """Sync one claim or volume, or create one pod's ephemeral claims."""
         del moment
-        what, namespace, name = key
-        if what == _POD:
+        kind, namespace, name = key
+        if kind == _POD:
             pod = self.store.get(PODS, name, namespace)
             if pod is not None and not pod.is_deleting:
-                await self._make_claims(pod)
+                await self._create_ephemeral_claims(pod)
             return None
-        if what == _VOLUME:
-            await self._offer(name)
+        if kind == _VOLUME:
+            await self._mark_available(name)
             return None
         claim = self.store.get(CLAIMS, name, namespace)
         if claim is None or claim.is_deleting or claim.is_bound:
@@ -104,77 +103,76 @@ class Volumes(Actor):
         if claim.spec.volume_name:
             await self._bind(claim, claim.spec.volume_name)
             return None
-        found = self._class_of(claim)
-        if found is None or found.provisioner == NO_PROVISIONER:
+        storage_class = self._storage_class(claim)
+        if storage_class is None or storage_class.provisioner == NO_PROVISIONER:
             return None
-        chosen = claim.metadata.annotations.get(names.SELECTED_NODE)
-        node = self.store.node(chosen) if chosen else None
-        if chosen and node is None:
-            await self.stage.patch(
-                claim, {"metadata": {"annotations": {names.SELECTED_NODE: None}}}
-            )
-        elif node is not None or not found.is_waiting:
-            await self._provide(claim, found, node)
+        selected_node = claim.metadata.annotations.get(names.SELECTED_NODE)
+        node = self.store.node(selected_node) if selected_node else None
+        if selected_node and node is None:
+            await self.ctx.patch(claim, {"metadata": {"annotations": {names.SELECTED_NODE: None}}})
+        elif node is not None or not storage_class.waits_for_consumer:
+            await self._provision(claim, storage_class, node)
         return None
 
-    def _class_of(self, claim: PersistentVolumeClaim) -> StorageClass | None:
-        wanted = claim.spec.storage_class_name
-        if wanted is None:
+    def _storage_class(self, claim: PersistentVolumeClaim) -> StorageClass | None:
+        class_name = claim.spec.storage_class_name
+        if class_name is None:
             return default_class(self.store)
-        return self.store.get(STORAGE_CLASSES, wanted)
+        return self.store.get(STORAGE_CLASSES, class_name)
 
-    async def _provide(
-        self, claim: PersistentVolumeClaim, found: StorageClass, node: Node | None
+    async def _provision(
+        self, claim: PersistentVolumeClaim, storage_class: StorageClass, node: Node | None
     ) -> None:
-        """Make the volume, then bind the claim to it; each is safe to repeat."""
-        body = await self.api.get(ref_of(claim))
+        """Create the volume, then bind the claim; both steps are idempotent."""
+        body = await self.api.get(object_ref(claim))
         name = f"pvc-{claim.uid}"
-        terms = _at(node) if node is not None else []
-        driver = MIGRATED.get(found.provisioner, found.provisioner)
+        terms = _node_affinity_terms(node) if node is not None else []
+        driver = MIGRATED_DRIVERS.get(storage_class.provisioner, storage_class.provisioner)
         spec: JSON = {
             "accessModes": body["spec"].get("accessModes") or ["ReadWriteOnce"],
             "capacity": (body["spec"].get("resources") or {}).get("requests") or {"storage": "1Gi"},
-            "claimRef": _reference(claim),
+            "claimRef": _claim_reference(claim),
             "csi": {"driver": driver, "volumeHandle": name},
             "persistentVolumeReclaimPolicy": "Delete",
-            "storageClassName": found.name,
+            "storageClassName": storage_class.name,
             **({"nodeAffinity": {"required": {"nodeSelectorTerms": terms}}} if terms else {}),
         }
         volume = {"metadata": {"name": name}, "spec": spec}
         kind = {"apiVersion": "v1", "kind": VOLUMES.kind}
-        await self.stage.create(VOLUMES.ref(name), {**kind, **volume})
+        await self.ctx.create(VOLUMES.ref(name), {**kind, **volume})
         await self._bind(claim, name)
 
-    async def _offer(self, name: str) -> None:
-        """Nobody has claimed it: it is to be had."""
+    async def _mark_available(self, name: str) -> None:
         volume = self.store.get(VOLUMES, name)
         if volume is None or volume.is_deleting:
             return
         body = await self.api.get(VOLUMES.ref(name))
         phase = (body.get("status") or {}).get("phase")
         if phase in {None, "Pending"} and not body["spec"].get("claimRef"):
-            await self._say(volume, phase="Available")
+            await self._patch_status(volume, phase="Available")
 
     async def _bind(self, claim: PersistentVolumeClaim, name: str) -> None:
-        """What makes it bound comes last: until then, all is tried again."""
+        """The claim's ``volumeName`` is written last, so a partial bind is retried."""
         volume = self.store.get(VOLUMES, name)
         if volume is None:
             return
         spec = (await self.api.get(VOLUMES.ref(name)))["spec"]
         if not spec.get("claimRef"):
-            await self.stage.patch(volume, {"spec": {"claimRef": _reference(claim)}})
-        await self._say(volume, phase="Bound")
-        given = {field: spec[field] for field in ("accessModes", "capacity") if field in spec}
-        await self._say(claim, phase="Bound", **given)
-        mark = {"annotations": {names.BIND_COMPLETED: "yes"}}
-        await self.stage.patch(claim, {"metadata": mark, "spec": {"volumeName": name}})
+            await self.ctx.patch(volume, {"spec": {"claimRef": _claim_reference(claim)}})
+        await self._patch_status(volume, phase="Bound")
+        bound_fields = {
+            field: spec[field] for field in ("accessModes", "capacity") if field in spec
+        }
+        await self._patch_status(claim, phase="Bound", **bound_fields)
+        metadata = {"annotations": {names.BIND_COMPLETED: "yes"}}
+        await self.ctx.patch(claim, {"metadata": metadata, "spec": {"volumeName": name}})
 
-    async def _say(self, one: Object, **status: object) -> None:
-        await self.stage.patch(one, {"status": status}, subresource="status")
+    async def _patch_status(self, obj: Object, **status: object) -> None:
+        await self.ctx.patch(obj, {"status": status}, subresource="status")
 
-    async def _make_claims(self, pod: Pod) -> None:
+    async def _create_ephemeral_claims(self, pod: Pod) -> None:
         try:
-            body = await self.api.get(ref_of(pod))
+            body = await self.api.get(object_ref(pod))
         except ApiError as error:
             if error.code == NOT_FOUND:
                 return
@@ -193,16 +191,16 @@ class Volumes(Actor):
             }
             claim = {"apiVersion": "v1", "kind": CLAIMS.kind, "metadata": meta}
             ref = CLAIMS.ref(name, pod.namespace)
-            await self.stage.create(ref, {**claim, "spec": template.get("spec") or {}})
+            await self.ctx.create(ref, {**claim, "spec": template.get("spec") or {}})
 
 
-def _reference(claim: PersistentVolumeClaim) -> JSON:
+def _claim_reference(claim: PersistentVolumeClaim) -> JSON:
     kind = {"apiVersion": "v1", "kind": CLAIMS.kind}
     return {**kind, "name": claim.name, "namespace": claim.namespace, "uid": claim.uid}
 
 
-def _at(node: Node) -> list[JSON]:
-    """Zonal, as the disks of clouds are."""
+def _node_affinity_terms(node: Node) -> list[JSON]:
+    """Restrict the volume to the node's zone, as for cloud disks."""
     for key in (names.ZONE, names.HOSTNAME):
         value = node.metadata.labels.get(key)
         if value:

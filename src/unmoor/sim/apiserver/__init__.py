@@ -1,32 +1,36 @@
-"""How does an API server behave? One in memory, on raw JSON, deterministic.
+"""A deterministic, in-memory Kubernetes API server that stores raw JSON.
 
-``Server`` is the whole of it; ``sim.direct`` and the HTTP face are two doors to the same room.
+``ApiServer`` is reached in process through ``DirectApi``, or over HTTP. ``ServerFeatures`` sets its
+fidelity: by default it tracks no managedFields before the first apply, stores built-in fields of
+the wrong type (so that clients meet undecodable objects), and applies only the defaults that the
+simulation reads.
 
-How particular it is, ``Manners`` say: a rehearsal keeps no managedFields before somebody applies,
-stores a built-in field of the wrong type, so that readers meet objects they cannot read, and fills
-in only those defaults that somebody here reads.
-
-Left out on purpose: access control, quotas and limit ranges, service accounts, and the protection
-finalizers of volumes and claims. An emptied namespace waits for whoever finalizes it: an actor.
-
-Must not: know who calls, or act on its own.
+Not implemented: authorization, quotas, limit ranges, service accounts, and PV and PVC protection
+finalizers. Terminating namespaces are finalized by a simulated controller.
 """
 
-from unmoor.sim.apiserver.server import Listing, Server
-from unmoor.sim.apiserver.storage import Entry, Observer
-from unmoor.sim.apiserver.terms import BARE, EASY, FAITHFUL, ROOMY, Manners, Terms
-from unmoor.sim.apiserver.watch import Watch
+from unmoor.sim.apiserver.server import ApiServer, ListResult
+from unmoor.sim.apiserver.storage import Observer, WriteRecord
+from unmoor.sim.apiserver.terms import (
+    CONFORMANT,
+    CONFORMANT_NO_CRDS,
+    LENIENT,
+    LENIENT_ALL_KINDS,
+    RequestOptions,
+    ServerFeatures,
+)
+from unmoor.sim.apiserver.watch import ServerWatch
 
 __all__ = [
-    "BARE",
-    "EASY",
-    "FAITHFUL",
-    "ROOMY",
-    "Entry",
-    "Listing",
-    "Manners",
+    "CONFORMANT",
+    "CONFORMANT_NO_CRDS",
+    "LENIENT",
+    "LENIENT_ALL_KINDS",
+    "ApiServer",
+    "ListResult",
     "Observer",
-    "Server",
-    "Terms",
-    "Watch",
+    "RequestOptions",
+    "ServerFeatures",
+    "ServerWatch",
+    "WriteRecord",
 ]

@@ -1,7 +1,4 @@
-"""What a server-side apply does: hold its configuration, create or merge, and note who owns what.
-
-Must not: know how fields are merged or owned; ``fields`` does.
-"""
+"""Server-side apply: validates the configuration, then creates or merges the object."""
 
 from __future__ import annotations
 
@@ -12,74 +9,88 @@ from unmoor.model.base import JSON, Key
 from unmoor.runtime.ports import ApiError, PatchType
 from unmoor.sim.apiserver import creation, ownership, scale, status
 from unmoor.sim.apiserver.fields.managers import APPLY
-from unmoor.sim.apiserver.fields.merging import tidied
-from unmoor.sim.apiserver.forms import hold_config
-from unmoor.sim.apiserver.status import Cause
-from unmoor.sim.apiserver.storage import Store, Table
-from unmoor.sim.apiserver.terms import Terms
-from unmoor.sim.apiserver.update import Write
+from unmoor.sim.apiserver.fields.merging import drop_nulls
+from unmoor.sim.apiserver.forms import validate_apply_config
+from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
+from unmoor.sim.apiserver.terms import RequestOptions
+from unmoor.sim.apiserver.update import UpdateRequest
 
-MANAGER_LIMIT_BYTES = 128
+MAX_MANAGER_BYTES = 128
 
 
-def hold_terms(terms: Terms, how: PatchType) -> None:
-    """Raise 422 for options of a patch that contradict each other."""
-    causes: list[Cause] = []
-    if how != "apply" and terms.force is not None:
+def validate_patch_options(options: RequestOptions, patch_type: PatchType) -> None:
+    """Raise 422 for invalid PatchOptions."""
+    causes: list[StatusCause] = []
+    if patch_type != "apply" and options.force is not None:
         text = "may not be specified for non-apply patch"
         causes.append(status.forbidden_field("force", text))
-    if how == "apply" and not terms.manager:
+    if patch_type == "apply" and not options.manager:
         causes.append(status.required("fieldManager", "is required for apply patch"))
-    if len(terms.manager.encode()) > MANAGER_LIMIT_BYTES:
-        text = f"Too long: may not be more than {MANAGER_LIMIT_BYTES} bytes"
-        causes.append(Cause("FieldValueTooLong", text, "fieldManager"))
+    if len(options.manager.encode()) > MAX_MANAGER_BYTES:
+        text = f"Too long: may not be more than {MAX_MANAGER_BYTES} bytes"
+        causes.append(StatusCause("FieldValueTooLong", text, "fieldManager"))
     if causes:
-        raise status.bad_options("PatchOptions", causes)
+        raise status.invalid_options("PatchOptions", causes)
 
 
-class Call:
-    """One apply to one object."""
+class ApplyRequest:
+    """One server-side apply to one object."""
 
-    def __init__(self, store: Store, table: Table, key: Key, terms: Terms, dry_run: bool) -> None:  # noqa: FBT001
-        """Say what is applied to, and on what terms."""
+    def __init__(
+        self,
+        store: ApiStorage,
+        table: ResourceTable,
+        key: Key,
+        options: RequestOptions,
+        dry_run: bool,
+    ) -> None:  # noqa: FBT001
+        """Store the target and the request options."""
         self._store, self._table, self._key = store, table, key
-        self._terms, self._dry_run = terms, dry_run
+        self._options, self._dry_run = options, dry_run
 
-    def to_subresource(
-        self, door: Callable[[Table, Key, str], Write], body: Any, subresource: str
+    def run(
+        self,
+        begin_update: Callable[[ResourceTable, Key, str], UpdateRequest],
+        body: Any,
+        subresource: str,
     ) -> JSON:
-        """Carry it out; ``door`` opens a write to an existing object."""
+        """Run the apply. ``begin_update`` starts an update of an existing object."""
         if subresource == "scale":
-            return self._to_scale(door(self._table, self._key, subresource), body)
+            return self._apply_scale(begin_update(self._table, self._key, subresource), body)
         if self._key not in self._table.objects and not subresource:
-            hold_config(self._table, body, self._terms)
+            validate_apply_config(self._table, body, self._options)
             return self._create(body)
-        write = door(self._table, self._key, subresource)
-        hold_config(self._table, body, self._terms)
-        return write.apply(self._merge(write, body))
+        update = begin_update(self._table, self._key, subresource)
+        validate_apply_config(self._table, body, self._options)
+        return update.apply(self._merge(update, body))
 
-    def _merge(self, write: Write, config: JSON) -> JSON:
-        write.verb = "patch"
-        write.dry_run, write.terms = self._dry_run, self._terms
-        terms, door = self._terms, write.door
-        owning = ownership.owning_of(self._store, self._table, terms, APPLY, door)
-        force = bool(terms.force)
-        new, write.entries = ownership.applied(owning, write.old, config, force=force)
-        return self._without_nulls(new)
+    def _merge(self, update: UpdateRequest, config: JSON) -> JSON:
+        update.verb = "patch"
+        update.dry_run, update.options = self._dry_run, self._options
+        options, subresource = self._options, update.manager_subresource
+        field_manager = ownership.new_field_manager(
+            self._store, self._table, options, APPLY, subresource
+        )
+        force = bool(options.force)
+        new, update.managed_fields = ownership.apply_config(
+            field_manager, update.old, config, force=force
+        )
+        return self._handle_nulls(new)
 
-    def _without_nulls(self, new: JSON) -> JSON:
-        """Built-in kinds do not know nulls; custom kinds refuse them here (as the real server)."""
+    def _handle_nulls(self, new: JSON) -> JSON:
+        """Drop nulls from built-in kinds; reject them in custom kinds, as upstream does."""
         table, name = self._table, self._key[1]
         if not (new.get("metadata") or {}).get("name"):
-            raise _nameless(name)
-        if table.schema is None:
-            obj: JSON = tidied(new)
+            raise _missing_name_error(name)
+        if table.crd_schema is None:
+            obj: JSON = drop_nulls(new)
             return obj
-        causes = table.schema.causes_of_nulls(new)
+        causes = table.crd_schema.validate_nulls(new)
         if causes:
-            causes += table.schema.causes(table.schema.prune(new))
+            causes += table.crd_schema.validate(table.crd_schema.prune(new))
             raise status.invalid(table.resource, name, *causes)
-        return {**new, "metadata": tidied(new["metadata"])}
+        return {**new, "metadata": drop_nulls(new["metadata"])}
 
     def _create(self, config: JSON) -> JSON:
         resource, (namespace, name) = self._table.resource, self._key
@@ -91,32 +102,33 @@ class Call:
             )
             raise status.conflict(resource, name, text)
         if not meta.get("name"):
-            raise _nameless(name)
+            raise _missing_name_error(name)
         if meta["name"] != name:
             text = f"the name of the object ({meta['name']}) does not match the name on the URL"
             raise status.bad_request(f"{text} ({name})")
-        entries = ownership.of_applied(self._store, self._table, self._terms, config)
+        managed_fields = ownership.track_apply_create(
+            self._store, self._table, self._options, config
+        )
         return creation.create(
             self._store,
             self._table,
             namespace,
             config,
             dry_run=self._dry_run,
-            own=lambda _body, _obj: entries,
+            track_fields=lambda _body, _obj: managed_fields,
         )
 
-    def _to_scale(self, write: Write, body: Any) -> JSON:
+    def _apply_scale(self, update: UpdateRequest, body: Any) -> JSON:
         if not isinstance(body, dict) or body.get("kind") != "Scale":
             raise status.bad_request("invalid object type: the scale subresource takes a Scale")
         replicas = (body.get("spec") or {}).get("replicas")
         if replicas is None:
-            return scale.scale_of(write.table, write.old)
-        scale.hold_replicas(write, replicas)
-        new = self._merge(write, scale.config_of(write.table, replicas))
-        return scale.scale_of(write.table, write.apply(new))
+            return scale.build_scale(update.table, update.old)
+        scale.validate_replicas(update, replicas)
+        new = self._merge(update, scale.with_replicas(update.table, replicas))
+        return scale.build_scale(update.table, update.apply(new))
 
 
-def _nameless(name: str) -> ApiError:
-    """400: nobody says what the object is called."""
+def _missing_name_error(name: str) -> ApiError:
     text = f"the name of the object ({name} based on URL) was undeterminable"
     return status.bad_request(f"{text}: name must be provided")

@@ -1,18 +1,24 @@
-"""How the server itself sets a condition of a pod: in its place, and only when something changes.
-
-Must not: be used for what clients report; their lists are theirs.
-"""
+"""Sets the pod conditions that the API server itself writes."""
 
 from __future__ import annotations
 
 from unmoor.model.base import JSON
 
 
-def with_condition(conditions: list[JSON], kind: str, now: str, **said: str) -> list[JSON]:
-    """The list with this condition True; the very same list when it says so already."""
-    new: JSON = {"type": kind, "status": "True", "lastProbeTime": None, "lastTransitionTime": now}
-    new |= said
-    old = next((one for one in conditions if one.get("type") == kind), None)
+def set_pod_condition(
+    conditions: list[JSON], condition_type: str, now: str, **details: str
+) -> list[JSON]:
+    """Return the conditions with this one True; the same list if nothing changes."""
+    new: JSON = {
+        "type": condition_type,
+        "status": "True",
+        "lastProbeTime": None,
+        "lastTransitionTime": now,
+    }
+    new |= details
+    old = next(
+        (condition for condition in conditions if condition.get("type") == condition_type), None
+    )
     if old is None:
         return [*conditions, new]
     if old.get("status") == "True":
@@ -21,4 +27,4 @@ def with_condition(conditions: list[JSON], kind: str, now: str, **said: str) -> 
             name: value for name, value in old.items() if value is not None
         }:
             return conditions
-    return [new if one is old else one for one in conditions]
+    return [new if condition is old else condition for condition in conditions]

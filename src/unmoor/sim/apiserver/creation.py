@@ -1,7 +1,4 @@
-"""What a POST to a collection does: identity, admission, defaults, checks, storage.
-
-Must not: know any subresource.
-"""
+"""Object creation: metadata, admission, defaulting, validation and storage."""
 
 from __future__ import annotations
 
@@ -11,12 +8,12 @@ from typing import Any, TypeAlias
 from unmoor.model.base import JSON
 from unmoor.model.kinds import Resource
 from unmoor.sim.apiserver import checks, defaults, status
-from unmoor.sim.apiserver.status import Cause
-from unmoor.sim.apiserver.storage import Store, Table
+from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
-GENERATED_NAME_LIMIT_CHARS = 58
+MAX_GENERATED_NAME_PREFIX_CHARS = 58
 
-_NOT_FROM_CLIENTS = (
+_SERVER_SET_FIELDS = (
     "resourceVersion",
     "uid",
     "selfLink",
@@ -24,80 +21,83 @@ _NOT_FROM_CLIENTS = (
     "deletionTimestamp",
     "deletionGracePeriodSeconds",
 )
-_MAY_BE_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")
+_OMIT_IF_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")
 
 
-Own: TypeAlias = Callable[[JSON, JSON], list[JSON]]
-"""The managedFields of a new object, from what was asked for and what has become of it."""
+ManagedFieldsBuilder: TypeAlias = Callable[[JSON, JSON], list[JSON]]
+"""Builds a new object's managedFields from the request body and the defaulted object."""
 
 
 def create(
-    store: Store,
-    table: Table,
+    store: ApiStorage,
+    table: ResourceTable,
     namespace: str,
     body: JSON,
     *,
     dry_run: bool = False,
-    own: Own | None = None,
+    track_fields: ManagedFieldsBuilder | None = None,
 ) -> JSON:
     """Store a new object and return it as stored."""
     resource = table.resource
-    hold_kind(resource, body)
-    meta = _identity(store, table, namespace, body.get("metadata") or {})
+    check_kind(resource, body)
+    meta = _build_metadata(store, table, namespace, body.get("metadata") or {})
     name = meta.get("name", "")
-    _admit(store, table, namespace, name)
+    _admit_namespace(store, table, namespace, name)
     obj = {**body, "apiVersion": resource.api_version, "kind": resource.kind, "metadata": meta}
-    if table.rules.is_custom:
-        if table.rules.has_status:
+    if table.strategy.is_custom:
+        if table.strategy.has_status:
             obj.pop("status", None)
     elif None in (obj.get("spec") or {}).values():
         obj["spec"] = {name: value for name, value in obj["spec"].items() if value is not None}
-    obj = _shaped(table, obj)
-    problem = checks.type_problem(meta) or checks.quantity_problem(resource, body)
+    obj = _prune_and_default(table, obj)
+    problem = checks.find_metadata_type_error(meta) or checks.find_quantity_error(resource, body)
     if problem:
-        raise _undecodable(resource, problem)
-    causes = _name_causes(table, name)
+        raise _decode_error(resource, problem)
+    causes = _validate_name(table, name)
     if not causes:
-        obj = defaults.complete(store, table, obj)
+        obj = defaults.prepare_for_create(store, table, obj)
     meta = dict(obj["metadata"])
     obj["metadata"] = meta
-    causes += checks.metadata_causes(resource, meta, table.rules.is_custom)
-    causes += _spec_causes(table, obj)
+    causes += checks.validate_metadata(resource, meta, table.strategy.is_custom)
+    causes += _validate_spec(table, obj)
     if causes:
         raise status.invalid(resource, name, *causes)
     key = (namespace, name)
     if key in table.objects:
         raise status.already_exists(resource, name)
-    if own is not None and (entries := own(body, obj)):
-        meta["managedFields"] = entries
+    if track_fields is not None and (managed_fields := track_fields(body, obj)):
+        meta["managedFields"] = managed_fields
     return obj if dry_run else store.put(table, key, obj)
 
 
-def restore(store: Store, table: Table, body: JSON) -> JSON:
-    """Store an object as another server had it: uid, times, owners, status. The version is ours."""
+def restore(store: ApiStorage, table: ResourceTable, body: JSON) -> JSON:
+    """Store an object from another cluster, keeping its UID, times, owners and status.
+
+    Only the resourceVersion is assigned here.
+    """
     resource = table.resource
-    hold_kind(resource, body)
+    check_kind(resource, body)
     meta = dict(body.get("metadata") or {})
     obj = {**body, "apiVersion": resource.api_version, "kind": resource.kind, "metadata": meta}
-    obj = _shaped(table, obj)
-    problem = checks.type_problem(meta) or checks.quantity_problem(resource, body)
+    obj = _prune_and_default(table, obj)
+    problem = checks.find_metadata_type_error(meta) or checks.find_quantity_error(resource, body)
     if problem:
-        raise _undecodable(resource, problem)
-    causes = [*_name_causes(table, meta.get("name", "")), *_spec_causes(table, obj)]
+        raise _decode_error(resource, problem)
+    causes = [*_validate_name(table, meta.get("name", "")), *_validate_spec(table, obj)]
     if causes:
         raise status.invalid(resource, meta.get("name", ""), *causes)
     return store.put(table, (meta.get("namespace", ""), meta["name"]), obj)
 
 
-def _shaped(table: Table, obj: JSON) -> JSON:
-    """A custom object as its schema has it, and a definition as every definition is."""
-    if table.schema is not None:
-        return table.schema.prune(obj)
-    return obj if table.fill is None else table.fill(obj, True)
+def _prune_and_default(table: ResourceTable, obj: JSON) -> JSON:
+    """Apply the CRD schema, or else the table's defaulter."""
+    if table.crd_schema is not None:
+        return table.crd_schema.prune(obj)
+    return obj if table.defaulter is None else table.defaulter(obj, True)
 
 
-def hold_kind(resource: Resource[Any], body: JSON) -> None:
-    """Raise 400 for a body that says it is something else."""
+def check_kind(resource: Resource[Any], body: JSON) -> None:
+    """Raise 400 if the body's kind or apiVersion does not match the resource."""
     kind = body.get("kind") or resource.kind
     version = body.get("apiVersion") or resource.api_version
     if kind != resource.kind:
@@ -111,70 +111,78 @@ def hold_kind(resource: Resource[Any], body: JSON) -> None:
         raise status.bad_request(text)
 
 
-def _name_causes(table: Table, name: str) -> list[Cause]:
-    causes = checks.path_name_causes if table.rules.has_path_names else checks.name_causes
-    return list(causes(name))
+def _validate_name(table: ResourceTable, name: str) -> list[StatusCause]:
+    validate = (
+        checks.validate_path_segment_name
+        if table.strategy.has_path_segment_names
+        else checks.validate_name
+    )
+    return list(validate(name))
 
 
-def _spec_causes(table: Table, obj: JSON) -> list[Cause]:
-    causes = list(checks.spec_causes(table.resource, obj))
-    if table.schema is not None:
-        causes += table.schema.causes(obj)
+def _validate_spec(table: ResourceTable, obj: JSON) -> list[StatusCause]:
+    causes = list(checks.validate_spec(table.resource, obj))
+    if table.crd_schema is not None:
+        causes += table.crd_schema.validate(obj)
     return causes
 
 
-def _undecodable(resource: Resource[Any], problem: str) -> Exception:
+def _decode_error(resource: Resource[Any], problem: str) -> Exception:
     text = f'{resource.kind} in version "{resource.version}" cannot be handled as a {resource.kind}'
     return status.bad_request(f"{text}: {problem}")
 
 
-def _identity(store: Store, table: Table, namespace: str, given: JSON) -> JSON:
-    """The metadata of a new object: what the client may choose, and what the server adds."""
-    _hold_identity(table, namespace, given)
-    meta = {field: value for field, value in given.items() if value is not None}
-    for field in _NOT_FROM_CLIENTS:
+def _build_metadata(
+    store: ApiStorage, table: ResourceTable, namespace: str, requested: JSON
+) -> JSON:
+    """Build a new object's metadata from the client's fields and the server-set ones."""
+    _check_create_metadata(table, namespace, requested)
+    meta = {field: value for field, value in requested.items() if value is not None}
+    for field in _SERVER_SET_FIELDS:
         meta.pop(field, None)
-    for field in _MAY_BE_EMPTY:
+    for field in _OMIT_IF_EMPTY:
         if field in meta and not meta[field]:
             del meta[field]
     for field in ("labels", "annotations"):
         if isinstance(meta.get(field), dict) and None in meta[field].values():
-            meta[field] = checks.without_nulls(meta[field])
+            meta[field] = checks.nulls_to_empty_strings(meta[field])
     if not meta.get("name") and meta.get("generateName"):
-        meta["name"] = meta["generateName"][:GENERATED_NAME_LIMIT_CHARS] + store.suffix()
+        meta["name"] = (
+            meta["generateName"][:MAX_GENERATED_NAME_PREFIX_CHARS] + store.new_name_suffix()
+        )
     if namespace:
         meta["namespace"] = namespace
-    meta["uid"] = store.uid()
+    meta["uid"] = store.new_uid()
     meta["creationTimestamp"] = store.now()
-    if table.rules.has_generation:
+    if table.strategy.has_generation:
         meta["generation"] = 1
     return meta
 
 
-def _hold_identity(table: Table, namespace: str, given: JSON) -> None:
+def _check_create_metadata(table: ResourceTable, namespace: str, requested: JSON) -> None:
     if table.resource.is_namespaced:
-        if given.get("namespace", namespace) != namespace:
+        if requested.get("namespace", namespace) != namespace:
             raise status.bad_request(
                 "the namespace of the provided object does not match the namespace sent on the "
                 "request"
             )
         if not namespace:
             raise status.bad_request("an empty namespace may not be set during creation")
-    if given.get("resourceVersion"):
+    if requested.get("resourceVersion"):
         text = "resourceVersion should not be set on objects to be created"
-        raise status.failure(500, "", text)
+        raise status.new_error(500, "", text)
 
 
-def _admit(store: Store, table: Table, namespace: str, name: str) -> None:
-    """Namespace life cycle: nothing new where there is no namespace, or where it is going."""
+def _admit_namespace(store: ApiStorage, table: ResourceTable, namespace: str, name: str) -> None:
+    """NamespaceLifecycle admission: reject creation in a missing or terminating one."""
     if not namespace:
         return
     namespaces = store.tables["Namespace"]
-    found = namespaces.objects.get(("", namespace))
-    if found is None:
+    namespace_obj = namespaces.objects.get(("", namespace))
+    if namespace_obj is None:
         raise status.not_found(namespaces.resource, namespace)
-    if "deletionTimestamp" in found["metadata"]:
-        cause = Cause(
+    if "deletionTimestamp" in namespace_obj["metadata"]:
+        cause = StatusCause(
             "NamespaceTerminating",
             f"namespace {namespace} is being terminated",
             "metadata.namespace",

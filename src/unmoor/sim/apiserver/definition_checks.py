@@ -1,9 +1,6 @@
-"""What the server refuses in a CustomResourceDefinition.
+"""Validation of CustomResourceDefinitions.
 
-The rules that a definition written by hand breaks: its name, its names, its versions, a schema that
-leaves the type of a field open, and rules in CEL that cannot be asked.
-
-Must not: serve anything.
+Covers common mistakes in hand-written CRDs: names, versions, untyped fields and invalid CEL rules.
 """
 
 from __future__ import annotations
@@ -12,93 +9,104 @@ from collections.abc import Iterator
 
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status, validations
-from unmoor.sim.apiserver.status import Cause
+from unmoor.sim.apiserver.status import StatusCause
 
 SCOPES = ("Cluster", "Namespaced")
-APPROVAL = "api-approved.kubernetes.io"
-_LOGICAL = ("allOf", "anyOf", "oneOf")
-_UNTYPED = ("x-kubernetes-int-or-string", "x-kubernetes-preserve-unknown-fields")
+APPROVAL_ANNOTATION = "api-approved.kubernetes.io"
+_LOGICAL_KEYWORDS = ("allOf", "anyOf", "oneOf")
+_UNTYPED_KEYWORDS = ("x-kubernetes-int-or-string", "x-kubernetes-preserve-unknown-fields")
 
 
-def causes(obj: JSON) -> Iterator[Cause]:
-    """What is wrong with a definition."""
+def validate_crd(obj: JSON) -> Iterator[StatusCause]:
+    """Validate a CRD."""
     meta, spec = obj["metadata"], obj.get("spec") or {}
     names, group = spec.get("names") or {}, spec.get("group") or ""
     if meta.get("name") != f"{names.get('plural', '')}.{group}":
         text = 'must be spec.names.plural+"."+spec.group'
-        yield status.bad_value("metadata.name", meta.get("name", ""), text)
+        yield status.invalid_value("metadata.name", meta.get("name", ""), text)
     if not group:
         yield status.required("spec.group")
-    elif _is_protected(group) and APPROVAL not in (meta.get("annotations") or {}):
+    elif _is_protected(group) and APPROVAL_ANNOTATION not in (meta.get("annotations") or {}):
         text = (
-            f'protected groups must have approval annotation "{APPROVAL}", see '
+            f'protected groups must have approval annotation "{APPROVAL_ANNOTATION}", see '
             "https://github.com/kubernetes/enhancements/pull/1111"
         )
-        yield status.required(f"metadata.annotations[{APPROVAL}]", text)
+        yield status.required(f"metadata.annotations[{APPROVAL_ANNOTATION}]", text)
     if not spec.get("scope"):
         yield status.required("spec.scope")
     elif spec["scope"] not in SCOPES:
-        yield status.unsupported("spec.scope", spec["scope"], SCOPES)
-    yield from _version_causes(obj, spec.get("versions") or [])
+        yield status.unsupported_value("spec.scope", spec["scope"], SCOPES)
+    yield from _validate_versions(obj, spec.get("versions") or [])
     for field in ("plural", "singular", "kind", "listKind"):
         if not names.get(field):
             yield status.required(f"spec.names.{field}")
 
 
 def _is_protected(group: str) -> bool:
-    return any(group == one or group.endswith(f".{one}") for one in ("k8s.io", "kubernetes.io"))
+    return any(
+        group == domain or group.endswith(f".{domain}") for domain in ("k8s.io", "kubernetes.io")
+    )
 
 
-def _version_causes(obj: JSON, versions: list[JSON]) -> Iterator[Cause]:
-    stored = [one for one in versions if one.get("storage")]
+def _validate_versions(obj: JSON, versions: list[JSON]) -> Iterator[StatusCause]:
+    stored = [candidate for candidate in versions if candidate.get("storage")]
     if len(stored) != 1:
         text = "must have exactly one version marked as storage version"
-        yield status.bad_value("spec.versions", versions or None, text)
+        yield status.invalid_value("spec.versions", versions or None, text)
     if not stored and not (obj.get("status") or {}).get("storedVersions"):
         text = "must have at least one stored version"
-        yield status.bad_value("status.storedVersions", None, text)
+        yield status.invalid_value("status.storedVersions", None, text)
     for index, version in enumerate(versions):
         schema = (version.get("schema") or {}).get("openAPIV3Schema")
-        where = f"spec.versions[{index}].schema.openAPIV3Schema"
+        field_path = f"spec.versions[{index}].schema.openAPIV3Schema"
         if not isinstance(schema, dict):
-            yield status.required(where, "schemas are required")
+            yield status.required(field_path, "schemas are required")
             continue
-        if len(versions) == 1:  # The real server reads the schema of a lone version so.
-            where = "spec.validation.openAPIV3Schema"
+        if len(versions) == 1:  # kube-apiserver reports a single version's schema under this path.
+            field_path = "spec.validation.openAPIV3Schema"
         if not schema.get("type"):
-            yield status.required(f"{where}.type", "must not be empty at the root")
+            yield status.required(f"{field_path}.type", "must not be empty at the root")
         elif schema["type"] != "object":
-            yield status.bad_value(f"{where}.type", schema["type"], "must be object at the root")
-        yield from _schema_causes(schema, where, is_root=True)
+            yield status.invalid_value(
+                f"{field_path}.type", schema["type"], "must be object at the root"
+            )
+        yield from _validate_schema(schema, field_path, is_root=True)
 
 
-def _schema_causes(
-    schema: JSON, where: str, *, is_root: bool = False, uncorrelated: str = ""
-) -> Iterator[Cause]:
-    is_untyped = any(schema.get(word) for word in _UNTYPED)
+def _validate_schema(
+    schema: JSON, field_path: str, *, is_root: bool = False, uncorrelatable_path: str = ""
+) -> Iterator[StatusCause]:
+    is_untyped = any(schema.get(keyword) for keyword in _UNTYPED_KEYWORDS)
     if not is_root and not schema.get("type") and not is_untyped:
         text = "must not be empty for specified object fields"
-        yield status.required(f"{where}.type", text)
-    yield from validations.definition_causes(schema, where, uncorrelated)
-    for name, inner in (schema.get("properties") or {}).items():
-        yield from _schema_causes(inner, f"{where}.properties[{name}]", uncorrelated=uncorrelated)
+        yield status.required(f"{field_path}.type", text)
+    yield from validations.validate_rule_definitions(schema, field_path, uncorrelatable_path)
+    for name, subschema in (schema.get("properties") or {}).items():
+        yield from _validate_schema(
+            subschema, f"{field_path}.properties[{name}]", uncorrelatable_path=uncorrelatable_path
+        )
     if schema.get("items") and schema.get("x-kubernetes-list-type") != "map":
-        uncorrelated = uncorrelated or where
-    for word in ("items", "additionalProperties"):
-        inner = schema.get(word)
-        if isinstance(inner, dict):
-            yield from _schema_causes(inner, f"{where}.{word}", uncorrelated=uncorrelated)
+        uncorrelatable_path = uncorrelatable_path or field_path
+    for keyword in ("items", "additionalProperties"):
+        subschema = schema.get(keyword)
+        if isinstance(subschema, dict):
+            yield from _validate_schema(
+                subschema, f"{field_path}.{keyword}", uncorrelatable_path=uncorrelatable_path
+            )
 
 
-def immutable_causes(old: JSON, new: JSON) -> Iterator[Cause]:
-    """What may not change once the kind is served."""
+def validate_crd_update(old: JSON, new: JSON) -> Iterator[StatusCause]:
+    """Reject changes to fields that are immutable once the CRD is established."""
     conditions = (old.get("status") or {}).get("conditions") or ()
-    if not any(one["type"] == "Established" and one["status"] == "True" for one in conditions):
+    if not any(
+        condition["type"] == "Established" and condition["status"] == "True"
+        for condition in conditions
+    ):
         return
-    before, after = old["spec"], new["spec"]
+    old_spec, new_spec = old["spec"], new["spec"]
     for field in ("group", "scope"):
-        if before.get(field) != after.get(field):
-            yield status.bad_value(f"spec.{field}", after.get(field), "field is immutable")
-    if before["names"].get("kind") != (after.get("names") or {}).get("kind"):
-        kind = (after.get("names") or {}).get("kind")
-        yield status.bad_value("spec.names.kind", kind, "field is immutable")
+        if old_spec.get(field) != new_spec.get(field):
+            yield status.invalid_value(f"spec.{field}", new_spec.get(field), "field is immutable")
+    if old_spec["names"].get("kind") != (new_spec.get("names") or {}).get("kind"):
+        kind = (new_spec.get("names") or {}).get("kind")
+        yield status.invalid_value("spec.names.kind", kind, "field is immutable")

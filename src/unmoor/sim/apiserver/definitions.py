@@ -1,12 +1,7 @@
-"""What follows from a CustomResourceDefinition: its kind is served, changed, and served no more.
+"""CRD controller: accepts names, serves custom kinds and finalizes deleted CRDs.
 
-This is the one part of the real server that acts by itself: it accepts names, and empties the kind
-whose definition is deleted. Here both are done when the write that asks for them is.
-
-Left out on purpose: versions beside the one that is stored, and conversion webhooks; a kind whose
-name another group has already is not accepted, because names are unique here.
-
-Must not: judge a definition; ``definition_checks`` does.
+kube-apiserver does this asynchronously; here it runs within the triggering write. Only the storage
+version is served, and there are no conversion webhooks. Kind names must be unique across groups.
 """
 
 from __future__ import annotations
@@ -21,195 +16,211 @@ from unmoor.model.base import JSON, Key
 from unmoor.model.kinds import KINDS, Resource
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.apiserver import creation, deletion, ownership
-from unmoor.sim.apiserver.checks import CLEANUP
-from unmoor.sim.apiserver.rules import CUSTOM, META_FIELDS, NAMESPACED_FIELDS, Rules, ScalePaths
-from unmoor.sim.apiserver.schema import Schema, stored_version
-from unmoor.sim.apiserver.storage import Store, Table
-from unmoor.sim.apiserver.terms import Terms
-from unmoor.sim.apiserver.update import Write
+from unmoor.sim.apiserver.checks import CRD_CLEANUP_FINALIZER
+from unmoor.sim.apiserver.rules import (
+    CUSTOM_STRATEGY,
+    META_FIELDS,
+    NAMESPACED_FIELDS,
+    ResourceStrategy,
+    ScalePaths,
+)
+from unmoor.sim.apiserver.schema import StructuralSchema, get_storage_version
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
+from unmoor.sim.apiserver.terms import RequestOptions
+from unmoor.sim.apiserver.update import UpdateRequest
 
 KIND = "CustomResourceDefinition"
-DEFINITIONS: Resource[JSON] = Resource(
+CRD_RESOURCE: Resource[JSON] = Resource(
     KIND, "customresourcedefinitions", "apiextensions.k8s.io", "v1", False, dict[str, Any]
 )
-_OURS = Terms(manager="kube-apiserver")
-_NAMES = ("plural", "singular", "shortNames", "kind", "listKind")
+_APISERVER_OPTIONS = RequestOptions(manager="kube-apiserver")
+_NAME_FIELDS = ("plural", "singular", "shortNames", "kind", "listKind")
 
 
-class Definitions:
-    """All definitions of a server, and the tables that follow from them."""
+class CrdController:
+    """Keeps the served tables in sync with the server's CRDs."""
 
     def __init__(
-        self, store: Store, close: Callable[[str], None], *, runs_rules: bool = False
+        self,
+        store: ApiStorage,
+        close_watches: Callable[[str], None],
+        *,
+        evaluates_cel: bool = False,
     ) -> None:
-        """``close`` ends the watches of a kind."""
+        """Register the CRD table and subscribe to its writes."""
         self._store = store
-        self._runs_rules = runs_rules
-        self._close = close
-        self._table = store.serve(Table(DEFINITIONS))
-        self._table.fill = filled
-        self._table.on_write = self.look
+        self._evaluates_cel = evaluates_cel
+        self._close_watches = close_watches
+        self._table = store.add_table(ResourceTable(CRD_RESOURCE))
+        self._table.defaulter = default_crd
+        self._table.on_write = self.sync
 
-    def create(self, definitions: Iterable[JSON]) -> None:
-        """Bring these along, as if somebody had created them."""
-        own = partial(ownership.of_created, self._store, self._table, _OURS)
-        for definition in definitions:
-            creation.create(self._store, self._table, "", definition, own=own)
+    def create(self, crds: Iterable[JSON]) -> None:
+        """Create these CRDs with kube-apiserver as their field manager."""
+        track_fields = partial(ownership.track_create, self._store, self._table, _APISERVER_OPTIONS)
+        for crd in crds:
+            creation.create(self._store, self._table, "", crd, track_fields=track_fields)
 
-    def look(self, key: Key) -> None:
-        """Do what follows from a write to this definition."""
+    def sync(self, key: Key) -> None:
+        """Reconcile one CRD after a write."""
         obj = self._table.objects.get(key)
         if obj is None:
-            kind = self._served_by(key[1])
+            kind = self._find_served_kind(key[1])
             if kind:
-                self._drop(kind)
+                self._stop_serving(kind)
         elif "deletionTimestamp" in obj["metadata"]:
-            self._end(key, obj)
+            self._finalize(key, obj)
         else:
-            self._accept(key, obj)
+            self._establish(key, obj)
 
-    def _served_by(self, name: str) -> str:
+    def _find_served_kind(self, name: str) -> str:
         for table in self._store.tables.values():
             resource = table.resource
-            if table.definition is not None and name == f"{resource.plural}.{resource.group}":
+            if table.crd_spec is not None and name == f"{resource.plural}.{resource.group}":
                 return resource.kind
         return ""
 
-    # ------------------------------------------------------------------------------------ accepting
+    # Name acceptance
 
-    def _accept(self, key: Key, obj: JSON) -> None:
-        spec, found = obj["spec"], obj["status"]
-        accepted, problem = self._accepted(obj)
+    def _establish(self, key: Key, obj: JSON) -> None:
+        spec, crd_status = obj["spec"], obj["status"]
+        accepted, problem = self._accept_names(obj)
         now = self._store.now()
-        names_ok = _condition("NamesAccepted", "NoConflicts", "no conflicts found", now)
-        established = _condition(
+        names_ok = _new_condition("NamesAccepted", "NoConflicts", "no conflicts found", now)
+        established = _new_condition(
             "Established", "InitialNamesAccepted", "the initial names have been accepted", now
         )
         if problem is not None:
             names_ok |= {"status": "False", "reason": problem[0], "message": problem[1]}
-            was_established = _is_true(found, "Established")
+            was_established = _is_condition_true(crd_status, "Established")
             if not was_established:
                 text = "not all names are accepted"
                 established |= {"status": "False", "reason": "NotAccepted", "message": text}
-        conditions = found.get("conditions") or []
-        for one in (names_ok, established):
-            conditions = _with(conditions, one)
-        stored = found.get("storedVersions") or []
-        version = stored_version(spec)[0]["name"]
-        wanted = {
+        conditions = crd_status.get("conditions") or []
+        for condition in (names_ok, established):
+            conditions = _set_condition(conditions, condition)
+        stored = crd_status.get("storedVersions") or []
+        version = get_storage_version(spec)[0]["name"]
+        new_status = {
             "acceptedNames": accepted,
             "conditions": conditions,
             "storedVersions": stored if version in stored else [*stored, version],
         }
-        if _is_true(wanted, "Established"):
+        if _is_condition_true(new_status, "Established"):
             self._serve(spec)
-        if wanted != found:
-            self._write(key, {**obj, "status": wanted})
+        if new_status != crd_status:
+            self._update_status(key, {**obj, "status": new_status})
 
-    def _accepted(self, obj: JSON) -> tuple[JSON, tuple[str, str] | None]:
-        """The names that nobody else has, and what is wrong with the last of the others."""
+    def _accept_names(self, obj: JSON) -> tuple[JSON, tuple[str, str] | None]:
+        """Return the accepted names, and the reason and message of the last conflict."""
         spec = obj["spec"]
         names: JSON = spec["names"]
-        taken = self._taken(obj)
+        used = self._collect_used_names(obj)
         accepted: JSON = dict(names)
         problem = None
-        for field in _NAMES:
-            given = names.get(field) or []
-            for name in given if isinstance(given, list) else [given]:
-                if name in taken[field in {"kind", "listKind"}]:
-                    word = field[0].upper() + field[1:]
-                    problem = (f"{word}Conflict", f'"{name}" is already in use')
+        for field in _NAME_FIELDS:
+            requested = names.get(field) or []
+            for name in requested if isinstance(requested, list) else [requested]:
+                if name in used[field in {"kind", "listKind"}]:
+                    title = field[0].upper() + field[1:]
+                    problem = (f"{title}Conflict", f'"{name}" is already in use')
                     accepted.pop(field, None)
         if problem is not None:
             accepted = {"plural": "", "kind": "", **accepted}
         return accepted, problem
 
-    def _taken(self, obj: JSON) -> tuple[set[str], set[str]]:
-        """The resource names and the kinds that others have already."""
+    def _collect_used_names(self, obj: JSON) -> tuple[set[str], set[str]]:
+        """Return the resource names and kinds that are already in use."""
         group, kind = obj["spec"]["group"], obj["spec"]["names"]["kind"]
         resources: set[str] = set()
         kinds: set[str] = set()
         for other in self._table.objects.values():
             is_other = other["metadata"]["name"] != obj["metadata"]["name"]
             if is_other and other["spec"]["group"] == group:
-                found = other["status"]["acceptedNames"]
+                accepted = other["status"]["acceptedNames"]
                 resources |= {
-                    found.get("plural"),
-                    found.get("singular"),
-                    *found.get("shortNames", ()),
+                    accepted.get("plural"),
+                    accepted.get("singular"),
+                    *accepted.get("shortNames", ()),
                 }
-                kinds |= {found.get("kind"), found.get("listKind")}
+                kinds |= {accepted.get("kind"), accepted.get("listKind")}
         table = self._store.tables.get(kind)
         if table is not None and table.resource.group != group:
             kinds.add(kind)
         return resources - {"", None}, kinds - {"", None}
 
-    # -------------------------------------------------------------------------------------- serving
+    # Serving
 
     def _serve(self, spec: JSON) -> None:
         table = self._store.tables.get(spec["names"]["kind"])
-        if table is not None and table.definition == spec:
+        if table is not None and table.crd_spec == spec:
             return
-        resource = resource_of(spec)
+        resource = resource_from_crd(spec)
         if table is None:
-            table = Table(resource)
-        define(table, spec, runs_rules=self._runs_rules)
+            table = ResourceTable(resource)
+        configure_table(table, spec, evaluates_cel=self._evaluates_cel)
         if table.resource != resource:
             table.resource = resource
             for key, obj in tuple(table.objects.items()):
                 meta = dict(obj["metadata"])
                 new = {**obj, "apiVersion": resource.api_version, "metadata": meta}
                 self._store.put(table, key, new)
-        self._store.serve(table)
+        self._store.add_table(table)
 
-    def _drop(self, kind: str) -> None:
-        self._store.drop(kind)
-        self._close(kind)
+    def _stop_serving(self, kind: str) -> None:
+        self._store.drop_table(kind)
+        self._close_watches(kind)
 
-    # --------------------------------------------------------------------------------------- ending
+    # Finalization
 
-    def _end(self, key: Key, obj: JSON) -> None:
-        """Delete every object of the kind; when the last is gone, let the definition go."""
-        if CLEANUP not in (obj["metadata"].get("finalizers") or ()):
+    def _finalize(self, key: Key, obj: JSON) -> None:
+        """Delete all custom resources, and remove the finalizer once they are gone."""
+        if CRD_CLEANUP_FINALIZER not in (obj["metadata"].get("finalizers") or ()):
             return
-        kind = self._served_by(key[1])
+        kind = self._find_served_kind(key[1])
         table = self._store.tables.get(kind)
         if table is None:
-            self._finish(key)
+            self._remove_finalizer(key)
             return
         if table.on_empty is not None:
             return
-        table.on_empty = lambda: self._finish(key)
+        table.on_empty = lambda: self._remove_finalizer(key)
         text = "CustomResource deletion is in progress"
-        condition = _condition("Terminating", "InstanceDeletionInProgress", text, self._store.now())
-        found = obj["status"]
-        conditions = _with(found.get("conditions") or [], condition)
-        self._write(key, {**obj, "status": {**found, "conditions": conditions}})
-        for one in tuple(table.objects):
-            deletion.delete(self._store, table, one, DeleteOptions())
+        condition = _new_condition(
+            "Terminating", "InstanceDeletionInProgress", text, self._store.now()
+        )
+        crd_status = obj["status"]
+        conditions = _set_condition(crd_status.get("conditions") or [], condition)
+        self._update_status(key, {**obj, "status": {**crd_status, "conditions": conditions}})
+        for instance_key in tuple(table.objects):
+            deletion.delete(self._store, table, instance_key, DeleteOptions())
         if not table.objects and key in self._table.objects:
-            self._finish(key)
+            self._remove_finalizer(key)
 
-    def _finish(self, key: Key) -> None:
+    def _remove_finalizer(self, key: Key) -> None:
         obj = self._table.objects[key]
         meta = obj["metadata"]
-        finalizers = [one for one in meta.get("finalizers") or () if one != CLEANUP]
-        write = Write(self._store, self._table, key)
-        write.terms = _OURS
-        write.apply({**obj, "metadata": {**meta, "finalizers": finalizers}})
+        finalizers = [
+            finalizer
+            for finalizer in meta.get("finalizers") or ()
+            if finalizer != CRD_CLEANUP_FINALIZER
+        ]
+        update = UpdateRequest(self._store, self._table, key)
+        update.options = _APISERVER_OPTIONS
+        update.apply({**obj, "metadata": {**meta, "finalizers": finalizers}})
 
-    def _write(self, key: Key, obj: JSON) -> None:
-        write = Write(self._store, self._table, key)
-        write.subresource = write.door = "status"
-        write.terms = _OURS
-        write.apply(obj)
+    def _update_status(self, key: Key, obj: JSON) -> None:
+        update = UpdateRequest(self._store, self._table, key)
+        update.subresource = update.manager_subresource = "status"
+        update.options = _APISERVER_OPTIONS
+        update.apply(obj)
 
 
-# ------------------------------------------------------------------------ what a definition says
+# CRD spec helpers
 
 
-def filled(obj: JSON, is_new: bool) -> JSON:  # noqa: FBT001
-    """A definition with what the server adds to every one, and to a new one."""
+def default_crd(obj: JSON, is_new: bool) -> JSON:  # noqa: FBT001
+    """Apply a CRD's defaults, and its initial status if it is new."""
     spec = obj.get("spec")
     if not isinstance(spec, dict):
         return obj
@@ -221,19 +232,19 @@ def filled(obj: JSON, is_new: bool) -> JSON:  # noqa: FBT001
     spec.setdefault("conversion", {"strategy": "None"})
     obj = {**obj, "spec": spec}
     if is_new:
-        versions = [one for one in spec.get("versions") or () if one.get("storage")]
+        versions = [version for version in spec.get("versions") or () if version.get("storage")]
         obj["status"] = {
             "conditions": [],
             "acceptedNames": {"plural": "", "kind": ""},
-            "storedVersions": [one.get("name", "") for one in versions],
+            "storedVersions": [version.get("name", "") for version in versions],
         }
     return obj
 
 
-def resource_of(spec: JSON) -> Resource[Any]:
-    """The kind that a definition defines, in the version that is stored."""
-    names, version = spec["names"], stored_version(spec)[0]["name"]
-    found: Resource[Any] = Resource(
+def resource_from_crd(spec: JSON) -> Resource[Any]:
+    """Return the resource that a CRD defines, in its storage version."""
+    names, version = spec["names"], get_storage_version(spec)[0]["name"]
+    resource: Resource[Any] = Resource(
         names["kind"],
         names["plural"],
         spec["group"],
@@ -241,63 +252,66 @@ def resource_of(spec: JSON) -> Resource[Any]:
         spec["scope"] == "Namespaced",
         dict[str, Any],
     )
-    ours = KINDS.get(found.kind)
-    return ours if ours is not None and ours.raw() == found else found
+    registered = KINDS.get(resource.kind)
+    return registered if registered is not None and registered.raw() == resource else resource
 
 
-def define(table: Table, spec: JSON, *, runs_rules: bool = False) -> None:
-    """Hold the objects of a table to a definition from now on."""
-    table.definition = spec
-    table.schema = Schema(stored_version(spec)[1], runs_rules=runs_rules)
-    table.shape = None
-    table.rules = _rules(spec)
+def configure_table(table: ResourceTable, spec: JSON, *, evaluates_cel: bool = False) -> None:
+    """Configure a table's schema and strategy from a CRD spec."""
+    table.crd_spec = spec
+    table.crd_schema = StructuralSchema(get_storage_version(spec)[1], evaluates_cel=evaluates_cel)
+    table.type_schema = None
+    table.strategy = _build_strategy(spec)
 
 
-def _rules(spec: JSON) -> Rules:
-    version = stored_version(spec)[0]
-    doors = version.get("subresources") or {}
+def _build_strategy(spec: JSON) -> ResourceStrategy:
+    version = get_storage_version(spec)[0]
+    subresources = version.get("subresources") or {}
     fields = dict(NAMESPACED_FIELDS if spec["scope"] == "Namespaced" else META_FIELDS)
-    for one in version.get("selectableFields") or ():
-        fields[one["jsonPath"].removeprefix(".")] = _steps(one["jsonPath"])
-    scale = doors.get("scale")
+    for selectable in version.get("selectableFields") or ():
+        fields[selectable["jsonPath"].removeprefix(".")] = _split_path(selectable["jsonPath"])
+    scale = subresources.get("scale")
     return msgspec.structs.replace(
-        CUSTOM,
-        has_status=doors.get("status") is not None,
+        CUSTOM_STRATEGY,
+        has_status=subresources.get("status") is not None,
         has_scale=scale is not None,
-        scale=_scale_paths(scale) if scale else None,
+        scale=_parse_scale_paths(scale) if scale else None,
         fields=fields,
     )
 
 
-def _scale_paths(scale: JSON) -> ScalePaths:
+def _parse_scale_paths(scale: JSON) -> ScalePaths:
     return ScalePaths(
-        replicas=_steps(scale["specReplicasPath"]),
-        found=_steps(scale["statusReplicasPath"]),
-        selector=_steps(scale.get("labelSelectorPath") or ""),
+        replicas=_split_path(scale["specReplicasPath"]),
+        status_replicas=_split_path(scale["statusReplicasPath"]),
+        selector=_split_path(scale.get("labelSelectorPath") or ""),
     )
 
 
-def _steps(path: str) -> tuple[str, ...]:
+def _split_path(path: str) -> tuple[str, ...]:
     return tuple(path.removeprefix(".").split(".")) if path else ()
 
 
-def _condition(kind: str, reason: str, message: str, now: str) -> JSON:
-    said = {"reason": reason, "message": message}
-    return {"type": kind, "status": "True", "lastTransitionTime": now, **said}
+def _new_condition(condition_type: str, reason: str, message: str, now: str) -> JSON:
+    details = {"reason": reason, "message": message}
+    return {"type": condition_type, "status": "True", "lastTransitionTime": now, **details}
 
 
-def _is_true(found: JSON, kind: str) -> bool:
-    conditions = found.get("conditions") or ()
-    return any(one["type"] == kind and one["status"] == "True" for one in conditions)
+def _is_condition_true(crd_status: JSON, condition_type: str) -> bool:
+    conditions = crd_status.get("conditions") or ()
+    return any(
+        condition["type"] == condition_type and condition["status"] == "True"
+        for condition in conditions
+    )
 
 
-def _with(conditions: list[JSON], new: JSON) -> list[JSON]:
-    """The list with this condition in its place; its time moves with its status only."""
-    old = next((one for one in conditions if one["type"] == new["type"]), None)
+def _set_condition(conditions: list[JSON], new: JSON) -> list[JSON]:
+    """Set a condition. lastTransitionTime changes only with the status."""
+    old = next((condition for condition in conditions if condition["type"] == new["type"]), None)
     if old is None:
         return [*conditions, new]
     if old["status"] == new["status"]:
         new = {**new, "lastTransitionTime": old["lastTransitionTime"]}
         if new["type"] == "Established":
             new = old
-    return [new if one is old else one for one in conditions]
+    return [new if condition is old else condition for condition in conditions]

@@ -1,9 +1,7 @@
-"""What a DELETE does: at once, after a grace period, or when the last finalizer is gone.
+"""Object deletion: immediate, graceful, or blocked by finalizers.
 
-Only pods have a grace period. Everything else goes at once, unless finalizers hold it; foreground
-and orphan deletion are finalizers, too, which the garbage collector takes off.
-
-Must not: delete dependents; that is the garbage collector's work.
+Only pods have a grace period. Foreground and orphan propagation add finalizers; the garbage
+collector handles the dependents and removes them.
 """
 
 from __future__ import annotations
@@ -15,84 +13,88 @@ from unmoor.model.base import JSON, Key
 from unmoor.model.moment import rfc3339
 from unmoor.runtime.ports import DeleteOptions
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.checks import CLEANUP
-from unmoor.sim.apiserver.defaults import TERMINATION_GRACE_S
-from unmoor.sim.apiserver.storage import Store, Table
+from unmoor.sim.apiserver.checks import CRD_CLEANUP_FINALIZER
+from unmoor.sim.apiserver.defaults import DEFAULT_TERMINATION_GRACE_S
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
 FOREGROUND = "foregroundDeletion"
 ORPHAN = "orphan"
-FINALIZER_OF = {"Foreground": FOREGROUND, "Orphan": ORPHAN}
-TERMINAL = ("Succeeded", "Failed")
-_POLICIES = ("Foreground", "Background", "Orphan", "nil")
+PROPAGATION_FINALIZERS = {"Foreground": FOREGROUND, "Orphan": ORPHAN}
+TERMINAL_PHASES = ("Succeeded", "Failed")
+_PROPAGATION_POLICIES = ("Foreground", "Background", "Orphan", "nil")
 
 
-def options_of(body: JSON | None) -> DeleteOptions:
-    """Read metav1.DeleteOptions; raises 422 for a policy that does not exist."""
+def parse_delete_options(body: JSON | None) -> DeleteOptions:
+    """Parse metav1.DeleteOptions. Raises 422 for an unknown propagation policy."""
     if not body:
         return DeleteOptions()
-    conditions = body.get("preconditions") or {}
+    preconditions = body.get("preconditions") or {}
     propagation: Any = body.get("propagationPolicy") or ""
     if propagation not in {"", "Background", "Foreground", "Orphan"}:
-        cause = status.unsupported("propagationPolicy", propagation, _POLICIES)
+        cause = status.unsupported_value("propagationPolicy", propagation, _PROPAGATION_POLICIES)
         details = {
             "group": "meta.k8s.io",
             "kind": "DeleteOptions",
             "causes": [cause.to_json()],
         }
         text = f'DeleteOptions.meta.k8s.io "" is invalid: {cause}'
-        raise status.failure(422, "Invalid", text, details)
+        raise status.new_error(422, "Invalid", text, details)
     return DeleteOptions(
-        uid=conditions.get("uid") or "",
-        resource_version=conditions.get("resourceVersion") or "",
+        uid=preconditions.get("uid") or "",
+        resource_version=preconditions.get("resourceVersion") or "",
         grace_s=body.get("gracePeriodSeconds"),
         propagation=propagation,
         dry_run="All" in (body.get("dryRun") or ()),
     )
 
 
-def delete(store: Store, table: Table, key: Key, options: DeleteOptions) -> JSON:
-    """Carry out a deletion; return the object as it is now, or the Status of a finished one."""
+def delete(store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions) -> JSON:
+    """Delete an object. Return its new state, or a Status if it is gone."""
     old = table.objects.get(key)
     if old is None:
         raise status.not_found(table.resource, key[1])
-    hold_preconditions(table, old, options)
+    check_preconditions(table, old, options)
     match table.resource.kind:
         case "Pod":
             return _delete_pod(store, table, key, options)
         case "CustomResourceDefinition":
-            return _delete_definition(store, table, key, options)
+            return _delete_crd(store, table, key, options)
         case "Namespace":
             return _delete_namespace(store, table, key, options)
         case _:
-            return _delete_plain(store, table, key, options)
+            return _delete_generic(store, table, key, options)
 
 
-def hold_preconditions(table: Table, old: JSON, options: DeleteOptions) -> None:
-    """Raise 409 when the object is not the one that is meant."""
+def check_preconditions(table: ResourceTable, old: JSON, options: DeleteOptions) -> None:
+    """Raise 409 if the UID or resourceVersion precondition fails."""
     meta = old["metadata"]
     if options.uid and options.uid != meta["uid"]:
         text = (
             f"the UID in the precondition ({options.uid}) does not match the UID in record "
             f"({meta['uid']}). The object might have been deleted and then recreated"
         )
-        raise status.precondition(table.resource, meta["name"], text)
+        raise status.precondition_failed(table.resource, meta["name"], text)
     if options.resource_version and options.resource_version != meta["resourceVersion"]:
         text = (
             f"the ResourceVersion in the precondition ({options.resource_version}) does not match "
             f"the ResourceVersion in record ({meta['resourceVersion']}). The object might have "
             "been modified"
         )
-        raise status.precondition(table.resource, meta["name"], text)
+        raise status.precondition_failed(table.resource, meta["name"], text)
 
 
-def _finalizers(meta: JSON, options: DeleteOptions) -> list[str]:
-    """The finalizers as the propagation policy wants them."""
-    now: list[str] = list(meta.get("finalizers") or ())
+def _compute_finalizers(meta: JSON, options: DeleteOptions) -> list[str]:
+    """Return the finalizers adjusted for the propagation policy."""
+    current: list[str] = list(meta.get("finalizers") or ())
     if not options.propagation:
-        return now
-    wanted = FINALIZER_OF.get(options.propagation, "")
-    kept = [one for one in now if one not in {FOREGROUND, ORPHAN} or one == wanted]
-    return [*kept, wanted] if wanted and wanted not in kept else kept
+        return current
+    required = PROPAGATION_FINALIZERS.get(options.propagation, "")
+    kept = [
+        finalizer
+        for finalizer in current
+        if finalizer not in {FOREGROUND, ORPHAN} or finalizer == required
+    ]
+    return [*kept, required] if required and required not in kept else kept
 
 
 def _with_finalizers(meta: JSON, finalizers: list[str]) -> JSON:
@@ -102,23 +104,25 @@ def _with_finalizers(meta: JSON, finalizers: list[str]) -> JSON:
     return {**new, "finalizers": finalizers} if finalizers else new
 
 
-def _bump(meta: JSON) -> None:
+def _bump_generation(meta: JSON) -> None:
     if meta.get("generation"):
         meta["generation"] += 1
 
 
-def _delete_plain(store: Store, table: Table, key: Key, options: DeleteOptions) -> JSON:
+def _delete_generic(
+    store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions
+) -> JSON:
     old = table.objects[key]
     meta = old["metadata"]
-    finalizers = _finalizers(meta, options)
+    finalizers = _compute_finalizers(meta, options)
     new_meta = _with_finalizers(meta, finalizers)
     if not finalizers:
         if options.dry_run and "finalizers" in meta:
-            # The real server rehearses this on an empty object, and shows it.
+            # kube-apiserver returns an empty object for this dry run.
             return {"kind": old["kind"], "apiVersion": old["apiVersion"], "metadata": {}}
-        return _gone(store, table, key, options)
+        return _remove(store, table, key, options)
     if "deletionTimestamp" not in meta:
-        _bump(new_meta)
+        _bump_generation(new_meta)
         new_meta["deletionTimestamp"] = store.now()
         new_meta["deletionGracePeriodSeconds"] = 0
     elif new_meta == meta:
@@ -127,16 +131,18 @@ def _delete_plain(store: Store, table: Table, key: Key, options: DeleteOptions) 
     return new if options.dry_run else store.put(table, key, new)
 
 
-def _delete_definition(store: Store, table: Table, key: Key, options: DeleteOptions) -> JSON:
-    """A definition waits for its objects; who watches it, deletes them."""
+def _delete_crd(store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions) -> JSON:
+    """Mark a CRD as terminating. The CRD controller then deletes its custom resources."""
     old = table.objects[key]
     meta = old["metadata"]
     if "deletionTimestamp" in meta:
         return old
-    finalizers = _finalizers(meta, options)
+    finalizers = _compute_finalizers(meta, options)
     new_meta = {**meta, "deletionTimestamp": store.now()}
-    new_meta["finalizers"] = finalizers if CLEANUP in finalizers else [*finalizers, CLEANUP]
-    found = old["status"]
+    new_meta["finalizers"] = (
+        finalizers if CRD_CLEANUP_FINALIZER in finalizers else [*finalizers, CRD_CLEANUP_FINALIZER]
+    )
+    crd_status = old["status"]
     text = "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon"
     condition = {
         "type": "Terminating",
@@ -145,69 +151,73 @@ def _delete_definition(store: Store, table: Table, key: Key, options: DeleteOpti
         "reason": "InstanceDeletionPending",
         "message": text,
     }
-    conditions = [*(found.get("conditions") or ()), condition]
-    new = {**old, "metadata": new_meta, "status": {**found, "conditions": conditions}}
+    conditions = [*(crd_status.get("conditions") or ()), condition]
+    new = {**old, "metadata": new_meta, "status": {**crd_status, "conditions": conditions}}
     return new if options.dry_run else store.put(table, key, new)
 
 
-def _gone(store: Store, table: Table, key: Key, options: DeleteOptions) -> JSON:
+def _remove(store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions) -> JSON:
     old = table.objects[key]
     last = old if options.dry_run else store.remove(table, key)
-    if table.rules.returns_deleted:
+    if table.strategy.returns_deleted:
         return last
     return status.deleted(table.resource, key[1], old["metadata"]["uid"])
 
 
-def _delete_pod(store: Store, table: Table, key: Key, options: DeleteOptions) -> JSON:
+def _delete_pod(store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions) -> JSON:
     old = table.objects[key]
     meta = old["metadata"]
     grace_s = _pod_grace_s(old, options)
     if "deletionTimestamp" in meta:
-        before_s = meta.get("deletionGracePeriodSeconds", 0)
-        if before_s == 0:  # Only finalizers hold it, as they would anything else.
-            return _delete_plain(store, table, key, options)
-        if options.grace_s is None or grace_s >= before_s:
-            # Longer never lengthens.
+        previous_grace_s = meta.get("deletionGracePeriodSeconds", 0)
+        if previous_grace_s == 0:  # Only finalizers block it, as for any other kind.
+            return _delete_generic(store, table, key, options)
+        if options.grace_s is None or grace_s >= previous_grace_s:
+            # The grace period can only be shortened.
             return old
-        asked = _read(meta["deletionTimestamp"]) - timedelta(seconds=before_s)
+        requested_at = _parse_timestamp(meta["deletionTimestamp"]) - timedelta(
+            seconds=previous_grace_s
+        )
     else:
-        asked = store.wall()
-    finalizers = _finalizers(meta, options)
+        requested_at = store.wall()
+    finalizers = _compute_finalizers(meta, options)
     new_meta = _with_finalizers(meta, finalizers)
     if "deletionTimestamp" not in meta:
-        _bump(new_meta)
-    new_meta["deletionTimestamp"] = rfc3339(asked + timedelta(seconds=grace_s))
+        _bump_generation(new_meta)
+    new_meta["deletionTimestamp"] = rfc3339(requested_at + timedelta(seconds=grace_s))
     new_meta["deletionGracePeriodSeconds"] = grace_s
     new = {**old, "metadata": new_meta}
     if options.dry_run:
         return new
-    # A pod that goes at once is told twice: as terminating, and as gone (as the real server does).
+    # As in kube-apiserver, an immediate deletion emits MODIFIED and then DELETED.
     stored = store.put(table, key, new)
     return stored if grace_s or finalizers else store.remove(table, key)
 
 
 def _pod_grace_s(pod: JSON, options: DeleteOptions) -> int:
     spec = pod["spec"]
-    asked = options.grace_s
-    if asked is None:
-        asked = spec.get("terminationGracePeriodSeconds", TERMINATION_GRACE_S)
+    grace_s = options.grace_s
+    if grace_s is None:
+        grace_s = spec.get("terminationGracePeriodSeconds", DEFAULT_TERMINATION_GRACE_S)
     phase = (pod.get("status") or {}).get("phase")
-    if not spec.get("nodeName") or phase in TERMINAL:
+    if not spec.get("nodeName") or phase in TERMINAL_PHASES:
         return 0
-    return int(asked) if asked >= 0 else 1
+    return int(grace_s) if grace_s >= 0 else 1
 
 
-def _read(timestamp: str) -> datetime:
+def _parse_timestamp(timestamp: str) -> datetime:
     return datetime.fromisoformat(timestamp)
 
 
-def _delete_namespace(store: Store, table: Table, key: Key, options: DeleteOptions) -> JSON:
-    """A namespace waits for its content: until ``spec.finalizers`` is emptied by ``finalize``."""
+def _delete_namespace(
+    store: ApiStorage, table: ResourceTable, key: Key, options: DeleteOptions
+) -> JSON:
+    """Mark a namespace as terminating until ``finalize`` empties ``spec.finalizers``."""
     old = table.objects[key]
     meta = old["metadata"]
     if "deletionTimestamp" in meta:
         return old
-    new_meta = _with_finalizers(meta, _finalizers(meta, options))
+    new_meta = _with_finalizers(meta, _compute_finalizers(meta, options))
     new_meta["deletionTimestamp"] = store.now()
     new = {
         **old,

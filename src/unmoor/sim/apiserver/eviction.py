@@ -1,10 +1,8 @@
-"""Whether a pod may be evicted now: the Eviction API, budget by budget.
+"""The Eviction API.
 
-A pod that has not started, has ended, or is on its way out is deleted without a look at budgets.
-Any other needs one disruption of the one budget that selects it; taking it is a write to the
-budget's status, before the deletion. Two budgets on a pod are an error of the cluster: 500.
-
-Must not: compute a budget; the disruption controller does.
+Pending, terminal and terminating pods are deleted without a PDB check. Any other pod consumes one
+disruption from its PDB, whose status is written before the deletion. A pod that matches several
+PDBs gets a 500. PDB status is computed by the disruption controller.
 """
 
 from __future__ import annotations
@@ -15,23 +13,23 @@ from unmoor.model.base import JSON, Key
 from unmoor.model.selector import LabelSelector, SelectorError
 from unmoor.runtime.ports import ApiError, DeleteOptions
 from unmoor.sim.apiserver import deletion, status
-from unmoor.sim.apiserver.conditions import with_condition
-from unmoor.sim.apiserver.status import Cause
-from unmoor.sim.apiserver.storage import Store, Table
+from unmoor.sim.apiserver.conditions import set_pod_condition
+from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
 
 RETRY_AFTER_S = 10
-"""Asked for while a budget's status lags behind its spec."""
-DISRUPTED_PODS_LIMIT = 2000
-"""Evictions that the disruption controller has not seen yet."""
+"""Retry-After while a PDB's status lags behind its spec."""
+MAX_DISRUPTED_PODS = 2000
+"""Limit on evictions that the disruption controller has not yet observed."""
 
-_REFUSED = "Cannot evict pod as it would violate the pod's disruption budget."
-_TWO_BUDGETS = (
+_PDB_VIOLATION_MESSAGE = "Cannot evict pod as it would violate the pod's disruption budget."
+_MULTIPLE_PDBS_MESSAGE = (
     "This pod has more than one PodDisruptionBudget, which the eviction subresource does not "
     "support."
 )
 
 
-def evict(store: Store, key: Key, body: JSON, *, dry_run: bool = False) -> JSON:
+def evict(store: ApiStorage, key: Key, body: JSON, *, dry_run: bool = False) -> JSON:
     """POST pods/eviction."""
     if (body.get("metadata") or {}).get("name") != key[1]:
         raise status.bad_request("name in URL does not match name in Eviction object")
@@ -39,101 +37,108 @@ def evict(store: Store, key: Key, body: JSON, *, dry_run: bool = False) -> JSON:
     pod = pods.objects.get(key)
     if pod is None:
         raise status.not_found(pods.resource, key[1])
-    options = deletion.options_of(body.get("deleteOptions"))
+    options = deletion.parse_delete_options(body.get("deleteOptions"))
     if dry_run and not options.dry_run:
         options = msgspec.structs.replace(options, dry_run=True)
-    if not _ignores_budgets(pod):
-        budgets = budgets_of(store.tables["PodDisruptionBudget"], pod)
-        if len(budgets) > 1:
-            raise status.failure(500, "", _TWO_BUDGETS)
-        if budgets and not _ignores_this_budget(pod, budgets[0]):
-            _take_disruption(store, budgets[0], pod, options)
-    _delete(store, key, options)
+    if not _can_ignore_pdbs(pod):
+        pdbs = find_matching_pdbs(store.tables["PodDisruptionBudget"], pod)
+        if len(pdbs) > 1:
+            raise status.new_error(500, "", _MULTIPLE_PDBS_MESSAGE)
+        if pdbs and not _can_evict_unhealthy(pod, pdbs[0]):
+            _check_and_decrement(store, pdbs[0], pod, options)
+    _delete_pod(store, key, options)
     return status.success(201)
 
 
-def budgets_of(table: Table, pod: JSON) -> list[JSON]:
-    """The budgets that select this pod, by name. Without a selector one selects nothing."""
+def find_matching_pdbs(table: ResourceTable, pod: JSON) -> list[JSON]:
+    """Return the PDBs that select the pod, by name. A nil selector matches nothing."""
     meta = pod["metadata"]
     labels = meta.get("labels") or {}
-    found = []
-    for key, budget in table.objects.items():
+    matching = []
+    for key, pdb in table.objects.items():
         if key[0] == meta["namespace"]:
-            selector = (budget.get("spec") or {}).get("selector")
-            if selector is not None and _selects(selector, labels):
-                found.append(budget)
-    return sorted(found, key=lambda one: str(one["metadata"]["name"]))
+            selector = (pdb.get("spec") or {}).get("selector")
+            if selector is not None and _selector_matches(selector, labels):
+                matching.append(pdb)
+    return sorted(matching, key=lambda match: str(match["metadata"]["name"]))
 
 
-def _selects(selector: JSON, labels: dict[str, str]) -> bool:
+def _selector_matches(selector: JSON, labels: dict[str, str]) -> bool:
     if "matchExpressions" not in selector:
-        wanted = selector.get("matchLabels") or {}
-        return all(labels.get(key) == value for key, value in wanted.items())
+        match_labels = selector.get("matchLabels") or {}
+        return all(labels.get(key) == value for key, value in match_labels.items())
     try:
         return msgspec.convert(selector, LabelSelector).matches(labels)
     except (msgspec.ValidationError, SelectorError):
         return False
 
 
-def _ignores_budgets(pod: JSON) -> bool:
-    """Such a pod does not count as healthy for any budget."""
+def _can_ignore_pdbs(pod: JSON) -> bool:
+    """Check whether the pod is in a state that no PDB counts as healthy."""
     phase = (pod.get("status") or {}).get("phase")
-    return phase in {"Pending", *deletion.TERMINAL} or "deletionTimestamp" in pod["metadata"]
+    return phase in {"Pending", *deletion.TERMINAL_PHASES} or "deletionTimestamp" in pod["metadata"]
 
 
 def _is_ready(pod: JSON) -> bool:
     conditions = (pod.get("status") or {}).get("conditions") or ()
-    return any(one.get("type") == "Ready" and one.get("status") == "True" for one in conditions)
+    return any(
+        condition.get("type") == "Ready" and condition.get("status") == "True"
+        for condition in conditions
+    )
 
 
-def _ignores_this_budget(pod: JSON, budget: JSON) -> bool:
-    """An unready pod may go when its budget says so, or is held without it."""
+def _can_evict_unhealthy(pod: JSON, pdb: JSON) -> bool:
+    """Allow evicting an unready pod under AlwaysAllow, or if the PDB is met without it."""
     if _is_ready(pod):
         return False
-    if (budget.get("spec") or {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
+    if (pdb.get("spec") or {}).get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
         return True
-    found = budget.get("status") or {}
-    desired = found.get("desiredHealthy", 0)
-    return bool(desired > 0 and found.get("currentHealthy", 0) >= desired)
+    pdb_status = pdb.get("status") or {}
+    desired = pdb_status.get("desiredHealthy", 0)
+    return bool(desired > 0 and pdb_status.get("currentHealthy", 0) >= desired)
 
 
-def _refusal(message: str, retry_after_s: int = 0) -> ApiError:
-    return status.too_many_requests(_REFUSED, Cause("DisruptionBudget", message), retry_after_s)
+def _pdb_violation_error(message: str, retry_after_s: int = 0) -> ApiError:
+    return status.too_many_requests(
+        _PDB_VIOLATION_MESSAGE, StatusCause("DisruptionBudget", message), retry_after_s
+    )
 
 
-def _take_disruption(store: Store, budget: JSON, pod: JSON, options: DeleteOptions) -> None:
-    """Count one disruption against the budget, or say why not."""
-    name = budget["metadata"]["name"]
-    found = budget.get("status") or {}
-    if found.get("observedGeneration", 0) < budget["metadata"].get("generation", 0):
+def _check_and_decrement(store: ApiStorage, pdb: JSON, pod: JSON, options: DeleteOptions) -> None:
+    """Consume one disruption from the PDB, or raise."""
+    name = pdb["metadata"]["name"]
+    pdb_status = pdb.get("status") or {}
+    if pdb_status.get("observedGeneration", 0) < pdb["metadata"].get("generation", 0):
         text = f"The disruption budget {name} is still being processed by the server."
-        raise _refusal(text, RETRY_AFTER_S)
+        raise _pdb_violation_error(text, RETRY_AFTER_S)
     table = store.tables["PodDisruptionBudget"]
-    allowed = found.get("disruptionsAllowed", 0)
+    allowed = pdb_status.get("disruptionsAllowed", 0)
     if allowed < 0:
         raise status.forbidden(table.resource, name, "pdb disruptions allowed is negative")
-    if len(found.get("disruptedPods") or ()) > DISRUPTED_PODS_LIMIT:
+    if len(pdb_status.get("disruptedPods") or ()) > MAX_DISRUPTED_PODS:
         text = "DisruptedPods map too big - too many evictions not confirmed by PDB controller"
         raise status.forbidden(table.resource, name, text)
     if allowed == 0:
-        raise _refusal(_why_exhausted(name, found))
+        raise _pdb_violation_error(_format_exhausted_message(name, pdb_status))
     if options.dry_run:
         return
     now = store.now()
-    disrupted = {**(found.get("disruptedPods") or {}), pod["metadata"]["name"]: now}
-    new_status = {**found, "disruptionsAllowed": allowed - 1, "disruptedPods": disrupted}
+    disrupted = {**(pdb_status.get("disruptedPods") or {}), pod["metadata"]["name"]: now}
+    new_status = {**pdb_status, "disruptionsAllowed": allowed - 1, "disruptedPods": disrupted}
     if allowed == 1:
-        new_status["conditions"] = _exhausted(budget, found.get("conditions") or [], now)
-    meta = dict(budget["metadata"])
-    store.put(table, (meta["namespace"], name), {**budget, "metadata": meta, "status": new_status})
+        new_status["conditions"] = _set_disruption_disallowed(
+            pdb, pdb_status.get("conditions") or [], now
+        )
+    meta = dict(pdb["metadata"])
+    store.put(table, (meta["namespace"], name), {**pdb, "metadata": meta, "status": new_status})
 
 
-def _why_exhausted(name: str, found: JSON) -> str:
-    for one in found.get("conditions") or ():
-        if one.get("reason") == "SyncFailed" and one.get("status") == "False":
-            why = f"because it failed sync: {one.get('message', '')}"
-            return f"The disruption budget {name} does not allow evicting pods currently {why}"
-    desired, current = found.get("desiredHealthy", 0), found.get("currentHealthy", 0)
+def _format_exhausted_message(name: str, pdb_status: JSON) -> str:
+    for condition in pdb_status.get("conditions") or ():
+        if condition.get("reason") == "SyncFailed" and condition.get("status") == "False":
+            detail = f"because it failed sync: {condition.get('message', '')}"
+            return f"The disruption budget {name} does not allow evicting pods currently {detail}"
+    desired, current = pdb_status.get("desiredHealthy", 0), pdb_status.get("currentHealthy", 0)
     if current <= desired:
         return (
             f"The disruption budget {name} needs {desired} healthy pods and has {current} currently"
@@ -141,38 +146,42 @@ def _why_exhausted(name: str, found: JSON) -> str:
     return f"The disruption budget {name} does not allow evicting pods currently"
 
 
-def _exhausted(budget: JSON, conditions: list[JSON], now: str) -> list[JSON]:
-    old = next((one for one in conditions if one.get("type") == "DisruptionAllowed"), {})
-    moved = now if old.get("status") != "False" else old.get("lastTransitionTime", now)
+def _set_disruption_disallowed(pdb: JSON, conditions: list[JSON], now: str) -> list[JSON]:
+    old = next(
+        (condition for condition in conditions if condition.get("type") == "DisruptionAllowed"), {}
+    )
+    transition_time = now if old.get("status") != "False" else old.get("lastTransitionTime", now)
     new = {
         "type": "DisruptionAllowed",
         "status": "False",
-        "observedGeneration": budget["metadata"].get("generation", 0),
-        "lastTransitionTime": moved,
+        "observedGeneration": pdb["metadata"].get("generation", 0),
+        "lastTransitionTime": transition_time,
         "reason": "InsufficientPods",
         "message": "",
     }
     if not old:
         return [*conditions, new]
-    return [new if one is old else one for one in conditions]
+    return [new if condition is old else condition for condition in conditions]
 
 
-def _delete(store: Store, key: Key, options: DeleteOptions) -> None:
-    """Delete the pod, marked as a target first, so that its controller can tell why it went."""
+def _delete_pod(store: ApiStorage, key: Key, options: DeleteOptions) -> None:
+    """Add the DisruptionTarget condition, then delete the pod."""
     pods = store.tables["Pod"]
     pod = pods.objects[key]
-    deletion.hold_preconditions(pods, pod, options)
+    deletion.check_preconditions(pods, pod, options)
     if not options.dry_run:
-        _mark(store, pods, key, pod)
+        _add_disruption_target_condition(store, pods, key, pod)
         options = msgspec.structs.replace(options, resource_version="")
     deletion.delete(store, pods, key, options)
 
 
-def _mark(store: Store, pods: Table, key: Key, pod: JSON) -> None:
-    found = pod.get("status") or {}
-    before = found.get("conditions") or []
-    why = {"reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting"}
-    conditions = with_condition(before, "DisruptionTarget", store.now(), **why)
-    if conditions is not before:
-        new_status = {**found, "conditions": conditions}
+def _add_disruption_target_condition(
+    store: ApiStorage, pods: ResourceTable, key: Key, pod: JSON
+) -> None:
+    pod_status = pod.get("status") or {}
+    old_conditions = pod_status.get("conditions") or []
+    detail = {"reason": "EvictionByEvictionAPI", "message": "Eviction API: evicting"}
+    conditions = set_pod_condition(old_conditions, "DisruptionTarget", store.now(), **detail)
+    if conditions is not old_conditions:
+        new_status = {**pod_status, "conditions": conditions}
         store.put(pods, key, {**pod, "metadata": dict(pod["metadata"]), "status": new_status})

@@ -1,10 +1,8 @@
-"""Which fields does the server fill in at every write? Defaults that follow from the kind alone.
+"""Per-kind defaults that the server applies on every write.
 
-They are what makes ``kubectl diff`` quiet and ``kubectl rollout status`` work, and without them
-an applied list would have other owners. What is there stays, whatever it is; a value of a wrong
-type is left to those who judge it. Rehearsals do without.
-
-Must not: look at anything but the object; ``defaults`` has what depends on the rest of the cluster.
+They keep ``kubectl diff`` quiet, make ``kubectl rollout status`` work, and affect field ownership
+in applied lists. Existing values are never replaced, and wrong types are left to validation.
+Defaulting is off unless ``ServerFeatures.checks_types`` is set.
 """
 
 from __future__ import annotations
@@ -15,29 +13,29 @@ from typing import Any
 
 from unmoor.model.base import JSON
 
-FILE_MODE = 0o644
+DEFAULT_FILE_MODE = 0o644
 TEMPLATE_GENERATION = "deprecated.daemonset.template.generation"
-"""How often a DaemonSet's template has changed; the server counts, in an annotation."""
-_PROBE: JSON = {
+"""Annotation in which the server counts changes to a DaemonSet's template."""
+_PROBE_DEFAULTS: JSON = {
     "failureThreshold": 3,
     "periodSeconds": 10,
     "successThreshold": 1,
     "timeoutSeconds": 1,
 }
-TEMPLATE_SPEC: JSON = {
+POD_TEMPLATE_DEFAULTS: JSON = {
     "restartPolicy": "Always",
     "terminationGracePeriodSeconds": 30,
     "dnsPolicy": "ClusterFirst",
     "securityContext": {},
     "schedulerName": "default-scheduler",
 }
-_ROLLING: dict[str, JSON] = {
+_ROLLING_UPDATE_DEFAULTS: dict[str, JSON] = {
     "Deployment": {"maxSurge": "25%", "maxUnavailable": "25%"},
     "StatefulSet": {"partition": 0},
     "DaemonSet": {"maxSurge": 0, "maxUnavailable": 1},
 }
-_SPECS: dict[str, JSON] = {
-    "Pod": {**TEMPLATE_SPEC, "enableServiceLinks": True},
+_SPEC_DEFAULTS: dict[str, JSON] = {
+    "Pod": {**POD_TEMPLATE_DEFAULTS, "enableServiceLinks": True},
     "Deployment": {"progressDeadlineSeconds": 600, "revisionHistoryLimit": 10, "replicas": 1},
     "ReplicaSet": {"replicas": 1},
     "StatefulSet": {
@@ -57,23 +55,23 @@ _SPECS: dict[str, JSON] = {
     "PersistentVolume": {"persistentVolumeReclaimPolicy": "Retain", "volumeMode": "Filesystem"},
     "PersistentVolumeClaim": {"volumeMode": "Filesystem"},
 }
-_ROOTS: dict[str, JSON] = {
+_TOP_LEVEL_DEFAULTS: dict[str, JSON] = {
     "StorageClass": {"reclaimPolicy": "Delete", "volumeBindingMode": "Immediate"},
     "PriorityClass": {"preemptionPolicy": "PreemptLowerPriority"},
 }
-_STRATEGY = {
+_STRATEGY_FIELDS = {
     "Deployment": "strategy",
     "StatefulSet": "updateStrategy",
     "DaemonSet": "updateStrategy",
 }
-_CONTAINER: JSON = {
+_CONTAINER_DEFAULTS: JSON = {
     "terminationMessagePath": "/dev/termination-log",
     "terminationMessagePolicy": "File",
     "resources": {},
 }
 
 
-_NODE_STATUS: JSON = {
+_NODE_STATUS_DEFAULTS: JSON = {
     "daemonEndpoints": {"kubeletEndpoint": {"Port": 0}},
     "nodeInfo": dict.fromkeys(
         (
@@ -91,17 +89,17 @@ _NODE_STATUS: JSON = {
         "",
     ),
 }
-"""What every node says, if only that it does not know."""
-_CHANGED: JSON = {"lastTransitionTime": None}
-_PROBED: JSON = {"lastProbeTime": None, **_CHANGED}
-_TIMES: dict[str, JSON] = {
-    **dict.fromkeys(("DaemonSet", "Namespace", "ReplicaSet", "StatefulSet"), _CHANGED),
-    **dict.fromkeys(("Job", "PersistentVolumeClaim", "Pod"), _PROBED),
-    "Deployment": {"lastUpdateTime": None, **_CHANGED},
-    "Node": {"lastHeartbeatTime": None, **_CHANGED},
+"""Fields that are always serialized in a node's status, even when empty."""
+_TRANSITION_TIME: JSON = {"lastTransitionTime": None}
+_PROBE_TIMES: JSON = {"lastProbeTime": None, **_TRANSITION_TIME}
+_CONDITION_TIMES: dict[str, JSON] = {
+    **dict.fromkeys(("DaemonSet", "Namespace", "ReplicaSet", "StatefulSet"), _TRANSITION_TIME),
+    **dict.fromkeys(("Job", "PersistentVolumeClaim", "Pod"), _PROBE_TIMES),
+    "Deployment": {"lastUpdateTime": None, **_TRANSITION_TIME},
+    "Node": {"lastHeartbeatTime": None, **_TRANSITION_TIME},
 }
-"""Times that every condition of a kind has, even if nobody knows them."""
-_MAY_BE_ZERO: dict[str, tuple[str, ...]] = {
+"""Condition timestamps that are always serialized, even when null."""
+_OMIT_IF_ZERO: dict[str, tuple[str, ...]] = {
     "Deployment": (
         "replicas",
         "updatedReplicas",
@@ -114,157 +112,184 @@ _MAY_BE_ZERO: dict[str, tuple[str, ...]] = {
     "DaemonSet": ("updatedNumberScheduled", "numberAvailable", "numberUnavailable"),
     "Job": ("active", "succeeded", "failed"),
 }
-"""Counts that are left out of a status when there is nothing to count."""
+"""Status counters that are omitted when zero."""
 
 
-def filled(kind: str, obj: JSON) -> JSON:
-    """The object with its defaults; itself when nothing was missing."""
-    absent: JSON | None = {} if kind == "Node" else None
-    obj = _changed(obj, "status", lambda found: _status(kind, found), absent)
+def apply_defaults(kind: str, obj: JSON) -> JSON:
+    """Return the object with defaults applied; the same object if none was missing."""
+    fallback: JSON | None = {} if kind == "Node" else None
+    obj = _map_field(obj, "status", lambda value: _default_status(kind, value), fallback)
     if kind == "DaemonSet":
-        obj = _changed(obj, "metadata", _counted)
-    if kind in _ROOTS:
-        whole: JSON = _with(obj, _ROOTS[kind])
-        return whole
+        obj = _map_field(obj, "metadata", _default_template_generation)
+    if kind in _TOP_LEVEL_DEFAULTS:
+        defaulted: JSON = _set_defaults(obj, _TOP_LEVEL_DEFAULTS[kind])
+        return defaulted
     spec = obj.get("spec")
-    if not isinstance(spec, dict) or kind not in _SPECS:
+    if not isinstance(spec, dict) or kind not in _SPEC_DEFAULTS:
         return obj
-    new = _with(spec, _SPECS[kind])
+    new = _set_defaults(spec, _SPEC_DEFAULTS[kind])
     if kind == "Pod":
-        new = _pod_spec(new)
-    if kind in _STRATEGY:
-        new = _changed(new, _STRATEGY[kind], lambda found: _strategy(kind, found), {})
-    new = _changed(new, "template", _template)
-    new = _changed(new, "volumeClaimTemplates", lambda found: _each(found, _claim))
+        new = _default_pod_spec(new)
+    if kind in _STRATEGY_FIELDS:
+        new = _map_field(
+            new, _STRATEGY_FIELDS[kind], lambda value: _default_strategy(kind, value), {}
+        )
+    new = _map_field(new, "template", _default_template)
+    new = _map_field(
+        new, "volumeClaimTemplates", lambda value: _map_items(value, _default_claim_template)
+    )
     return obj if new is spec else {**obj, "spec": new}
 
 
-def _with(found: Any, wanted: JSON) -> Any:
-    """An object with what it lacks."""
-    if not isinstance(found, dict):
-        return found
-    missing = {name: value for name, value in wanted.items() if found.get(name) is None}
-    return {**found, **missing} if missing else found
+def _set_defaults(obj: Any, defaults: JSON) -> Any:
+    if not isinstance(obj, dict):
+        return obj
+    missing = {name: value for name, value in defaults.items() if obj.get(name) is None}
+    return {**obj, **missing} if missing else obj
 
 
-def _changed(obj: Any, name: str, change: Callable[[Any], Any], absent: Any = None) -> Any:
-    """An object with another value in one place; the same when the value is."""
+def _map_field(obj: Any, name: str, transform: Callable[[Any], Any], fallback: Any = None) -> Any:
+    """Transform one field; return the same object if the value is unchanged."""
     if not isinstance(obj, dict):
         return obj
     old = obj.get(name)
     if old is None:
-        old = absent
+        old = fallback
         if old is None:
             return obj
-    new = change(old)
+    new = transform(old)
     return obj if new is obj.get(name) else {**obj, name: new}
 
 
-def _each(items: Any, change: Callable[[Any], Any]) -> Any:
-    """A list of which each item is changed; the same when none is."""
+def _map_items(items: Any, transform: Callable[[Any], Any]) -> Any:
+    """Transform each item; return the same list if all are unchanged."""
     if not isinstance(items, list):
         return items
-    new = [change(one) for one in items]
+    new = [transform(item) for item in items]
     return items if all(a is b for a, b in zip(new, items, strict=True)) else new
 
 
-# ---------------------------------------------------------------------------------------- workloads
+# Workloads
 
 
-def _strategy(kind: str, found: Any) -> Any:
-    found = _with(found, {"type": "RollingUpdate"})
-    if not isinstance(found, dict) or found["type"] != "RollingUpdate":
-        return found
-    return _changed(found, "rollingUpdate", lambda given: _with(given, _ROLLING[kind]), {})
-
-
-def _template(found: Any) -> Any:
-    return _changed(found, "spec", lambda spec: _pod_spec(_with(spec, TEMPLATE_SPEC)), {})
-
-
-def _claim(found: Any) -> Any:
-    found = _with(found, {"apiVersion": "v1", "kind": "PersistentVolumeClaim"})
-    found = _changed(found, "spec", lambda spec: _with(spec, {"volumeMode": "Filesystem"}))
-    return _with(found, {"status": {"phase": "Pending"}})
-
-
-def _status(kind: str, found: Any) -> Any:
-    if kind in _TIMES:
-        found = _changed(
-            found, "conditions", lambda items: _each(items, lambda one: _timed(kind, one))
-        )
-    if kind == "Pod":
-        return _changed(found, "containerStatuses", lambda items: _each(items, _container_status))
-    if kind == "Node":
-        for name, value in _NODE_STATUS.items():
-            found = _changed(found, name, partial(_with, wanted=value), {})
-    names = _MAY_BE_ZERO.get(kind, ())
-    if not isinstance(found, dict) or not any(found.get(name) == 0 for name in names):
-        return found
-    return {name: one for name, one in found.items() if not (one == 0 and name in names)}
-
-
-def _timed(kind: str, found: Any) -> Any:
-    if not isinstance(found, dict) or _TIMES[kind].keys() <= found.keys():
-        return found
-    return {**_TIMES[kind], **found}
-
-
-def _counted(metadata: Any) -> Any:
-    return _changed(
-        metadata, "annotations", lambda given: _with(given, {TEMPLATE_GENERATION: "1"}), {}
+def _default_strategy(kind: str, strategy: Any) -> Any:
+    strategy = _set_defaults(strategy, {"type": "RollingUpdate"})
+    if not isinstance(strategy, dict) or strategy["type"] != "RollingUpdate":
+        return strategy
+    return _map_field(
+        strategy,
+        "rollingUpdate",
+        lambda value: _set_defaults(value, _ROLLING_UPDATE_DEFAULTS[kind]),
+        {},
     )
 
 
-# --------------------------------------------------------------------------------------------- pods
+def _default_template(template: Any) -> Any:
+    return _map_field(
+        template,
+        "spec",
+        lambda spec: _default_pod_spec(_set_defaults(spec, POD_TEMPLATE_DEFAULTS)),
+        {},
+    )
 
 
-def _container_status(found: Any) -> Any:
-    return _with(found, {"state": {}, "lastState": {}})
+def _default_claim_template(claim: Any) -> Any:
+    claim = _set_defaults(claim, {"apiVersion": "v1", "kind": "PersistentVolumeClaim"})
+    claim = _map_field(
+        claim, "spec", lambda spec: _set_defaults(spec, {"volumeMode": "Filesystem"})
+    )
+    return _set_defaults(claim, {"status": {"phase": "Pending"}})
 
 
-def _pod_spec(spec: Any) -> Any:
+def _default_status(kind: str, obj_status: Any) -> Any:
+    if kind in _CONDITION_TIMES:
+        obj_status = _map_field(
+            obj_status,
+            "conditions",
+            lambda items: _map_items(items, lambda entry: _default_condition(kind, entry)),
+        )
+    if kind == "Pod":
+        return _map_field(
+            obj_status,
+            "containerStatuses",
+            lambda items: _map_items(items, _default_container_status),
+        )
+    if kind == "Node":
+        for name, value in _NODE_STATUS_DEFAULTS.items():
+            obj_status = _map_field(obj_status, name, partial(_set_defaults, defaults=value), {})
+    names = _OMIT_IF_ZERO.get(kind, ())
+    if not isinstance(obj_status, dict) or not any(obj_status.get(name) == 0 for name in names):
+        return obj_status
+    return {name: entry for name, entry in obj_status.items() if not (entry == 0 and name in names)}
+
+
+def _default_condition(kind: str, condition: Any) -> Any:
+    if not isinstance(condition, dict) or _CONDITION_TIMES[kind].keys() <= condition.keys():
+        return condition
+    return {**_CONDITION_TIMES[kind], **condition}
+
+
+def _default_template_generation(metadata: Any) -> Any:
+    return _map_field(
+        metadata, "annotations", lambda value: _set_defaults(value, {TEMPLATE_GENERATION: "1"}), {}
+    )
+
+
+# Pods
+
+
+def _default_container_status(container_status: Any) -> Any:
+    return _set_defaults(container_status, {"state": {}, "lastState": {}})
+
+
+def _default_pod_spec(spec: Any) -> Any:
     for name in ("containers", "initContainers"):
-        spec = _changed(spec, name, lambda found: _each(found, _container))
-    return _changed(spec, "volumes", lambda found: _each(found, _volume))
+        spec = _map_field(spec, name, lambda items: _map_items(items, _default_container))
+    return _map_field(spec, "volumes", lambda items: _map_items(items, _default_volume))
 
 
-def _container(found: Any) -> Any:
-    found = _with(found, _CONTAINER)
-    if isinstance(found, dict) and found.get("imagePullPolicy") is None:
-        found = {**found, "imagePullPolicy": pull_policy(found.get("image"))}
-    found = _changed(found, "ports", lambda ports: _each(ports, _port))
-    found = _changed(found, "env", lambda names: _each(names, _variable))
+def _default_container(container: Any) -> Any:
+    container = _set_defaults(container, _CONTAINER_DEFAULTS)
+    if isinstance(container, dict) and container.get("imagePullPolicy") is None:
+        container = {**container, "imagePullPolicy": default_pull_policy(container.get("image"))}
+    container = _map_field(container, "ports", lambda ports: _map_items(ports, _default_port))
+    container = _map_field(
+        container, "env", lambda env_vars: _map_items(env_vars, _default_env_var)
+    )
     for name in ("livenessProbe", "readinessProbe", "startupProbe"):
-        found = _changed(found, name, _probe)
-    return found
+        container = _map_field(container, name, _default_probe)
+    return container
 
 
-def pull_policy(image: Any) -> str:
-    """When an image is pulled, if nobody says."""
+def default_pull_policy(image: Any) -> str:
+    """Return the default imagePullPolicy for an image."""
     text = image if isinstance(image, str) else ""
     tag = text.rpartition(":")[2]
     return "Always" if tag in {text, "latest"} or "/" in tag else "IfNotPresent"
 
 
-def _port(found: Any) -> Any:
-    return _with(found, {"protocol": "TCP"})
+def _default_port(port: Any) -> Any:
+    return _set_defaults(port, {"protocol": "TCP"})
 
 
-def _variable(found: Any) -> Any:
-    return _changed(found, "valueFrom", _value_source)
+def _default_env_var(env_var: Any) -> Any:
+    return _map_field(env_var, "valueFrom", _default_env_source)
 
 
-def _value_source(found: Any) -> Any:
-    return _changed(found, "fieldRef", lambda given: _with(given, {"apiVersion": "v1"}))
+def _default_env_source(source: Any) -> Any:
+    return _map_field(source, "fieldRef", lambda value: _set_defaults(value, {"apiVersion": "v1"}))
 
 
-def _probe(found: Any) -> Any:
-    found = _with(found, _PROBE)
-    return _changed(found, "httpGet", lambda given: _with(given, {"scheme": "HTTP", "path": "/"}))
+def _default_probe(probe: Any) -> Any:
+    probe = _set_defaults(probe, _PROBE_DEFAULTS)
+    return _map_field(
+        probe, "httpGet", lambda value: _set_defaults(value, {"scheme": "HTTP", "path": "/"})
+    )
 
 
-def _volume(found: Any) -> Any:
+def _default_volume(volume: Any) -> Any:
     for name in ("configMap", "secret", "projected", "downwardAPI"):
-        found = _changed(found, name, lambda given: _with(given, {"defaultMode": FILE_MODE}))
-    return _changed(found, "hostPath", lambda given: _with(given, {"type": ""}))
+        volume = _map_field(
+            volume, name, lambda value: _set_defaults(value, {"defaultMode": DEFAULT_FILE_MODE})
+        )
+    return _map_field(volume, "hostPath", lambda value: _set_defaults(value, {"type": ""}))

@@ -1,7 +1,4 @@
-"""Has a body the form of its kind? Types, unknown and doubled fields, in the server's words.
-
-Must not: judge values; ``checks`` and the schemas of custom kinds do.
-"""
+"""Field validation of request bodies: wrong types, unknown and duplicate fields."""
 
 from __future__ import annotations
 
@@ -17,145 +14,172 @@ from unmoor.model.kinds import Resource
 from unmoor.runtime.ports import ApiError, PatchType
 from unmoor.sim.apiserver import status
 from unmoor.sim.apiserver.fields import problems
-from unmoor.sim.apiserver.fields.merging import lean
-from unmoor.sim.apiserver.fields.shape import ANY, OBJECT_META, Book, Shape, custom_shape
-from unmoor.sim.apiserver.filling import filled
-from unmoor.sim.apiserver.storage import Table
-from unmoor.sim.apiserver.stored_filling import FILL
-from unmoor.sim.apiserver.terms import Manners, Terms
+from unmoor.sim.apiserver.fields.merging import omit_empty
+from unmoor.sim.apiserver.fields.shape import (
+    ANY,
+    OBJECT_META,
+    Schema,
+    SchemaRegistry,
+    build_custom_schema,
+)
+from unmoor.sim.apiserver.filling import apply_defaults
+from unmoor.sim.apiserver.storage import ResourceTable
+from unmoor.sim.apiserver.stored_filling import PASSIVE_DEFAULTERS
+from unmoor.sim.apiserver.terms import RequestOptions, ServerFeatures
 
-DATA = "openapi.json"
-IDENTITY = "x-kubernetes-group-version-kind"
+OPENAPI_FILE = "openapi.json"
+GVK_EXTENSION = "x-kubernetes-group-version-kind"
 
 
 @lru_cache(maxsize=1)
-def builtin() -> Book:
-    """The schemas of the built-in kinds, as a real server publishes them."""
-    text = resources.files("unmoor.sim").joinpath("data", DATA).read_bytes()
-    return Book(msgspec.json.decode(text)["schemas"])
+def load_builtin_schemas() -> SchemaRegistry:
+    """Load the schemas of built-in kinds, as kube-apiserver publishes them."""
+    text = resources.files("unmoor.sim").joinpath("data", OPENAPI_FILE).read_bytes()
+    return SchemaRegistry(msgspec.json.decode(text)["schemas"])
 
 
 @lru_cache(maxsize=1)
-def _names() -> dict[tuple[str, str, str], str]:
+def _index_schema_names() -> dict[tuple[str, str, str], str]:
     return {
-        (one["group"], one["version"], one["kind"]): name
-        for name, schema in builtin().schemas.items()
-        for one in schema.get(IDENTITY, ())
+        (gvk["group"], gvk["version"], gvk["kind"]): name
+        for name, schema in load_builtin_schemas().schemas.items()
+        for gvk in schema.get(GVK_EXTENSION, ())
     }
 
 
-def builtin_shape(group: str, version: str, kind: str) -> Shape | None:
-    """The shape of a built-in kind; None for one that we do not know."""
-    name = _names().get((group, version, kind))
-    return builtin().named(name) if name is not None else None
+def find_builtin_schema(group: str, version: str, kind: str) -> Schema | None:
+    """Return the schema of a built-in kind, or None if it is unknown."""
+    name = _index_schema_names().get((group, version, kind))
+    return load_builtin_schemas().get(name) if name is not None else None
 
 
-def shape_of(table: Table) -> Shape:
-    """The shape of a kind that is served."""
-    if table.shape is None:
+def get_type_schema(table: ResourceTable) -> Schema:
+    """Return the schema of a served kind, building it on first use."""
+    if table.type_schema is None:
         resource: Resource[Any] = table.resource
-        if table.schema is not None:
-            table.shape = custom_shape(table.schema.root, builtin().named(OBJECT_META))
+        if table.crd_schema is not None:
+            table.type_schema = build_custom_schema(
+                table.crd_schema.root, load_builtin_schemas().get(OBJECT_META)
+            )
         else:
-            found = builtin_shape(resource.group, resource.version, resource.kind)
-            table.shape = ANY if found is None else found
-    return table.shape
+            schema = find_builtin_schema(resource.group, resource.version, resource.kind)
+            table.type_schema = ANY if schema is None else schema
+    return table.type_schema
 
 
-def keep_as_decoded(table: Table) -> None:
-    """Keep objects of this kind as a decoder leaves them: what is empty out, defaults in."""
+def enable_defaulting(table: ResourceTable) -> None:
+    """Store this kind as a Go decoder would: empty values omitted, defaults applied."""
     kind = table.resource.kind
-    fill = FILL.get(kind) or partial(filled, kind)
-    table.fill = lambda obj, _is_new: fill(lean(shape_of(table), obj))
+    defaulter = PASSIVE_DEFAULTERS.get(kind) or partial(apply_defaults, kind)
+    table.defaulter = lambda obj, _is_new: defaulter(omit_empty(get_type_schema(table), obj))
 
 
-class Form:
-    """What one request's body is held against."""
+class FieldValidator:
+    """Validates the body of one request."""
 
-    def __init__(self, table: Table, terms: Terms, manners: Manners) -> None:
-        """Nothing is looked at yet."""
+    def __init__(
+        self, table: ResourceTable, options: RequestOptions, features: ServerFeatures
+    ) -> None:
+        """Select the checks from the request options and server features."""
         self._table = table
-        self._terms = terms
-        self._checks_types = manners.checks_types
-        self._is_strict = terms.validation == "Strict"
-        self.is_held = self._checks_types or terms.validation != "Ignore"
-        """False when there is nothing to do."""
+        self._options = options
+        self._checks_types = features.checks_types
+        self._is_strict = options.validation == "Strict"
+        self.is_enabled = self._checks_types or options.validation != "Ignore"
+        """False if no check applies."""
 
-    def hold(self, body: JSON) -> JSON:
-        """A new object, or one to be put in place of another; raises 400."""
+    def validate(self, body: JSON) -> JSON:
+        """Validate the body of a create or update. Raises 400."""
         resource = self._table.resource
         kind = resource.kind
 
-        def refuse(problem: str) -> ApiError:
+        def new_error(problem: str) -> ApiError:
             text = f'{kind} in version "{resource.version}" cannot be handled as a {kind}: '
             return status.bad_request(text + problem)
 
-        return self._held(body, refuse)
+        return self._validate(body, new_error)
 
-    def hold_patched(self, obj: JSON, patch: Any, how: PatchType) -> JSON:
-        """What a patch made of an object; raises 422."""
+    def validate_patched(self, obj: JSON, patch: Any, patch_type: PatchType) -> JSON:
+        """Validate the result of a patch. Raises 422."""
 
-        def refuse(problem: str) -> ApiError:
-            shown = problems.in_go(patch) if how == "strategic" else _json(obj)
-            return status.unusable_patch(f"{status.shown(shown)}: {problem}")
+        def new_error(problem: str) -> ApiError:
+            formatted = (
+                problems.format_go_value(patch) if patch_type == "strategic" else _encode_json(obj)
+            )
+            return status.invalid_patch_result(f"{status.format_value(formatted)}: {problem}")
 
-        return self._held(obj, refuse, in_order=False)
+        return self._validate(obj, new_error, in_order=False)
 
-    def _held(self, obj: JSON, refuse: Callable[[str], ApiError], *, in_order: bool = True) -> JSON:
+    def _validate(
+        self, obj: JSON, new_error: Callable[[str], ApiError], *, in_order: bool = True
+    ) -> JSON:
         table = self._table
-        shape = shape_of(table)
+        schema = get_type_schema(table)
         if self._checks_types:
-            problem = self._wrong_type(shape, obj)
+            problem = self._find_type_error(schema, obj)
             if problem:
-                raise refuse(problem)
-        unknown = problems.unknown(shape, obj)
-        if table.rules.is_custom or not in_order:
+                raise new_error(problem)
+        unknown = problems.find_unknown_fields(schema, obj)
+        if table.strategy.is_custom or not in_order:
             unknown.sort()
-        said = [f'duplicate field "{name}"' for name in self._terms.doubled]
-        said += [f'unknown field "{name}"' for name in unknown]
-        if said and self._is_strict:
-            raise refuse(f"strict decoding error: {', '.join(said)}")
-        if self._terms.validation == "Warn" and self._terms.warn is not None:
-            for text in said:
-                self._terms.warn(text)
-        return problems.known(shape, obj) if unknown and self._checks_types else obj
+        messages = [f'duplicate field "{name}"' for name in self._options.duplicate_fields]
+        messages += [f'unknown field "{name}"' for name in unknown]
+        if messages and self._is_strict:
+            raise new_error(f"strict decoding error: {', '.join(messages)}")
+        if self._options.validation == "Warn" and self._options.warn is not None:
+            for text in messages:
+                self._options.warn(text)
+        return problems.drop_unknown_fields(schema, obj) if unknown and self._checks_types else obj
 
-    def _wrong_type(self, shape: Shape, obj: JSON) -> str:
-        """Of a custom kind only the metadata is read into a struct."""
-        if not self._table.rules.is_custom:
-            return problems.wrong_type(shape, obj)
-        return problems.wrong_type(builtin().named(OBJECT_META), obj.get("metadata"))
+    def _find_type_error(self, schema: Schema, obj: JSON) -> str:
+        """For custom kinds, only the metadata is decoded into a Go struct."""
+        if not self._table.strategy.is_custom:
+            return problems.find_type_error(schema, obj)
+        return problems.find_type_error(
+            load_builtin_schemas().get(OBJECT_META), obj.get("metadata")
+        )
 
 
-def hold_config(table: Table, body: Any, terms: Terms) -> None:
-    """Raise for an applied configuration that is none of this kind."""
+def validate_apply_config(table: ResourceTable, body: Any, options: RequestOptions) -> None:
+    """Raise if an apply configuration does not match the kind's schema."""
     resource = table.resource
     if not isinstance(body, dict):
         raise status.bad_request(
             "error decoding YAML: error unmarshaling JSON: while decoding JSON: json: cannot "
-            f"unmarshal {problems.word(body)} into Go value of type map[string]interface {{}}"
+            f"unmarshal {problems.json_type_name(body)} into Go value of type map[string]interface "
+            "{}"
         )
-    if terms.doubled:
-        said = [f'key "{name.rpartition(".")[2]}" already set in map' for name in terms.doubled]
-        if terms.validation == "Strict":
-            raise status.bad_request(f"error strict decoding YAML: {', '.join(said)}")
-        for text in said if terms.warn is not None and terms.validation == "Warn" else ():
-            terms.warn(text)  # type: ignore[misc]
+    if options.duplicate_fields:
+        messages = [
+            f'key "{name.rpartition(".")[2]}" already set in map'
+            for name in options.duplicate_fields
+        ]
+        if options.validation == "Strict":
+            raise status.bad_request(f"error strict decoding YAML: {', '.join(messages)}")
+        for text in messages if options.warn is not None and options.validation == "Warn" else ():
+            options.warn(text)  # type: ignore[misc]
     version, kind = body.get("apiVersion") or "", body.get("kind") or ""
-    group, _, short = str(version).rpartition("/")
+    group, _, version_name = str(version).rpartition("/")
     if (version, kind) != (resource.api_version, resource.kind):
-        raise status.bad_request(f"invalid object type: {group}/{short}, Kind={kind}")
+        raise status.bad_request(f"invalid object type: {group}/{version_name}, Kind={kind}")
     meta = body.get("metadata")
     if isinstance(meta, dict) and meta.get("managedFields") is not None:
         raise status.bad_request("metadata.managedFields must be nil")
-    found = problems.misfits(shape_of(table), body)
-    if found:
+    schema_errors = problems.find_apply_errors(get_type_schema(table), body)
+    if schema_errors:
         meta = meta if isinstance(meta, dict) else {}
-        who = f"{meta.get('namespace', '')}/{meta.get('name', '')}"
-        listed = found[0] if len(found) == 1 else "\n  ".join(["errors:", *found])
-        text = f"failed to create typed patch object ({who}; {group}/{short}, Kind={kind}): "
-        raise status.failure(500, "", text + listed)
+        object_key = f"{meta.get('namespace', '')}/{meta.get('name', '')}"
+        listed = (
+            schema_errors[0]
+            if len(schema_errors) == 1
+            else "\n  ".join(["errors:", *schema_errors])
+        )
+        text = (
+            f"failed to create typed patch object ({object_key}; {group}/{version_name}, "
+            f"Kind={kind}): "
+        )
+        raise status.new_error(500, "", text + listed)
 
 
-def _json(obj: JSON) -> str:
+def _encode_json(obj: JSON) -> str:
     return msgspec.json.encode(obj).decode()

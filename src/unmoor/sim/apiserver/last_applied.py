@@ -1,9 +1,8 @@
-"""What has kubectl applied before it applied by the server? It notes it in an annotation.
+"""Maintains ``managedFields`` and the last-applied annotation on writes.
 
-Two ways of applying meet here: a server-side apply by kubectl brings the note up to date, and may
-change what the note has without a conflict.
-
-Must not: make a note where there is none.
+As in kube-apiserver, an object without managedFields is not tracked until its first apply. A
+server-side apply by kubectl updates an existing last-applied annotation, and may change the fields
+recorded there without a conflict.
 """
 
 from __future__ import annotations
@@ -14,39 +13,42 @@ import msgspec
 
 from unmoor.model.base import JSON
 from unmoor.model.names import LAST_APPLIED
-from unmoor.sim.apiserver.fields.paths import NOTHING, Difference, Paths, paths_of
-from unmoor.sim.apiserver.fields.shape import Shape
+from unmoor.sim.apiserver.fields.paths import EMPTY_SET, FieldDiff, FieldSet, to_field_set
+from unmoor.sim.apiserver.fields.shape import Schema
 
-MANAGER = "kubectl"
-"""Only under this name; whoever wants no such notes takes another."""
+KUBECTL_MANAGER = "kubectl"
+"""Only this field manager gets last-applied handling."""
 
 
-def noted(obj: JSON, config: JSON) -> JSON:
-    """The object with this configuration in its note, if it has one."""
-    if not _note(obj):
+def update_last_applied(obj: JSON, config: JSON) -> JSON:
+    """Record ``config`` in the last-applied annotation, if the object has one."""
+    if not _get_last_applied(obj):
         return obj
-    given = config.get("metadata") or {}
-    said = dict(given.get("annotations") or {})
-    said.pop(LAST_APPLIED, None)
-    meta = {name: one for name, one in given.items() if name != "annotations"}
-    bare = {**config, "metadata": {**meta, "annotations": said} if said else meta}
-    text = msgspec.json.encode(bare, order="sorted").decode() + "\n"
+    config_meta = config.get("metadata") or {}
+    config_annotations = dict(config_meta.get("annotations") or {})
+    config_annotations.pop(LAST_APPLIED, None)
+    meta = {name: value for name, value in config_meta.items() if name != "annotations"}
+    stripped = {
+        **config,
+        "metadata": {**meta, "annotations": config_annotations} if config_annotations else meta,
+    }
+    text = msgspec.json.encode(stripped, order="sorted").decode() + "\n"
     annotations = {**obj["metadata"]["annotations"], LAST_APPLIED: text}
     return {**obj, "metadata": {**obj["metadata"], "annotations": annotations}}
 
 
-def paths_in(shape: Shape, live: JSON) -> Paths:
-    """The fields of the note that still are as it has them."""
+def find_last_applied_paths(schema: Schema, live: JSON) -> FieldSet:
+    """Return the last-applied fields whose live values are unchanged."""
     try:
-        before: Any = msgspec.json.decode(_note(live))
+        last_config: Any = msgspec.json.decode(_get_last_applied(live))
     except msgspec.DecodeError:
-        return NOTHING
-    if not isinstance(before, dict):
-        return NOTHING
-    difference = Difference(shape, before, live)
-    return paths_of(shape, before) - difference.written - difference.removed
+        return EMPTY_SET
+    if not isinstance(last_config, dict):
+        return EMPTY_SET
+    diff = FieldDiff(schema, last_config, live)
+    return to_field_set(schema, last_config) - diff.written - diff.removed
 
 
-def _note(obj: JSON) -> str:
+def _get_last_applied(obj: JSON) -> str:
     annotations = (obj.get("metadata") or {}).get("annotations") or {}
     return str(annotations.get(LAST_APPLIED) or "")

@@ -1,10 +1,4 @@
-"""Who owns the fields of what is written? ``managedFields``, from the point of view of one write.
-
-An object without entries has none, and its writes cost nothing, until somebody applies to it (as on
-a real server whose object lost its entries).
-
-Must not: store anything.
-"""
+"""Maintains ``managedFields`` on writes."""
 
 from __future__ import annotations
 
@@ -13,16 +7,23 @@ from typing import Any
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import last_applied, status
 from unmoor.sim.apiserver.fields import managers
-from unmoor.sim.apiserver.fields.managers import APPLY, UPDATE, Identity, Keeps, Owners, Owning
-from unmoor.sim.apiserver.fields.paths import Difference, Path
-from unmoor.sim.apiserver.forms import shape_of
-from unmoor.sim.apiserver.rules import SCALE_VERSION, Rules
-from unmoor.sim.apiserver.storage import Store, Table
-from unmoor.sim.apiserver.terms import Terms
+from unmoor.sim.apiserver.fields.managers import (
+    APPLY,
+    UPDATE,
+    FieldManager,
+    ManagedFields,
+    ManagerIdentity,
+    PathFilter,
+)
+from unmoor.sim.apiserver.fields.paths import FieldDiff, FieldPath
+from unmoor.sim.apiserver.forms import get_type_schema
+from unmoor.sim.apiserver.rules import SCALE_VERSION, ResourceStrategy
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
+from unmoor.sim.apiserver.terms import RequestOptions
 
-UNKNOWN = "unknown"
-_EACH = "*"
-_BY_ADMISSION: dict[str, tuple[Path, ...]] = {
+UNKNOWN_MANAGER = "unknown"
+_WILDCARD = "*"
+_ADMISSION_FIELDS: dict[str, tuple[FieldPath, ...]] = {
     "Pod": (
         ("f:spec", "f:tolerations"),
         ("f:spec", "f:priority"),
@@ -41,127 +42,167 @@ _BY_ADMISSION: dict[str, tuple[Path, ...]] = {
         ("f:spec", "f:clusterIPs"),
         ("f:spec", "f:ipFamilies"),
         ("f:spec", "f:ipFamilyPolicy"),
-        ("f:spec", "f:ports", _EACH, "f:nodePort"),
+        ("f:spec", "f:ports", _WILDCARD, "f:nodePort"),
     ),
 }
-"""What the server adds after it has noted whose fields these are: nobody owns it."""
+"""Fields set after field management has run, which therefore have no owner."""
 
 
-def owning_of(
-    store: Store, table: Table, terms: Terms, operation: str, subresource: str = ""
-) -> Owning:
-    """One write, as those who own fields see it."""
+def new_field_manager(
+    store: ApiStorage,
+    table: ResourceTable,
+    options: RequestOptions,
+    operation: str,
+    subresource: str = "",
+) -> FieldManager:
+    """Build the field manager for one write."""
     resource = table.resource
-    who = Identity(terms.manager or UNKNOWN, operation, resource.api_version, subresource)
-    owning = Owning(shape_of(table), who, _keeps(table.rules, subresource), store.now())
-    if table.rules.scale is not None:
-        owning.replicas = tuple(f"f:{step}" for step in table.rules.scale.replicas)
-    return owning
+    identity = ManagerIdentity(
+        options.manager or UNKNOWN_MANAGER, operation, resource.api_version, subresource
+    )
+    field_manager = FieldManager(
+        get_type_schema(table), identity, _new_path_filter(table.strategy, subresource), store.now()
+    )
+    if table.strategy.scale is not None:
+        field_manager.replicas_path = tuple(f"f:{step}" for step in table.strategy.scale.replicas)
+    return field_manager
 
 
-def _keeps(rules: Rules, subresource: str) -> Keeps:
+def _new_path_filter(strategy: ResourceStrategy, subresource: str) -> PathFilter:
     if subresource != "status":
-        return (lambda path: path[0] != "f:status") if rules.has_status else (lambda _: True)
-    hidden = {f"f:{field}" for field in rules.unwritten}
+        return (lambda path: path[0] != "f:status") if strategy.has_status else (lambda _: True)
+    reset_fields = {f"f:{field}" for field in strategy.status_reset_metadata}
 
-    def keeps(path: Path) -> bool:
+    def is_tracked(path: FieldPath) -> bool:
         if path[0] != "f:metadata":
             return path[0] == "f:status"
-        return not rules.keeps_metadata and (len(path) == 1 or path[1] not in hidden)
+        return not strategy.status_keeps_metadata and (
+            len(path) == 1 or path[1] not in reset_fields
+        )
 
-    return keeps
-
-
-def of_created(store: Store, table: Table, terms: Terms, body: JSON, obj: JSON) -> list[JSON]:
-    """The entries of a new object that was asked for as ``body``, and is now as ``obj``."""
-    owning = owning_of(store, table, terms, UPDATE)
-    hidden = _BY_ADMISSION.get(table.resource.kind, ())
-    if hidden:
-        said = Difference(owning.shape, owning.zero, _part(body, hidden)).written
-        keeps, places = owning.keeps, {one[:2] for one in hidden}
-
-        def is_hidden(path: Path) -> bool:
-            return path[:2] in places and any(_begins(path, one) for one in hidden)
-
-        owning.keeps = lambda path: keeps(path) and (path in said or not is_hidden(path))
-    return managers.encode(owning.create(obj), [])
+    return is_tracked
 
 
-def _begins(path: Path, pattern: Path) -> bool:
-    """The path is, or is below, what the pattern says."""
+def track_create(
+    store: ApiStorage, table: ResourceTable, options: RequestOptions, body: JSON, obj: JSON
+) -> list[JSON]:
+    """Return the managedFields of ``obj``, which was created from the request ``body``."""
+    field_manager = new_field_manager(store, table, options, UPDATE)
+    admission_paths = _ADMISSION_FIELDS.get(table.resource.kind, ())
+    if admission_paths:
+        client_set = FieldDiff(
+            field_manager.schema, field_manager.zero_object, _extract_fields(body, admission_paths)
+        ).written
+        is_tracked, prefixes = (
+            field_manager.is_tracked,
+            {pattern[:2] for pattern in admission_paths},
+        )
+
+        def is_admission_field(path: FieldPath) -> bool:
+            return path[:2] in prefixes and any(
+                _has_prefix(path, pattern) for pattern in admission_paths
+            )
+
+        field_manager.is_tracked = lambda path: (
+            is_tracked(path) and (path in client_set or not is_admission_field(path))
+        )
+    return managers.encode(field_manager.create(obj), [])
+
+
+def _has_prefix(path: FieldPath, pattern: FieldPath) -> bool:
     return len(path) >= len(pattern) and all(
-        wanted in (_EACH, part) for part, wanted in zip(path, pattern, strict=False)
+        expected in (_WILDCARD, part) for part, expected in zip(path, pattern, strict=False)
     )
 
 
-def _part(body: JSON, paths: tuple[Path, ...]) -> JSON:
-    """What a body says about these paths, and perhaps a little more."""
-    found: JSON = {}
+def _extract_fields(body: JSON, paths: tuple[FieldPath, ...]) -> JSON:
+    """Return the second-level fields of ``body`` that contain these paths."""
+    extracted: JSON = {}
     for section, field, *_ in paths:
-        inner = body.get(section[2:])
-        if isinstance(inner, dict) and field[2:] in inner:
-            found.setdefault(section[2:], {})[field[2:]] = inner[field[2:]]
-    return found
+        section_body = body.get(section[2:])
+        if isinstance(section_body, dict) and field[2:] in section_body:
+            extracted.setdefault(section[2:], {})[field[2:]] = section_body[field[2:]]
+    return extracted
 
 
-def of_applied(store: Store, table: Table, terms: Terms, config: JSON) -> list[JSON]:
-    """The entries of an object that an apply creates."""
-    owning = owning_of(store, table, terms, APPLY)
-    return managers.encode(owning.apply({}, config, {}, force=True)[1], [])
+def track_apply_create(
+    store: ApiStorage, table: ResourceTable, options: RequestOptions, config: JSON
+) -> list[JSON]:
+    """Return the managedFields of an object that an apply creates."""
+    field_manager = new_field_manager(store, table, options, APPLY)
+    return managers.encode(field_manager.apply({}, config, {}, force=True)[1], [])
 
 
-def of_updated(owning: Owning, old: JSON, new: JSON, given: Any) -> list[JSON]:
-    """The entries after an update, which may have brought entries of its own."""
-    before: list[JSON] = old["metadata"].get("managedFields") or []
-    owners = managers.decode(before) or {}
-    if given is not None and given != before and not owning.identity.subresource:
-        if given == [{}]:
+def track_update(field_manager: FieldManager, old: JSON, new: JSON, requested: Any) -> list[JSON]:
+    """Return the managedFields after an update, which may carry its own (``requested``)."""
+    old_entries: list[JSON] = old["metadata"].get("managedFields") or []
+    managed = managers.decode(old_entries) or {}
+    if (
+        requested is not None
+        and requested != old_entries
+        and not field_manager.identity.subresource
+    ):
+        if requested == [{}]:
             return []
-        owners = managers.decode(given) or owners
-    if owning.identity.subresource == "scale" and not _has_owner(owners, owning):
-        return before
-    return managers.encode(owning.update(old, new, owners), before)
+        managed = managers.decode(requested) or managed
+    if field_manager.identity.subresource == "scale" and not _has_replicas_owner(
+        managed, field_manager
+    ):
+        return old_entries
+    return managers.encode(field_manager.update(old, new, managed), old_entries)
 
 
-def _has_owner(owners: Owners, owning: Owning) -> bool:
-    return any(owning.replicas in owned.paths for owned in owners.values())
+def _has_replicas_owner(managed: ManagedFields, field_manager: FieldManager) -> bool:
+    return any(field_manager.replicas_path in owned.paths for owned in managed.values())
 
 
-def _applied(
-    owning: Owning, live: JSON, config: JSON, owners: Owners, *, force: bool
-) -> tuple[JSON, Owners]:
-    """What kubectl's other way of applying has said, it may say anew without a conflict."""
+def _apply_with_last_applied(
+    field_manager: FieldManager, live: JSON, config: JSON, managed: ManagedFields, *, force: bool
+) -> tuple[JSON, ManagedFields]:
+    """Apply, letting kubectl take over fields from its last client-side apply."""
     try:
-        return owning.apply(live, config, owners, force=force)
-    except managers.Conflict as conflict:
-        if owning.identity.manager != last_applied.MANAGER:
+        return field_manager.apply(live, config, managed, force=force)
+    except managers.ApplyConflictError as conflict:
+        if field_manager.identity.manager != last_applied.KUBECTL_MANAGER:
             raise
-        allowed = last_applied.paths_in(owning.shape, live)
-        others = {who: paths - allowed for who, paths in conflict.paths.items()}
-        others = {who: paths for who, paths in others.items() if paths}
+        allowed = last_applied.find_last_applied_paths(field_manager.schema, live)
+        others = {identity: paths - allowed for identity, paths in conflict.paths.items()}
+        others = {identity: paths for identity, paths in others.items() if paths}
         if others:
-            raise managers.Conflict(others) from conflict
-        return owning.apply(live, config, owners, force=True)
+            raise managers.ApplyConflictError(others) from conflict
+        return field_manager.apply(live, config, managed, force=True)
 
 
-def applied(owning: Owning, old: JSON, config: JSON, *, force: bool) -> tuple[JSON, list[JSON]]:
-    """The object under an applied configuration, and its entries; raises 409 for a conflict."""
+def apply_config(
+    field_manager: FieldManager, old: JSON, config: JSON, *, force: bool
+) -> tuple[JSON, list[JSON]]:
+    """Return the applied object and its managedFields. Raises 409 on a conflict."""
     meta = old["metadata"]
-    before: list[JSON] = meta.get("managedFields") or []
+    old_entries: list[JSON] = meta.get("managedFields") or []
     live = {**old, "metadata": {name: meta[name] for name in meta if name != "managedFields"}}
-    owners = managers.decode(before) or {}
-    if owning.identity.subresource == "scale" and not _has_owner(owners, owning):
-        first = Identity(managers.BEFORE_FIRST_APPLY, UPDATE, SCALE_VERSION, "scale")
-        owners[first] = managers.Owned(frozenset({owning.replicas}), owning.now)
+    managed = managers.decode(old_entries) or {}
+    if field_manager.identity.subresource == "scale" and not _has_replicas_owner(
+        managed, field_manager
+    ):
+        initial_manager = ManagerIdentity(
+            managers.BEFORE_FIRST_APPLY, UPDATE, SCALE_VERSION, "scale"
+        )
+        managed[initial_manager] = managers.OwnedFields(
+            frozenset({field_manager.replicas_path}), field_manager.now
+        )
     try:
-        new, owners = _applied(owning, live, config, owners, force=force)
-    except managers.Conflict as conflict:
+        new, managed = _apply_with_last_applied(field_manager, live, config, managed, force=force)
+    except managers.ApplyConflictError as conflict:
         causes = [
-            {"reason": "FieldManagerConflict", "message": f"conflict with {who}", "field": field}
-            for who, field in conflict.found
+            {
+                "reason": "FieldManagerConflict",
+                "message": f"conflict with {identity}",
+                "field": field,
+            }
+            for identity, field in conflict.conflicts
         ]
-        raise status.failure(409, "Conflict", conflict.message, {"causes": causes}) from conflict
-    if owning.identity.manager == last_applied.MANAGER:
-        new = last_applied.noted(new, config)
-    found = managers.encode(owners, before)
-    return (old if new == live else new), found
+        raise status.new_error(409, "Conflict", conflict.message, {"causes": causes}) from conflict
+    if field_manager.identity.manager == last_applied.KUBECTL_MANAGER:
+        new = last_applied.update_last_applied(new, config)
+    entries = managers.encode(managed, old_entries)
+    return (old if new == live else new), entries

@@ -1,7 +1,4 @@
-"""How a list goes on: the tokens that clients bring back for the next page.
-
-Must not: keep anything.
-"""
+"""List support: continue tokens, and namespace, label and field selection."""
 
 from __future__ import annotations
 
@@ -11,14 +8,14 @@ import json
 from unmoor.sim.apiserver import status
 
 
-def write_token(number: str, version: str, start: int) -> str:
-    """A token for the page of a list that begins at ``start``."""
-    body = json.dumps({"list": number, "rv": version, "start": start})
+def encode_continue_token(snapshot_id: str, version: str, start: int) -> str:
+    """Encode the token for the page that begins at index ``start``."""
+    body = json.dumps({"list": snapshot_id, "rv": version, "start": start})
     return base64.urlsafe_b64encode(body.encode()).decode()
 
 
-def read_token(token: str) -> tuple[str, str, int]:
-    """Number of the list, its version, and where the page begins; raises 400."""
+def decode_continue_token(token: str) -> tuple[str, str, int]:
+    """Return the snapshot ID, resourceVersion and start index. Raises 400."""
     try:
         body = json.loads(base64.urlsafe_b64decode(token))
         return str(body["list"]), str(body["rv"]), int(body["start"])

@@ -1,8 +1,6 @@
-"""What an object becomes under a JSON merge patch (RFC 7386) or a JSON patch (RFC 6902).
+"""JSON merge patch (RFC 7386) and JSON patch (RFC 6902).
 
-Both return new objects that share what did not change, and the very same object when nothing did.
-
-Must not: know any kind; strategic merge patch, which does, is in ``strategic``.
+Both return a new object that shares unchanged parts, or the same object if nothing changed.
 """
 
 from __future__ import annotations
@@ -13,18 +11,18 @@ import msgspec
 
 from unmoor.model.base import JSON
 
-OPERATIONS_LIMIT = 10_000
-"""More operations in one JSON patch are refused (as the real server does)."""
-COPIES_LIMIT_BYTES = 3 * 2**20
-"""What the copies of one JSON patch may come to, or a few lines could fill the memory."""
+MAX_OPERATIONS = 10_000
+"""Operations allowed in one JSON patch, as in kube-apiserver."""
+MAX_COPY_BYTES = 3 * 2**20
+"""Total size of a patch's copy operations; a short patch could otherwise exhaust memory."""
 
 
-class PatchError(ValueError):
-    """An operation of a JSON patch that does not apply."""
+class JsonPatchError(ValueError):
+    """A JSON patch operation cannot be applied."""
 
 
-def is_same(old: Any, new: Any) -> bool:
-    """Equal as JSON: True is not 1."""
+def is_json_equal(old: Any, new: Any) -> bool:
+    """Compare as JSON values, so that True differs from 1."""
     return type(old) is type(new) and old == new
 
 
@@ -39,11 +37,11 @@ def merge(target: JSON, patch: JSON) -> JSON:
             continue
         old = target.get(name)
         if isinstance(value, dict):
-            # A patch may bring a whole object; nulls in it mean nothing and are left out.
+            # Recursing also drops nulls from a newly added object.
             new = merge(old if isinstance(old, dict) else {}, value)
             if new is old:
                 continue
-        elif is_same(old, value):
+        elif is_json_equal(old, value):
             continue
         else:
             new = value
@@ -53,77 +51,77 @@ def merge(target: JSON, patch: JSON) -> JSON:
 
 
 def apply(document: Any, operations: list[JSON]) -> Any:
-    """Apply a JSON patch, all or nothing. Raises PatchError naming the operation that failed."""
+    """Apply a JSON patch atomically. Raises JsonPatchError for the failed operation."""
     copied_bytes = 0
     for operation in operations:
         if operation.get("op") == "copy":
-            copied_bytes += len(msgspec.json.encode(_copied(document, operation)))
-            if copied_bytes > COPIES_LIMIT_BYTES:
-                raise PatchError("its copies are too big")
-        document = _applied(document, operation)
+            copied_bytes += len(msgspec.json.encode(_read_copy_source(document, operation)))
+            if copied_bytes > MAX_COPY_BYTES:
+                raise JsonPatchError("its copies are too big")
+        document = _apply_operation(document, operation)
     return document
 
 
-def _applied(document: Any, operation: JSON) -> Any:
+def _apply_operation(document: Any, operation: JSON) -> Any:
     name = operation.get("op")
-    path = _parts(operation.get("path"))
+    path = _parse_pointer(operation.get("path"))
     match name:
         case "add":
-            return _edit(document, path, "add", _value(operation))
+            return _edit(document, path, "add", _require_value(operation))
         case "replace":
-            return _edit(document, path, "replace", _value(operation))
+            return _edit(document, path, "replace", _require_value(operation))
         case "remove":
             return _edit(document, path, "remove", None)
         case "copy":
-            return _edit(document, path, "add", _copied(document, operation))
+            return _edit(document, path, "add", _read_copy_source(document, operation))
         case "move":
-            source = _parts(operation.get("from"))
+            source = _parse_pointer(operation.get("from"))
             value = _read(document, source)
             return _edit(_edit(document, source, "remove", None), path, "add", value)
         case "test":
             try:
-                found = _read(document, path)
-            except PatchError:
-                found = None
-            if found != operation.get("value"):
-                raise PatchError(f"test of {operation.get('path')} failed")
+                actual = _read(document, path)
+            except JsonPatchError:
+                actual = None
+            if actual != operation.get("value"):
+                raise JsonPatchError(f"test of {operation.get('path')} failed")
             return document
         case _:
-            raise PatchError(f"unknown operation {name!r}")
+            raise JsonPatchError(f"unknown operation {name!r}")
 
 
-def _copied(document: Any, operation: JSON) -> Any:
-    """A member that is not there is copied as null (as the real server does)."""
-    source = _parts(operation.get("from"))
+def _read_copy_source(document: Any, operation: JSON) -> Any:
+    """Return the value to copy. A missing member is null, as in kube-apiserver."""
+    source = _parse_pointer(operation.get("from"))
     try:
         return _read(document, source)
-    except PatchError:
+    except JsonPatchError:
         if source and isinstance(_read(document, source[:-1]), dict):
             return None
         raise
 
 
-def _value(operation: JSON) -> Any:
+def _require_value(operation: JSON) -> Any:
     if "value" not in operation:
-        raise PatchError(f"{operation.get('op')} of {operation.get('path')} has no value")
+        raise JsonPatchError(f"{operation.get('op')} of {operation.get('path')} has no value")
     return operation["value"]
 
 
-def _parts(pointer: Any) -> list[str]:
+def _parse_pointer(pointer: Any) -> list[str]:
     if not isinstance(pointer, str) or (pointer and not pointer.startswith("/")):
-        raise PatchError(f"{pointer!r} is no JSON pointer")
+        raise JsonPatchError(f"{pointer!r} is no JSON pointer")
     return [part.replace("~1", "/").replace("~0", "~") for part in pointer.split("/")[1:]]
 
 
-def _index(items: list[Any], part: str, limit: int) -> int:
+def _parse_index(items: list[Any], part: str, max_index: int) -> int:
     try:
         index = int(part)
     except ValueError:
-        raise PatchError(f"{part!r} is no index") from None
+        raise JsonPatchError(f"{part!r} is no index") from None
     if index < 0:
-        index += len(items)  # The real server counts from the end, too.
-    if not 0 <= index <= limit:
-        raise PatchError(f"index {part} is out of bounds")
+        index += len(items)  # kube-apiserver also supports negative indices.
+    if not 0 <= index <= max_index:
+        raise JsonPatchError(f"index {part} is out of bounds")
     return index
 
 
@@ -132,49 +130,49 @@ def _read(document: Any, path: list[str]) -> Any:
         if isinstance(document, dict) and part in document:
             document = document[part]
         elif isinstance(document, list):
-            document = document[_index(document, part, len(document) - 1)]
+            document = document[_parse_index(document, part, len(document) - 1)]
         else:
-            raise PatchError(f"there is no {part!r}")
+            raise JsonPatchError(f"there is no {part!r}")
     return document
 
 
-def _edit(document: Any, path: list[str], how: str, value: Any) -> Any:
+def _edit(document: Any, path: list[str], op: str, value: Any) -> Any:
     """Copy along the path, and add, replace or remove at its end."""
     if not path:
-        if how == "remove":
-            raise PatchError("the whole document cannot be removed")
+        if op == "remove":
+            raise JsonPatchError("the whole document cannot be removed")
         return value
-    part, rest = path[0], path[1:]
+    part, subpath = path[0], path[1:]
     if isinstance(document, dict):
-        return _edit_member(document, part, rest, (how, value))
+        return _edit_member(document, part, subpath, (op, value))
     if isinstance(document, list):
-        return _edit_item(document, part, rest, (how, value))
-    raise PatchError(f"{part!r} is in nothing")
+        return _edit_item(document, part, subpath, (op, value))
+    raise JsonPatchError(f"{part!r} is in nothing")
 
 
-def _edit_member(document: JSON, name: str, rest: list[str], what: tuple[str, Any]) -> JSON:
-    how, value = what
-    if rest:
+def _edit_member(document: JSON, name: str, subpath: list[str], edit: tuple[str, Any]) -> JSON:
+    op, value = edit
+    if subpath:
         if name not in document:
-            raise PatchError(f"there is no {name!r}")
-        return {**document, name: _edit(document[name], rest, how, value)}
-    if how == "remove":
+            raise JsonPatchError(f"there is no {name!r}")
+        return {**document, name: _edit(document[name], subpath, op, value)}
+    if op == "remove":
         if name not in document:
-            raise PatchError(f"there is no {name!r} to remove")
+            raise JsonPatchError(f"there is no {name!r} to remove")
         return {key: kept for key, kept in document.items() if key != name}
     return {**document, name: value}
 
 
-def _edit_item(items: list[Any], part: str, rest: list[str], what: tuple[str, Any]) -> list[Any]:
-    how, value = what
+def _edit_item(items: list[Any], part: str, subpath: list[str], edit: tuple[str, Any]) -> list[Any]:
+    op, value = edit
     copy = list(items)
-    if rest:
-        index = _index(items, part, len(items) - 1)
-        copy[index] = _edit(items[index], rest, how, value)
-    elif how == "add":
-        copy.insert(len(items) if part == "-" else _index(items, part, len(items)), value)
-    elif how == "remove":
-        del copy[_index(items, part, len(items) - 1)]
+    if subpath:
+        index = _parse_index(items, part, len(items) - 1)
+        copy[index] = _edit(items[index], subpath, op, value)
+    elif op == "add":
+        copy.insert(len(items) if part == "-" else _parse_index(items, part, len(items)), value)
+    elif op == "remove":
+        del copy[_parse_index(items, part, len(items) - 1)]
     else:
-        copy[_index(items, part, len(items) - 1)] = value
+        copy[_parse_index(items, part, len(items) - 1)] = value
     return copy

@@ -1,7 +1,4 @@
-"""What an object becomes under a patch, and what a client hears whose patch does not fit.
-
-Must not: store anything; server-side apply is in ``applying``.
-"""
+"""Applies JSON, merge and strategic merge patches and maps failures to API errors."""
 
 from __future__ import annotations
 
@@ -13,56 +10,57 @@ from unmoor.sim.apiserver import patch, status, strategic
 from unmoor.sim.apiserver.fields import problems
 
 
-def patched(kind: str, old: JSON, body: Any, how: PatchType) -> JSON:
-    """The object under a patch; raises what the server says to one that does not fit."""
-    if how == "json":
-        return _of_its_kind(_operated(old, body), old)
+def apply_patch(kind: str, old: JSON, body: Any, patch_type: PatchType) -> JSON:
+    """Return the patched object. Raises ApiError if the patch cannot be applied."""
+    if patch_type == "json":
+        return _check_type_meta(_apply_json_patch(old, body), old)
     if not isinstance(body, dict):
-        raise _undecodable(problems.word(body), "map[string]interface {}")
-    if how == "merge":
-        return _of_its_kind(patch.merge(old, body), old)
+        raise _decode_error(problems.json_type_name(body), "map[string]interface {}")
+    if patch_type == "merge":
+        return _check_type_meta(patch.merge(old, body), old)
     try:
-        return _of_its_kind(strategic.merge(kind, old, body), old)
-    except strategic.MalformedError as error:
+        return _check_type_meta(strategic.merge(kind, old, body), old)
+    except strategic.BadDirectiveError as error:
         raise status.bad_request(str(error)) from error
-    except strategic.StrategicError as error:
-        raise status.failure(500, "", str(error)) from error
+    except strategic.StrategicPatchError as error:
+        raise status.new_error(500, "", str(error)) from error
 
 
-def _operated(old: JSON, body: Any) -> JSON:
-    """The object under a JSON patch."""
+def _apply_json_patch(old: JSON, body: Any) -> JSON:
     if not isinstance(body, list):
-        raise _undecodable(problems.word(body), "[]handlers.jsonPatchOp")
-    for one in body:
-        if not isinstance(one, dict):
-            raise _undecodable(problems.word(one), "handlers.jsonPatchOp")
-    if len(body) > patch.OPERATIONS_LIMIT:
+        raise _decode_error(problems.json_type_name(body), "[]handlers.jsonPatchOp")
+    for operation in body:
+        if not isinstance(operation, dict):
+            raise _decode_error(problems.json_type_name(operation), "handlers.jsonPatchOp")
+    if len(body) > patch.MAX_OPERATIONS:
         text = (
             "Request entity too large: The allowed maximum operations in a JSON patch is "
-            f"{patch.OPERATIONS_LIMIT}, got {len(body)}"
+            f"{patch.MAX_OPERATIONS}, got {len(body)}"
         )
-        raise status.failure(413, "RequestEntityTooLarge", text)
+        raise status.new_error(413, "RequestEntityTooLarge", text)
     try:
-        found = patch.apply(old, body)
-    except patch.PatchError as error:
-        raise status.patch_does_not_apply() from error
-    if not isinstance(found, dict):
-        raise status.patch_does_not_apply()
-    return found
+        result = patch.apply(old, body)
+    except patch.JsonPatchError as error:
+        raise status.json_patch_failed() from error
+    if not isinstance(result, dict):
+        raise status.json_patch_failed()
+    return result
 
 
-def _of_its_kind(found: JSON, old: JSON) -> JSON:
-    """The same, if it still says that it is what it was; what it leaves out is put back."""
+def _check_type_meta(result: JSON, old: JSON) -> JSON:
+    """Reject a change of kind or apiVersion, and restore them if the patch removed them."""
     for name in ("kind", "apiVersion"):
-        said, wanted = found.get(name), old.get(name)
-        if said == wanted:
+        actual, expected = result.get(name), old.get(name)
+        if actual == expected:
             continue
-        if said:
-            raise status.unusable_patch(f"{status.shown(said)}: {name} must be {wanted}")
-        found = {**found, name: wanted}
-    return found
+        if actual:
+            raise status.invalid_patch_result(
+                f"{status.format_value(actual)}: {name} must be {expected}"
+            )
+        result = {**result, name: expected}
+    return result
 
 
-def _undecodable(found: str, wanted: str) -> ApiError:
-    text = f"json: cannot unmarshal {found} into Go value of type {wanted}"
+def _decode_error(json_type: str, go_type: str) -> ApiError:
+    text = f"json: cannot unmarshal {json_type} into Go value of type {go_type}"
     return status.bad_request(f"error decoding patch: {text}")

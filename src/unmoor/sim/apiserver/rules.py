@@ -1,9 +1,7 @@
-"""What differs from kind to kind: one row each, for what the server must know of it.
+"""Per-kind REST strategies, as data only.
 
-Every row was read off a real API server: what a status write may touch, whether ``generation``
-counts, what a deletion answers, which fields can be selected by.
-
-Must not: hold behaviour; that a row can only say *which*, never *how*, keeps the list honest.
+Each was observed on kube-apiserver: what a status update may change, whether ``generation`` is
+incremented, what a deletion returns, and which field selectors exist.
 """
 
 from __future__ import annotations
@@ -14,62 +12,70 @@ import msgspec
 
 from unmoor.model.kinds import Resource
 
-Fields: TypeAlias = dict[str, tuple[str, ...]]
+SelectableFields: TypeAlias = dict[str, tuple[str, ...]]
 
-META_FIELDS: Fields = {"metadata.name": ("metadata", "name")}
-NAMESPACED_FIELDS: Fields = {**META_FIELDS, "metadata.namespace": ("metadata", "namespace")}
+META_FIELDS: SelectableFields = {"metadata.name": ("metadata", "name")}
+NAMESPACED_FIELDS: SelectableFields = {
+    **META_FIELDS,
+    "metadata.namespace": ("metadata", "namespace"),
+}
 SCALE_VERSION = "autoscaling/v1"
-"""Of what is behind the scale door, whatever kind it is of."""
+"""apiVersion of the scale subresource of every kind."""
 
 
 class ScalePaths(msgspec.Struct, frozen=True, kw_only=True):
-    """Where an object says how many replicas it wants, has, and by which selector it counts."""
+    """Paths to an object's desired replicas, observed replicas and label selector."""
 
     replicas: tuple[str, ...]
-    found: tuple[str, ...]
+    status_replicas: tuple[str, ...]
     selector: tuple[str, ...] = ()
 
 
-class Rules(msgspec.Struct, frozen=True, kw_only=True):
-    """How the server treats one kind.
+class ResourceStrategy(msgspec.Struct, frozen=True, kw_only=True):
+    """How the server handles one kind.
 
-    ``fields``: what a field selector may name, and where it stands. ``absent``: what such a field
-    is worth when it is not there. ``unwritten``: metadata that a status write leaves as it was.
+    ``fields`` maps field selectors to paths, and ``field_defaults`` gives their values when unset.
+    ``status_reset_metadata`` lists metadata that a status update cannot change.
     """
 
     has_status: bool = False
-    """It has a status subresource, so that main and status writes do not touch each other."""
+    """Has a status subresource, which separates spec and status writes."""
     has_generation: bool = False
-    """The server counts changes of the spec; else ``generation`` stays what the creator wrote."""
-    counts_annotations: bool = False
-    """A change of annotations counts as one of the spec."""
+    """Spec changes increment ``generation``. Otherwise it keeps the creator's value."""
+    annotations_bump_generation: bool = False
     is_custom: bool = False
-    """Defined by a CRD: no strategic merge patch, and only metadata is known to the server."""
+    """Defined by a CRD: no strategic merge patch, and only the metadata is typed."""
     returns_deleted: bool = False
-    """A finished deletion answers with the object, not with a Status."""
-    needs_version: bool = False
-    """A PUT without a resourceVersion is refused."""
+    """A completed deletion returns the object instead of a Status."""
+    requires_version: bool = False
+    """A PUT without a resourceVersion is rejected."""
     creates_on_update: bool = False
-    """A PUT of an object that is not there creates it."""
+    """A PUT of a missing object creates it."""
     has_scale: bool = False
     scale: ScalePaths | None = None
-    """For a custom kind with a scale: where it has its replicas."""
-    keeps_metadata: bool = False
-    """A status write leaves all metadata as it was."""
-    has_path_names: bool = False
-    """Its names are held to less: whatever can stand in a path, as ``system:node``."""
-    unwritten: tuple[str, ...] = ()
-    fields: Fields = msgspec.field(default_factory=lambda: META_FIELDS)
-    absent: dict[str, str] = {}
+    """Set for custom kinds with a scale subresource."""
+    status_keeps_metadata: bool = False
+    """A status update cannot change any metadata."""
+    has_path_segment_names: bool = False
+    """Names need only be valid path segments, such as ``system:node``."""
+    status_reset_metadata: tuple[str, ...] = ()
+    fields: SelectableFields = msgspec.field(default_factory=lambda: META_FIELDS)
+    field_defaults: dict[str, str] = {}
 
 
-WORKLOAD = Rules(has_status=True, has_generation=True, has_scale=True, fields=NAMESPACED_FIELDS)
-CUSTOM = Rules(
-    has_status=True, has_generation=True, is_custom=True, needs_version=True, keeps_metadata=True
+WORKLOAD_STRATEGY = ResourceStrategy(
+    has_status=True, has_generation=True, has_scale=True, fields=NAMESPACED_FIELDS
 )
-PLAIN = Rules()
+CUSTOM_STRATEGY = ResourceStrategy(
+    has_status=True,
+    has_generation=True,
+    is_custom=True,
+    requires_version=True,
+    status_keeps_metadata=True,
+)
+DEFAULT_STRATEGY = ResourceStrategy()
 
-POD_FIELDS: Fields = {
+POD_FIELDS: SelectableFields = {
     **NAMESPACED_FIELDS,
     "spec.nodeName": ("spec", "nodeName"),
     "spec.restartPolicy": ("spec", "restartPolicy"),
@@ -79,7 +85,7 @@ POD_FIELDS: Fields = {
     "status.podIP": ("status", "podIP"),
     "status.nominatedNodeName": ("status", "nominatedNodeName"),
 }
-EVENT_FIELDS: Fields = {
+EVENT_FIELDS: SelectableFields = {
     **NAMESPACED_FIELDS,
     **{
         f"involvedObject.{name}": ("involvedObject", name)
@@ -92,51 +98,59 @@ EVENT_FIELDS: Fields = {
     "type": ("type",),
 }
 
-_RULES: dict[str, Rules] = {
-    "Node": Rules(
+_STRATEGIES: dict[str, ResourceStrategy] = {
+    "Node": ResourceStrategy(
         has_status=True,
         fields={**META_FIELDS, "spec.unschedulable": ("spec", "unschedulable")},
-        absent={"spec.unschedulable": "false"},
+        field_defaults={"spec.unschedulable": "false"},
     ),
-    "Pod": Rules(
+    "Pod": ResourceStrategy(
         has_status=True,
         has_generation=True,
         returns_deleted=True,
-        unwritten=("ownerReferences",),
+        status_reset_metadata=("ownerReferences",),
         fields=POD_FIELDS,
     ),
-    "Namespace": Rules(
+    "Namespace": ResourceStrategy(
         has_status=True,
         returns_deleted=True,
         fields={**META_FIELDS, "status.phase": ("status", "phase")},
     ),
-    "Event": Rules(creates_on_update=True, fields=EVENT_FIELDS),
+    "Event": ResourceStrategy(creates_on_update=True, fields=EVENT_FIELDS),
     "ReplicaSet": msgspec.structs.replace(
-        WORKLOAD, fields={**NAMESPACED_FIELDS, "status.replicas": ("status", "replicas")}
+        WORKLOAD_STRATEGY, fields={**NAMESPACED_FIELDS, "status.replicas": ("status", "replicas")}
     ),
-    "Deployment": msgspec.structs.replace(WORKLOAD, unwritten=("labels",), counts_annotations=True),
-    "StatefulSet": WORKLOAD,
-    "DaemonSet": msgspec.structs.replace(WORKLOAD, has_scale=False),
+    "Deployment": msgspec.structs.replace(
+        WORKLOAD_STRATEGY, status_reset_metadata=("labels",), annotations_bump_generation=True
+    ),
+    "StatefulSet": WORKLOAD_STRATEGY,
+    "DaemonSet": msgspec.structs.replace(WORKLOAD_STRATEGY, has_scale=False),
     "Job": msgspec.structs.replace(
-        WORKLOAD,
+        WORKLOAD_STRATEGY,
         has_scale=False,
         fields={**NAMESPACED_FIELDS, "status.successful": ("status", "succeeded")},
-        absent={"status.successful": "0"},
+        field_defaults={"status.successful": "0"},
     ),
-    "PodDisruptionBudget": msgspec.structs.replace(WORKLOAD, has_scale=False, needs_version=True),
-    "PersistentVolume": Rules(has_status=True, returns_deleted=True),
-    "PersistentVolumeClaim": Rules(has_status=True, returns_deleted=True, fields=NAMESPACED_FIELDS),
-    "VolumeAttachment": Rules(
+    "PodDisruptionBudget": msgspec.structs.replace(
+        WORKLOAD_STRATEGY, has_scale=False, requires_version=True
+    ),
+    "PersistentVolume": ResourceStrategy(has_status=True, returns_deleted=True),
+    "PersistentVolumeClaim": ResourceStrategy(
+        has_status=True, returns_deleted=True, fields=NAMESPACED_FIELDS
+    ),
+    "VolumeAttachment": ResourceStrategy(
         has_status=True,
         returns_deleted=True,
-        keeps_metadata=True,
+        status_keeps_metadata=True,
     ),
-    "CSINode": Rules(returns_deleted=True),
-    "ConfigMap": Rules(fields=NAMESPACED_FIELDS),
-    "Lease": Rules(needs_version=True, creates_on_update=True, fields=NAMESPACED_FIELDS),
-    "PriorityClass": Rules(has_generation=True),
-    "ControllerRevision": Rules(fields=NAMESPACED_FIELDS),
-    "Service": Rules(
+    "CSINode": ResourceStrategy(returns_deleted=True),
+    "ConfigMap": ResourceStrategy(fields=NAMESPACED_FIELDS),
+    "Lease": ResourceStrategy(
+        requires_version=True, creates_on_update=True, fields=NAMESPACED_FIELDS
+    ),
+    "PriorityClass": ResourceStrategy(has_generation=True),
+    "ControllerRevision": ResourceStrategy(fields=NAMESPACED_FIELDS),
+    "Service": ResourceStrategy(
         has_status=True,
         returns_deleted=True,
         creates_on_update=True,
@@ -146,31 +160,37 @@ _RULES: dict[str, Rules] = {
             "spec.type": ("spec", "type"),
         },
     ),
-    "Secret": Rules(fields={**NAMESPACED_FIELDS, "type": ("type",)}),
-    "ServiceAccount": Rules(returns_deleted=True, fields=NAMESPACED_FIELDS),
-    "ResourceQuota": Rules(has_status=True, returns_deleted=True, fields=NAMESPACED_FIELDS),
-    "LimitRange": Rules(creates_on_update=True, fields=NAMESPACED_FIELDS),
+    "Secret": ResourceStrategy(fields={**NAMESPACED_FIELDS, "type": ("type",)}),
+    "ServiceAccount": ResourceStrategy(returns_deleted=True, fields=NAMESPACED_FIELDS),
+    "ResourceQuota": ResourceStrategy(
+        has_status=True, returns_deleted=True, fields=NAMESPACED_FIELDS
+    ),
+    "LimitRange": ResourceStrategy(creates_on_update=True, fields=NAMESPACED_FIELDS),
     **dict.fromkeys(
         ("Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"),
-        Rules(creates_on_update=True, has_path_names=True, fields=NAMESPACED_FIELDS),
+        ResourceStrategy(
+            creates_on_update=True, has_path_segment_names=True, fields=NAMESPACED_FIELDS
+        ),
     ),
-    "Ingress": Rules(has_status=True, has_generation=True, fields=NAMESPACED_FIELDS),
-    "IngressClass": Rules(has_generation=True, fields=NAMESPACED_FIELDS),
-    "NetworkPolicy": Rules(has_generation=True, fields=NAMESPACED_FIELDS),
-    "RuntimeClass": Rules(creates_on_update=True),
-    "CustomResourceDefinition": Rules(has_status=True, has_generation=True, returns_deleted=True),
+    "Ingress": ResourceStrategy(has_status=True, has_generation=True, fields=NAMESPACED_FIELDS),
+    "IngressClass": ResourceStrategy(has_generation=True, fields=NAMESPACED_FIELDS),
+    "NetworkPolicy": ResourceStrategy(has_generation=True, fields=NAMESPACED_FIELDS),
+    "RuntimeClass": ResourceStrategy(creates_on_update=True),
+    "CustomResourceDefinition": ResourceStrategy(
+        has_status=True, has_generation=True, returns_deleted=True
+    ),
 }
 
 _WITHOUT_STATUS: tuple[str, ...] = ()
-"""Our custom kinds that have no status subresource."""
+"""unmoor's custom kinds that have no status subresource."""
 
 
-def rules_of(resource: Resource[Any]) -> Rules:
-    """Find the row of a kind; what Kubernetes does not bring along is custom."""
-    if resource.kind in _RULES:
-        return _RULES[resource.kind]
+def get_strategy(resource: Resource[Any]) -> ResourceStrategy:
+    """Return the strategy of a kind. Kinds that are not built in are custom."""
+    if resource.kind in _STRATEGIES:
+        return _STRATEGIES[resource.kind]
     if resource.is_built_in:
-        return PLAIN
+        return DEFAULT_STRATEGY
     if resource.kind in _WITHOUT_STATUS:
-        return msgspec.structs.replace(CUSTOM, has_status=False)
-    return CUSTOM
+        return msgspec.structs.replace(CUSTOM_STRATEGY, has_status=False)
+    return CUSTOM_STRATEGY

@@ -1,7 +1,4 @@
-"""What the scale door shows and takes (API reference: autoscaling/v1 Scale).
-
-Must not: carry out a write; ``update`` does.
-"""
+"""The scale subresource (autoscaling/v1 Scale)."""
 
 from __future__ import annotations
 
@@ -9,86 +6,90 @@ from typing import Any
 
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.rules import SCALE_VERSION, Rules, ScalePaths
-from unmoor.sim.apiserver.storage import Table
-from unmoor.sim.apiserver.update import Write
+from unmoor.sim.apiserver.rules import SCALE_VERSION, ResourceStrategy, ScalePaths
+from unmoor.sim.apiserver.storage import ResourceTable
+from unmoor.sim.apiserver.update import UpdateRequest
 
-_BUILT_IN = ScalePaths(replicas=("spec", "replicas"), found=("status", "replicas"))
-
-
-def paths_of(rules: Rules) -> ScalePaths:
-    """Where this kind has its replicas."""
-    return rules.scale or _BUILT_IN
+_BUILTIN_SCALE_PATHS = ScalePaths(
+    replicas=("spec", "replicas"), status_replicas=("status", "replicas")
+)
 
 
-def scale_of(table: Table, obj: JSON) -> JSON:
-    """The Scale of an object."""
-    meta, paths = obj["metadata"], paths_of(table.rules)
+def get_scale_paths(strategy: ResourceStrategy) -> ScalePaths:
+    """Return the kind's replica and selector paths."""
+    return strategy.scale or _BUILTIN_SCALE_PATHS
+
+
+def build_scale(table: ResourceTable, obj: JSON) -> JSON:
+    """Build the Scale of an object."""
+    meta, paths = obj["metadata"], get_scale_paths(table.strategy)
     fields = ("name", "namespace", "uid", "resourceVersion", "creationTimestamp")
-    replicas = _at(obj, paths.replicas)
-    if table.rules.scale is None:
+    replicas = _get_nested(obj, paths.replicas)
+    if table.strategy.scale is None:
         replicas = 1 if replicas is None else replicas
-        wanted: dict[str, str] = _at(obj, ("spec", "selector", "matchLabels")) or {}
-        selector = ",".join(f"{key}={value}" for key, value in sorted(wanted.items()))
+        match_labels: dict[str, str] = _get_nested(obj, ("spec", "selector", "matchLabels")) or {}
+        selector = ",".join(f"{key}={value}" for key, value in sorted(match_labels.items()))
     else:
-        selector = _at(obj, paths.selector) or "" if paths.selector else ""
+        selector = _get_nested(obj, paths.selector) or "" if paths.selector else ""
         if replicas is None:
             text = f'the spec replicas field ".{".".join(paths.replicas)}" does not exist'
             details = {"causes": [{"message": text}]}
             text = f"Internal error occurred: {text}"
-            raise status.failure(500, "InternalError", text, details)
-    found: JSON = {"replicas": _at(obj, paths.found) or 0}
+            raise status.new_error(500, "InternalError", text, details)
+    scale_status: JSON = {"replicas": _get_nested(obj, paths.status_replicas) or 0}
     if selector:
-        found["selector"] = selector
+        scale_status["selector"] = selector
     return {
         "kind": "Scale",
         "apiVersion": SCALE_VERSION,
         "metadata": {field: meta[field] for field in fields if field in meta},
         "spec": {"replicas": replicas} if replicas else {},
-        "status": found,
+        "status": scale_status,
     }
 
 
-def bare_scale_of(table: Table, obj: JSON) -> JSON:
-    """The Scale that a patch starts from, which may not say how many replicas there are."""
-    if _at(obj, paths_of(table.rules).replicas) is None:
-        obj = config_of(table, 0, obj)
-    return scale_of(table, obj)
+def build_patch_base(table: ResourceTable, obj: JSON) -> JSON:
+    """Build the Scale that a patch applies to, treating missing replicas as 0."""
+    if _get_nested(obj, get_scale_paths(table.strategy).replicas) is None:
+        obj = with_replicas(table, 0, obj)
+    return build_scale(table, obj)
 
 
-def write_scale(write: Write, wanted: JSON) -> JSON:
-    """Take the number of replicas over into the object."""
-    table, old = write.table, write.old
-    version = (wanted.get("metadata") or {}).get("resourceVersion")
+def update_scale(update: UpdateRequest, desired: JSON) -> JSON:
+    """Write the Scale's replica count to the object."""
+    table, old = update.table, update.old
+    version = (desired.get("metadata") or {}).get("resourceVersion")
     if version and version != old["metadata"]["resourceVersion"]:
-        raise status.conflict(table.resource, write.key[1])
-    replicas: Any = (wanted.get("spec") or {}).get("replicas", 0)
-    hold_replicas(write, replicas)
-    before = _at(old, paths_of(table.rules).replicas)
-    if replicas == (1 if before is None and table.rules.scale is None else before):
-        return scale_of(table, old)
-    return scale_of(table, write.apply(config_of(table, replicas, old)))
+        raise status.conflict(table.resource, update.key[1])
+    replicas: Any = (desired.get("spec") or {}).get("replicas", 0)
+    validate_replicas(update, replicas)
+    old_replicas = _get_nested(old, get_scale_paths(table.strategy).replicas)
+    if replicas == (1 if old_replicas is None and table.strategy.scale is None else old_replicas):
+        return build_scale(table, old)
+    return build_scale(table, update.apply(with_replicas(table, replicas, old)))
 
 
-def hold_replicas(write: Write, replicas: Any) -> None:
-    """Raise 422 for a number of replicas that cannot be."""
+def validate_replicas(update: UpdateRequest, replicas: Any) -> None:
+    """Raise 422 unless ``replicas`` is a non-negative integer."""
     if not isinstance(replicas, int) or replicas < 0:
-        cause = status.bad_value("spec.replicas", replicas, "must be greater than or equal to 0")
-        raise status.invalid(write.table.resource, write.key[1], cause)
+        cause = status.invalid_value(
+            "spec.replicas", replicas, "must be greater than or equal to 0"
+        )
+        raise status.invalid(update.table.resource, update.key[1], cause)
 
 
-def config_of(table: Table, replicas: int, obj: JSON | None = None) -> JSON:
-    """An object, or nothing but what it needs, with so many replicas."""
-    return _put(obj or {}, paths_of(table.rules).replicas, replicas)
+def with_replicas(table: ResourceTable, replicas: int, obj: JSON | None = None) -> JSON:
+    """Return ``obj``, or a minimal apply configuration, with this replica count."""
+    return _set_nested(obj or {}, get_scale_paths(table.strategy).replicas, replicas)
 
 
-def _at(obj: JSON, path: tuple[str, ...]) -> Any:
+def _get_nested(obj: JSON, path: tuple[str, ...]) -> Any:
     value: Any = obj
     for step in path:
         value = value.get(step) if isinstance(value, dict) else None
     return value
 
 
-def _put(obj: JSON, path: tuple[str, ...], value: Any) -> JSON:
-    step, rest = path[0], path[1:]
-    return {**obj, step: _put(obj.get(step) or {}, rest, value) if rest else value}
+def _set_nested(obj: JSON, path: tuple[str, ...], value: Any) -> JSON:
+    step, subpath = path[0], path[1:]
+    return {**obj, step: _set_nested(obj.get(step) or {}, subpath, value) if subpath else value}

@@ -1,13 +1,9 @@
-"""What a custom object may look like: the schema of its CRD, for pruning, defaults and rules.
+"""Structural schemas of CRDs: pruning, defaulting and validation.
 
-What the schema does not know is dropped without a word; a value of the wrong type is refused. Both
-are what a real API server does with the CRDs that we install, so a field that is missing in a CRD
-gets lost in a rehearsal as it would in a cluster.
-
-An update is forgiven what it leaves as it was: a value that is no longer allowed may stay, and the
-rest of its object can be written.
-
-Must not: judge ``metadata``, which every kind has alike.
+As in kube-apiserver, unknown fields are dropped silently and wrong types are rejected, so a field
+missing from a CRD is lost in a simulation too. Validation ratchets: an update may keep an invalid
+value that it does not change. Keywords are compiled to checks once, when the schema is loaded.
+``metadata`` is validated elsewhere.
 """
 
 from __future__ import annotations
@@ -17,24 +13,31 @@ from typing import Any, TypeAlias
 
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.fields.shape import INT_OR_STRING, PRESERVE
-from unmoor.sim.apiserver.patch import is_same
-from unmoor.sim.apiserver.schema_rules import Check, checks_of, type_of
-from unmoor.sim.apiserver.status import Cause
-from unmoor.sim.apiserver.validations import BLOCKING, NEW, NOT_ASKED, Rule, rules_of
+from unmoor.sim.apiserver.fields.shape import INT_OR_STRING, PRESERVE_UNKNOWN_FIELDS
+from unmoor.sim.apiserver.patch import is_json_equal
+from unmoor.sim.apiserver.schema_rules import ValueCheck, compile_checks, get_json_type
+from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver.validations import (
+    BLOCKING_REASONS,
+    NO_OLD_VALUE,
+    RULES_SKIPPED,
+    CelRule,
+    compile_rules,
+)
 
 _SERVER_FIELDS = ("apiVersion", "kind", "metadata")
-_LOGICAL = ("oneOf", "anyOf", "allOf", "not")
-_NOWHERE = "<nil>"
-"""The field of a cause that is about several at once (as the real server has it)."""
+_LOGICAL_KEYWORDS = ("oneOf", "anyOf", "allOf", "not")
+_NIL_FIELD = "<nil>"
+"""The field that kube-apiserver reports for a cause that spans several fields."""
 
-Found: TypeAlias = Iterator[Cause]
+Causes: TypeAlias = Iterator[StatusCause]
 
 
-class _Node:
-    """One place of a schema, read once."""
+class _SchemaNode:
+    """One compiled schema node."""
 
     __slots__ = (
+        "additional_properties",
         "checks",
         "default",
         "has_default",
@@ -43,78 +46,84 @@ class _Node:
         "is_int_or_string",
         "is_nullable",
         "items",
-        "keys",
         "logical",
-        "others",
-        "preserves",
+        "map_keys",
+        "preserves_unknown",
         "properties",
         "required",
         "rules",
         "type",
     )
 
-    def __init__(self, schema: JSON, *, runs_rules: bool) -> None:
+    def __init__(self, schema: JSON, *, evaluates_cel: bool) -> None:
         self.type: str = schema.get("type", "")
         self.is_int_or_string = bool(schema.get(INT_OR_STRING))
         self.is_nullable = bool(schema.get("nullable"))
-        self.preserves = bool(schema.get(PRESERVE))
+        self.preserves_unknown = bool(schema.get(PRESERVE_UNKNOWN_FIELDS))
         self.required: tuple[str, ...] = tuple(schema.get("required") or ())
         properties = schema.get("properties")
-        self.properties: dict[str, _Node] | None = (
+        self.properties: dict[str, _SchemaNode] | None = (
             None
             if properties is None
-            else {name: _Node(inner, runs_rules=runs_rules) for name, inner in properties.items()}
+            else {
+                name: _SchemaNode(subschema, evaluates_cel=evaluates_cel)
+                for name, subschema in properties.items()
+            }
         )
-        others = schema.get("additionalProperties")
-        self.others: _Node | None = None
-        if others:
-            inner = others if isinstance(others, dict) else {PRESERVE: True}
-            self.others = _Node(inner, runs_rules=runs_rules)
+        additional = schema.get("additionalProperties")
+        self.additional_properties: _SchemaNode | None = None
+        if additional:
+            subschema = (
+                additional if isinstance(additional, dict) else {PRESERVE_UNKNOWN_FIELDS: True}
+            )
+            self.additional_properties = _SchemaNode(subschema, evaluates_cel=evaluates_cel)
         items = schema.get("items")
-        self.items: _Node | None = _Node(items, runs_rules=runs_rules) if items else None
-        self.keys: tuple[str, ...] = tuple(schema.get("x-kubernetes-list-map-keys") or ())
-        self.rules: tuple[Rule, ...] = rules_of(schema) if runs_rules else ()
-        self.checks: dict[str, tuple[Check, ...]] = checks_of(schema)
-        self.logical: dict[str, tuple[_Node, ...]] = {}
-        for word in _LOGICAL if not self.is_int_or_string else ():
-            if schema.get(word):
-                inner = schema[word]
-                self.logical[word] = tuple(
-                    _Node(one, runs_rules=False)
-                    for one in (inner if isinstance(inner, list) else [inner])
+        self.items: _SchemaNode | None = (
+            _SchemaNode(items, evaluates_cel=evaluates_cel) if items else None
+        )
+        self.map_keys: tuple[str, ...] = tuple(schema.get("x-kubernetes-list-map-keys") or ())
+        self.rules: tuple[CelRule, ...] = compile_rules(schema) if evaluates_cel else ()
+        self.checks: dict[str, tuple[ValueCheck, ...]] = compile_checks(schema)
+        self.logical: dict[str, tuple[_SchemaNode, ...]] = {}
+        for keyword in _LOGICAL_KEYWORDS if not self.is_int_or_string else ():
+            if schema.get(keyword):
+                subschema = schema[keyword]
+                self.logical[keyword] = tuple(
+                    _SchemaNode(entry, evaluates_cel=False)
+                    for entry in (subschema if isinstance(subschema, list) else [subschema])
                 )
         self.has_default = "default" in schema
-        below = [*(self.properties or {}).values(), self.others, self.items]
-        known = [one for one in below if one is not None]
+        children = [*(self.properties or {}).values(), self.additional_properties, self.items]
+        present = [entry for entry in children if entry is not None]
         self.has_defaults_below: bool = any(
-            one.has_default or one.has_defaults_below for one in known
+            entry.has_default or entry.has_defaults_below for entry in present
         )
-        self.has_rules: bool = bool(self.rules) or any(one.has_rules for one in known)
+        self.has_rules: bool = bool(self.rules) or any(entry.has_rules for entry in present)
         self.default: Any = schema.get("default")
         if self.has_default and self.has_defaults_below:
-            self.default = _completed(self, self.default)
+            self.default = _apply_defaults(self, self.default)
 
 
-class Schema:
+class StructuralSchema:
     """The schema of one version of one custom kind."""
 
     __slots__ = ("_node", "root")
 
-    def __init__(self, root: JSON, *, runs_rules: bool = False) -> None:
-        """Take ``openAPIV3Schema`` as the CRD has it, with its rules in CEL or without."""
+    def __init__(self, root: JSON, *, evaluates_cel: bool = False) -> None:
+        """Compile a CRD's ``openAPIV3Schema``, optionally with its CEL rules."""
         self.root = root
-        self._node = _Node(root, runs_rules=runs_rules)
+        self._node = _SchemaNode(root, evaluates_cel=evaluates_cel)
 
     def prune(self, obj: JSON) -> JSON:
-        """The object as it is stored; itself when nothing has to go or to come.
+        """Drop unknown fields and disallowed nulls, and apply defaults.
 
-        Without what the schema does not know and nulls that may not be, and with its defaults.
+        Returns the same object if nothing changes.
         """
         node = self._node
-        new = obj if node.preserves else self._pruned(obj)
-        return _completed_fields(node, new) if node.has_defaults_below else new
+        new = obj if node.preserves_unknown else self._prune_root(obj)
+        return _default_fields(node, new) if node.has_defaults_below else new
 
-    def _pruned(self, obj: JSON) -> JSON:
+    def _prune_root(self, obj: JSON) -> JSON:
         properties = self._node.properties or {}
         new = {}
         for name, value in obj.items():
@@ -123,225 +132,246 @@ class Schema:
             elif name in properties:
                 node = properties[name]
                 if value is not None or node.is_nullable:
-                    new[name] = _pruned(node, value)
-        is_same = len(new) == len(obj) and all(new[name] is obj[name] for name in new)
-        return obj if is_same else new
+                    new[name] = _prune(node, value)
+        is_unchanged = len(new) == len(obj) and all(new[name] is obj[name] for name in new)
+        return obj if is_unchanged else new
 
-    def causes(self, obj: JSON, old: JSON | None = None) -> list[Cause]:
-        """What is wrong with the object, or with what has changed in it; sorted by field."""
+    def validate(self, obj: JSON, old: JSON | None = None) -> list[StatusCause]:
+        """Validate the object, or only its changes from ``old``. Causes are sorted by field."""
         node = self._node
-        found: list[Cause] = [
+        causes: list[StatusCause] = [
             status.required(name) for name in node.required if obj.get(name) is None
         ]
         properties = node.properties or {}
         for name, value in obj.items():
             if name not in _SERVER_FIELDS and name in properties:
-                found += _causes(properties[name], value, name, _older(old, name))
-        found.sort(key=lambda cause: cause.field)
-        if node.has_rules and any(cause.reason in BLOCKING for cause in found):
-            return [*found, NOT_ASKED]
-        return found + self._rule_causes(obj, old)
+                causes += _validate(properties[name], value, name, _get_old_field(old, name))
+        causes.sort(key=lambda cause: cause.field)
+        if node.has_rules and any(cause.reason in BLOCKING_REASONS for cause in causes):
+            return [*causes, RULES_SKIPPED]
+        return causes + self._validate_root_rules(obj, old)
 
-    def _rule_causes(self, obj: JSON, old: JSON | None) -> list[Cause]:
+    def _validate_root_rules(self, obj: JSON, old: JSON | None) -> list[StatusCause]:
         node = self._node
         if not node.has_rules:
             return []
-        found: list[Cause] = []
-        before = NEW if old is None else _seen_by_rules(old)
+        causes: list[StatusCause] = []
+        old_value = NO_OLD_VALUE if old is None else _restrict_metadata(old)
         for rule in node.rules:
             if old is not None or not rule.is_transition:
-                found += rule.causes(_seen_by_rules(obj), before, "", node.type)
-        for name, known in (node.properties or {}).items():
+                causes += rule.validate(_restrict_metadata(obj), old_value, "", node.type)
+        for name, child in (node.properties or {}).items():
             if name not in _SERVER_FIELDS and name in obj:
-                found += _rule_causes(known, obj[name], name, _older(old, name))
-        return sorted(found, key=lambda cause: cause.field)
+                causes += _validate_rules(child, obj[name], name, _get_old_field(old, name))
+        return sorted(causes, key=lambda cause: cause.field)
 
-    def causes_of_nulls(self, obj: JSON) -> list[Cause]:
-        """Nulls that may not be and that no default replaces, where nobody prunes them."""
+    def validate_nulls(self, obj: JSON) -> list[StatusCause]:
+        """Reject non-nullable nulls without a default, for writes that skip pruning."""
         return [
             cause
             for name, node in (self._node.properties or {}).items()
             if name not in _SERVER_FIELDS and name in obj
-            for cause in _null_causes(node, obj[name], name)
+            for cause in _validate_nulls(node, obj[name], name)
         ]
 
 
-# ---------------------------------------------------------------------------- pruning and defaults
+# Pruning and defaulting
 
 
-def _pruned(node: _Node, value: Any) -> Any:
-    if node.preserves and node.properties is None:
+def _prune(node: _SchemaNode, value: Any) -> Any:
+    if node.preserves_unknown and node.properties is None:
         return value
     if isinstance(value, list):
-        return _pruned_list(node.items, value)
+        return _prune_list(node.items, value)
     if not isinstance(value, dict):
         return value
-    properties, others = node.properties, node.others
-    if properties is None and others is None:
+    properties, additional = node.properties, node.additional_properties
+    if properties is None and additional is None:
         return value if not value else {}
     new = {}
-    for name, inner in value.items():
-        known = others if properties is None else properties.get(name, others)
-        if known is None:
-            if node.preserves:
-                new[name] = inner
-        elif inner is not None or known.is_nullable or (known.preserves and not known.type):
-            new[name] = _pruned(known, inner)
-    is_same = len(new) == len(value) and all(new[name] is value[name] for name in new)
-    return value if is_same else new
+    for name, field_value in value.items():
+        child = additional if properties is None else properties.get(name, additional)
+        if child is None:
+            if node.preserves_unknown:
+                new[name] = field_value
+        elif (
+            field_value is not None
+            or child.is_nullable
+            or (child.preserves_unknown and not child.type)
+        ):
+            new[name] = _prune(child, field_value)
+    is_unchanged = len(new) == len(value) and all(new[name] is value[name] for name in new)
+    return value if is_unchanged else new
 
 
-def _pruned_list(items: _Node | None, value: list[Any]) -> list[Any]:
+def _prune_list(items: _SchemaNode | None, value: list[Any]) -> list[Any]:
     if items is None:
         return value
-    new = [_pruned(items, one) for one in value]
+    new = [_prune(items, item) for item in value]
     return value if all(a is b for a, b in zip(new, value, strict=True)) else new
 
 
-def _completed(node: _Node, value: Any) -> Any:
+def _apply_defaults(node: _SchemaNode, value: Any) -> Any:
     if not node.has_defaults_below:
         return value
     if isinstance(value, list) and node.items is not None:
-        return [_completed(node.items, one) for one in value]
-    return _completed_fields(node, value) if isinstance(value, dict) else value
+        return [_apply_defaults(node.items, item) for item in value]
+    return _default_fields(node, value) if isinstance(value, dict) else value
 
 
-def _completed_fields(node: _Node, value: JSON) -> JSON:
+def _default_fields(node: _SchemaNode, value: JSON) -> JSON:
     properties = node.properties or {}
     new = {}
-    for name, inner in value.items():
-        known = properties.get(name, node.others)
-        new[name] = inner if known is None else _completed(known, inner)
-    for name, known in properties.items():
-        if known.has_default and name not in new:
-            new[name] = known.default
-    is_same = len(new) == len(value) and all(new[name] is value[name] for name in value)
-    return value if is_same else new
+    for name, field_value in value.items():
+        child = properties.get(name, node.additional_properties)
+        new[name] = field_value if child is None else _apply_defaults(child, field_value)
+    for name, child in properties.items():
+        if child.has_default and name not in new:
+            new[name] = child.default
+    is_unchanged = len(new) == len(value) and all(new[name] is value[name] for name in value)
+    return value if is_unchanged else new
 
 
-# --------------------------------------------------------------------------------------- judging
+# Validation
 
 
-def _fits(wanted: str, found: str, value: Any) -> bool:
-    if wanted == "number":
-        return found in {"number", "integer"}
-    if wanted == "integer" and found == "number":
+def _matches_type(expected: str, actual: str, value: Any) -> bool:
+    if expected == "number":
+        return actual in {"number", "integer"}
+    if expected == "integer" and actual == "number":
         return float(value).is_integer()
-    return wanted == found
+    return expected == actual
 
 
-def _causes(node: _Node, value: Any, where: str, old: Any = NEW) -> Found:
-    if (value is None and node.is_nullable) or (old is not NEW and is_same(old, value)):
+def _validate(node: _SchemaNode, value: Any, field_path: str, old: Any = NO_OLD_VALUE) -> Causes:
+    if (value is None and node.is_nullable) or (
+        old is not NO_OLD_VALUE and is_json_equal(old, value)
+    ):
         return
-    found = type_of(value)
+    actual = get_json_type(value)
     if node.is_int_or_string:
-        if found not in {"integer", "string"}:
-            yield _mistyped(where, "integer,string", found)
+        if actual not in {"integer", "string"}:
+            yield _type_error(field_path, "integer,string", actual)
             return
-    elif node.type and not _fits(node.type, found, value):
-        yield _mistyped(where, node.type, found)
+    elif node.type and not _matches_type(node.type, actual, value):
+        yield _type_error(field_path, node.type, actual)
         return
-    for check in node.checks.get(found, ()):
-        yield from check(value, where)
-    if found == "object":
-        yield from _object_causes(node, value, where, old)
-    elif found == "array" and node.items is not None:
-        for index, one in enumerate(value):
-            yield from _causes(node.items, one, f"{where}[{index}]", _older_item(node, old, one))
+    for check in node.checks.get(actual, ()):
+        yield from check(value, field_path)
+    if actual == "object":
+        yield from _validate_object(node, value, field_path, old)
+    elif actual == "array" and node.items is not None:
+        for index, item in enumerate(value):
+            yield from _validate(
+                node.items, item, f"{field_path}[{index}]", _find_old_item(node, old, item)
+            )
     if node.logical:
-        yield from _logical_causes(node, value, where)
+        yield from _validate_logical(node, value, field_path)
 
 
-def _older(old: Any, name: str) -> Any:
-    """What a field was before."""
-    return old.get(name, NEW) if isinstance(old, dict) else NEW
+def _get_old_field(old: Any, name: str) -> Any:
+    return old.get(name, NO_OLD_VALUE) if isinstance(old, dict) else NO_OLD_VALUE
 
 
-def _older_item(node: _Node, old: Any, item: Any) -> Any:
-    """What an entry of a list was before; entries of most lists have no identity."""
-    if not node.keys or not isinstance(old, list) or not isinstance(item, dict):
-        return NEW
-    wanted = [item.get(key) for key in node.keys]
-    same = (one for one in old if [one.get(key) for key in node.keys] == wanted)
-    return next(same, NEW)
+def _find_old_item(node: _SchemaNode, old: Any, item: Any) -> Any:
+    """Find a list item's previous value. Only lists with map keys can be correlated."""
+    if not node.map_keys or not isinstance(old, list) or not isinstance(item, dict):
+        return NO_OLD_VALUE
+    expected = [item.get(key) for key in node.map_keys]
+    matches = (
+        old_item for old_item in old if [old_item.get(key) for key in node.map_keys] == expected
+    )
+    return next(matches, NO_OLD_VALUE)
 
 
-def _rule_causes(node: _Node, value: Any, where: str, old: Any) -> Found:
+def _validate_rules(node: _SchemaNode, value: Any, field_path: str, old: Any) -> Causes:
     if value is None or not node.has_rules:
         return
-    is_unchanged = old is not NEW and is_same(old, value)
+    is_unchanged = old is not NO_OLD_VALUE and is_json_equal(old, value)
     for rule in node.rules:
-        if old is not NEW if rule.is_transition else not is_unchanged:
-            yield from rule.causes(value, old, where, node.type)
+        if old is not NO_OLD_VALUE if rule.is_transition else not is_unchanged:
+            yield from rule.validate(value, old, field_path, node.type)
     if isinstance(value, dict):
         properties = node.properties or {}
-        for name, inner in value.items():
-            known = properties.get(name, node.others)
-            if known is not None:
-                here = f"{where}.{name}" if name in properties else f"{where}[{name}]"
-                yield from _rule_causes(known, inner, here, _older(old, name))
+        for name, field_value in value.items():
+            child = properties.get(name, node.additional_properties)
+            if child is not None:
+                child_path = (
+                    f"{field_path}.{name}" if name in properties else f"{field_path}[{name}]"
+                )
+                yield from _validate_rules(
+                    child, field_value, child_path, _get_old_field(old, name)
+                )
     elif isinstance(value, list) and node.items is not None:
-        for index, one in enumerate(value):
-            before = one if is_unchanged else _older_item(node, old, one)
-            yield from _rule_causes(node.items, one, f"{where}[{index}]", before)
+        for index, item in enumerate(value):
+            old_value = item if is_unchanged else _find_old_item(node, old, item)
+            yield from _validate_rules(node.items, item, f"{field_path}[{index}]", old_value)
 
 
-def _seen_by_rules(obj: JSON) -> JSON:
-    """An object as the rules of its whole see it: its metadata is hardly there."""
+def _restrict_metadata(obj: JSON) -> JSON:
+    """Root-level rules see only ``name`` and ``generateName`` of the metadata."""
     meta = obj["metadata"]
-    seen = {name: meta[name] for name in ("name", "generateName") if name in meta}
-    return {**obj, "metadata": seen}
+    visible = {name: meta[name] for name in ("name", "generateName") if name in meta}
+    return {**obj, "metadata": visible}
 
 
-def _null_causes(node: _Node, value: Any, where: str) -> Found:
+def _validate_nulls(node: _SchemaNode, value: Any, field_path: str) -> Causes:
     if value is None:
         if node.type and not (node.is_nullable or node.has_default):
-            yield _mistyped(where, node.type, "null")
+            yield _type_error(field_path, node.type, "null")
     elif isinstance(value, dict):
-        for name, inner in value.items():
-            known = (node.properties or {}).get(name, node.others)
-            if known is not None:
-                yield from _null_causes(known, inner, f"{where}.{name}")
+        for name, field_value in value.items():
+            child = (node.properties or {}).get(name, node.additional_properties)
+            if child is not None:
+                yield from _validate_nulls(child, field_value, f"{field_path}.{name}")
 
 
-def _mistyped(where: str, wanted: str, found: str) -> Cause:
-    text = f'Invalid value: "{found}": {where} in body must be of type {wanted}: "{found}"'
-    return Cause("FieldValueTypeInvalid", text, where)
+def _type_error(field_path: str, expected: str, actual: str) -> StatusCause:
+    text = f'Invalid value: "{actual}": {field_path} in body must be of type {expected}: "{actual}"'
+    return StatusCause("FieldValueTypeInvalid", text, field_path)
 
 
-def _object_causes(node: _Node, value: JSON, where: str, old: Any) -> Found:
+def _validate_object(node: _SchemaNode, value: JSON, field_path: str, old: Any) -> Causes:
     for name in node.required:
         if name not in value:
-            yield status.required(f"{where}.{name}")
+            yield status.required(f"{field_path}.{name}")
     properties = node.properties
-    for name, inner in value.items():
-        known = node.others if properties is None else properties.get(name, node.others)
-        if known is not None:
-            yield from _causes(known, inner, f"{where}.{name}", _older(old, name))
+    for name, field_value in value.items():
+        child = (
+            node.additional_properties
+            if properties is None
+            else properties.get(name, node.additional_properties)
+        )
+        if child is not None:
+            yield from _validate(
+                child, field_value, f"{field_path}.{name}", _get_old_field(old, name)
+            )
 
 
-def _logical_causes(node: _Node, value: Any, where: str) -> Found:
-    for word, nodes in node.logical.items():
-        results = [list(_causes(one, value, where)) for one in nodes]
-        fitting = sum(1 for found in results if not found)
-        text, others = "", list[Cause]()
-        if word == "oneOf" and fitting != 1:
-            how = f"{fitting} valid alternatives" if fitting else "none valid"
-            text = f"must validate one and only one schema (oneOf). Found {how}"
-            others = [] if fitting else results[0]
-        elif word == "anyOf" and not fitting:
-            text, others = "must validate at least one schema (anyOf)", results[0]
-        elif word == "allOf" and fitting < len(nodes):
+def _validate_logical(node: _SchemaNode, value: Any, field_path: str) -> Causes:
+    for keyword, nodes in node.logical.items():
+        results = [list(_validate(branch, value, field_path)) for branch in nodes]
+        valid_count = sum(1 for branch_causes in results if not branch_causes)
+        text, nested = "", list[StatusCause]()
+        if keyword == "oneOf" and valid_count != 1:
+            detail = f"{valid_count} valid alternatives" if valid_count else "none valid"
+            text = f"must validate one and only one schema (oneOf). Found {detail}"
+            nested = [] if valid_count else results[0]
+        elif keyword == "anyOf" and not valid_count:
+            text, nested = "must validate at least one schema (anyOf)", results[0]
+        elif keyword == "allOf" and valid_count < len(nodes):
             text = "must validate all the schemas (allOf)"
-            others = [one for found in results for one in found]
-        elif word == "not" and fitting:
+            nested = [cause for branch_causes in results for cause in branch_causes]
+        elif keyword == "not" and valid_count:
             text = "must not validate the schema (not)"
         if text:
-            yield Cause("FieldValueInvalid", f'Invalid value: "": "{where}" {text}', _NOWHERE)
-            yield from others
+            yield StatusCause(
+                "FieldValueInvalid", f'Invalid value: "": "{field_path}" {text}', _NIL_FIELD
+            )
+            yield from nested
 
 
-def stored_version(spec: JSON) -> tuple[JSON, JSON]:
-    """The version in which a CRD's objects are stored, and its schema."""
-    version: JSON = next(one for one in spec["versions"] if one.get("storage"))
+def get_storage_version(spec: JSON) -> tuple[JSON, JSON]:
+    """Return a CRD's storage version and its schema."""
+    version: JSON = next(candidate for candidate in spec["versions"] if candidate.get("storage"))
     return version, (version.get("schema") or {}).get("openAPIV3Schema") or {}

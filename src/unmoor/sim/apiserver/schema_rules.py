@@ -1,10 +1,4 @@
-"""What a schema asks of single values: bounds, lengths, patterns, formats, choices.
-
-Each keyword becomes a check when the schema is read, so that an object pays for what its schema
-says and for nothing else.
-
-Must not: walk through objects; ``schema`` does.
-"""
+"""Value validations: bounds, lengths, patterns, formats and enums."""
 
 from __future__ import annotations
 
@@ -14,16 +8,16 @@ from typing import Any, TypeAlias
 
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.status import Cause
+from unmoor.sim.apiserver.status import StatusCause
 
-Check: TypeAlias = Callable[[Any, str], Iterator[Cause]]
+ValueCheck: TypeAlias = Callable[[Any, str], Iterator[StatusCause]]
 
 _DATE_TIME = re.compile(r"\d{4}-\d\d-\d\d[Tt]\d\d:\d\d:\d\d(\.\d+)?([Zz]|[+-]\d\d:\d\d)")
-_EVERY_TYPE = ("array", "boolean", "integer", "null", "number", "object", "string")
+_JSON_TYPES = ("array", "boolean", "integer", "null", "number", "object", "string")
 
 
-def type_of(value: Any) -> str:
-    """What JSON calls a value's type."""
+def get_json_type(value: Any) -> str:
+    """Return the JSON Schema type of a value."""
     match value:
         case str():
             return "string"
@@ -41,119 +35,128 @@ def type_of(value: Any) -> str:
             return "null"
 
 
-def checks_of(schema: JSON) -> dict[str, tuple[Check, ...]]:
-    """The checks of one place, by the type of the value that stands there."""
-    found: dict[str, list[Check]] = {}
+def compile_checks(schema: JSON) -> dict[str, tuple[ValueCheck, ...]]:
+    """Compile the checks of one schema node, keyed by JSON type."""
+    checks_by_type: dict[str, list[ValueCheck]] = {}
     if "enum" in schema:
-        for name in _EVERY_TYPE:
-            found.setdefault(name, []).append(_choice(schema["enum"]))
-    if any(word in schema for word in ("maxLength", "minLength", "pattern")):
-        found.setdefault("string", []).append(_text(schema))
+        for name in _JSON_TYPES:
+            checks_by_type.setdefault(name, []).append(_new_enum_check(schema["enum"]))
+    if any(keyword in schema for keyword in ("maxLength", "minLength", "pattern")):
+        checks_by_type.setdefault("string", []).append(_new_string_check(schema))
     if schema.get("format") == "date-time":
-        found.setdefault("string", []).append(_date_time)
-    if any(word in schema for word in ("minimum", "maximum", "multipleOf")):
+        checks_by_type.setdefault("string", []).append(_check_date_time)
+    if any(keyword in schema for keyword in ("minimum", "maximum", "multipleOf")):
         for name in ("integer", "number"):
-            found.setdefault(name, []).append(_number(schema))
-    if any(word in schema for word in ("minItems", "maxItems")):
-        check = _count(schema.get("minItems", 0), schema.get("maxItems"), "items")
-        found.setdefault("array", []).append(check)
-    if any(word in schema for word in ("minProperties", "maxProperties")):
-        check = _count(schema.get("minProperties", 0), schema.get("maxProperties"), "properties")
-        found.setdefault("object", []).append(check)
-    kind = schema.get("x-kubernetes-list-type")
-    if kind in {"set", "map"}:
-        keys = schema.get("x-kubernetes-list-map-keys") or () if kind == "map" else ()
-        found.setdefault("array", []).append(_unique(tuple(keys)))
-    return {name: tuple(checks) for name, checks in found.items()}
+            checks_by_type.setdefault(name, []).append(_new_number_check(schema))
+    if any(keyword in schema for keyword in ("minItems", "maxItems")):
+        check = _new_size_check(schema.get("minItems", 0), schema.get("maxItems"), "items")
+        checks_by_type.setdefault("array", []).append(check)
+    if any(keyword in schema for keyword in ("minProperties", "maxProperties")):
+        check = _new_size_check(
+            schema.get("minProperties", 0), schema.get("maxProperties"), "properties"
+        )
+        checks_by_type.setdefault("object", []).append(check)
+    list_type = schema.get("x-kubernetes-list-type")
+    if list_type in {"set", "map"}:
+        keys = schema.get("x-kubernetes-list-map-keys") or () if list_type == "map" else ()
+        checks_by_type.setdefault("array", []).append(_new_uniqueness_check(tuple(keys)))
+    return {name: tuple(checks) for name, checks in checks_by_type.items()}
 
 
-def _choice(choices: list[Any]) -> Check:
-    listed = tuple(str(one) for one in choices)
+def _new_enum_check(choices: list[Any]) -> ValueCheck:
+    listed = tuple(str(choice) for choice in choices)
 
-    def check(value: Any, where: str) -> Iterator[Cause]:
+    def check(value: Any, field_path: str) -> Iterator[StatusCause]:
         if value not in choices:
-            yield status.unsupported(where, value, listed)
+            yield status.unsupported_value(field_path, value, listed)
 
     return check
 
 
-def _text(schema: JSON) -> Check:
-    least, most = schema.get("minLength", 0), schema.get("maxLength")
-    pattern = _compiled(schema.get("pattern", ""))
+def _new_string_check(schema: JSON) -> ValueCheck:
+    min_length, max_length = schema.get("minLength", 0), schema.get("maxLength")
+    pattern = _compile_pattern(schema.get("pattern", ""))
 
-    def check(value: str, where: str) -> Iterator[Cause]:
-        if most is not None and len(value) > most:
-            text = f"Too long: may not be more than {most} bytes"
-            yield Cause("FieldValueTooLong", text, where)
-        elif len(value) < least:
-            text = f"{where} in body should be at least {least} chars long"
-            yield status.bad_value(where, value, text)
+    def check(value: str, field_path: str) -> Iterator[StatusCause]:
+        if max_length is not None and len(value) > max_length:
+            text = f"Too long: may not be more than {max_length} bytes"
+            yield StatusCause("FieldValueTooLong", text, field_path)
+        elif len(value) < min_length:
+            text = f"{field_path} in body should be at least {min_length} chars long"
+            yield status.invalid_value(field_path, value, text)
         elif pattern is not None and not pattern.search(value):
-            text = f"{where} in body should match '{schema['pattern']}'"
-            yield status.bad_value(where, value, text)
+            text = f"{field_path} in body should match '{schema['pattern']}'"
+            yield status.invalid_value(field_path, value, text)
 
     return check
 
 
-def _compiled(pattern: str) -> re.Pattern[str] | None:
-    """A pattern that is written for RE2 and that we cannot read holds nobody up."""
+def _compile_pattern(pattern: str) -> re.Pattern[str] | None:
+    """Compile an RE2 pattern. One that Python cannot parse is not enforced."""
     if not pattern:
         return None
     try:
-        # There "$" is the end, here it may be followed by a line break.
+        # In RE2 "$" matches only at the end; in Python, also before a final newline.
         return re.compile(re.sub(r"(?<!\\)\$$", r"\\Z", pattern))
     except re.error:
         return None
 
 
-def _date_time(value: str, where: str) -> Iterator[Cause]:
+def _check_date_time(value: str, field_path: str) -> Iterator[StatusCause]:
     if not _DATE_TIME.fullmatch(value):
-        text = f'Invalid value: "{value}": {where} in body must be of type date-time: "{value}"'
-        yield Cause("FieldValueTypeInvalid", text, where)
+        text = (
+            f'Invalid value: "{value}": {field_path} in body must be of type date-time: "{value}"'
+        )
+        yield StatusCause("FieldValueTypeInvalid", text, field_path)
 
 
-def _number(schema: JSON) -> Check:
-    least, most, step = schema.get("minimum"), schema.get("maximum"), schema.get("multipleOf")
-    is_least_out, is_most_out = schema.get("exclusiveMinimum"), schema.get("exclusiveMaximum")
+def _new_number_check(schema: JSON) -> ValueCheck:
+    minimum, maximum, step = schema.get("minimum"), schema.get("maximum"), schema.get("multipleOf")
+    is_min_exclusive, is_max_exclusive = (
+        schema.get("exclusiveMinimum"),
+        schema.get("exclusiveMaximum"),
+    )
 
-    def check(value: float, where: str) -> Iterator[Cause]:
-        said = ""
-        if least is not None and (value < least or (is_least_out and value == least)):
-            said = f"greater than {'' if is_least_out else 'or equal to '}{least}"
-        elif most is not None and (value > most or (is_most_out and value == most)):
-            said = f"less than {'' if is_most_out else 'or equal to '}{most}"
+    def check(value: float, field_path: str) -> Iterator[StatusCause]:
+        constraint = ""
+        if minimum is not None and (value < minimum or (is_min_exclusive and value == minimum)):
+            constraint = f"greater than {'' if is_min_exclusive else 'or equal to '}{minimum}"
+        elif maximum is not None and (value > maximum or (is_max_exclusive and value == maximum)):
+            constraint = f"less than {'' if is_max_exclusive else 'or equal to '}{maximum}"
         elif step and abs(value / step - round(value / step)) > 1e-9:  # noqa: PLR2004
-            said = f"a multiple of {step}"
-        if said:
-            yield status.bad_value(where, value, f"{where} in body should be {said}")
+            constraint = f"a multiple of {step}"
+        if constraint:
+            yield status.invalid_value(
+                field_path, value, f"{field_path} in body should be {constraint}"
+            )
 
     return check
 
 
-def _count(least: int, most: int | None, what: str) -> Check:
-    def check(value: Any, where: str) -> Iterator[Cause]:
+def _new_size_check(min_count: int, max_count: int | None, noun: str) -> ValueCheck:
+    def check(value: Any, field_path: str) -> Iterator[StatusCause]:
         count = len(value)
-        if most is not None and count > most:
-            items = "item" if most == 1 else "items"
-            text = f"Too many: {count}: must have at most {most} {items}"
-            yield Cause("FieldValueTooMany", text, where)
-        elif count < least:
-            text = f"{where} in body should have at least {least} {what}"
-            yield status.bad_value(where, count, text)
+        if max_count is not None and count > max_count:
+            items = "item" if max_count == 1 else "items"
+            text = f"Too many: {count}: must have at most {max_count} {items}"
+            yield StatusCause("FieldValueTooMany", text, field_path)
+        elif count < min_count:
+            text = f"{field_path} in body should have at least {min_count} {noun}"
+            yield status.invalid_value(field_path, count, text)
 
     return check
 
 
-def _unique(keys: tuple[str, ...]) -> Check:
-    def check(value: list[Any], where: str) -> Iterator[Cause]:
+def _new_uniqueness_check(keys: tuple[str, ...]) -> ValueCheck:
+    def check(value: list[Any], field_path: str) -> Iterator[StatusCause]:
         seen: list[Any] = []
         for index, item in enumerate(value):
-            named = item
+            identity = item
             if keys and isinstance(item, dict):
-                named = {key: item[key] for key in keys if key in item}
-            if named in seen:
-                text = f"Duplicate value: {status.shown(named)}"
-                yield Cause("FieldValueDuplicate", text, f"{where}[{index}]")
-            seen.append(named)
+                identity = {key: item[key] for key in keys if key in item}
+            if identity in seen:
+                text = f"Duplicate value: {status.format_value(identity)}"
+                yield StatusCause("FieldValueDuplicate", text, f"{field_path}[{index}]")
+            seen.append(identity)
 
     return check

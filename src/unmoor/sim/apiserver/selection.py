@@ -1,7 +1,4 @@
-"""Which objects a request means: namespace, label selector and field selector, compiled once.
-
-Must not: parse selectors; ``model.selector`` does.
-"""
+"""Namespace, label and field selection."""
 
 from __future__ import annotations
 
@@ -11,82 +8,84 @@ from unmoor.model.base import JSON
 from unmoor.model.selector import LabelSelector, SelectorError, parse, parse_fields
 from unmoor.runtime.ports import Query
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.rules import META_FIELDS, NAMESPACED_FIELDS, Rules
+from unmoor.sim.apiserver.rules import META_FIELDS, NAMESPACED_FIELDS, ResourceStrategy
 
-_NOTHING: dict[str, str] = {}
+_NO_LABELS: dict[str, str] = {}
 
 
-class Selection:
-    """A compiled query. ``is_all`` is true when nothing but the kind is asked for."""
+class SelectionPredicate:
+    """A compiled query. ``matches_all`` is True if it selects every object of the kind."""
 
-    __slots__ = ("_absent", "_fields", "_labels", "_namespace", "is_all")
+    __slots__ = ("_field_defaults", "_fields", "_labels", "_namespace", "matches_all")
 
-    def __init__(self, rules: Rules, query: Query) -> None:
-        """Compile; raises the ApiError for a selector that cannot be read."""
+    def __init__(self, strategy: ResourceStrategy, query: Query) -> None:
+        """Compile the query. Raises 400 for an invalid selector."""
         self._namespace = query.namespace
-        self._absent = rules.absent
-        self._labels = _labels_of(query.labels)
-        self._fields = _fields_of(rules, query.fields)
-        self.is_all = not (query.namespace or self._labels or self._fields)
+        self._field_defaults = strategy.field_defaults
+        self._labels = _compile_label_selector(query.labels)
+        self._fields = _compile_field_selector(strategy, query.fields)
+        self.matches_all = not (query.namespace or self._labels or self._fields)
 
     @property
     def node_name(self) -> str:
-        """The ``spec.nodeName`` that is asked for, "" when objects of any node may match."""
+        """The required ``spec.nodeName``, or "" if any node may match."""
         equal = {path: value for path, _, value, is_equal in self._fields if is_equal}
         return equal.get("spec.nodeName", "")
 
     def matches(self, obj: JSON) -> bool:
-        """True when the object is among those that are meant."""
+        """Check whether the query selects the object."""
         meta = obj["metadata"]
         if self._namespace and meta.get("namespace") != self._namespace:
             return False
         labels = self._labels
-        if labels is not None and not labels.matches(meta.get("labels") or _NOTHING):
+        if labels is not None and not labels.matches(meta.get("labels") or _NO_LABELS):
             return False
-        for path, where, value, is_equal in self._fields:
-            found = _text_at(obj, where) or self._absent.get(path, "")
-            if (found == value) != is_equal:
+        for path, steps, value, is_equal in self._fields:
+            actual = _get_field_value(obj, steps) or self._field_defaults.get(path, "")
+            if (actual == value) != is_equal:
                 return False
         return True
 
 
-def _labels_of(text: str) -> LabelSelector | None:
+def _compile_label_selector(text: str) -> LabelSelector | None:
     if not text:
         return None
     try:
         selector = parse(text)
-        selector.matches(_NOTHING)
+        selector.matches(_NO_LABELS)
     except SelectorError as error:
         raise status.bad_request(f"unable to parse requirement: {error}") from error
     return None if selector.is_empty else selector
 
 
-def _fields_of(rules: Rules, text: str) -> tuple[tuple[str, tuple[str, ...], str, bool], ...]:
+def _compile_field_selector(
+    strategy: ResourceStrategy, text: str
+) -> tuple[tuple[str, tuple[str, ...], str, bool], ...]:
     if not text:
         return ()
     try:
         requirements = parse_fields(text)
     except SelectorError as error:
         raise status.bad_request(f"invalid field selector: {error}") from error
-    found = []
-    for one in requirements:
-        where = rules.fields.get(one.path)
-        if where is None:
-            raise status.bad_request(_unknown(rules, one.path))
-        found.append((one.path, where, one.value, one.is_equal))
-    return tuple(found)
+    compiled = []
+    for requirement in requirements:
+        steps = strategy.fields.get(requirement.path)
+        if steps is None:
+            raise status.bad_request(_format_unknown_field(strategy, requirement.path))
+        compiled.append((requirement.path, steps, requirement.value, requirement.is_equal))
+    return tuple(compiled)
 
 
-def _unknown(rules: Rules, path: str) -> str:
-    """Kinds without fields of their own are told so in other words (by the real server, too)."""
-    if rules.is_custom or rules.fields not in (META_FIELDS, NAMESPACED_FIELDS):
+def _format_unknown_field(strategy: ResourceStrategy, path: str) -> str:
+    """kube-apiserver words this differently for kinds with only metadata selectors."""
+    if strategy.is_custom or strategy.fields not in (META_FIELDS, NAMESPACED_FIELDS):
         return f"field label not supported: {path}"
     return f'"{path}" is not a known field selector: only "metadata.name", "metadata.namespace"'
 
 
-def _text_at(obj: JSON, where: tuple[str, ...]) -> str:
+def _get_field_value(obj: JSON, steps: tuple[str, ...]) -> str:
     value: Any = obj
-    for part in where:
+    for part in steps:
         value = value.get(part)
         if value is None:
             return ""

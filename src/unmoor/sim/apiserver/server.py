@@ -1,10 +1,7 @@
-"""What the API server answers: every verb, synchronously, on raw JSON.
+"""The in-memory API server: all verbs, synchronous, on raw JSON.
 
-One object holds a whole cluster. It is deterministic (its clock and its seed are handed in), never
-waits, and raises ``ApiError`` as the real server words it. The two faces, direct and HTTP, add
-decoding and transport and nothing else.
-
-Must not: act on its own. Schedulers, kubelets and controllers are actors, clients like any other.
+It is deterministic (clock and seed are injected), never blocks, and raises ``ApiError`` with
+kube-apiserver's wording. The scheduler, kubelets and controllers are ordinary clients.
 """
 
 from __future__ import annotations
@@ -34,20 +31,20 @@ from unmoor.sim.apiserver import (
     status,
     subresources,
 )
-from unmoor.sim.apiserver.forms import Form, keep_as_decoded
-from unmoor.sim.apiserver.selection import Selection
-from unmoor.sim.apiserver.storage import Observer, Store, Table
-from unmoor.sim.apiserver.terms import EASY, PLAIN, Manners, Terms
-from unmoor.sim.apiserver.update import Write
-from unmoor.sim.apiserver.watch import Watch
-from unmoor.sim.stored import SERVED
+from unmoor.sim.apiserver.forms import FieldValidator, enable_defaulting
+from unmoor.sim.apiserver.selection import SelectionPredicate
+from unmoor.sim.apiserver.storage import ApiStorage, Observer, ResourceTable
+from unmoor.sim.apiserver.terms import DEFAULT_OPTIONS, LENIENT, RequestOptions, ServerFeatures
+from unmoor.sim.apiserver.update import UpdateRequest
+from unmoor.sim.apiserver.watch import ServerWatch
+from unmoor.sim.stored import SERVED_KINDS
 
-SNAPSHOTS_LIMIT = 64
-"""Lists that are still being paged through; older ones answer 410."""
-FIRST_NAMESPACES = ("default", "kube-node-lease", "kube-public", "kube-system")
+MAX_LIST_SNAPSHOTS = 64
+"""Paginated lists in progress. Continuing an older one returns 410."""
+SYSTEM_NAMESPACES = ("default", "kube-node-lease", "kube-public", "kube-system")
 
 _NO_OPTIONS = DeleteOptions()
-_PAGE_EXPIRED = (
+_CONTINUE_EXPIRED_MESSAGE = (
     "The provided continue parameter is too old to display a consistent list result. You can start "
     "a new list without the continue parameter."
 )
@@ -56,17 +53,17 @@ _PAGE_EXPIRED = (
 Objects: TypeAlias = list[JSON]
 
 
-class Listing(msgspec.Struct, frozen=True):
-    """One page: stored objects, the version they are of, and how to go on."""
+class ListResult(msgspec.Struct, frozen=True):
+    """One page of a list, with its resourceVersion and continue token."""
 
     items: Objects
     resource_version: str
-    next: str = ""
+    continue_token: str = ""
     remaining: int = 0
 
 
-class Server:
-    """An API server with its storage. Methods mirror the ``Api`` port, without waiting."""
+class ApiServer:
+    """An API server with its storage. Methods are synchronous versions of ``Api``'s."""
 
     def __init__(
         self,
@@ -74,41 +71,41 @@ class Server:
         seed: int = 0,
         resources: Iterable[Resource[Any]] | None = None,
         *,
-        manners: Manners = EASY,
+        features: ServerFeatures = LENIENT,
     ) -> None:
-        """Serve these kinds, or all; the four namespaces of every cluster are there."""
-        self.manners = manners
+        """Serve ``resources`` (default: all) and create the four system namespaces."""
+        self.features = features
         if resources is None:
-            resources = (SERVED if manners.takes_all else KINDS).values()
+            resources = (SERVED_KINDS if features.serves_passive_kinds else KINDS).values()
         self.kinds = tuple(resources)
-        """What it was built to serve; definitions, and what they define, come later."""
-        self.store = Store(clock, Random(seed), self.kinds)
+        """The kinds given at startup, without CRDs and the kinds that they add later."""
+        self.store = ApiStorage(clock, Random(seed), self.kinds)
         self._snapshots: dict[str, Objects] = {}
-        self._lists = 0
-        self._watches: tuple[Watch, ...] = ()
-        ours = crds.all_crds()
-        for definition in ours:
-            spec = definitions.filled(definition, True)["spec"]
+        self._snapshot_count = 0
+        self._watches: tuple[ServerWatch, ...] = ()
+        bundled_crds = crds.all_crds()
+        for crd in bundled_crds:
+            spec = definitions.default_crd(crd, True)["spec"]
             table = self.store.tables.get(spec["names"]["kind"])
-            if table is not None and manners.awaits_definitions:
-                self.store.drop(table.resource.kind)
+            if table is not None and features.requires_crds:
+                self.store.drop_table(table.resource.kind)
             elif table is not None:
-                definitions.define(table, spec, runs_rules=manners.runs_rules)
-        for table in self.store.tables.values() if manners.checks_types else ():
-            if not table.rules.is_custom:
-                keep_as_decoded(table)
-        self._definitions = definitions.Definitions(
-            self.store, self.close_watches, runs_rules=manners.runs_rules
+                definitions.configure_table(table, spec, evaluates_cel=features.evaluates_cel)
+        for table in self.store.tables.values() if features.checks_types else ():
+            if not table.strategy.is_custom:
+                enable_defaulting(table)
+        self._crd_controller = definitions.CrdController(
+            self.store, self.close_watches, evaluates_cel=features.evaluates_cel
         )
-        for name in FIRST_NAMESPACES:
+        for name in SYSTEM_NAMESPACES:
             body = {"metadata": {"name": name}}
             creation.create(self.store, self.store.tables["Namespace"], "", body)
-        if manners.shows_definitions:
-            self._definitions.create(ours)
+        if features.installs_crds:
+            self._crd_controller.create(bundled_crds)
 
     @property
     def observers(self) -> list[Observer]:
-        """Called at each write, synchronously: for checkers, which must not write."""
+        """Callbacks run synchronously on each write. They must not write."""
         return self.store.observers
 
     @property
@@ -117,80 +114,90 @@ class Server:
         return str(self.store.version)
 
     def resources(self) -> tuple[Resource[Any], ...]:
-        """The kinds that are served at the moment."""
+        """Return the kinds that are currently served."""
         return tuple(table.resource for table in self.store.tables.values())
 
-    # ------------------------------------------------------------------------------------- reading
+    # Reads
 
     def get(self, ref: Ref, subresource: str = "") -> JSON:
         """GET one object, or its scale."""
-        table = self._table(ref.kind)
-        obj = table.objects.get(_key(table, ref))
+        table = self._get_table(ref.kind)
+        obj = table.objects.get(_storage_key(table, ref))
         if obj is None:
             raise status.not_found(table.resource, ref.name)
-        if subresource == "scale" and table.rules.has_scale:
-            return scale.scale_of(table, obj)
-        if subresource and not (subresource == "status" and table.rules.has_status):
-            raise status.no_such_page()
+        if subresource == "scale" and table.strategy.has_scale:
+            return scale.build_scale(table, obj)
+        if subresource and not (subresource == "status" and table.strategy.has_status):
+            raise status.path_not_found()
         return obj
 
     def has(self, ref: Ref) -> bool:
-        """True when the object is there."""
-        table = self._table(ref.kind)
-        return _key(table, ref) in table.objects
+        """Check whether the object exists."""
+        table = self._get_table(ref.kind)
+        return _storage_key(table, ref) in table.objects
 
     def list(
-        self, resource: Resource[Any], query: Query = ALL, *, limit: int = 0, after: str = ""
-    ) -> Listing:
-        """GET a collection: all of it, or a page of a snapshot that stays as it is."""
-        table = self._table(resource.kind)
-        if after:
-            number, version, start = paging.read_token(after)
-            items = self._snapshots.get(number)
+        self,
+        resource: Resource[Any],
+        query: Query = ALL,
+        *,
+        limit: int = 0,
+        continue_token: str = "",
+    ) -> ListResult:
+        """GET a collection, whole or as one page of a consistent snapshot."""
+        table = self._get_table(resource.kind)
+        if continue_token:
+            snapshot_id, version, start = paging.decode_continue_token(continue_token)
+            items = self._snapshots.get(snapshot_id)
             if items is None:
-                raise status.expired(_PAGE_EXPIRED)
+                raise status.expired(_CONTINUE_EXPIRED_MESSAGE)
         else:
             items, version, start = self._select(table, query), self.version, 0
-            number = ""
+            snapshot_id = ""
         if not limit or start + limit >= len(items):
-            return Listing(items[start:] if start else items, version)
-        if not number:
-            self._lists += 1
-            number = str(self._lists)
-            self._keep_snapshot(number, items)
+            return ListResult(items[start:] if start else items, version)
+        if not snapshot_id:
+            self._snapshot_count += 1
+            snapshot_id = str(self._snapshot_count)
+            self._save_snapshot(snapshot_id, items)
         stop = start + limit
-        return Listing(
-            items[start:stop], version, paging.write_token(number, version, stop), len(items) - stop
+        return ListResult(
+            items[start:stop],
+            version,
+            paging.encode_continue_token(snapshot_id, version, stop),
+            len(items) - stop,
         )
 
-    def _select(self, table: Table, query: Query) -> Objects:
-        selection = Selection(table.rules, query)
-        node = selection.node_name
-        keys = sorted(table.on_node.get(node, ())) if node else table.sorted_keys()
+    def _select(self, table: ResourceTable, query: Query) -> Objects:
+        predicate = SelectionPredicate(table.strategy, query)
+        node = predicate.node_name
+        keys = sorted(table.keys_by_node.get(node, ())) if node else table.sorted_keys()
         objects = [table.objects[key] for key in keys]
-        return objects if selection.is_all else [o for o in objects if selection.matches(o)]
+        return (
+            objects if predicate.matches_all else [obj for obj in objects if predicate.matches(obj)]
+        )
 
-    def _keep_snapshot(self, number: str, items: Objects) -> None:
-        self._snapshots[number] = items
-        if len(self._snapshots) > SNAPSHOTS_LIMIT:
+    def _save_snapshot(self, snapshot_id: str, items: Objects) -> None:
+        self._snapshots[snapshot_id] = items
+        if len(self._snapshots) > MAX_LIST_SNAPSHOTS:
             del self._snapshots[next(iter(self._snapshots))]
 
-    def watch(self, resource: Resource[Any], query: Query = ALL, *, since: str = "") -> Watch:
-        """GET with watch: everything after ``since``; "" and "0" begin with what there is."""
-        table = self._table(resource.kind)
-        selection = Selection(table.rules, query)
+    def watch(self, resource: Resource[Any], query: Query = ALL, *, since: str = "") -> ServerWatch:
+        """Watch changes after ``since``. "" and "0" start with the existing objects."""
+        table = self._get_table(resource.kind)
+        predicate = SelectionPredicate(table.strategy, query)
         if since in {"", "0"}:
-            watch = Watch(table, selection, self.store.version, self._select(table, query))
+            watch = ServerWatch(table, predicate, self.store.version, self._select(table, query))
         elif not since.isdigit():
             text = f'strconv.ParseUint: parsing "{since}": invalid syntax'
-            cause = status.bad_value("resourceVersion", since, text)
-            raise status.failure(500, "InternalError", str(cause))
+            cause = status.invalid_value("resourceVersion", since, text)
+            raise status.new_error(500, "InternalError", str(cause))
         else:
-            watch = Watch(table, selection, int(since))
-        self._watches = (*self._open_watches(), watch)
+            watch = ServerWatch(table, predicate, int(since))
+        self._watches = (*self._prune_watches(), watch)
         return watch
 
-    # ------------------------------------------------------------------------------------- writing
+    # Writes
 
     def create(
         self,
@@ -199,40 +206,50 @@ class Server:
         *,
         subresource: str = "",
         dry_run: bool = False,
-        terms: Terms = PLAIN,
+        options: RequestOptions = DEFAULT_OPTIONS,
     ) -> JSON:
         """POST to a collection, or to a subresource of an existing object."""
-        table = self._table(ref.kind)
+        table = self._get_table(ref.kind)
         if not subresource:
-            return self._create(table, ref.namespace, body, terms, dry_run=dry_run)
-        key = _key(table, ref)
+            return self._create(table, ref.namespace, body, options, dry_run=dry_run)
+        key = _storage_key(table, ref)
         if table.resource.kind == "Pod" and subresource == "eviction":
             return eviction.evict(self.store, key, body, dry_run=dry_run)
         if table.resource.kind == "Pod" and subresource == "binding":
             return subresources.bind(self.store, key, body, dry_run=dry_run)
-        raise status.not_allowed()
+        raise status.method_not_allowed()
 
     def _create(
-        self, table: Table, namespace: str, body: JSON, terms: Terms, *, dry_run: bool
+        self,
+        table: ResourceTable,
+        namespace: str,
+        body: JSON,
+        options: RequestOptions,
+        *,
+        dry_run: bool,
     ) -> JSON:
         if table.on_empty is not None:
             text = "create not allowed while custom resource definition is terminating"
             name = (body.get("metadata") or {}).get("name", "")
             raise status.forbidden(table.resource, name, text)
-        form = Form(table, terms, self.manners)
-        if form.is_held:
-            creation.hold_kind(table.resource, body)
-            body = form.hold(body)
-        own = None
-        if self.manners.tracks(table.resource.kind):
-            own = partial(ownership.of_created, self.store, table, terms)
-        return creation.create(self.store, table, namespace, body, dry_run=dry_run, own=own)
+        validator = FieldValidator(table, options, self.features)
+        if validator.is_enabled:
+            creation.check_kind(table.resource, body)
+            body = validator.validate(body)
+        track_fields = None
+        if self.features.tracks_fields(table.resource.kind):
+            track_fields = partial(ownership.track_create, self.store, table, options)
+        return creation.create(
+            self.store, table, namespace, body, dry_run=dry_run, track_fields=track_fields
+        )
 
     def restore(self, ref: Ref, body: JSON) -> JSON:
-        """Put an object back as another server had it, as from a backup of its storage."""
-        table = self._table(ref.kind)
-        form = Form(table, PLAIN, self.manners)
-        return creation.restore(self.store, table, form.hold(body) if form.is_held else body)
+        """Store an object from another cluster, as if restoring an etcd backup."""
+        table = self._get_table(ref.kind)
+        validator = FieldValidator(table, DEFAULT_OPTIONS, self.features)
+        return creation.restore(
+            self.store, table, validator.validate(body) if validator.is_enabled else body
+        )
 
     def replace(
         self,
@@ -241,124 +258,136 @@ class Server:
         *,
         subresource: str = "",
         dry_run: bool = False,
-        terms: Terms = PLAIN,
+        options: RequestOptions = DEFAULT_OPTIONS,
     ) -> JSON:
         """PUT an object, its status, its scale, or a namespace's finalizers."""
-        table = self._table(ref.kind)
-        key = _key(table, ref)
+        table = self._get_table(ref.kind)
+        key = _storage_key(table, ref)
         if table.resource.kind == "Namespace" and subresource == "finalize":
             return subresources.finalize(self.store, key, body)
-        if table.rules.creates_on_update and key not in table.objects and not subresource:
-            return self._create(table, ref.namespace, body, terms, dry_run=dry_run)
-        write = self._write(table, key, subresource)
-        write.dry_run, write.terms = dry_run, terms
+        if table.strategy.creates_on_update and key not in table.objects and not subresource:
+            return self._create(table, ref.namespace, body, options, dry_run=dry_run)
+        update = self._begin_update(table, key, subresource)
+        update.dry_run, update.options = dry_run, options
         if subresource == "scale":
-            return scale.write_scale(write, body)
-        creation.hold_kind(table.resource, body)
-        form = Form(table, terms, self.manners)
-        if form.is_held:
-            body = form.hold(body)
+            return scale.update_scale(update, body)
+        creation.check_kind(table.resource, body)
+        validator = FieldValidator(table, options, self.features)
+        if validator.is_enabled:
+            body = validator.validate(body)
         meta = body.get("metadata") or {}
-        if table.rules.needs_version and not meta.get("resourceVersion") and not meta.get("uid"):
-            raise _needs_version(table.resource, ref.name)
-        return write.apply(body)
+        if (
+            table.strategy.requires_version
+            and not meta.get("resourceVersion")
+            and not meta.get("uid")
+        ):
+            raise _missing_version_error(table.resource, ref.name)
+        return update.apply(body)
 
     def patch(
         self,
         ref: Ref,
         body: Any,
         *,
-        how: PatchType = "merge",
+        patch_type: PatchType = "merge",
         subresource: str = "",
         dry_run: bool = False,
-        terms: Terms = PLAIN,
+        options: RequestOptions = DEFAULT_OPTIONS,
     ) -> JSON:
-        """PATCH an object, its status or its scale; an apply creates what is not there."""
-        table = self._table(ref.kind)
-        if how == "strategic" and table.rules.is_custom:
-            raise status.unsupported_media()
-        if terms is not PLAIN or how == "apply":
-            applying.hold_terms(terms, how)
-        if how == "apply":
-            call = applying.Call(self.store, table, _key(table, ref), terms, dry_run)
-            return call.to_subresource(self._write, body, subresource)
-        write = self._write(table, _key(table, ref), subresource)
-        write.verb = "patch"
-        write.dry_run, write.terms = dry_run, terms
+        """PATCH an object, its status or its scale. An apply creates a missing object."""
+        table = self._get_table(ref.kind)
+        if patch_type == "strategic" and table.strategy.is_custom:
+            raise status.unsupported_patch_type()
+        if options is not DEFAULT_OPTIONS or patch_type == "apply":
+            applying.validate_patch_options(options, patch_type)
+        if patch_type == "apply":
+            request = applying.ApplyRequest(
+                self.store, table, _storage_key(table, ref), options, dry_run
+            )
+            return request.run(self._begin_update, body, subresource)
+        update = self._begin_update(table, _storage_key(table, ref), subresource)
+        update.verb = "patch"
+        update.dry_run, update.options = dry_run, options
         if subresource == "scale":
-            shown = scale.bare_scale_of(table, write.old)
-            return scale.write_scale(write, patching.patched(ref.kind, shown, body, how))
-        wanted = patching.patched(ref.kind, write.old, body, how)
-        form = Form(table, terms, self.manners)
-        if form.is_held and wanted is not write.old:
-            wanted = form.hold_patched(wanted, body, how)
-        return write.apply(wanted)
+            current_scale = scale.build_patch_base(table, update.old)
+            return scale.update_scale(
+                update, patching.apply_patch(ref.kind, current_scale, body, patch_type)
+            )
+        desired = patching.apply_patch(ref.kind, update.old, body, patch_type)
+        validator = FieldValidator(table, options, self.features)
+        if validator.is_enabled and desired is not update.old:
+            desired = validator.validate_patched(desired, body, patch_type)
+        return update.apply(desired)
 
-    def _write(self, table: Table, key: Key, subresource: str) -> Write:
-        is_served = {"": True, "status": table.rules.has_status, "scale": table.rules.has_scale}
+    def _begin_update(self, table: ResourceTable, key: Key, subresource: str) -> UpdateRequest:
+        is_served = {
+            "": True,
+            "status": table.strategy.has_status,
+            "scale": table.strategy.has_scale,
+        }
         if not is_served.get(subresource, False):
-            raise status.no_such_page()
-        write = Write(self.store, table, key)
-        write.subresource = "" if subresource == "scale" else subresource
-        write.door = subresource
-        return write
+            raise status.path_not_found()
+        update = UpdateRequest(self.store, table, key)
+        update.subresource = "" if subresource == "scale" else subresource
+        update.manager_subresource = subresource
+        return update
 
     def delete(self, ref: Ref, options: DeleteOptions = _NO_OPTIONS) -> JSON:
         """DELETE one object."""
-        table = self._table(ref.kind)
-        return deletion.delete(self.store, table, _key(table, ref), options)
+        table = self._get_table(ref.kind)
+        return deletion.delete(self.store, table, _storage_key(table, ref), options)
 
     def delete_collection(
         self, resource: Resource[Any], query: Query = ALL, options: DeleteOptions = _NO_OPTIONS
     ) -> Objects:
-        """DELETE every selected object, in the order of a list; return them as they were."""
-        table = self._table(resource.kind)
+        """DELETE the selected objects in list order, and return their previous state."""
+        table = self._get_table(resource.kind)
         items = self._select(table, query)
         for obj in items:
             meta = obj["metadata"]
             deletion.delete(self.store, table, (meta.get("namespace", ""), meta["name"]), options)
         return items
 
-    # ------------------------------------------------------------- what happens to a server in life
+    # Watch and history maintenance
 
     def send_bookmarks(self) -> None:
-        """Tell every watcher the version up to which it has seen everything."""
-        for watch in self._open_watches():
+        """Send a bookmark to every open watch."""
+        for watch in self._prune_watches():
             watch.request_bookmark(self.store.version)
         for table in self.store.tables.values():
-            table.wake()
+            table.notify_waiters()
 
     def close_watches(self, kind: str = "", error: ApiError | None = None) -> None:
-        """End watches, of one kind or all, as a server does after some minutes or when it stops."""
-        for watch in self._open_watches():
+        """Close the watches of one kind or of all, as on a timeout or shutdown."""
+        for watch in self._prune_watches():
             if not kind or watch.kind == kind:
                 watch.close(error)
 
     def compact(self) -> None:
-        """Forget all history and snapshots: older versions answer 410 from now on."""
+        """Drop all history and list snapshots. Older versions return 410 from now on."""
         self._snapshots.clear()
         for table in self.store.tables.values():
-            table.forget(len(table.history))
-            table.forgotten = max(table.forgotten, self.store.version)
+            table.trim_history(len(table.history))
+            table.compacted_version = max(table.compacted_version, self.store.version)
 
-    def _open_watches(self) -> tuple[Watch, ...]:
+    def _prune_watches(self) -> tuple[ServerWatch, ...]:
         self._watches = tuple(watch for watch in self._watches if watch.is_open)
         return self._watches
 
-    def _table(self, kind: str) -> Table:
+    def _get_table(self, kind: str) -> ResourceTable:
         table = self.store.tables.get(kind)
         if table is None:
-            raise status.no_such_page()
+            raise status.path_not_found()
         return table
 
 
-def _needs_version(resource: Resource[Any], name: str) -> ApiError:
-    """422, in which the real server names the resource where the kind should stand."""
-    cause = status.bad_value("metadata.resourceVersion", 0, "must be specified for an update")
-    details = {**status.details_of(resource, name), "causes": [cause.to_json()]}
-    text = f'{status.qualified(resource)} "{name}" is invalid: {cause}'
-    return status.failure(422, "Invalid", text, details)
+def _missing_version_error(resource: Resource[Any], name: str) -> ApiError:
+    """422. kube-apiserver names the resource here instead of the kind."""
+    cause = status.invalid_value("metadata.resourceVersion", 0, "must be specified for an update")
+    details = {**status.build_details(resource, name), "causes": [cause.to_json()]}
+    text = f'{status.qualified_resource(resource)} "{name}" is invalid: {cause}'
+    return status.new_error(422, "Invalid", text, details)
 
 
-def _key(table: Table, ref: Ref) -> Key:
+def _storage_key(table: ResourceTable, ref: Ref) -> Key:
     return (ref.namespace if table.resource.is_namespaced else "", ref.name)

@@ -1,8 +1,6 @@
-"""Which address and which ports does a Service get? Some that no other Service has.
+"""Allocates unique cluster IPs and node ports for Services.
 
-Nobody listens there: a Service is only stored. But manifests and people read them.
-
-Must not: change what a client has chosen.
+Nothing listens on them. Values that the client sets are kept.
 """
 
 from __future__ import annotations
@@ -12,78 +10,89 @@ from typing import Any, TypeVar
 from zlib import crc32
 
 from unmoor.model.base import JSON
-from unmoor.sim.apiserver.storage import Table
+from unmoor.sim.apiserver.storage import ResourceTable
 
 T = TypeVar("T")
 
-NETWORK = "10.96"
+CLUSTER_IP_PREFIX = "10.96"
 HEADLESS = "None"
-PORTS_FROM, PORTS = 30_000, 2_768
-_ADDRESSES = 1 << 16
-_OF_ADDRESSES = ("clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
-OUTWARD = ("NodePort", "LoadBalancer")
-"""Types of Services that have node ports."""
+FIRST_NODE_PORT, NODE_PORT_COUNT = 30_000, 2_768
+_CLUSTER_IP_COUNT = 1 << 16
+_IP_FIELDS = ("clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy")
+NODE_PORT_SERVICE_TYPES = ("NodePort", "LoadBalancer")
 
 
-def allocated(table: Table, obj: JSON, old: JSON | None = None) -> JSON:
-    """The Service with its address and node ports: those it had, or new ones."""
+def allocate(table: ResourceTable, obj: JSON, old: JSON | None = None) -> JSON:
+    """Return the Service with its cluster IP and node ports, reusing those of ``old``."""
     spec: JSON = obj.get("spec") or {}
-    before: JSON = (old or {}).get("spec") or {}
-    kind = spec.get("type", "ClusterIP")
-    if kind == "ExternalName":
-        return {**obj, "spec": _without(spec, _OF_ADDRESSES)}
-    others = [one.get("spec") or {} for one in table.objects.values() if one is not old]
-    draw = crc32(obj["metadata"]["uid"].encode())
-    address = spec.get("clusterIP") or before.get("clusterIP") or _free_address(others, draw)
+    old_spec: JSON = (old or {}).get("spec") or {}
+    service_type = spec.get("type", "ClusterIP")
+    if service_type == "ExternalName":
+        return {**obj, "spec": _omit_keys(spec, _IP_FIELDS)}
+    other_specs = [
+        service.get("spec") or {} for service in table.objects.values() if service is not old
+    ]
+    start = crc32(obj["metadata"]["uid"].encode())
+    address = (
+        spec.get("clusterIP")
+        or old_spec.get("clusterIP")
+        or _allocate_cluster_ip(other_specs, start)
+    )
     families, policy = ["IPv4"], "SingleStack"
     if address == HEADLESS and not spec.get("selector"):
-        families, policy = ["IPv4", "IPv6"], "RequireDualStack"  # its owner says where it leads
+        families, policy = ["IPv4", "IPv6"], "RequireDualStack"  # endpoints are user-managed
     spec = {
         **spec,
         "clusterIP": address,
-        "clusterIPs": spec.get("clusterIPs") or before.get("clusterIPs") or [address],
+        "clusterIPs": spec.get("clusterIPs") or old_spec.get("clusterIPs") or [address],
         "ipFamilies": spec.get("ipFamilies") or families,
         "ipFamilyPolicy": spec.get("ipFamilyPolicy") or policy,
     }
-    if kind not in OUTWARD:
-        ports = [_without(one, ("nodePort",)) for one in spec.get("ports") or ()]
+    if service_type not in NODE_PORT_SERVICE_TYPES:
+        ports = [_omit_keys(port, ("nodePort",)) for port in spec.get("ports") or ()]
     else:
-        ports = list(_with_node_ports(spec, before, _taken(others), draw))
+        ports = list(_allocate_node_ports(spec, old_spec, _collect_node_ports(other_specs), start))
     return {**obj, "spec": {**spec, "ports": ports} if ports else spec}
 
 
-def _free_address(others: list[JSON], draw: int) -> str:
-    taken = {one.get("clusterIP") for one in others}
+def _allocate_cluster_ip(other_specs: list[JSON], start: int) -> str:
+    used = {spec.get("clusterIP") for spec in other_specs}
 
-    def address(number: int) -> str:
-        return f"{NETWORK}.{number >> 8 & 255}.{number & 255}"
+    def format_ip(offset: int) -> str:
+        return f"{CLUSTER_IP_PREFIX}.{offset >> 8 & 255}.{offset & 255}"
 
-    return _first(draw, _ADDRESSES, address, taken)
-
-
-def _taken(others: list[JSON]) -> set[Any]:
-    return {port.get("nodePort") for one in others for port in one.get("ports") or ()}
+    return _find_free(start, _CLUSTER_IP_COUNT, format_ip, used)
 
 
-def _with_node_ports(spec: JSON, before: JSON, taken: set[Any], draw: int) -> Iterator[JSON]:
-    had = {_identity(one): one.get("nodePort") for one in before.get("ports") or ()}
+def _collect_node_ports(other_specs: list[JSON]) -> set[Any]:
+    return {port.get("nodePort") for spec in other_specs for port in spec.get("ports") or ()}
+
+
+def _allocate_node_ports(spec: JSON, old_spec: JSON, used: set[Any], start: int) -> Iterator[JSON]:
+    old_node_ports = {
+        _port_key(old_port): old_port.get("nodePort") for old_port in old_spec.get("ports") or ()
+    }
     for port in spec.get("ports") or ():
-        number = port.get("nodePort") or had.get(_identity(port))
-        if not number and spec.get("allocateLoadBalancerNodePorts", True):
-            number = _first(draw, PORTS, lambda drawn: PORTS_FROM + drawn, taken)
-        taken.add(number)
-        yield {**port, "nodePort": number} if number else port
+        node_port = port.get("nodePort") or old_node_ports.get(_port_key(port))
+        if not node_port and spec.get("allocateLoadBalancerNodePorts", True):
+            node_port = _find_free(
+                start, NODE_PORT_COUNT, lambda offset: FIRST_NODE_PORT + offset, used
+            )
+        used.add(node_port)
+        yield {**port, "nodePort": node_port} if node_port else port
 
 
-def _identity(port: JSON) -> tuple[Any, Any]:
+def _port_key(port: JSON) -> tuple[Any, Any]:
     return port.get("port"), port.get("protocol", "TCP")
 
 
-def _first(draw: int, count: int, value: Callable[[int], T], taken: set[Any]) -> T:
-    """The first that is free, from a drawn one on; when none is, the drawn one."""
-    drawn = (value((draw + step) % count) for step in range(count))
-    return next((one for one in drawn if one not in taken), value(draw % count))
+def _find_free(start: int, count: int, value_at: Callable[[int], T], used: set[Any]) -> T:
+    """Return the first unused value from ``start`` on, or that at ``start`` if all are."""
+    candidates = (value_at((start + step) % count) for step in range(count))
+    return next(
+        (candidate for candidate in candidates if candidate not in used), value_at(start % count)
+    )
 
 
-def _without(obj: JSON, names: tuple[str, ...]) -> JSON:
-    return {name: one for name, one in obj.items() if name not in names}
+def _omit_keys(obj: JSON, names: tuple[str, ...]) -> JSON:
+    return {name: value for name, value in obj.items() if name not in names}

@@ -1,10 +1,7 @@
-"""What is stored: raw JSON objects, a version for each write, and the history that watches replay.
+"""Storage for raw JSON objects, with resourceVersions and the history for watches.
 
-Stored objects are immutable by agreement: a write builds new dictionaries and shares what did not
-change, so a read hands out the stored object itself and costs nothing. Whoever reads must not
-write into what it gets.
-
-Must not: know any kind, or refuse anything; a table keeps what it is given.
+Stored objects are immutable by convention: writes build new dicts and share unchanged parts, and
+reads return the stored object itself. Callers must not modify it.
 """
 
 from __future__ import annotations
@@ -18,198 +15,197 @@ from typing import Any, Literal, TypeAlias
 from unmoor.model.base import JSON, Key
 from unmoor.model.kinds import Resource
 from unmoor.model.moment import rfc3339
-from unmoor.sim.apiserver.fields.shape import Shape
-from unmoor.sim.apiserver.rules import Rules, rules_of
-from unmoor.sim.apiserver.schema import Schema
+from unmoor.sim.apiserver.fields.shape import Schema
+from unmoor.sim.apiserver.rules import ResourceStrategy, get_strategy
+from unmoor.sim.apiserver.schema import StructuralSchema
 
-HISTORY_LIMIT_ENTRIES = 4096
-"""Writes of one kind that can be replayed at least; twice as many at most."""
+MIN_HISTORY_ENTRIES = 4096
+"""Writes per kind that can always be replayed; up to twice as many are kept."""
 
 ChangeType: TypeAlias = Literal["ADDED", "MODIFIED", "DELETED"]
-_SUFFIX_LETTERS = "bcdfghjklmnpqrstvwxz2456789"
+_SUFFIX_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 SUFFIX_LENGTH = 5
 
 
-class Entry:
-    """One write. ``old`` is None for a new object; a deleted ``obj`` has the deletion's version."""
+class WriteRecord:
+    """One write. ``old`` is None on create; on delete, ``obj`` has the new version."""
 
     __slots__ = ("obj", "old", "type", "version")
 
     def __init__(self, version: int, change: ChangeType, obj: JSON, old: JSON | None) -> None:
-        """Note what was written."""
+        """Record the write."""
         self.version = version
         self.type = change
         self.obj = obj
         self.old = old
 
 
-class Table:
-    """All objects of one kind, and what happened to them lately."""
+class ResourceTable:
+    """All objects of one kind, and their recent history."""
 
     __slots__ = (
-        "_order",
-        "definition",
-        "fill",
-        "forgotten",
+        "_sorted_keys",
+        "compacted_version",
+        "crd_schema",
+        "crd_spec",
+        "defaulter",
         "history",
+        "keys_by_node",
         "objects",
         "on_empty",
-        "on_node",
         "on_write",
         "resource",
-        "rules",
-        "schema",
-        "shape",
-        "sleepers",
+        "strategy",
         "trimmed",
+        "type_schema",
+        "waiters",
     )
 
     def __init__(self, resource: Resource[Any]) -> None:
         """Start empty."""
         self.resource = resource
-        self.rules: Rules = rules_of(resource)
-        self.schema: Schema | None = None
-        """For kinds that a CRD defines."""
-        self.definition: JSON | None = None
-        """The spec of that CRD."""
-        self.shape: Shape | None = None
-        """Made when somebody asks who owns a field, or is particular about types."""
-        self.fill: Callable[[JSON, bool], JSON] | None = None
-        """What the server adds to an object, new or not, of a kind that has no row elsewhere."""
+        self.strategy: ResourceStrategy = get_strategy(resource)
+        self.crd_schema: StructuralSchema | None = None
+        """Set for custom kinds."""
+        self.crd_spec: JSON | None = None
+        self.type_schema: Schema | None = None
+        """Built on first use by field management or type checking."""
+        self.defaulter: Callable[[JSON, bool], JSON] | None = None
+        """Applies the kind's defaults. The flag is True on create."""
         self.on_write: Callable[[Key], None] | None = None
-        """Called after each write, of kinds from whose objects something follows."""
+        """Called after each write; used by the CRD controller."""
         self.on_empty: Callable[[], None] | None = None
-        """Called when the last object is gone, of a kind that shall be served no more."""
+        """Called when the last object is removed. Set only while the CRD is terminating."""
         self.objects: dict[Key, JSON] = {}
-        self.on_node: dict[str, set[Key]] = {}
-        """Index by ``spec.nodeName``: every drain lists by it."""
-        self.history: list[Entry] = []
+        self.keys_by_node: dict[str, set[Key]] = {}
+        """Index on ``spec.nodeName``, which every drain lists by."""
+        self.history: list[WriteRecord] = []
         self.trimmed = 0
-        """How many entries were dropped from the front of the history, ever."""
-        self.forgotten = 0
-        """Version of the last dropped entry: a watch from before it cannot be served."""
-        self.sleepers: list[Callable[[], None]] = []
-        """Called, once each, at the next write."""
-        self._order: list[Key] | None = None
+        """Total number of entries dropped from the front of the history."""
+        self.compacted_version = 0
+        """Version of the last dropped entry. Watches from before it get 410."""
+        self.waiters: list[Callable[[], None]] = []
+        """One-shot callbacks for the next write."""
+        self._sorted_keys: list[Key] | None = None
 
-    def append(self, entry: Entry) -> None:
-        """Add to the history and wake who waits for it."""
+    def append(self, entry: WriteRecord) -> None:
+        """Append to the history and notify the waiters."""
         history = self.history
         history.append(entry)
-        if len(history) >= 2 * HISTORY_LIMIT_ENTRIES:
-            self.forget(len(history) - HISTORY_LIMIT_ENTRIES)
-        if self.sleepers:
-            self.wake()
+        if len(history) >= 2 * MIN_HISTORY_ENTRIES:
+            self.trim_history(len(history) - MIN_HISTORY_ENTRIES)
+        if self.waiters:
+            self.notify_waiters()
 
-    def wake(self) -> None:
-        """Wake who waits, in the order in which they fell asleep."""
-        sleepers, self.sleepers = self.sleepers, []
-        for sleeper in sleepers:
-            sleeper()
+    def notify_waiters(self) -> None:
+        """Call and clear the waiters, in registration order."""
+        waiters, self.waiters = self.waiters, []
+        for waiter in waiters:
+            waiter()
 
-    def forget(self, count: int) -> None:
+    def trim_history(self, count: int) -> None:
         """Drop the oldest entries of the history."""
         if count:
-            self.forgotten = self.history[count - 1].version
+            self.compacted_version = self.history[count - 1].version
             self.trimmed += count
             del self.history[:count]
 
     def position_after(self, version: int) -> int:
-        """Where in the whole history a watch from ``version`` begins."""
-        return self.trimmed + bisect_right(self.history, version, key=_version_of)
+        """Return the absolute history position at which a watch from ``version`` starts."""
+        return self.trimmed + bisect_right(self.history, version, key=_get_version)
 
     def sorted_keys(self) -> list[Key]:
-        """Keys by namespace and name, the order of every list."""
-        if self._order is None:
-            self._order = sorted(self.objects)
-        return self._order
+        """Return the keys in list order: by namespace, then name."""
+        if self._sorted_keys is None:
+            self._sorted_keys = sorted(self.objects)
+        return self._sorted_keys
 
-    def forget_order(self) -> None:
-        """Say that a key came or went."""
-        self._order = None
+    def invalidate_sorted_keys(self) -> None:
+        """Drop the cached order after a key is added or removed."""
+        self._sorted_keys = None
 
     def reindex(self, key: Key, old: JSON | None, new: JSON | None) -> None:
-        """Keep ``on_node`` up to date with one write."""
-        before, after = _node_of(old), _node_of(new)
-        if before and before != after:
-            self.on_node[before].discard(key)
-            if not self.on_node[before]:
-                del self.on_node[before]
-        if after:
-            self.on_node.setdefault(after, set()).add(key)
+        """Update ``keys_by_node`` for one write."""
+        old_node, new_node = _get_node_name(old), _get_node_name(new)
+        if old_node and old_node != new_node:
+            self.keys_by_node[old_node].discard(key)
+            if not self.keys_by_node[old_node]:
+                del self.keys_by_node[old_node]
+        if new_node:
+            self.keys_by_node.setdefault(new_node, set()).add(key)
 
 
-def _node_of(obj: JSON | None) -> str:
+def _get_node_name(obj: JSON | None) -> str:
     spec = obj.get("spec") if obj is not None else None
     return str(spec.get("nodeName") or "") if isinstance(spec, dict) else ""
 
 
-def _version_of(entry: Entry) -> int:
+def _get_version(entry: WriteRecord) -> int:
     return entry.version
 
 
-Observer: TypeAlias = Callable[[Resource[Any], Entry], None]
+Observer: TypeAlias = Callable[[Resource[Any], WriteRecord], None]
 
 
-class Store:
-    """All tables, under one version counter, one clock and one source of chance."""
+class ApiStorage:
+    """All tables, sharing one resourceVersion counter, clock and random generator."""
 
     def __init__(
-        self, clock: Callable[[], datetime], random: Random, resources: Iterable[Resource[Any]]
+        self, clock: Callable[[], datetime], rng: Random, resources: Iterable[Resource[Any]]
     ) -> None:
-        """Start empty, with the kinds that are served."""
+        """Create an empty table for each resource."""
         self._clock = clock
-        self._random = random
-        self._last: tuple[datetime | None, str] = (None, "")
+        self._rng = rng
+        self._cached_timestamp: tuple[datetime | None, str] = (None, "")
         self.version = 1
-        self.tables = {resource.kind: Table(resource) for resource in resources}
-        self.served = 0
-        """Changes whenever another kind is served, or one otherwise."""
+        self.tables = {resource.kind: ResourceTable(resource) for resource in resources}
+        self.discovery_version = 0
+        """Incremented whenever a served kind is added, changed or removed."""
         self.observers: list[Observer] = []
 
-    def serve(self, table: Table) -> Table:
-        """Serve this kind from now on, or from now on in another way."""
+    def add_table(self, table: ResourceTable) -> ResourceTable:
+        """Start serving a kind, or register a change to it."""
         self.tables[table.resource.kind] = table
-        self.served += 1
+        self.discovery_version += 1
         return table
 
-    def drop(self, kind: str) -> None:
-        """Serve this kind no more."""
+    def drop_table(self, kind: str) -> None:
+        """Stop serving a kind."""
         del self.tables[kind]
-        self.served += 1
+        self.discovery_version += 1
 
     def wall(self) -> datetime:
-        """The wall clock's time."""
+        """Return the wall-clock time."""
         return self._clock()
 
     def now(self) -> str:
-        """The wall clock's time as metadata has it."""
+        """Return the wall-clock time as an RFC 3339 timestamp."""
         second = self._clock().replace(microsecond=0)
-        last, text = self._last
+        last, text = self._cached_timestamp
         if second != last:
             text = rfc3339(second)
-            self._last = (second, text)
+            self._cached_timestamp = (second, text)
         return text
 
-    def uid(self) -> str:
-        """A new uid, in the form of a random UUID."""
-        digits = f"{self._random.getrandbits(128):032x}"
+    def new_uid(self) -> str:
+        """Generate a UID in UUIDv4 format."""
+        digits = f"{self._rng.getrandbits(128):032x}"
         return f"{digits[:8]}-{digits[8:12]}-4{digits[13:16]}-a{digits[17:20]}-{digits[20:]}"
 
-    def suffix(self) -> str:
-        """The end of a generated name."""
-        return "".join(self._random.choices(_SUFFIX_LETTERS, k=SUFFIX_LENGTH))
+    def new_name_suffix(self) -> str:
+        """Generate the random suffix for ``generateName``."""
+        return "".join(self._rng.choices(_SUFFIX_ALPHABET, k=SUFFIX_LENGTH))
 
-    def put(self, table: Table, key: Key, new: JSON) -> JSON:
-        """Store ``new``, whose metadata must be a dictionary of its own, under the next version."""
+    def put(self, table: ResourceTable, key: Key, new: JSON) -> JSON:
+        """Store ``new`` under the next version. Its metadata dict must not be shared."""
         self.version += 1
         new["metadata"]["resourceVersion"] = str(self.version)
         old = table.objects.get(key)
         table.objects[key] = new
         table.reindex(key, old, new)
         if old is None:
-            table.forget_order()
-        entry = Entry(self.version, "ADDED" if old is None else "MODIFIED", new, old)
+            table.invalidate_sorted_keys()
+        entry = WriteRecord(self.version, "ADDED" if old is None else "MODIFIED", new, old)
         table.append(entry)
         for observe in self.observers:
             observe(table.resource, entry)
@@ -217,14 +213,14 @@ class Store:
             table.on_write(key)
         return new
 
-    def remove(self, table: Table, key: Key) -> JSON:
-        """Forget an object; return its last state, under the version of its deletion."""
+    def remove(self, table: ResourceTable, key: Key) -> JSON:
+        """Remove an object and return its last state, with the deletion's version."""
         self.version += 1
         old = table.objects.pop(key)
         table.reindex(key, old, None)
-        table.forget_order()
+        table.invalidate_sorted_keys()
         last = {**old, "metadata": {**old["metadata"], "resourceVersion": str(self.version)}}
-        entry = Entry(self.version, "DELETED", last, old)
+        entry = WriteRecord(self.version, "DELETED", last, old)
         table.append(entry)
         for observe in self.observers:
             observe(table.resource, entry)

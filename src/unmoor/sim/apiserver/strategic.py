@@ -1,12 +1,8 @@
-"""What a built-in object becomes under a strategic merge patch: lists that merge by a key.
+"""Strategic merge patch for built-in kinds.
 
-Which lists merge is part of each kind's definition (API reference: "patch strategy merge"); the
-table below has those of the kinds we serve. Every other list is replaced.
-
-Directives: ``$patch`` (delete, replace), ``$deleteFromPrimitiveList/x``, ``$setElementOrder/x`` and
+Lists in ``MERGE_KEYS`` are merged by key; all others are replaced. The supported directives are
+``$patch`` (delete, replace), ``$deleteFromPrimitiveList/x``, ``$setElementOrder/x`` and
 ``$retainKeys``.
-
-Must not: serve custom kinds; their lists are unknown to the server, which answers 415.
 """
 
 from __future__ import annotations
@@ -15,16 +11,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from unmoor.model.base import JSON
-from unmoor.sim.apiserver.fields.problems import word
-from unmoor.sim.apiserver.patch import is_same
+from unmoor.sim.apiserver.fields.problems import json_type_name
+from unmoor.sim.apiserver.patch import is_json_equal
 
 DIRECTIVE = "$patch"
-DELETE_FROM = "$deleteFromPrimitiveList/"
-ORDER = "$setElementOrder/"
-RETAIN = "$retainKeys"
+DELETE_FROM_PREFIX = "$deleteFromPrimitiveList/"
+ORDER_PREFIX = "$setElementOrder/"
+RETAIN_KEYS = "$retainKeys"
 
 PRIMITIVE = ""
-"""The "key" of a list of plain values that merges as a set."""
+"""Merge key of a list of primitives, which merges as a set."""
 
 _METADATA = {"metadata.finalizers": PRIMITIVE, "metadata.ownerReferences": "uid"}
 _CONTAINERS = {
@@ -80,137 +76,159 @@ MERGE_KEYS: dict[str, dict[str, str]] = {
     "ServiceAccount": {**_METADATA, "secrets": "name"},
     "CSINode": {**_METADATA, "spec.drivers": "name"},
 }
-_OTHERS = {**_METADATA, **_CONDITIONS}
+_DEFAULT_MERGE_KEYS = {**_METADATA, **_CONDITIONS}
 
 
-class StrategicError(ValueError):
-    """A patch that contradicts the kind's definition."""
+class StrategicPatchError(ValueError):
+    """The patch conflicts with the kind's merge strategy."""
 
 
-class MalformedError(StrategicError):
-    """A directive that is none."""
+class BadDirectiveError(StrategicPatchError):
+    """A patch directive is malformed."""
 
 
 def merge(kind: str, target: JSON, patch: JSON) -> JSON:
-    """Apply a strategic merge patch; the very same object when nothing changed."""
-    return _merge(MERGE_KEYS.get(kind, _OTHERS), "", target, patch)
+    """Apply a strategic merge patch. Return the same object if nothing changed."""
+    return _merge_map(MERGE_KEYS.get(kind, _DEFAULT_MERGE_KEYS), "", target, patch)
 
 
-def _merge(keys: dict[str, str], path: str, target: JSON, patch: JSON) -> JSON:
+def _merge_map(merge_keys: dict[str, str], path: str, target: JSON, patch: JSON) -> JSON:
     directive = patch.get(DIRECTIVE)
     if directive == "replace":
         return {name: value for name, value in patch.items() if name != DIRECTIVE}
     if directive == "delete":
         return {}
     if directive is not None and directive != "merge":
-        raise StrategicError(
+        raise StrategicPatchError(
             f"unknown patch type: {directive} in map: map[{DIRECTIVE}:{directive}]"
         )
     result = dict(target)
-    if RETAIN in patch:
-        if not isinstance(patch[RETAIN], list):
-            raise MalformedError("invalid patch format of retainKeys")
-        result = {name: value for name, value in target.items() if name in patch[RETAIN]}
-    _set(keys, path, result, patch)
-    _reorder(keys, path, result, patch)
-    return target if is_same(target, result) else result
+    if RETAIN_KEYS in patch:
+        if not isinstance(patch[RETAIN_KEYS], list):
+            raise BadDirectiveError("invalid patch format of retainKeys")
+        result = {name: value for name, value in target.items() if name in patch[RETAIN_KEYS]}
+    _merge_fields(merge_keys, path, result, patch)
+    _apply_list_directives(merge_keys, path, result, patch)
+    return target if is_json_equal(target, result) else result
 
 
-def _set(keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:
-    """Take over every field that the patch names."""
-    for name, value in _plain(patch):
-        where = f"{path}.{name}" if path else name
+def _merge_fields(merge_keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:
+    for name, value in _iter_fields(patch):
+        field_path = f"{path}.{name}" if path else name
         if value is None:
             result.pop(name, None)
             continue
         old = result.get(name)
         if isinstance(value, dict):
-            result[name] = _merge(keys, where, old if isinstance(old, dict) else {}, value)
-        elif isinstance(value, list) and where in keys:
-            order = _order(patch.get(ORDER + name))
-            result[name] = _merge_list(keys, where, old, (value, order)) if old else _new(value)
+            result[name] = _merge_map(
+                merge_keys, field_path, old if isinstance(old, dict) else {}, value
+            )
+        elif isinstance(value, list) and field_path in merge_keys:
+            order = _parse_order(patch.get(ORDER_PREFIX + name))
+            result[name] = (
+                _merge_list(merge_keys, field_path, old, (value, order))
+                if old
+                else _strip_directives(value)
+            )
         else:
             result[name] = value
 
 
-def _reorder(keys: dict[str, str], path: str, result: JSON, patch: JSON) -> None:
-    """Carry out the directives about lists that stand beside them."""
+def _apply_list_directives(
+    merge_keys: dict[str, str], path: str, result: JSON, patch: JSON
+) -> None:
+    """Apply ``$deleteFromPrimitiveList`` and standalone ``$setElementOrder`` directives."""
     for name, value in patch.items():
-        if name.startswith(DELETE_FROM):
-            field = name[len(DELETE_FROM) :]
+        if name.startswith(DELETE_FROM_PREFIX):
+            field = name[len(DELETE_FROM_PREFIX) :]
             if isinstance(value, list) and isinstance(result.get(field), list):
-                result[field] = [one for one in result[field] if one not in value]
-        elif name.startswith(ORDER) and name[len(ORDER) :] not in patch:
-            field = name[len(ORDER) :]
-            where = f"{path}.{field}" if path else field
-            order = _order(value)
-            if order is not None and isinstance(result.get(field), list) and where in keys:
-                result[field] = _ordered(result[field], order, keys[where], result[field])
+                result[field] = [element for element in result[field] if element not in value]
+        elif name.startswith(ORDER_PREFIX) and name[len(ORDER_PREFIX) :] not in patch:
+            field = name[len(ORDER_PREFIX) :]
+            field_path = f"{path}.{field}" if path else field
+            order = _parse_order(value)
+            if (
+                order is not None
+                and isinstance(result.get(field), list)
+                and field_path in merge_keys
+            ):
+                result[field] = _order_items(
+                    result[field], order, merge_keys[field_path], result[field]
+                )
 
 
-def _order(value: Any) -> list[Any] | None:
+def _parse_order(value: Any) -> list[Any] | None:
     if value is None or isinstance(value, list):
         return value
-    raise StrategicError(f"expected a []interface {{}}, but received a {word(value)}")
+    raise StrategicPatchError(
+        f"expected a []interface {{}}, but received a {json_type_name(value)}"
+    )
 
 
-def _plain(patch: JSON) -> Iterator[tuple[str, Any]]:
+def _iter_fields(patch: JSON) -> Iterator[tuple[str, Any]]:
     for name, value in patch.items():
         if not name.startswith("$"):
             yield name, value
 
 
-def _new(items: list[Any]) -> list[Any]:
-    """A list that was not there: nothing to merge with, so no key is asked for either."""
-    return [one for one in items if not (isinstance(one, dict) and DIRECTIVE in one)]
+def _strip_directives(items: list[Any]) -> list[Any]:
+    """Build a list that did not exist before; merge keys are not required."""
+    return [
+        element for element in items if not (isinstance(element, dict) and DIRECTIVE in element)
+    ]
 
 
 def _merge_list(
-    keys: dict[str, str], path: str, old: Any, patch: tuple[list[Any], list[Any] | None]
+    merge_keys: dict[str, str], path: str, old: Any, patch: tuple[list[Any], list[Any] | None]
 ) -> list[Any]:
     items, order = patch
-    key = keys[path]
+    key = merge_keys[path]
     if key == PRIMITIVE:
-        merged = [*old, *(one for one in items if one not in old)]
-        return _ordered(merged, items if order is None else order, key, old)
-    if any(isinstance(one, dict) and one.get(DIRECTIVE) == "replace" for one in items):
-        return [one for one in items if DIRECTIVE not in one]
+        merged = [*old, *(element for element in items if element not in old)]
+        return _order_items(merged, items if order is None else order, key, old)
+    if any(isinstance(element, dict) and element.get(DIRECTIVE) == "replace" for element in items):
+        return [element for element in items if DIRECTIVE not in element]
     merged = list(old) if isinstance(old, list) else []
     for item in items:
         if not isinstance(item, dict) or key not in item:
-            raise StrategicError(f"map: {item} does not contain declared merge key: {key}")
-        at = next((i for i, one in enumerate(merged) if _name(one, key) == item[key]), None)
+            raise StrategicPatchError(f"map: {item} does not contain declared merge key: {key}")
+        index = next(
+            (i for i, element in enumerate(merged) if _get_merge_value(element, key) == item[key]),
+            None,
+        )
         if item.get(DIRECTIVE) == "delete":
-            merged = [one for one in merged if _name(one, key) != item[key]]
-        elif at is None:
-            merged.append(_merge(keys, path, {}, item))
+            merged = [element for element in merged if _get_merge_value(element, key) != item[key]]
+        elif index is None:
+            merged.append(_merge_map(merge_keys, path, {}, item))
         else:
-            merged[at] = _merge(keys, path, merged[at], item)
-    return _ordered(merged, items if order is None else order, key, old)
+            merged[index] = _merge_map(merge_keys, path, merged[index], item)
+    return _order_items(merged, items if order is None else order, key, old)
 
 
-def _name(item: Any, key: str) -> Any:
+def _get_merge_value(item: Any, key: str) -> Any:
     return item.get(key) if key and isinstance(item, dict) else item
 
 
-def _ordered(items: list[Any], order: list[Any], key: str, before: list[Any]) -> list[Any]:
-    """Put what the patch names in its order, among what only the server has.
+def _order_items(items: list[Any], order: list[Any], key: str, live_items: list[Any]) -> list[Any]:
+    """Sort the patch's items by ``order`` and interleave the server-only items.
 
-    Both are merged as sorted sequences are, by where things stood before; what is new goes first.
+    The two sequences are merged by previous position, with new items first.
     """
-    names = [_name(one, key) for one in order]
-    place = [_name(one, key) for one in before]
+    names = [_get_merge_value(element, key) for element in order]
+    live_names = [_get_merge_value(element, key) for element in live_items]
 
     def rank(item: Any) -> int:
-        name = _name(item, key)
-        return place.index(name) if name in place else -1
+        name = _get_merge_value(item, key)
+        return live_names.index(name) if name in live_names else -1
 
-    named = sorted(
-        (one for one in items if _name(one, key) in names),
-        key=lambda one: names.index(_name(one, key)),
+    patch_items = sorted(
+        (element for element in items if _get_merge_value(element, key) in names),
+        key=lambda element: names.index(_get_merge_value(element, key)),
     )
-    others = [one for one in items if _name(one, key) not in names]
+    server_only = [element for element in items if _get_merge_value(element, key) not in names]
     result: list[Any] = []
-    while named and others:
-        result.append((named if rank(named[0]) < rank(others[0]) else others).pop(0))
-    return [*result, *named, *others]
+    while patch_items and server_only:
+        result.append(
+            (patch_items if rank(patch_items[0]) < rank(server_only[0]) else server_only).pop(0)
+        )
+    return [*result, *patch_items, *server_only]

@@ -1,7 +1,4 @@
-"""On what terms is a request made, and how particular is the server? Values that others read.
-
-Must not: decide anything.
-"""
+"""Server feature flags and per-request options."""
 
 from __future__ import annotations
 
@@ -10,58 +7,58 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-Validation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
+FieldValidation: TypeAlias = Literal["Ignore", "Warn", "Strict"]
 
 
-class Manners(msgspec.Struct, frozen=True, kw_only=True):
-    """What a server takes the trouble to do. A rehearsal with a million writes wants none of it."""
+class ServerFeatures(msgspec.Struct, frozen=True, kw_only=True):
+    """Optional server behaviour. All of it is off by default, for simulation speed."""
 
     tracks_managers: bool = False
-    """New objects have managedFields; others get them with the first apply."""
+    """New objects get managedFields. Otherwise tracking starts with the first apply."""
     tracks_node_managers: bool = False
-    """The same for Nodes alone, where the agent reads them."""
+    """The same for Nodes only, whose managedFields the agent reads."""
     checks_types: bool = False
-    """Built-in kinds are read as by a decoder: wrong types are refused, what they do not know is
-    dropped, and defaults are filled in. Else what comes is stored, so that readers meet objects
-    they cannot read."""
-    runs_rules: bool = False
-    """Custom objects are held to the rules in CEL of their definitions."""
-    shows_definitions: bool = False
-    """The definitions of our custom kinds are there, as objects."""
-    awaits_definitions: bool = False
-    """Our custom kinds are served when somebody has created their definitions, not before."""
-    takes_all: bool = False
-    """Kinds are served, too, that are only stored (``sim.stored``)."""
+    """Decode built-in kinds as kube-apiserver does: reject wrong types, drop unknown fields and
+    apply defaults. Otherwise bodies are stored as sent, so clients can meet undecodable objects.
+    """
+    evaluates_cel: bool = False
+    """Enforce the CEL validation rules of CRDs."""
+    installs_crds: bool = False
+    """unmoor's CRDs exist as objects from the start."""
+    requires_crds: bool = False
+    """unmoor's custom kinds are served only after their CRDs are created."""
+    serves_passive_kinds: bool = False
+    """Also serve kinds that are stored but never acted on."""
 
-    def tracks(self, kind: str) -> bool:
-        """True when new objects of this kind have managedFields."""
+    def tracks_fields(self, kind: str) -> bool:
+        """Check whether new objects of this kind get managedFields."""
         return self.tracks_managers or (self.tracks_node_managers and kind == "Node")
 
 
-EASY = Manners()
-ROOMY = Manners(takes_all=True)
-"""As easy, and takes what people have in their folders."""
-FAITHFUL = Manners(
+LENIENT = ServerFeatures()
+LENIENT_ALL_KINDS = ServerFeatures(serves_passive_kinds=True)
+"""``LENIENT`` plus the passive kinds that typical manifests contain."""
+CONFORMANT = ServerFeatures(
     tracks_managers=True,
     checks_types=True,
-    runs_rules=True,
-    shows_definitions=True,
-    takes_all=True,
+    evaluates_cel=True,
+    installs_crds=True,
+    serves_passive_kinds=True,
 )
-BARE = msgspec.structs.replace(FAITHFUL, shows_definitions=False, awaits_definitions=True)
-"""As faithful, and with nothing but the built-in kinds."""
+CONFORMANT_NO_CRDS = msgspec.structs.replace(CONFORMANT, installs_crds=False, requires_crds=True)
+"""``CONFORMANT`` with only the built-in kinds."""
 
 
-class Terms(msgspec.Struct, frozen=True, kw_only=True):
-    """What a client says beside the object (API reference: metav1.PatchOptions and its like)."""
+class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Options of a write request (metav1.PatchOptions and similar)."""
 
     manager: str = ""
     force: bool | None = None
-    validation: Validation = "Ignore"
-    doubled: tuple[str, ...] = ()
-    """Names that an object had twice in the text of the request: ``problems.read`` finds them."""
+    validation: FieldValidation = "Ignore"
+    duplicate_fields: tuple[str, ...] = ()
+    """Paths of fields that occurred twice in the request body."""
     warn: Callable[[str], None] | None = None
-    """Told of each thing that is wrong and not refused."""
+    """Called for each warning."""
 
 
-PLAIN = Terms()
+DEFAULT_OPTIONS = RequestOptions()

@@ -1,9 +1,7 @@
-"""What becomes of a write to an existing object: which parts of it count, and whether it may be.
+"""Updates an existing object; the common path of PUT and PATCH.
 
-PUT and PATCH end here with the object as the client wants it; what may not change is put back or
-refused, as the real server does. A write that changes nothing is no write: no version, no event.
-
-Must not: know how the wanted object was arrived at.
+As in kube-apiserver, fields that may not change are reset or rejected. A no-op update gets no new
+resourceVersion and no watch event.
 """
 
 from __future__ import annotations
@@ -14,23 +12,23 @@ from typing import Literal, TypeAlias
 from unmoor.model.base import JSON, Key
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import checks, definition_checks, services, status
-from unmoor.sim.apiserver.defaults import with_allocatable
+from unmoor.sim.apiserver.defaults import default_allocatable
 from unmoor.sim.apiserver.fields.managers import UPDATE
 from unmoor.sim.apiserver.filling import TEMPLATE_GENERATION
-from unmoor.sim.apiserver.ownership import of_updated, owning_of
-from unmoor.sim.apiserver.patch import is_same
-from unmoor.sim.apiserver.status import Cause
-from unmoor.sim.apiserver.storage import Store, Table
-from unmoor.sim.apiserver.terms import PLAIN
+from unmoor.sim.apiserver.ownership import new_field_manager, track_update
+from unmoor.sim.apiserver.patch import is_json_equal
+from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver.storage import ApiStorage, ResourceTable
+from unmoor.sim.apiserver.terms import DEFAULT_OPTIONS
 
-Verb: TypeAlias = Literal["update", "patch"]
+UpdateVerb: TypeAlias = Literal["update", "patch"]
 
-_MAPS_AND_LISTS = ("labels", "annotations", "finalizers", "ownerReferences")
-_EDITABLE = ("tolerations", "activeDeadlineSeconds", "containers", "initContainers")
+_OMIT_IF_EMPTY = ("labels", "annotations", "finalizers", "ownerReferences")
+_MUTABLE_POD_FIELDS = ("tolerations", "activeDeadlineSeconds", "containers", "initContainers")
 _GATES = "schedulingGates"
 _SERVER_OWNED = ("creationTimestamp", "generation", "selfLink", "managedFields")
-_PROVIDER_RULE = 'node updates may not change providerID except from "" to valid'
-_POD_LIST_RULE = (
+_PROVIDER_ID_MESSAGE = 'node updates may not change providerID except from "" to valid'
+_POD_UPDATE_MESSAGE = (
     "pod updates may not change fields other than `spec.containers[*].image`,"
     "`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only "
     "additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set "
@@ -38,112 +36,115 @@ _POD_LIST_RULE = (
 )
 
 
-class Write:
-    """One write: where it goes, what stands there, and through which door it comes."""
+class UpdateRequest:
+    """One update of an existing object or its subresource."""
 
     __slots__ = (
-        "door",
         "dry_run",
-        "entries",
         "key",
+        "managed_fields",
+        "manager_subresource",
         "old",
+        "options",
         "store",
         "subresource",
         "table",
-        "terms",
         "verb",
     )
 
-    def __init__(self, store: Store, table: Table, key: Key, verb: Verb = "update") -> None:
-        """Look up what is there now; raises NotFound when there is nothing."""
+    def __init__(
+        self, store: ApiStorage, table: ResourceTable, key: Key, verb: UpdateVerb = "update"
+    ) -> None:
+        """Load the current object. Raises NotFound."""
         self.store = store
         self.table = table
         self.key = key
-        self.verb: Verb = verb
+        self.verb: UpdateVerb = verb
         self.subresource = ""
-        self.door = ""
-        """The subresource as owners of fields name it, which knows scale as well."""
-        self.terms = PLAIN
-        self.entries: list[JSON] | None = None
-        """The managedFields after this write, when they are known already."""
+        self.manager_subresource = ""
+        """The subresource recorded in managedFields. Unlike ``subresource``, it may be "scale"."""
+        self.options = DEFAULT_OPTIONS
+        self.managed_fields: list[JSON] | None = None
+        """The managedFields after the update, if already computed by an apply."""
         self.dry_run = False
         old = table.objects.get(key)
         if old is None:
             raise status.not_found(table.resource, key[1])
         self.old: JSON = old
 
-    def apply(self, wanted: JSON) -> JSON:
-        """Carry it out, and return the object as it is afterwards."""
+    def apply(self, desired: JSON) -> JSON:
+        """Validate and store ``desired``, and return the resulting object."""
         old, table = self.old, self.table
-        if wanted is old and self.entries is None:
+        if desired is old and self.managed_fields is None:
             return old
-        if table.schema is not None:
-            wanted = table.schema.prune(wanted)
-        elif table.fill is not None:
-            wanted = table.fill(wanted, False)
-        meta = self._metadata(wanted.get("metadata"))
-        new = self._parts(wanted, meta)
-        if self.entries is not None or "managedFields" in old["metadata"]:
-            new = self._owned(new, (wanted.get("metadata") or {}).get("managedFields"))
-        causes = [] if new["metadata"] is old["metadata"] else self._metadata_causes(meta)
-        if self._same(new):
+        if table.crd_schema is not None:
+            desired = table.crd_schema.prune(desired)
+        elif table.defaulter is not None:
+            desired = table.defaulter(desired, False)
+        meta = self._build_metadata(desired.get("metadata"))
+        new = self._merge_writable_parts(desired, meta)
+        if self.managed_fields is not None or "managedFields" in old["metadata"]:
+            new = self._with_managed_fields(
+                new, (desired.get("metadata") or {}).get("managedFields")
+            )
+        causes = [] if new["metadata"] is old["metadata"] else self._validate_metadata(meta)
+        if self._is_noop(new):
             if causes:
                 raise status.invalid(table.resource, self.key[1], *causes)
             return old
-        problem = checks.quantity_problem(table.resource, new)
+        problem = checks.find_quantity_error(table.resource, new)
         if problem:
-            raise self._undecodable(problem)
-        causes += checks.spec_causes(table.resource, new)
-        if table.schema is not None:
-            causes += table.schema.causes(new, old)
-        causes += self._immutable_causes(new)
+            raise self._decode_error(problem)
+        causes += checks.validate_spec(table.resource, new)
+        if table.crd_schema is not None:
+            causes += table.crd_schema.validate(new, old)
+        causes += self._validate_immutable_fields(new)
         if causes:
             raise status.invalid(table.resource, self.key[1], *causes)
         return self._commit(new)
 
-    # ------------------------------------------------------------------------------------ metadata
+    # Metadata
 
-    def _metadata(self, wanted: JSON | None) -> JSON:
-        """The metadata after this write: what the client may say, and what only the server says."""
+    def _build_metadata(self, desired: JSON | None) -> JSON:
+        """Combine the client's metadata with the server-owned fields."""
         old: JSON = self.old["metadata"]
-        if wanted is old:
+        if desired is old:
             return old
-        wanted = wanted or {}
-        self._hold_identity(wanted, old)
-        problem = checks.type_problem(wanted)
+        desired = desired or {}
+        self._check_identity(desired, old)
+        problem = checks.find_metadata_type_error(desired)
         if problem:
-            raise self._undecodable(f"json: cannot unmarshal value into Go struct field {problem}")
-        has_other_uid = self._has_other_uid(wanted, old)
-        rules = self.table.rules
-        if self.subresource == "status" and rules.keeps_metadata:
+            raise self._decode_error(f"json: cannot unmarshal value into Go struct field {problem}")
+        has_other_uid = self._has_other_uid(desired, old)
+        strategy = self.table.strategy
+        if self.subresource == "status" and strategy.status_keeps_metadata:
             return old
-        meta = _tidied(wanted)
-        owned = ("name", "namespace", "resourceVersion", *_SERVER_OWNED)
-        _put_back(owned if has_other_uid else ("uid", *owned), meta, old)
+        meta = _normalize_metadata(desired)
+        server_fields = ("name", "namespace", "resourceVersion", *_SERVER_OWNED)
+        _restore_fields(server_fields if has_other_uid else ("uid", *server_fields), meta, old)
         for field in ("deletionTimestamp", "deletionGracePeriodSeconds"):
             if field in old and field not in meta:
                 meta[field] = old[field]
         if self.subresource == "status":
-            _put_back(rules.unwritten, meta, old)
+            _restore_fields(strategy.status_reset_metadata, meta, old)
         return meta
 
-    def _hold_identity(self, wanted: JSON, old: JSON) -> None:
-        """Raise when the object is another, or another version, than the client thinks."""
+    def _check_identity(self, desired: JSON, old: JSON) -> None:
+        """Raise if the name, namespace or resourceVersion does not match the stored object."""
         name = self.key[1]
-        if wanted.get("name", name) != name:
-            text = f"the name of the object ({wanted['name']}) does not match the name on the URL"
+        if desired.get("name", name) != name:
+            text = f"the name of the object ({desired['name']}) does not match the name on the URL"
             raise status.bad_request(f"{text} ({name})")
-        if wanted.get("namespace", self.key[0]) != self.key[0]:
+        if desired.get("namespace", self.key[0]) != self.key[0]:
             text = "the namespace of the provided object does not match the namespace sent on the"
             raise status.bad_request(f"{text} request")
-        version = wanted.get("resourceVersion") or ""
+        version = desired.get("resourceVersion") or ""
         if version and version != old["resourceVersion"]:
             raise status.conflict(self.table.resource, name)
 
-    def _undecodable(self, problem: str) -> ApiError:
-        """What the wanted object is told when it cannot be one of its kind."""
+    def _decode_error(self, problem: str) -> ApiError:
         if self.verb == "patch":
-            return status.unusable_patch(problem)
+            return status.invalid_patch_result(problem)
         kind, version = self.table.resource.kind, self.table.resource.version
         text = f'{kind} in version "{version}" cannot be handled as a {kind}: {problem}'
         return status.bad_request(text)
@@ -152,45 +153,48 @@ class Write:
         if not meta.get("uid") or meta["uid"] == old["uid"]:
             return False
         if self.verb == "patch":
-            return True  # A patched uid is an edit of an immutable field: told with the causes.
+            return True  # Validation reports a patched UID as an immutable field.
         text = (
             f"Precondition failed: UID in precondition: {meta['uid']}, UID in object meta: "
             f"{old['uid']}"
         )
         raise status.conflict(self.table.resource, self.key[1], text)
 
-    def _metadata_causes(self, meta: JSON) -> list[Cause]:
+    def _validate_metadata(self, meta: JSON) -> list[StatusCause]:
         old = self.old["metadata"]
-        causes = self._finalizer_causes(meta)
+        causes = self._validate_no_new_finalizers(meta)
         causes += [
-            status.bad_value(f"metadata.{field}", meta[field], "field is immutable")
+            status.invalid_value(f"metadata.{field}", meta[field], "field is immutable")
             for field in ("uid", "deletionTimestamp", "deletionGracePeriodSeconds")
             if field in meta and meta[field] != old.get(field)
         ]
-        rules = self.table.rules
-        causes += checks.metadata_causes(self.table.resource, meta, rules.is_custom)
+        strategy = self.table.strategy
+        causes += checks.validate_metadata(self.table.resource, meta, strategy.is_custom)
         return causes
 
-    def _finalizer_causes(self, meta: JSON) -> list[Cause]:
+    def _validate_no_new_finalizers(self, meta: JSON) -> list[StatusCause]:
         old = self.old["metadata"]
-        known = old.get("finalizers") or ()
-        added = [one for one in meta.get("finalizers") or () if one not in known]
+        existing = old.get("finalizers") or ()
+        added = [
+            finalizer for finalizer in meta.get("finalizers") or () if finalizer not in existing
+        ]
         if "deletionTimestamp" not in old or not added:
             return []
-        listed = ", ".join(f'"{one}"' for one in added)
+        listed = ", ".join(f'"{finalizer}"' for finalizer in added)
         text = (
             "no new finalizers can be added if the object is being deleted, found new finalizers "
             f"[]string{{{listed}}}"
         )
         return [status.forbidden_field("metadata.finalizers", text)]
 
-    def _owned(self, new: JSON, given: object) -> JSON:
-        """With the managedFields that it has after this write."""
+    def _with_managed_fields(self, new: JSON, requested: object) -> JSON:
         old: JSON = self.old["metadata"]
-        entries = self.entries
+        entries = self.managed_fields
         if entries is None:
-            owning = owning_of(self.store, self.table, self.terms, UPDATE, self.door)
-            entries = of_updated(owning, self.old, new, given)
+            field_manager = new_field_manager(
+                self.store, self.table, self.options, UPDATE, self.manager_subresource
+            )
+            entries = track_update(field_manager, self.old, new, requested)
         if entries is old.get("managedFields"):
             return new
         meta = {name: value for name, value in new["metadata"].items() if name != "managedFields"}
@@ -198,110 +202,114 @@ class Write:
             meta["managedFields"] = entries
         return {**new, "metadata": meta}
 
-    # --------------------------------------------------------------------------------- other parts
+    # Spec and status
 
-    def _parts(self, wanted: JSON, meta: JSON) -> JSON:
-        """The object after this write, from the parts that this door may write."""
+    def _merge_writable_parts(self, desired: JSON, meta: JSON) -> JSON:
+        """Build the new object from the parts that this subresource may write."""
         old, resource = self.old, self.table.resource
         if self.subresource == "status":
             new = {**old, "metadata": meta}
-            if "status" in wanted:
-                new["status"] = wanted["status"]
+            if "status" in desired:
+                new["status"] = desired["status"]
                 if resource.kind == "Node":
-                    new["status"] = with_allocatable(wanted["status"])
+                    new["status"] = default_allocatable(desired["status"])
             else:
                 new.pop("status", None)
             return new
-        new = {**wanted, "metadata": meta}
+        new = {**desired, "metadata": meta}
         new["apiVersion"] = resource.api_version
         new["kind"] = resource.kind
-        if self.table.rules.has_status:
+        if self.table.strategy.has_status:
             if "status" in old:
                 new["status"] = old["status"]
             else:
                 new.pop("status", None)
         spec = new.get("spec")
-        if spec and None in spec.values() and not self.table.rules.is_custom:
+        if spec and None in spec.values() and not self.table.strategy.is_custom:
             new["spec"] = {name: value for name, value in spec.items() if value is not None}
-        return self._settled(new)
+        return self._prepare_for_update(new)
 
-    def _settled(self, new: JSON) -> JSON:
-        """With what the server itself keeps, counts or leaves out in an object of this kind."""
+    def _prepare_for_update(self, new: JSON) -> JSON:
+        """Apply the kind-specific normalization and server-managed fields."""
         old, spec = self.old, new.get("spec") or {}
         match self.table.resource.kind:
             case "Node":
-                return {**new, "spec": _without_zeroes(spec)}
+                return {**new, "spec": _omit_zero_values(spec)}
             case "DaemonSet":
                 return {**new, "metadata": _with_template_generation(old, new)}
             case "Service":
-                return services.allocated(self.table, new, old)
+                return services.allocate(self.table, new, old)
             case "Pod" if new.get("spec") is not old.get("spec"):
-                return {**new, "spec": self._with_kept_tolerations(spec)}
+                return {**new, "spec": self._restore_default_tolerations(spec)}
             case _:
                 return new
 
-    def _with_kept_tolerations(self, spec: JSON) -> JSON:
-        """Tolerations that admission has added come back by themselves."""
-        before = self.old["spec"].get("tolerations") or []
-        now = spec.get("tolerations") or []
-        lost = [one for one in before if one not in now and one.get("tolerationSeconds") == 300]  # noqa: PLR2004
-        return {**spec, "tolerations": [*now, *lost]} if lost else spec
+    def _restore_default_tolerations(self, spec: JSON) -> JSON:
+        """Re-add the tolerations that DefaultTolerationSeconds admission added."""
+        previous = self.old["spec"].get("tolerations") or []
+        current = spec.get("tolerations") or []
+        lost = [
+            toleration
+            for toleration in previous
+            if toleration not in current and toleration.get("tolerationSeconds") == 300
+        ]  # noqa: PLR2004
+        return {**spec, "tolerations": [*current, *lost]} if lost else spec
 
-    def _same(self, new: JSON) -> bool:
+    def _is_noop(self, new: JSON) -> bool:
         old = self.old
         if len(new) != len(old):
             return False
         return all(
-            name in old and (value is old[name] or is_same(old[name], value))
+            name in old and (value is old[name] or is_json_equal(old[name], value))
             for name, value in new.items()
         )
 
-    def _immutable_causes(self, new: JSON) -> list[Cause]:
+    def _validate_immutable_fields(self, new: JSON) -> list[StatusCause]:
         if self.table.resource.kind == "CustomResourceDefinition":
-            return list(definition_checks.immutable_causes(self.old, new))
+            return list(definition_checks.validate_crd_update(self.old, new))
         if self.table.resource.kind == "Node":
-            before = (self.old.get("spec") or {}).get("providerID")
-            if before and before != (new.get("spec") or {}).get("providerID"):
-                return [status.forbidden_field("spec.providerID", _PROVIDER_RULE)]
+            previous = (self.old.get("spec") or {}).get("providerID")
+            if previous and previous != (new.get("spec") or {}).get("providerID"):
+                return [status.forbidden_field("spec.providerID", _PROVIDER_ID_MESSAGE)]
         if self.table.resource.kind != "Pod" or new["spec"] is self.old["spec"]:
             return []
-        if _comparable(self.old["spec"]) != _comparable(new["spec"]):
-            return [status.forbidden_field("spec", _POD_LIST_RULE)]
-        before = self.old["spec"].get("tolerations") or []
-        if any(one not in (new["spec"].get("tolerations") or []) for one in before):
-            return [status.forbidden_field("spec", _POD_LIST_RULE)]
-        return list(_new_gates(self.old["spec"], new["spec"]))
+        if _strip_mutable_fields(self.old["spec"]) != _strip_mutable_fields(new["spec"]):
+            return [status.forbidden_field("spec", _POD_UPDATE_MESSAGE)]
+        previous = self.old["spec"].get("tolerations") or []
+        if any(toleration not in (new["spec"].get("tolerations") or []) for toleration in previous):
+            return [status.forbidden_field("spec", _POD_UPDATE_MESSAGE)]
+        return list(_validate_gates(self.old["spec"], new["spec"]))
 
-    def _spec_changed(self, new: JSON) -> bool:
+    def _has_spec_changed(self, new: JSON) -> bool:
         old = self.old
-        rules = self.table.rules
-        if not rules.is_custom:
+        strategy = self.table.strategy
+        if not strategy.is_custom:
             meta, old_meta = new["metadata"], old["metadata"]
-            is_annotated = meta.get("annotations") != old_meta.get("annotations")
-            if rules.counts_annotations and is_annotated:
+            annotations_changed = meta.get("annotations") != old_meta.get("annotations")
+            if strategy.annotations_bump_generation and annotations_changed:
                 return True
-            return not is_same(old.get("spec"), new.get("spec"))
-        skipped = {"metadata", "status"} if rules.has_status else {"metadata"}
+            return not is_json_equal(old.get("spec"), new.get("spec"))
+        skipped = {"metadata", "status"} if strategy.has_status else {"metadata"}
         names = {**old, **new}.keys() - skipped
-        return any(not is_same(old.get(name), new.get(name)) for name in names)
+        return any(not is_json_equal(old.get(name), new.get(name)) for name in names)
 
-    # ------------------------------------------------------------------------------------- the end
+    # Commit
 
     def _commit(self, new: JSON) -> JSON:
         meta = dict(new["metadata"])
         new["metadata"] = meta
-        counts = self.table.rules.has_generation and self.subresource != "status"
-        if counts and self._spec_changed(new):
+        tracks_generation = self.table.strategy.has_generation and self.subresource != "status"
+        if tracks_generation and self._has_spec_changed(new):
             meta["generation"] = self.old["metadata"].get("generation", 0) + 1
         if self.dry_run:
             return new
-        if self._is_over(new, meta):
+        if self._should_delete(new, meta):
             self.store.remove(self.table, self.key)
             return new
         return self.store.put(self.table, self.key, new)
 
-    def _is_over(self, new: JSON, meta: JSON) -> bool:
-        """True when this write takes the last finalizer off an object that waits for just that."""
+    def _should_delete(self, new: JSON, meta: JSON) -> bool:
+        """Check whether the update removes the last finalizer that blocks a deletion."""
         old = self.old["metadata"]
         return (
             "deletionTimestamp" in old
@@ -311,20 +319,19 @@ class Write:
         )
 
 
-def _tidied(wanted: JSON) -> JSON:
-    """Metadata as it is stored: without nulls and without what is empty."""
-    meta = {field: value for field, value in wanted.items() if value is not None}
-    for field in _MAPS_AND_LISTS:
+def _normalize_metadata(desired: JSON) -> JSON:
+    """Drop nulls and empty collections from metadata."""
+    meta = {field: value for field, value in desired.items() if value is not None}
+    for field in _OMIT_IF_EMPTY:
         if field in meta and not meta[field]:
             del meta[field]
     for field in ("labels", "annotations"):
         if field in meta and None in meta[field].values():
-            meta[field] = checks.without_nulls(meta[field])
+            meta[field] = checks.nulls_to_empty_strings(meta[field])
     return meta
 
 
-def _put_back(fields: Iterable[str], meta: JSON, old: JSON) -> None:
-    """Give fields the value that they had."""
+def _restore_fields(fields: Iterable[str], meta: JSON, old: JSON) -> None:
     for field in fields:
         if field in old:
             meta[field] = old[field]
@@ -333,41 +340,47 @@ def _put_back(fields: Iterable[str], meta: JSON, old: JSON) -> None:
 
 
 def _with_template_generation(old: JSON, new: JSON) -> JSON:
-    """A DaemonSet's metadata, in which the server counts how often the template has changed."""
+    """Return a DaemonSet's metadata, incrementing the template generation on a change."""
     meta: JSON = new["metadata"]
-    before = (old["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION, "")
-    if not before.isdigit():
+    previous = (old["metadata"].get("annotations") or {}).get(TEMPLATE_GENERATION, "")
+    if not previous.isdigit():
         return meta
-    templates = [(one.get("spec") or {}).get("template") for one in (old, new)]
-    count = before if is_same(*templates) else str(int(before) + 1)
-    return {**meta, "annotations": {**(meta.get("annotations") or {}), TEMPLATE_GENERATION: count}}
+    templates = [(obj.get("spec") or {}).get("template") for obj in (old, new)]
+    generation = previous if is_json_equal(*templates) else str(int(previous) + 1)
+    return {
+        **meta,
+        "annotations": {**(meta.get("annotations") or {}), TEMPLATE_GENERATION: generation},
+    }
 
 
-def _without_zeroes(spec: JSON) -> JSON:
-    """The real server leaves out ``unschedulable: false`` and empty lists of a node."""
+def _omit_zero_values(spec: JSON) -> JSON:
+    """kube-apiserver omits ``unschedulable: false`` and empty lists from a node spec."""
     if spec.get("unschedulable") is False or spec.get("taints") == []:
         return {name: value for name, value in spec.items() if value not in (False, [])}
     return spec
 
 
-def _new_gates(old: JSON, new: JSON) -> Iterable[Cause]:
-    """A pod's scheduling gates may be taken away, and nothing else."""
-    before = [one.get("name") for one in old.get(_GATES) or ()]
-    for one in new.get(_GATES) or ():
-        name = one.get("name")
-        if name not in before:
-            words = f"only deletion is allowed, but found new scheduling gate '{name}'"
-            yield status.forbidden_field(f"spec.{_GATES}", words)
+def _validate_gates(old: JSON, new: JSON) -> Iterable[StatusCause]:
+    """Scheduling gates may only be removed."""
+    previous = [gate.get("name") for gate in old.get(_GATES) or ()]
+    for gate in new.get(_GATES) or ():
+        name = gate.get("name")
+        if name not in previous:
+            message = f"only deletion is allowed, but found new scheduling gate '{name}'"
+            yield status.forbidden_field(f"spec.{_GATES}", message)
 
 
-def _comparable(spec: JSON) -> JSON:
-    """A pod's spec without what may be edited."""
-    kept = {name: value for name, value in spec.items() if name not in _EDITABLE and name != _GATES}
+def _strip_mutable_fields(spec: JSON) -> JSON:
+    kept = {
+        name: value
+        for name, value in spec.items()
+        if name not in _MUTABLE_POD_FIELDS and name != _GATES
+    }
     if kept.get("terminationGracePeriodSeconds", 0) < 0:
         kept["terminationGracePeriodSeconds"] = 1
     for group in ("containers", "initContainers"):
         kept[group] = [
-            {name: value for name, value in one.items() if name != "image"}
-            for one in spec.get(group) or ()
+            {name: value for name, value in container.items() if name != "image"}
+            for container in spec.get(group) or ()
         ]
     return kept

@@ -1,13 +1,10 @@
-"""Rules in CEL: what ``x-kubernetes-validations`` of a schema says about one value.
+"""CEL validation rules of CRDs (``x-kubernetes-validations``).
 
-A rule is parsed once and asked at each write. The library behind it knows the language and no
-types, so what a real server finds out about a rule from the schema (a field that is not there, a
-sum of text and number, what it may cost) is found here when the rule is asked, or not at all. What
-it cannot run is refused with its definition: functions of Kubernetes beyond those for quantities,
-``optionalOldSelf``, optional fields (``.?``) and escaped names (``__namespace__``). The size of a
-text is counted in bytes.
-
-Must not: walk through objects; ``schema`` does.
+A rule is compiled once and evaluated on each write. The CEL library is untyped, so errors that
+kube-apiserver finds from the schema (unknown fields, type mismatches, cost) appear at evaluation or
+not at all. A CRD is rejected if it uses Kubernetes functions other than those for quantities,
+``optionalOldSelf``, optional fields (``.?``) or escaped names (``__namespace__``). String size is
+counted in bytes.
 """
 
 from __future__ import annotations
@@ -22,18 +19,18 @@ import msgspec
 from unmoor.model import quantity
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.status import Cause
+from unmoor.sim.apiserver.status import StatusCause
 
-WORD = "x-kubernetes-validations"
-NEW: Any = object()
-"""In place of an older value where there is none to compare with."""
-NOT_ASKED = Cause(
+VALIDATIONS_KEY = "x-kubernetes-validations"
+NO_OLD_VALUE: Any = object()
+"""Sentinel for a value that has no previous version."""
+RULES_SKIPPED = StatusCause(
     "FieldValueInvalid",
     "Invalid value: null: some validation rules were not checked because the object was invalid; "
     "correct the existing errors to complete validation",
     "<nil>",
 )
-BLOCKING = frozenset(
+BLOCKING_REASONS = frozenset(
     (
         "FieldValueRequired",
         "FieldValueNotSupported",
@@ -42,53 +39,52 @@ BLOCKING = frozenset(
         "FieldValueTypeInvalid",
     )
 )
-"""After one of these no rule is asked: what it looks at may not be there."""
+"""After an error with one of these reasons, CEL rules are skipped."""
 REASONS = (
     "FieldValueDuplicate",
     "FieldValueForbidden",
     "FieldValueInvalid",
     "FieldValueRequired",
 )
-PROGRAMS_LIMIT = 4096
-"""Rules that are kept parsed."""
+MAX_CACHED_PROGRAMS = 4096
 
 _TYPES = frozenset(
     ("bool", "bytes", "double", "duration", "int", "list", "map", "null_type", "string")
 ) | {"timestamp", "type", "uint"}
-_BOUND = re.compile(r"\.(?:all|exists|exists_one|map|filter)\(\s*([A-Za-z_]\w*)\s*,")
+_MACRO_VARIABLE = re.compile(r"\.(?:all|exists|exists_one|map|filter)\(\s*([A-Za-z_]\w*)\s*,")
 _ESCAPED = re.compile(r"\b__[a-z]+__\b")
-_QUANTITY_RULE = (
+_QUANTITY_MESSAGE = (
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
 )
 
 
-class RuleError(ValueError):
-    """A rule that cannot be asked; the message says why, as the server does."""
+class CelError(ValueError):
+    """A rule failed to compile or evaluate. The message follows kube-apiserver's."""
 
 
-# ------------------------------------------------------------------------------- the language
+# CEL environment
 
 
 def _quantity(text: str) -> str:
-    """A quantity is its text here: the library hands on nothing but what JSON knows."""
+    """Represent a quantity as its string, since the library passes only JSON values."""
     if not quantity.is_quantity(text):
-        raise ValueError(_QUANTITY_RULE)
+        raise ValueError(_QUANTITY_MESSAGE)
     return text
 
 
-def _compared(one: str, other: str) -> int:
-    left, right = quantity.parse(one), quantity.parse(other)
+def _compare_quantities(this: str, other: str) -> int:
+    left, right = quantity.parse(this), quantity.parse(other)
     return (left > right) - (left < right)
 
 
-_OURS: dict[str, Callable[..., Any]] = {
+_KUBERNETES_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "quantity": _quantity,
     "isQuantity": quantity.is_quantity,
-    "compareTo": _compared,
-    "isGreaterThan": lambda one, other: _compared(one, other) > 0,
-    "isLessThan": lambda one, other: _compared(one, other) < 0,
+    "compareTo": _compare_quantities,
+    "isGreaterThan": lambda this, other: _compare_quantities(this, other) > 0,
+    "isLessThan": lambda this, other: _compare_quantities(this, other) < 0,
 }
-_THEIRS = frozenset(
+_STANDARD_FUNCTIONS = frozenset(
     ("bool", "bytes", "contains", "double", "duration", "dyn", "endsWith", "getDate")
 ) | {
     *("getDayOfMonth", "getDayOfWeek", "getDayOfYear", "getFullYear", "getHours"),
@@ -97,167 +93,183 @@ _THEIRS = frozenset(
 }
 
 
-class Program(msgspec.Struct, frozen=True):
-    """An expression, parsed: with the functions of ours that it calls."""
+class CelProgram(msgspec.Struct, frozen=True):
+    """A compiled expression and the extension functions that it calls."""
 
     run: Callable[[JSON], Any]
     functions: dict[str, Callable[..., Any]]
-    sees_old: bool
+    uses_old_self: bool
 
     def __call__(self, value: Any, old: Any) -> Any:
-        """What it comes to. Raises RuleError when it comes to nothing."""
-        known: JSON = {"self": value, **self.functions}
-        if self.sees_old:
-            known["oldSelf"] = old
+        """Evaluate the expression. Raises CelError."""
+        activation: JSON = {"self": value, **self.functions}
+        if self.uses_old_self:
+            activation["oldSelf"] = old
         try:
-            return self.run(known)
-        except Exception as error:  # whatever goes wrong in a rule is its answer
-            raise RuleError(_said(error)) from error
+            return self.run(activation)
+        except Exception as error:  # any failure is an evaluation error of the rule
+            raise CelError(_format_runtime_error(error)) from error
 
 
-@lru_cache(maxsize=PROGRAMS_LIMIT)
-def program(expression: str) -> Program:
-    """Parse an expression. Raises RuleError for what cannot be parsed, or not be run here."""
-    import cel  # noqa: PLC0415 - 0.15 s, and most servers never meet a rule
+@lru_cache(maxsize=MAX_CACHED_PROGRAMS)
+def compile_expression(expression: str) -> CelProgram:
+    """Compile an expression. Raises CelError if it is invalid or unsupported."""
+    import cel  # noqa: PLC0415  # takes 0.15 s, and most servers never need it
 
-    found = _ESCAPED.search(expression)
-    if found is not None:
-        raise RuleError(f"ERROR: this server cannot read the escaped name {found[0]}")
+    escaped = _ESCAPED.search(expression)
+    if escaped is not None:
+        raise CelError(f"ERROR: this server cannot read the escaped name {escaped[0]}")
     try:
         parsed = cel.compile(expression)
     except ValueError as error:
-        raise RuleError(_syntax(str(error))) from error
-    used = parsed.references()
-    bound = {*_TYPES, *_BOUND.findall(expression), "self", "oldSelf"}
-    functions = [name for name in used["functions"] if name[0].isalpha()]
-    unknown = [name for name in used["variables"] if name not in bound]
-    unknown += [name for name in functions if name not in _OURS and name not in _THEIRS]
+        raise CelError(_format_syntax_error(str(error))) from error
+    references = parsed.references()
+    bound = {*_TYPES, *_MACRO_VARIABLE.findall(expression), "self", "oldSelf"}
+    functions = [name for name in references["functions"] if name[0].isalpha()]
+    unknown = [name for name in references["variables"] if name not in bound]
+    unknown += [
+        name
+        for name in functions
+        if name not in _KUBERNETES_FUNCTIONS and name not in _STANDARD_FUNCTIONS
+    ]
     if unknown:
         text = f"ERROR: undeclared reference to '{unknown[0]}'"
-        raise RuleError(f"{text} (this server knows CEL itself, and Kubernetes' quantities)")
-    ours = {name: _OURS[name] for name in functions if name in _OURS}
-    return Program(parsed.execute, ours, "oldSelf" in used["variables"])
+        raise CelError(f"{text} (this server knows CEL itself, and Kubernetes' quantities)")
+    extensions = {
+        name: _KUBERNETES_FUNCTIONS[name] for name in functions if name in _KUBERNETES_FUNCTIONS
+    }
+    return CelProgram(parsed.execute, extensions, "oldSelf" in references["variables"])
 
 
-def _syntax(text: str) -> str:
-    """The part of the library's message that the real server says as well."""
-    _, found, rest = text.partition("ERROR: ")
-    return f"{found}{rest}" if found else f"ERROR: {text}"
+def _format_syntax_error(text: str) -> str:
+    """Keep the part of the library's message that matches kube-apiserver's."""
+    _, marker, detail = text.partition("ERROR: ")
+    return f"{marker}{detail}" if marker else f"ERROR: {text}"
 
 
-def _said(error: Exception) -> str:
+def _format_runtime_error(error: Exception) -> str:
     if isinstance(error, KeyError):
         return f"no such key: {error.args[0]}"
-    _, found, rest = str(error).partition("ValueError: ")
-    return rest.partition(". Check ")[0] if found else str(error)
+    _, marker, detail = str(error).partition("ValueError: ")
+    return detail.partition(". Check ")[0] if marker else str(error)
 
 
-# ---------------------------------------------------------------------------------------- a rule
+# Rules
 
 
-class Rule:
-    """One rule of a schema, ready to be asked."""
+class CelRule:
+    """One compiled validation rule."""
 
-    __slots__ = ("_is_true", "_message", "_said", "is_transition", "path", "reason")
+    __slots__ = ("_message", "_message_program", "_program", "is_transition", "path", "reason")
 
     def __init__(self, rule: JSON) -> None:
-        """Take it as the schema has it. Raises RuleError."""
-        self._is_true = program(rule["rule"])
-        self._said = program(rule["messageExpression"]) if rule.get("messageExpression") else None
+        """Compile a rule from the schema. Raises CelError."""
+        self._program = compile_expression(rule["rule"])
+        self._message_program = (
+            compile_expression(rule["messageExpression"]) if rule.get("messageExpression") else None
+        )
         self._message: str = rule.get("message") or f"failed rule: {rule['rule']}"
         self.reason: str = rule.get("reason") or "FieldValueInvalid"
         self.path: str = rule.get("fieldPath") or ""
-        self.is_transition = self._is_true.sees_old
+        self.is_transition = self._program.uses_old_self
 
-    def causes(self, value: Any, old: Any, where: str, kind: str) -> Iterator[Cause]:
-        """What it has against the value; ``kind`` is what the schema calls its type."""
+    def validate(
+        self, value: Any, old: Any, field_path: str, schema_type: str
+    ) -> Iterator[StatusCause]:
+        """Yield a cause if the value fails the rule."""
         try:
-            holds = self._is_true(value, old)
-        except RuleError as error:
-            text = f'Invalid value: "{kind}": {error} evaluating rule: {self._message}'
-            yield Cause("FieldValueInvalid", text, where)
+            result = self._program(value, old)
+        except CelError as error:
+            text = f'Invalid value: "{schema_type}": {error} evaluating rule: {self._message}'
+            yield StatusCause("FieldValueInvalid", text, field_path)
             return
-        if holds is not True:
-            yield Cause(self.reason, self._text(value, old), where + self.path)
+        if result is not True:
+            yield StatusCause(self.reason, self._format_failure(value, old), field_path + self.path)
 
-    def _text(self, value: Any, old: Any) -> str:
-        shown = "" if isinstance(value, (dict, list)) else f" {status.shown(value)}"
-        message = self._worded(value, old)
+    def _format_failure(self, value: Any, old: Any) -> str:
+        formatted = "" if isinstance(value, (dict, list)) else f" {status.format_value(value)}"
+        message = self._evaluate_message(value, old)
         match self.reason:
             case "FieldValueForbidden":
                 return f"Forbidden: {message}"
             case "FieldValueRequired":
                 return f"Required value: {message}"
             case "FieldValueDuplicate":
-                return f"Duplicate value:{shown}"
+                return f"Duplicate value:{formatted}"
             case _:
-                return f"Invalid value:{shown and shown + ':'} {message}"
+                return f"Invalid value:{formatted and formatted + ':'} {message}"
 
-    def _worded(self, value: Any, old: Any) -> str:
-        """The message; its expression falls back to the plain one."""
-        if self._said is None:
+    def _evaluate_message(self, value: Any, old: Any) -> str:
+        """Evaluate ``messageExpression``, falling back to ``message``."""
+        if self._message_program is None:
             return self._message
         try:
-            text = self._said(value, old)
-        except RuleError:
+            text = self._message_program(value, old)
+        except CelError:
             return self._message
         is_usable = isinstance(text, str) and text.strip() and "\n" not in text
         return text if is_usable else self._message
 
 
-def rules_of(schema: JSON) -> tuple[Rule, ...]:
-    """The rules of one place. Raises RuleError; a definition that was accepted never does."""
-    return tuple(Rule(rule) for rule in schema.get(WORD) or ())
+def compile_rules(schema: JSON) -> tuple[CelRule, ...]:
+    """Compile a schema node's rules. Raises CelError, but never for an accepted CRD."""
+    return tuple(CelRule(rule) for rule in schema.get(VALIDATIONS_KEY) or ())
 
 
-# ------------------------------------------------------------------------- rules of a definition
+# Validation of the rules in a CRD
 
 
-def definition_causes(schema: JSON, where: str, uncorrelated: str) -> Iterator[Cause]:
-    """What is wrong with the rules of one place of a schema.
+def validate_rule_definitions(
+    schema: JSON, field_path: str, uncorrelatable_path: str
+) -> Iterator[StatusCause]:
+    """Validate the rules of one schema node.
 
-    ``uncorrelated`` is the list around it whose entries have no identity, "" without one.
+    ``uncorrelatable_path`` is the enclosing list without map keys, or "" if there is none.
     """
-    for index, rule in enumerate(schema.get(WORD) or ()):
-        here = f"{where}.{WORD}[{index}]"
+    for index, rule in enumerate(schema.get(VALIDATIONS_KEY) or ()):
+        rule_path = f"{field_path}.{VALIDATIONS_KEY}[{index}]"
         if not (rule.get("rule") or "").strip():
-            yield status.required(f"{here}.rule", "rule is not specified")
+            yield status.required(f"{rule_path}.rule", "rule is not specified")
             continue
-        yield from _expression_causes(rule, here, uncorrelated)
+        yield from _validate_expressions(rule, rule_path, uncorrelatable_path)
         if rule.get("reason") and rule["reason"] not in REASONS:
-            yield status.unsupported(f"{here}.reason", rule["reason"], REASONS)
+            yield status.unsupported_value(f"{rule_path}.reason", rule["reason"], REASONS)
         if "\n" in (rule.get("message") or ""):
             text = "must not contain line breaks"
-            yield status.bad_value(f"{here}.message", rule["message"], text)
-        if rule.get("fieldPath") and not _is_path(schema, rule["fieldPath"]):
-            yield status.bad_value(f"{here}.fieldPath", rule["fieldPath"], "must be a valid path")
+            yield status.invalid_value(f"{rule_path}.message", rule["message"], text)
+        if rule.get("fieldPath") and not _is_valid_field_path(schema, rule["fieldPath"]):
+            yield status.invalid_value(
+                f"{rule_path}.fieldPath", rule["fieldPath"], "must be a valid path"
+            )
         if rule.get("optionalOldSelf"):
             text = "this server cannot ask a rule that wants oldSelf to be optional"
-            yield status.forbidden_field(f"{here}.optionalOldSelf", text)
+            yield status.forbidden_field(f"{rule_path}.optionalOldSelf", text)
 
 
-def _expression_causes(rule: JSON, here: str, uncorrelated: str) -> Iterator[Cause]:
+def _validate_expressions(
+    rule: JSON, rule_path: str, uncorrelatable_path: str
+) -> Iterator[StatusCause]:
     try:
-        sees_old = program(rule["rule"]).sees_old
-    except RuleError as error:
-        text = f"Invalid value: {_as_go_has_it(rule)}: compilation failed: {error}"
-        yield Cause("FieldValueInvalid", text, f"{here}.rule")
+        uses_old_self = compile_expression(rule["rule"]).uses_old_self
+    except CelError as error:
+        text = f"Invalid value: {_format_go_rule(rule)}: compilation failed: {error}"
+        yield StatusCause("FieldValueInvalid", text, f"{rule_path}.rule")
     else:
-        if sees_old and uncorrelated:
+        if uses_old_self and uncorrelatable_path:
             text = (
                 "oldSelf cannot be used on the uncorrelatable portion of the schema within "
-                f"{uncorrelated}"
+                f"{uncorrelatable_path}"
             )
-            yield status.bad_value(f"{here}.rule", rule["rule"], text)
+            yield status.invalid_value(f"{rule_path}.rule", rule["rule"], text)
     try:
-        program(rule.get("messageExpression") or "''")
-    except RuleError as error:
-        said = f"messageExpression compilation failed: {error}"
-        text = f"Invalid value: {_as_go_has_it(rule)}: {said}"
-        yield Cause("FieldValueInvalid", text, f"{here}.messageExpression")
+        compile_expression(rule.get("messageExpression") or "''")
+    except CelError as error:
+        detail = f"messageExpression compilation failed: {error}"
+        text = f"Invalid value: {_format_go_rule(rule)}: {detail}"
+        yield StatusCause("FieldValueInvalid", text, f"{rule_path}.messageExpression")
 
 
-def _as_go_has_it(rule: JSON) -> str:
+def _format_go_rule(rule: JSON) -> str:
     fields = {
         "Rule": rule.get("rule", ""),
         "Message": rule.get("message", ""),
@@ -270,12 +282,12 @@ def _as_go_has_it(rule: JSON) -> str:
     return text.replace("&", r"\u0026").replace("<", r"\u003c").replace(">", r"\u003e")
 
 
-def _is_path(schema: JSON, path: str) -> bool:
-    """True for dots and names of properties that the schema has."""
+def _is_valid_field_path(schema: JSON, path: str) -> bool:
+    """Check that the path has the form ``.a.b`` and names properties of the schema."""
     first, *names = path.split(".")
-    at: Any = schema
+    node: Any = schema
     for name in names:
-        at = (at.get("properties") or {}).get(name)
-        if at is None:
+        node = (node.get("properties") or {}).get(name)
+        if node is None:
             return False
     return not first and bool(names)

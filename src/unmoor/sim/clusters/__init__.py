@@ -1,14 +1,12 @@
-"""Which clusters do we test on? Realistic ones, hard ones and the public benchmark's, from a seed.
+"""Seeded generation of test clusters: realistic, adversarial and Karpenter's benchmark.
 
-What comes out is plain JSON, as an API server stores it. ``generator.generate`` makes a cluster of
-a :class:`~unmoor.sim.clusters.mix.Mix`, which says how often each constraint occurs; ``census``
-counts them again, from the objects alone.
+The output is plain JSON, as an API server stores it. ``generator.generate`` builds a cluster from a
+``ClusterProfile``, which sets how often each constraint occurs; ``statistics`` counts the
+constraints again from the objects alone.
 
-A new constraint is a ``Kind`` in ``mix``, a function in one of ``of_nodes``, ``of_neighbours``,
-``of_itself`` and ``volumes``, and how one sees it in ``census``. If it decides where a pod may be,
-``placing`` or ``neighbours`` must keep to it.
+To add a constraint, add a ``ClusterFeature`` in ``profile``, a function in ``constraints`` or
+``volumes``, and a detector in ``statistics``. If it restricts where a pod can run, ``placement`` or
+``topology`` must honour it.
 
-Parts that objects have in common are shared between them: whoever changes one copies it first.
-
-Must not: run anything, or know the engine that will be tested on it.
+Generated objects share sub-objects, so copy one before mutating it.
 """

@@ -1,9 +1,7 @@
-"""What is a workload while it is made, and who gets which constraint?
+"""Workloads under construction, and the assignment of features to them.
 
-An app is plain at first: a name, a namespace, labels, a size, a number of pods. ``constrain`` then
-goes through the kinds and changes as many apps as their shares say; the modules ``of_*`` say how.
-
-Must not: place pods.
+An app starts with only a name, namespace, labels, size and replica count. ``assign_features`` then
+mutates as many apps as each feature's share requires.
 """
 
 from __future__ import annotations
@@ -15,14 +13,14 @@ import msgspec
 
 from unmoor.model.base import JSON
 from unmoor.sim.clusters import bodies
-from unmoor.sim.clusters.mix import CONTRADICT, OF_NODES, Kind, Mix
-from unmoor.sim.clusters.nodes import Site
-from unmoor.sim.clusters.sizes import Size
+from unmoor.sim.clusters.mix import CONFLICTS, NODE_FEATURES, ClusterFeature, ClusterProfile
+from unmoor.sim.clusters.nodes import GeneratedNode
+from unmoor.sim.clusters.sizes import PodSize
 
 TIERS = ("web", "api", "db", "cache")
 TENANTS = ("red", "blue")
 APPS_PER_NAMESPACE = 8
-NAMESPACES_MOST = 60
+MAX_NAMESPACES = 60
 HASH_CHARS = 10
 HASH_ALPHABET = "bcdfghjklmnpqrstvwxz2456789"
 APP = "app"
@@ -31,133 +29,145 @@ TENANT = "tenant"
 TEAM = "team"
 
 
-class Volume(msgspec.Struct, frozen=True):
-    """A volume of each pod of an app. ``kind``: how far its claim has come."""
+class AppVolume(msgspec.Struct, frozen=True):
+    """A volume of each pod of an app. ``feature`` gives the state of its claim."""
 
     name: str
-    kind: Kind
+    feature: ClusterFeature
     storage_class: str
 
 
-class App(msgspec.Struct, kw_only=True):
-    """A workload. ``spec`` and ``meta`` are those of its pods; both are its own to change.
+class GeneratedApp(msgspec.Struct, kw_only=True):
+    """A workload under construction. ``spec`` is its pod spec, which mutators change.
 
-    ``pods``: how many it has now. ``before``: how many it had when the cluster was full.
+    ``pods`` is the final replica count and ``peak_pods`` the count before the scale-down.
     """
 
-    number: int
+    index: int
     name: str
     namespace: str
     labels: dict[str, str]
-    size: Size
+    size: PodSize
     pods: int
-    before: int = 0
+    peak_pods: int = 0
     spec: JSON
     annotations: dict[str, str] = {}
-    kinds: tuple[Kind, ...] = ()
-    volumes: tuple[Volume, ...] = ()
+    features: tuple[ClusterFeature, ...] = ()
+    volumes: tuple[AppVolume, ...] = ()
     hash: str
 
     @property
-    def main(self) -> JSON:
-        """Its first container."""
+    def main_container(self) -> JSON:
+        """The first container."""
         container: JSON = self.spec["containers"][0]
         return container
 
     @property
     def owner_kind(self) -> str:
-        """Who makes its pods, "" when nobody does."""
-        if Kind.NAKED in self.kinds:
+        """The kind of the pods' controller, or "" for bare pods."""
+        if ClusterFeature.BARE_POD in self.features:
             return ""
-        has_claims = any(one.kind is not Kind.VOLUME_EPHEMERAL for one in self.volumes)
+        has_claims = any(
+            volume.feature is not ClusterFeature.VOLUME_EPHEMERAL for volume in self.volumes
+        )
         return "StatefulSet" if has_claims else "ReplicaSet"
 
     @property
-    def waits(self) -> bool:
-        """None of its pods can run: they are gated, or wait for a volume that nobody makes."""
-        return bool({Kind.GATE, Kind.VOLUME_IMMEDIATE} & {*self.kinds})
+    def is_always_pending(self) -> bool:
+        """True if its pods are gated or wait for a volume that is never provisioned."""
+        return bool(
+            {ClusterFeature.SCHEDULING_GATE, ClusterFeature.VOLUME_IMMEDIATE} & {*self.features}
+        )
 
 
-class Scene(msgspec.Struct, frozen=True, kw_only=True):
-    """What an app's constraints may be about."""
+class GenerationContext(msgspec.Struct, frozen=True, kw_only=True):
+    """The cluster that an app's constraints can refer to."""
 
-    mix: Mix
-    apps: Sequence[App]
-    sites: Sequence[Site]
+    profile: ClusterProfile
+    apps: Sequence[GeneratedApp]
+    nodes: Sequence[GeneratedNode]
     zones: tuple[str, ...]
     namespaces: tuple[str, ...]
 
-    def other(self, app: App, turn: int, *, is_near: bool = True) -> App:
-        """Another app, in the same namespace if ``is_near``; itself if there is none."""
+    def other_app(
+        self, app: GeneratedApp, variant: int, *, same_namespace: bool = True
+    ) -> GeneratedApp:
+        """Return another app, preferably in the same namespace; ``app`` if there is none."""
         others = [
-            one
-            for one in self.apps
-            if one is not app and (not is_near or one.namespace == app.namespace)
+            candidate
+            for candidate in self.apps
+            if candidate is not app and (not same_namespace or candidate.namespace == app.namespace)
         ]
-        if not others and is_near:
-            return self.other(app, turn, is_near=False)
-        return others[turn % len(others)] if others else app
+        if not others and same_namespace:
+            return self.other_app(app, variant, same_namespace=False)
+        return others[variant % len(others)] if others else app
 
 
-Constrain: TypeAlias = Callable[[App, int, Scene], None]
-"""Gives an app a constraint; ``turn`` counts those of one kind, from a number that is drawn."""
+Mutator: TypeAlias = Callable[[GeneratedApp, int, GenerationContext], None]
+"""Adds a feature to an app. The variant counts up from a random start for each feature."""
 
 
-def draw(mix: Mix, number: int, namespaces: Sequence[str], size: Size, pods: int) -> App:
-    """A plain app. What is drawn of it follows from the seed and its number."""
-    dice = mix.dice(f"app/{number}")
-    tier = TIERS[number % len(TIERS)]
-    name = f"{tier}-{number:04d}"
-    hashed = "".join(dice.choices(HASH_ALPHABET, k=HASH_CHARS))
-    labels = {APP: name, TIER: tier, "pod-template-hash": hashed}
-    if number % 3 == 0:
-        labels[TENANT] = TENANTS[number // 3 % len(TENANTS)]
+def generate_app(
+    profile: ClusterProfile, index: int, namespaces: Sequence[str], size: PodSize, pods: int
+) -> GeneratedApp:
+    """Return an app without features, determined by the seed and its index."""
+    rng = profile.rng(f"app/{index}")
+    tier = TIERS[index % len(TIERS)]
+    name = f"{tier}-{index:04d}"
+    template_hash = "".join(rng.choices(HASH_ALPHABET, k=HASH_CHARS))
+    labels = {APP: name, TIER: tier, "pod-template-hash": template_hash}
+    if index % 3 == 0:
+        labels[TENANT] = TENANTS[index // 3 % len(TENANTS)]
     container = bodies.container("main", cpu_milli=size.cpu_milli, memory_mib=size.memory_mib)
-    return App(
-        number=number,
+    return GeneratedApp(
+        index=index,
         name=name,
-        namespace=dice.choice(namespaces),
+        namespace=rng.choice(namespaces),
         labels=labels,
         size=size,
         pods=pods,
         spec={"containers": [container]},
-        hash=hashed,
+        hash=template_hash,
     )
 
 
-def namespaces_of(mix: Mix, apps: int) -> tuple[str, ...]:
-    """Their names."""
-    count = mix.namespaces or min(max(apps // APPS_PER_NAMESPACE, 1), NAMESPACES_MOST)
-    return tuple(f"team-{number:02d}" for number in range(count))
+def namespace_names(profile: ClusterProfile, app_count: int) -> tuple[str, ...]:
+    """Return the namespace names for this many apps."""
+    count = profile.namespaces or min(max(app_count // APPS_PER_NAMESPACE, 1), MAX_NAMESPACES)
+    return tuple(f"team-{index:02d}" for index in range(count))
 
 
 def namespace_labels(name: str) -> dict[str, str]:
-    """Every other namespace belongs to the same team."""
-    number = int(name.rpartition("-")[2])
-    return {"kubernetes.io/metadata.name": name, TEAM: ("north", "south")[number % 2]}
+    """Return a namespace's labels; the team alternates."""
+    index = int(name.rpartition("-")[2])
+    return {"kubernetes.io/metadata.name": name, TEAM: ("north", "south")[index % 2]}
 
 
-def constrain(scene: Scene, how: Mapping[Kind, Constrain]) -> None:
-    """Give as many apps as the shares say each kind of constraint."""
-    for kind in Kind:
-        if kind in OF_NODES:
+def assign_features(ctx: GenerationContext, mutators: Mapping[ClusterFeature, Mutator]) -> None:
+    """Apply each workload feature to its share of the apps."""
+    for feature in ClusterFeature:
+        if feature in NODE_FEATURES:
             continue
-        dice = scene.mix.dice(kind)
-        count = scene.mix.count_of(kind, len(scene.apps))
+        rng = ctx.profile.rng(feature)
+        count = ctx.profile.feature_count(feature, len(ctx.apps))
         if not count:
             continue
-        start = dice.randrange(1000)
-        order = dice.sample(scene.apps, len(scene.apps))
-        if not scene.mix.is_contrary:
-            order.sort(key=lambda app: any(one in app.kinds for one in CONTRADICT.get(kind, ())))
-        for turn, app in enumerate(order[:count], start=start):
-            app.kinds = (*app.kinds, kind)
-            how[kind](app, turn, scene)
+        start = rng.randrange(1000)
+        order = rng.sample(ctx.apps, len(ctx.apps))
+        if not ctx.profile.allows_conflicts:
+            order.sort(
+                key=lambda app: any(
+                    conflict in app.features for conflict in CONFLICTS.get(feature, ())
+                )
+            )
+        for variant, app in enumerate(order[:count], start=start):
+            app.features = (*app.features, feature)
+            mutators[feature](app, variant, ctx)
 
 
-def append(spec: JSON, path: tuple[str, ...], item: Any) -> None:
-    """Add to a list deep in a pod's spec that may not be there yet."""
-    place = spec
+def append_at(spec: JSON, path: tuple[str, ...], item: Any) -> None:
+    """Append to a nested list in a spec, creating the path if needed."""
+    parent = spec
     for step in path[:-1]:
-        place = place.setdefault(step, {})
-    place.setdefault(path[-1], []).append(item)
+        parent = parent.setdefault(step, {})
+    parent.setdefault(path[-1], []).append(item)

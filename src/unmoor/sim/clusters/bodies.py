@@ -1,8 +1,6 @@
-"""What is in every object of a made-up cluster: identity, age, and a pod's life so far.
+"""Builders for the stored form of generated objects: identity, timestamps and pod status.
 
-Uids follow from the name, times are fixed: the same object has the same bytes in every process.
-
-Must not: draw anything.
+UIDs derive from names and timestamps are fixed, so an object has the same bytes in every process.
 """
 
 from __future__ import annotations
@@ -14,28 +12,26 @@ from typing import Any
 from unmoor.model import kinds
 from unmoor.model.base import JSON
 from unmoor.model.kinds import Resource
-from unmoor.sim.manifests import Manifest, make
+from unmoor.sim.manifests import Manifest, manifest
 
-BORN = "2026-01-05T08:00:00Z"
-"""When everything was created."""
-STARTED = "2026-01-05T08:00:20Z"
-"""When what runs began to run."""
-TOLERATED_S = 300
+CREATED_AT = "2026-01-05T08:00:00Z"
+STARTED_AT = "2026-01-05T08:00:20Z"
+DEFAULT_TOLERATION_S = 300
 MIB = 2**20
 
-USUAL_TOLERATIONS: tuple[JSON, ...] = tuple(
+DEFAULT_TOLERATIONS: tuple[JSON, ...] = tuple(
     {
-        "key": f"node.kubernetes.io/{what}",
+        "key": f"node.kubernetes.io/{suffix}",
         "operator": "Exists",
         "effect": "NoExecute",
-        "tolerationSeconds": TOLERATED_S,
+        "tolerationSeconds": DEFAULT_TOLERATION_S,
     }
-    for what in ("not-ready", "unreachable")
+    for suffix in ("not-ready", "unreachable")
 )
-"""What admission gives every pod that says nothing else about these taints."""
+"""Added to pods by the DefaultTolerationSeconds admission plugin."""
 DAEMON_TOLERATIONS: tuple[JSON, ...] = tuple(
-    {"key": f"node.kubernetes.io/{what}", "operator": "Exists", "effect": effect}
-    for what, effect in (
+    {"key": f"node.kubernetes.io/{suffix}", "operator": "Exists", "effect": effect}
+    for suffix, effect in (
         ("not-ready", "NoExecute"),
         ("unreachable", "NoExecute"),
         ("disk-pressure", "NoSchedule"),
@@ -44,31 +40,31 @@ DAEMON_TOLERATIONS: tuple[JSON, ...] = tuple(
         ("unschedulable", "NoSchedule"),
     )
 )
-"""What its controller gives every pod of a DaemonSet."""
+"""Added to every DaemonSet pod by its controller."""
 
 
-def made(
+def stored_object(
     resource: Resource[Any], name: str, spec: JSON | None = None, namespace: str = "", **meta: Any
 ) -> Manifest:
-    """An object as stored: with a uid and a time of birth."""
-    return make(
+    """Build an object with a UID and a creation timestamp."""
+    return manifest(
         resource,
         name,
         spec,
         namespace,
-        uid=uid_of(resource, name, namespace),
-        creationTimestamp=BORN,
+        uid=stable_uid(resource, name, namespace),
+        creationTimestamp=CREATED_AT,
         **meta,
     )
 
 
-def uid_of(resource: Resource[Any], name: str, namespace: str = "") -> str:
-    """The uid of an object, whoever asks."""
+def stable_uid(resource: Resource[Any], name: str, namespace: str = "") -> str:
+    """Return the deterministic UID of an object."""
     return str(uuid.uuid5(uuid.NAMESPACE_URL, f"{resource.path(namespace, name)}"))
 
 
-def owner(body: JSON, *, is_controller: bool = True) -> JSON:
-    """A reference to the owner ``body``."""
+def owner_reference(body: JSON, *, is_controller: bool = True) -> JSON:
+    """Build an owner reference to ``body``."""
     meta = body["metadata"]
     reference = {
         "apiVersion": body["apiVersion"],
@@ -81,12 +77,12 @@ def owner(body: JSON, *, is_controller: bool = True) -> JSON:
 
 
 def pod(name: str, namespace: str, spec: JSON, *, node: str = "", **meta: Any) -> Manifest:
-    """A pod that runs on ``node``, or waits.
+    """Build a pod that runs on ``node``, or a pending pod.
 
-    What the server adds is added; the pod's own tolerations come first.
+    Server defaults are applied; the pod's own tolerations come first.
     """
-    tolerations = [*spec.get("tolerations", ()), *USUAL_TOLERATIONS]
-    whole: JSON = {
+    tolerations = [*spec.get("tolerations", ()), *DEFAULT_TOLERATIONS]
+    full_spec: JSON = {
         "restartPolicy": "Always",
         "terminationGracePeriodSeconds": 30,
         "dnsPolicy": "ClusterFirst",
@@ -97,25 +93,28 @@ def pod(name: str, namespace: str, spec: JSON, *, node: str = "", **meta: Any) -
         "tolerations": tolerations,
     }
     if node:
-        whole["nodeName"] = node
-    ref, body = made(kinds.PODS, name, whole, namespace, **meta)
-    return ref, {**body, "status": _running(whole) if node else _waiting(whole)}
+        full_spec["nodeName"] = node
+    ref, body = stored_object(kinds.PODS, name, full_spec, namespace, **meta)
+    return ref, {
+        **body,
+        "status": _running_status(full_spec) if node else _pending_status(full_spec),
+    }
 
 
-def _running(spec: JSON) -> JSON:
+def _running_status(spec: JSON) -> JSON:
     conditions = [
-        {"type": kind, "status": "True", "lastTransitionTime": STARTED}
+        {"type": kind, "status": "True", "lastTransitionTime": STARTED_AT}
         for kind in ("PodScheduled", "Initialized", "ContainersReady", "Ready")
     ]
     return {
         "phase": "Running",
-        "startTime": BORN,
+        "startTime": CREATED_AT,
         "conditions": conditions,
-        "containerStatuses": [_runs(one) for one in spec["containers"]],
+        "containerStatuses": [_container_status(container) for container in spec["containers"]],
     }
 
 
-def _runs(container: JSON) -> JSON:
+def _container_status(container: JSON) -> JSON:
     return {
         "name": container["name"],
         "image": container["image"],
@@ -123,49 +122,49 @@ def _runs(container: JSON) -> JSON:
         "ready": True,
         "started": True,
         "restartCount": 0,
-        "state": {"running": {"startedAt": STARTED}},
+        "state": {"running": {"startedAt": STARTED_AT}},
     }
 
 
-def _waiting(spec: JSON) -> JSON:
+def _pending_status(spec: JSON) -> JSON:
     gated = spec.get("schedulingGates")
     condition = {
         "type": "PodScheduled",
         "status": "False",
         "reason": "SchedulingGated" if gated else "Unschedulable",
         "message": "Scheduling is blocked due to non-empty scheduling gates" if gated else "",
-        "lastTransitionTime": BORN,
+        "lastTransitionTime": CREATED_AT,
     }
     return {"phase": "Pending", "conditions": [condition]}
 
 
-def container(name: str, *, cpu_milli: int = 0, memory_mib: int = 0, **more: Any) -> JSON:
-    """A container that asks for this much, 0: for nothing; ``more`` in the API's own words."""
-    asked = amounts(cpu_milli, memory_mib)
+def container(name: str, *, cpu_milli: int = 0, memory_mib: int = 0, **fields: Any) -> JSON:
+    """Build a container; a zero request is omitted, and ``fields`` uses API field names."""
+    requests = resource_list(cpu_milli, memory_mib)
     body: JSON = {"name": name, "image": "registry.example/app:1"}
-    if asked:
-        body["resources"] = {"requests": asked}
-    return {**body, **more}
+    if requests:
+        body["resources"] = {"requests": requests}
+    return {**body, **fields}
 
 
-def amounts(cpu_milli: int, memory_mib: int) -> dict[str, str]:
-    """Cpu and memory as a ResourceList, without those that are 0."""
-    written = {}
+def resource_list(cpu_milli: int, memory_mib: int) -> dict[str, str]:
+    """Build a ResourceList of CPU and memory, omitting zeros."""
+    quantities = {}
     if cpu_milli:
-        written["cpu"] = f"{cpu_milli}m" if cpu_milli % 1000 else str(cpu_milli // 1000)
+        quantities["cpu"] = f"{cpu_milli}m" if cpu_milli % 1000 else str(cpu_milli // 1000)
     if memory_mib:
-        written["memory"] = f"{memory_mib}Mi"
-    return written
+        quantities["memory"] = f"{memory_mib}Mi"
+    return quantities
 
 
 def expression(key: str, operator: str, *values: str) -> JSON:
-    """A requirement of a label or node selector."""
+    """Build a label or node selector requirement."""
     body: JSON = {"key": key, "operator": operator}
     return {**body, "values": list(values)} if values else body
 
 
 def selector(labels: dict[str, str] | None = None, *expressions: JSON) -> JSON:
-    """A label selector."""
+    """Build a label selector."""
     body: JSON = {}
     if labels:
         body["matchLabels"] = labels
@@ -174,6 +173,6 @@ def selector(labels: dict[str, str] | None = None, *expressions: JSON) -> JSON:
     return body
 
 
-def as_list(objects: Sequence[Manifest]) -> JSON:
-    """All of them as one ``List``."""
-    return {"apiVersion": "v1", "kind": "List", "items": [body for _, body in objects]}
+def as_list(items: Sequence[Manifest]) -> JSON:
+    """Wrap manifests in a v1 ``List``."""
+    return {"apiVersion": "v1", "kind": "List", "items": [body for _, body in items]}

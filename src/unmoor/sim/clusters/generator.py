@@ -1,11 +1,9 @@
-"""What does a cluster of a given mix look like? Every object of it, from a seed.
+"""Generates every object of a cluster from a profile.
 
-First how many nodes and workloads, then who is special in which way, then who runs where: the
-cluster is filled, and scaled down until it is as full as the mix says. Then the objects are
-written, those first that others refer to; but pods before what made them, or whoever acts on that
-would be quicker and make pods of the same names.
-
-Must not: depend on anything but the mix, the types and the data that come along.
+The steps are: size the nodes and workloads, assign constraints, fill the cluster, and scale down to
+the profile's utilisation. Referenced objects are emitted first, except that pods precede their
+owners; otherwise a live controller would create pods with the same names. The output depends only
+on the profile, the instance types and the bundled data.
 """
 
 from __future__ import annotations
@@ -29,210 +27,246 @@ from unmoor.sim.clusters import (
     sizes,
     volumes,
 )
-from unmoor.sim.clusters.apps import App, Scene
-from unmoor.sim.clusters.filling import Place
-from unmoor.sim.clusters.mix import NODES_DEFAULT, Kind, Mix
-from unmoor.sim.clusters.placing import Placer
-from unmoor.sim.clusters.sizes import MIB, Size
+from unmoor.sim.clusters.apps import GeneratedApp, GenerationContext
+from unmoor.sim.clusters.filling import GeneratedPlacement
+from unmoor.sim.clusters.mix import DEFAULT_NODE_COUNT, ClusterFeature, ClusterProfile
+from unmoor.sim.clusters.placing import PodPlacer
+from unmoor.sim.clusters.sizes import MIB, PodSize
 from unmoor.sim.manifests import Manifest
 
-HOW = {**of_nodes.HOW, **of_neighbours.HOW, **of_itself.HOW, **volumes.HOW}
-"""How each kind of constraint changes an app. Kinds of nodes are in ``nodes``."""
-FULL = 0.85
-"""How full the cluster was before it was scaled down, if it was that large."""
-BEFORE_MOST = 4.0
-"""So many times as many pods it had at most."""
+MUTATORS = {
+    **of_nodes.NODE_MUTATORS,
+    **of_neighbours.INTER_POD_MUTATORS,
+    **of_itself.POD_MUTATORS,
+    **volumes.VOLUME_MUTATORS,
+}
+"""The function that applies each workload feature. Node features are in ``nodes``."""
+PEAK_UTILISATION = 0.85
+"""Utilisation before the scale-down."""
+MAX_PEAK_FACTOR = 4.0
+"""Caps the ratio of peak replicas to final replicas."""
 SUFFIX_CHARS = 5
 
-Plain: TypeAlias = list[tuple[Size, int]]
-"""Of each app: what a pod asks for, and how many there are."""
+WorkloadSizes: TypeAlias = list[tuple[PodSize, int]]
+"""(pod size, replicas) of each app."""
 
 
-def generate(mix: Mix, types: Iterable[InstanceType]) -> tuple[Manifest, ...]:
-    """Every object of the cluster, in an order in which they can be created.
+def generate(profile: ClusterProfile, types: Iterable[InstanceType]) -> tuple[Manifest, ...]:
+    """Return every object of the cluster, in an order in which they can be created.
 
-    ``types``: what the cloud sells; some of them are drawn. Raises ValueError when none will do.
+    A subset of ``types`` is used. Raises ValueError if none is suitable.
     """
-    drawn = nodes.Nodes(mix, types)
-    sites, made = _sized(mix, drawn)
-    drawn.mark(sites)
-    scene = Scene(
-        mix=mix,
-        apps=made,
-        sites=sites,
-        zones=drawn.zones,
-        namespaces=apps.namespaces_of(mix, len(made)),
+    node_generator = nodes.NodeGenerator(profile, types)
+    cluster_nodes, all_apps = _size_cluster(profile, node_generator)
+    node_generator.assign_features(cluster_nodes)
+    ctx = GenerationContext(
+        profile=profile,
+        apps=all_apps,
+        nodes=cluster_nodes,
+        zones=node_generator.zones,
+        namespaces=apps.namespace_names(profile, len(all_apps)),
     )
-    apps.constrain(scene, HOW)
-    placer = Placer(made, sites, drawn.zones, mix.dice("places"))
-    daemon_sets = daemons.drawn(mix)
-    on = {
+    apps.assign_features(ctx, MUTATORS)
+    placer = PodPlacer(all_apps, cluster_nodes, node_generator.zones, profile.rng("places"))
+    daemon_sets = daemons.build_daemon_sets(profile)
+    daemon_nodes = {
         ref.name: [
-            room.site.name
-            for room in placer.rooms
-            if placer.take(room, daemons.spec_on(body, room.site.name))
+            capacity.node.name
+            for capacity in placer.capacities
+            if placer.place_daemon_pod(
+                capacity, daemons.pod_spec_for_node(body, capacity.node.name)
+            )
         ]
         for ref, body in daemon_sets
     }
-    places = filling.fill(mix, placer)
-    objects = [*_cluster(scene), *nodes.provisioners(mix)]
-    for site in sites:
-        objects += nodes.objects_of(site, mix, drawn.pool)
-    objects += nodes.in_flight(mix, len(sites), drawn)
+    placements = filling.place_pods(profile, placer)
+    generated = [*_build_cluster_objects(ctx), *nodes.build_provisioners(profile)]
+    for node in cluster_nodes:
+        generated += nodes.build_node_objects(node, profile, node_generator.instance_types)
+    generated += nodes.build_in_flight_machines(profile, len(cluster_nodes), node_generator)
     for ref, body in daemon_sets:
-        objects += (daemons.pod_on(body, name) for name in on[ref.name])
-        objects.append((ref, daemons.with_status(body, len(on[ref.name]))))
-    budgets = mix.dice("budgets").randrange(10)
-    for app, where in zip(made, places, strict=True):
-        objects += _app(app, where, scene)
-        if Kind.BUDGET in app.kinds:
-            running = sum(bool(place.node) for place in where)
-            objects.append(of_itself.budget_of(app, budgets, running))
-            budgets += 1
-    return tuple(objects)
+        generated += (daemons.build_pod(body, name) for name in daemon_nodes[ref.name])
+        generated.append((ref, daemons.with_status(body, len(daemon_nodes[ref.name]))))
+    pdb_variant = profile.rng("budgets").randrange(10)
+    for app, app_placements in zip(all_apps, placements, strict=True):
+        generated += _build_app_objects(app, app_placements, ctx)
+        if ClusterFeature.PDB in app.features:
+            running = sum(bool(placement.node) for placement in app_placements)
+            generated.append(of_itself.build_pdb(app, pdb_variant, running))
+            pdb_variant += 1
+    return tuple(generated)
 
 
-# How many.
+# Sizing.
 
 
-def _sized(mix: Mix, drawn: nodes.Nodes) -> tuple[list[nodes.Site], list[App]]:
-    """As many nodes and apps as the mix says, or as go together."""
-    drawing = sizes.Sizes(mix, sizes.largest(drawn.pool, mix.largest))
-    count = mix.nodes or (0 if mix.pods else NODES_DEFAULT)
-    sites = [drawn.draw() for _ in range(count)]
-    plain = _plain(mix, drawing, _room(sites))
+def _size_cluster(
+    profile: ClusterProfile, node_generator: nodes.NodeGenerator
+) -> tuple[list[nodes.GeneratedNode], list[GeneratedApp]]:
+    """Draw nodes and apps, deriving whichever count the profile leaves open."""
+    sampler = sizes.WorkloadSampler(
+        profile, sizes.max_pod_size(node_generator.instance_types, profile.largest)
+    )
+    count = profile.nodes or (0 if profile.pods else DEFAULT_NODE_COUNT)
+    cluster_nodes = [node_generator.next_node() for _ in range(count)]
+    app_sizes = _draw_sizes(profile, sampler, _total_allocatable(cluster_nodes))
     if not count:
-        while not sites or _share(plain, _room(sites)) > mix.utilisation:
-            sites.append(drawn.draw())
-    elif mix.pods and (factor := mix.utilisation / _share(plain, _room(sites))) < 1:
-        plain = [(size.times(factor), pods) for size, pods in plain]
-    namespaces = apps.namespaces_of(mix, len(plain))
-    made = [
-        apps.draw(mix, number, namespaces, size, pods) for number, (size, pods) in enumerate(plain)
+        while (
+            not cluster_nodes
+            or _utilisation(app_sizes, _total_allocatable(cluster_nodes)) > profile.utilisation
+        ):
+            cluster_nodes.append(node_generator.next_node())
+    elif (
+        profile.pods
+        and (
+            factor := profile.utilisation
+            / _utilisation(app_sizes, _total_allocatable(cluster_nodes))
+        )
+        < 1
+    ):
+        app_sizes = [(size.scaled(factor), pods) for size, pods in app_sizes]
+    namespaces = apps.namespace_names(profile, len(app_sizes))
+    all_apps = [
+        apps.generate_app(profile, index, namespaces, size, pods)
+        for index, (size, pods) in enumerate(app_sizes)
     ]
-    times = min(max(FULL / _share(plain, _room(sites)), 1.0), BEFORE_MOST)
-    for app in made:
-        app.before = int(app.pods * times)
-    return sites, made
+    peak_factor = min(
+        max(PEAK_UTILISATION / _utilisation(app_sizes, _total_allocatable(cluster_nodes)), 1.0),
+        MAX_PEAK_FACTOR,
+    )
+    for app in all_apps:
+        app.peak_pods = int(app.pods * peak_factor)
+    return cluster_nodes, all_apps
 
 
-def _plain(mix: Mix, drawing: sizes.Sizes, room: Size) -> Plain:
-    """Sizes and numbers of pods until there are as many as there shall be."""
-    plain: Plain = []
+def _draw_sizes(
+    profile: ClusterProfile, sampler: sizes.WorkloadSampler, allocatable: PodSize
+) -> WorkloadSizes:
+    """Draw (size, replicas) pairs until the pod count or the utilisation is reached."""
+    app_sizes: WorkloadSizes = []
     pods, cpu_milli, memory_mib = 0, 0, 0
     while True:
         used = (
-            max(cpu_milli / room.cpu_milli, memory_mib / room.memory_mib) if room.cpu_milli else 0.0
+            max(cpu_milli / allocatable.cpu_milli, memory_mib / allocatable.memory_mib)
+            if allocatable.cpu_milli
+            else 0.0
         )
-        if pods >= mix.pods if mix.pods else used >= mix.utilisation:
-            return plain
-        size, count = drawing.size(), drawing.replicas()
-        count = min(count, mix.pods - pods) if mix.pods else count
-        plain.append((size, count))
+        if pods >= profile.pods if profile.pods else used >= profile.utilisation:
+            return app_sizes
+        size, count = sampler.next_size(), sampler.next_replicas()
+        count = min(count, profile.pods - pods) if profile.pods else count
+        app_sizes.append((size, count))
         pods += count
         cpu_milli += count * size.cpu_milli
         memory_mib += count * size.memory_mib
 
 
-def _room(sites: list[nodes.Site]) -> Size:
-    return Size(
-        sum(site.allocatable[CPU] for site in sites),
-        sum(site.allocatable[MEMORY] for site in sites) // MIB,
+def _total_allocatable(cluster_nodes: list[nodes.GeneratedNode]) -> PodSize:
+    return PodSize(
+        sum(node.allocatable[CPU] for node in cluster_nodes),
+        sum(node.allocatable[MEMORY] for node in cluster_nodes) // MIB,
     )
 
 
-def _share(plain: Plain, room: Size) -> float:
-    """How full it is."""
-    cpu_milli = sum(size.cpu_milli * pods for size, pods in plain)
-    memory_mib = sum(size.memory_mib * pods for size, pods in plain)
-    return max(cpu_milli / room.cpu_milli, memory_mib / room.memory_mib)
+def _utilisation(app_sizes: WorkloadSizes, allocatable: PodSize) -> float:
+    cpu_milli = sum(size.cpu_milli * pods for size, pods in app_sizes)
+    memory_mib = sum(size.memory_mib * pods for size, pods in app_sizes)
+    return max(cpu_milli / allocatable.cpu_milli, memory_mib / allocatable.memory_mib)
 
 
 # Objects.
 
 
-def _cluster(scene: Scene) -> Iterator[Manifest]:
-    """What others refer to."""
-    for name in scene.namespaces:
-        yield bodies.made(kinds.NAMESPACES, name, labels=apps.namespace_labels(name))
-    yield from of_itself.classes()
-    yield from volumes.classes(scene.zones)
+def _build_cluster_objects(ctx: GenerationContext) -> Iterator[Manifest]:
+    """Yield the objects that others refer to."""
+    for name in ctx.namespaces:
+        yield bodies.stored_object(kinds.NAMESPACES, name, labels=apps.namespace_labels(name))
+    yield from of_itself.build_priority_and_runtime_classes()
+    yield from volumes.build_storage_classes(ctx.zones)
 
 
-def _app(app: App, places: list[Place], scene: Scene) -> Iterator[Manifest]:
-    """Its pods, their claims and volumes, and its owner."""
-    made = _owner(app, sum(bool(place.node) for place in places)) if app.owner_kind else None
-    owner = made[1] if made is not None else None
-    zones = {site.name: site.zone for site in scene.sites} if app.volumes else {}
-    dice = scene.mix.dice(f"pod names/{app.number}")
-    for place in places:
-        drawn = "".join(dice.choices(apps.HASH_ALPHABET, k=SUFFIX_CHARS))
-        ref, pod = _pod(app, place, owner, drawn)
+def _build_app_objects(
+    app: GeneratedApp, placements: list[GeneratedPlacement], ctx: GenerationContext
+) -> Iterator[Manifest]:
+    """Yield an app's claims, volumes, pods and owner."""
+    owner_manifest = (
+        _build_owner(app, sum(bool(placement.node) for placement in placements))
+        if app.owner_kind
+        else None
+    )
+    owner = owner_manifest[1] if owner_manifest is not None else None
+    zones = {node.name: node.zone for node in ctx.nodes} if app.volumes else {}
+    rng = ctx.profile.rng(f"pod names/{app.index}")
+    for placement in placements:
+        random_suffix = "".join(rng.choices(apps.HASH_ALPHABET, k=SUFFIX_CHARS))
+        ref, pod = _build_pod(app, placement, owner, random_suffix)
         if app.volumes:
-            home = volumes.home_of(app, place.ordinal, scene.zones)
-            yield from volumes.claims_of(app, pod, zones.get(place.node, ""), home)
+            home_zone = volumes.bound_volume_zone(app, placement.ordinal, ctx.zones)
+            yield from volumes.build_claims(app, pod, zones.get(placement.node, ""), home_zone)
         yield ref, pod
-    if made is not None:
-        yield made
+    if owner_manifest is not None:
+        yield owner_manifest
 
 
-def _pod(app: App, place: Place, owner: JSON | None, drawn: str) -> Manifest:
+def _build_pod(
+    app: GeneratedApp, placement: GeneratedPlacement, owner: JSON | None, random_suffix: str
+) -> Manifest:
     spec, labels = app.spec, app.labels
-    suffix = str(place.ordinal)
+    suffix = str(placement.ordinal)
     base = app.name
     if owner is not None and owner["kind"] == "ReplicaSet":
-        base, suffix = owner["metadata"]["name"], drawn
+        base, suffix = owner["metadata"]["name"], random_suffix
     name = f"{base}-{suffix}"
     if app.volumes:
-        spec = {**spec, "volumes": volumes.volumes_of(app, name)}
+        spec = {**spec, "volumes": volumes.pod_volumes(app, name)}
     if owner is not None and owner["kind"] == "StatefulSet":
         labels = {**labels, "statefulset.kubernetes.io/pod-name": name}
     return bodies.pod(
         name,
         app.namespace,
         spec,
-        node=place.node,
+        node=placement.node,
         labels=labels,
         annotations=app.annotations,
-        ownerReferences=[bodies.owner(owner)] if owner is not None else [],
+        ownerReferences=[bodies.owner_reference(owner)] if owner is not None else [],
     )
 
 
-def _owner(app: App, running: int) -> Manifest:
+def _build_owner(app: GeneratedApp, running: int) -> Manifest:
     resource = kinds.KINDS[app.owner_kind]
     is_ordered = resource is kinds.STATEFUL_SETS
     meta = {"labels": app.labels}
     if app.annotations:
         meta["annotations"] = app.annotations
-    asked = (
+    match_labels = (
         {apps.APP: app.name}
         if is_ordered
         else {key: app.labels[key] for key in (apps.APP, "pod-template-hash")}
     )
     spec: JSON = {
         "replicas": app.pods,
-        "selector": bodies.selector(asked),
+        "selector": bodies.selector(match_labels),
         "template": {"metadata": meta, "spec": _template_spec(app)},
     }
     name = app.name
     if is_ordered:
         spec |= {"serviceName": app.name, "podManagementPolicy": "Parallel"}
-        spec["volumeClaimTemplates"] = volumes.templates_of(app)
+        spec["volumeClaimTemplates"] = volumes.claim_templates(app)
     else:
         name = f"{app.name}-{app.hash}"
-    ref, body = bodies.made(resource, name, spec, app.namespace, labels=app.labels)
+    ref, body = bodies.stored_object(resource, name, spec, app.namespace, labels=app.labels)
     status = {
         "replicas": app.pods,
         "readyReplicas": running,
         "availableReplicas": running,
         "observedGeneration": 1,
     }
-    # A server leaves out how many there are of what there is none of.
-    return ref, {**body, "status": {key: one for key, one in status.items() if one}}
+    # The API server omits zero counts.
+    return ref, {**body, "status": {key: count for key, count in status.items() if count}}
 
 
-def _template_spec(app: App) -> JSON:
-    """What admission gives a pod is not in its template."""
+def _template_spec(app: GeneratedApp) -> JSON:
+    """Strip the fields that admission adds to a pod."""
     return {
         key: value
         for key, value in app.spec.items()

@@ -1,10 +1,8 @@
-"""What is a made-up cluster like? Its size, its seed, and how often each constraint occurs.
+"""The profile of a generated cluster: size, seed and the frequency of each feature.
 
-Shares are of workloads, whose pods are all alike, or of nodes (``OF_NODES``); what they come to is
-rounded up, so a share that is not 0 occurs. Each concern has dice of its own: a share that changes
-does not change what is drawn for another.
-
-Must not: make anything.
+A share is a fraction of workloads, or of nodes for ``NODE_FEATURES``. Counts round up, so every
+nonzero share occurs. Each concern has its own random generator, so changing one share does not
+affect the draws for another.
 """
 
 from __future__ import annotations
@@ -16,17 +14,17 @@ from random import Random
 import msgspec
 
 
-class Kind(StrEnum):
-    """What can occur. A name that ends in ``preference`` hinders nothing."""
+class ClusterFeature(StrEnum):
+    """A constraint or property of a workload or node. ``*-preference`` ones are soft."""
 
-    # What a pod wants of its node.
+    # Node constraints.
     NODE_SELECTOR = "node-selector"
     NODE_AFFINITY = "node-affinity"
     NODE_PREFERENCE = "node-preference"
     PINNED = "pinned"
     TOLERATION = "toleration"
     HOST_PORT = "host-port"
-    # What it wants of other pods.
+    # Inter-pod constraints.
     ZONE_SPREAD = "zone-spread"
     ZONE_SPREAD_PREFERENCE = "zone-spread-preference"
     HOST_SPREAD = "host-spread"
@@ -44,198 +42,207 @@ class Kind(StrEnum):
     TERM_NAMESPACE_SELECTOR = "term-namespace-selector"
     TERM_LABEL_KEYS = "term-label-keys"
     TERM_MISMATCH_KEYS = "term-mismatch-keys"
-    # Its volumes.
+    # Volumes.
     VOLUME_BOUND = "volume-bound"
     VOLUME_IMMEDIATE = "volume-immediate"
     VOLUME_WAITING = "volume-waiting"
     VOLUME_EPHEMERAL = "volume-ephemeral"
-    # How much it asks for.
+    # Resource requests.
     INIT_CONTAINER = "init-container"
     SIDECAR = "sidecar"
     OVERHEAD = "overhead"
     LIMITS_ONLY = "limits-only"
     EXTENDED_RESOURCE = "extended-resource"
     POD_RESOURCES = "pod-resources"
-    # What it is.
+    # Other pod properties.
     PRIORITY = "priority"
-    BUDGET = "budget"
+    PDB = "budget"
     DO_NOT_EVICT = "do-not-evict"
-    NAKED = "naked"
-    GATE = "gate"
-    # What nodes are.
+    BARE_POD = "naked"
+    SCHEDULING_GATE = "gate"
+    # Node properties.
     TAINT = "taint"
     STARTUP_TAINT = "startup-taint"
     EPHEMERAL_TAINT = "ephemeral-taint"
     CORDON = "cordon"
     CSI_LIMIT = "csi-limit"
-    NOT_OURS = "not-ours"
+    UNMANAGED = "not-ours"
     NO_MACHINE = "no-machine"
     IN_FLIGHT = "in-flight"
 
 
-OF_NODES = frozenset(
+NODE_FEATURES = frozenset(
     (
-        Kind.TAINT,
-        Kind.STARTUP_TAINT,
-        Kind.EPHEMERAL_TAINT,
-        Kind.CORDON,
-        Kind.CSI_LIMIT,
-        Kind.NOT_OURS,
-        Kind.NO_MACHINE,
-        Kind.IN_FLIGHT,
+        ClusterFeature.TAINT,
+        ClusterFeature.STARTUP_TAINT,
+        ClusterFeature.EPHEMERAL_TAINT,
+        ClusterFeature.CORDON,
+        ClusterFeature.CSI_LIMIT,
+        ClusterFeature.UNMANAGED,
+        ClusterFeature.NO_MACHINE,
+        ClusterFeature.IN_FLIGHT,
     )
 )
-"""A share of these is one of nodes. Machines in flight come on top of them."""
-NEEDS = {Kind.TOLERATION: Kind.TAINT, Kind.CSI_LIMIT: Kind.VOLUME_BOUND}
-"""What means nothing without another."""
+"""Features whose share is of nodes. In-flight Machines are in addition to the nodes."""
+PREREQUISITES = {
+    ClusterFeature.TOLERATION: ClusterFeature.TAINT,
+    ClusterFeature.CSI_LIMIT: ClusterFeature.VOLUME_BOUND,
+}
+"""Features that have no effect without another one."""
 
-_TOGETHER = (
-    Kind.AFFINITY,
-    Kind.AFFINITY_OTHER,
-    Kind.TERM_NAMESPACES,
-    Kind.TERM_NAMESPACE_SELECTOR,
-    Kind.TERM_LABEL_KEYS,
+_COLOCATING = (
+    ClusterFeature.AFFINITY,
+    ClusterFeature.AFFINITY_OTHER,
+    ClusterFeature.TERM_NAMESPACES,
+    ClusterFeature.TERM_NAMESPACE_SELECTOR,
+    ClusterFeature.TERM_LABEL_KEYS,
 )
-_APART = (
-    Kind.ZONE_SPREAD,
-    Kind.HOST_SPREAD,
-    Kind.SPREAD_MIN_DOMAINS,
-    Kind.SPREAD_LABEL_KEYS,
-    Kind.SPREAD_POLICIES,
-    Kind.ANTI_AFFINITY,
-    Kind.ANTI_AFFINITY_ZONE,
-    Kind.ANTI_AFFINITY_OTHER,
-    Kind.TERM_MISMATCH_KEYS,
+_SEPARATING = (
+    ClusterFeature.ZONE_SPREAD,
+    ClusterFeature.HOST_SPREAD,
+    ClusterFeature.SPREAD_MIN_DOMAINS,
+    ClusterFeature.SPREAD_LABEL_KEYS,
+    ClusterFeature.SPREAD_POLICIES,
+    ClusterFeature.ANTI_AFFINITY,
+    ClusterFeature.ANTI_AFFINITY_ZONE,
+    ClusterFeature.ANTI_AFFINITY_OTHER,
+    ClusterFeature.TERM_MISMATCH_KEYS,
 )
-_SOMEWHERE = (Kind.NODE_SELECTOR, Kind.NODE_AFFINITY, Kind.PINNED)
+_NODE_SELECTING = (
+    ClusterFeature.NODE_SELECTOR,
+    ClusterFeature.NODE_AFFINITY,
+    ClusterFeature.PINNED,
+)
 _VOLUMES = (
-    Kind.VOLUME_BOUND,
-    Kind.VOLUME_IMMEDIATE,
-    Kind.VOLUME_WAITING,
-    Kind.VOLUME_EPHEMERAL,
+    ClusterFeature.VOLUME_BOUND,
+    ClusterFeature.VOLUME_IMMEDIATE,
+    ClusterFeature.VOLUME_WAITING,
+    ClusterFeature.VOLUME_EPHEMERAL,
 )
-CONTRADICT: dict[Kind, tuple[Kind, ...]] = {
-    **dict.fromkeys(_TOGETHER, (*_APART, *_SOMEWHERE, *_VOLUMES, Kind.HOST_PORT)),
-    **dict.fromkeys(_VOLUMES, _SOMEWHERE + _TOGETHER),
-    **dict.fromkeys(_SOMEWHERE, _VOLUMES + _TOGETHER),
-    **dict.fromkeys(_APART, _TOGETHER),
-    Kind.HOST_PORT: _TOGETHER,
+CONFLICTS: dict[ClusterFeature, tuple[ClusterFeature, ...]] = {
+    **dict.fromkeys(
+        _COLOCATING, (*_SEPARATING, *_NODE_SELECTING, *_VOLUMES, ClusterFeature.HOST_PORT)
+    ),
+    **dict.fromkeys(_VOLUMES, _NODE_SELECTING + _COLOCATING),
+    **dict.fromkeys(_NODE_SELECTING, _VOLUMES + _COLOCATING),
+    **dict.fromkeys(_SEPARATING, _COLOCATING),
+    ClusterFeature.HOST_PORT: _COLOCATING,
 }
-"""What the pods of one workload can hardly want together."""
+"""Features that one workload can rarely satisfy together."""
 
-REALISTIC: dict[Kind, float] = {
-    Kind.NODE_SELECTOR: 0.08,
-    Kind.NODE_AFFINITY: 0.06,
-    Kind.NODE_PREFERENCE: 0.04,
-    Kind.TOLERATION: 0.05,
-    Kind.HOST_PORT: 0.01,
-    Kind.ZONE_SPREAD: 0.15,
-    Kind.ZONE_SPREAD_PREFERENCE: 0.08,
-    Kind.HOST_SPREAD: 0.05,
-    Kind.SPREAD_LABEL_KEYS: 0.02,
-    Kind.AFFINITY: 0.01,
-    Kind.AFFINITY_OTHER: 0.01,
-    Kind.AFFINITY_PREFERENCE: 0.02,
-    Kind.ANTI_AFFINITY: 0.10,
-    Kind.ANTI_AFFINITY_OTHER: 0.01,
-    Kind.ANTI_AFFINITY_PREFERENCE: 0.08,
-    Kind.TERM_NAMESPACES: 0.005,
-    Kind.VOLUME_BOUND: 0.06,
-    Kind.VOLUME_EPHEMERAL: 0.01,
-    Kind.INIT_CONTAINER: 0.12,
-    Kind.SIDECAR: 0.08,
-    Kind.OVERHEAD: 0.01,
-    Kind.LIMITS_ONLY: 0.05,
-    Kind.EXTENDED_RESOURCE: 0.01,
-    Kind.POD_RESOURCES: 0.01,
-    Kind.PRIORITY: 0.10,
-    Kind.BUDGET: 0.40,
-    Kind.DO_NOT_EVICT: 0.03,
-    Kind.NAKED: 0.01,
-    Kind.TAINT: 0.05,
-    Kind.STARTUP_TAINT: 0.01,
-    Kind.EPHEMERAL_TAINT: 0.01,
-    Kind.CORDON: 0.01,
-    Kind.NOT_OURS: 0.04,
-    Kind.NO_MACHINE: 0.04,
-    Kind.IN_FLIGHT: 0.01,
+REALISTIC: dict[ClusterFeature, float] = {
+    ClusterFeature.NODE_SELECTOR: 0.08,
+    ClusterFeature.NODE_AFFINITY: 0.06,
+    ClusterFeature.NODE_PREFERENCE: 0.04,
+    ClusterFeature.TOLERATION: 0.05,
+    ClusterFeature.HOST_PORT: 0.01,
+    ClusterFeature.ZONE_SPREAD: 0.15,
+    ClusterFeature.ZONE_SPREAD_PREFERENCE: 0.08,
+    ClusterFeature.HOST_SPREAD: 0.05,
+    ClusterFeature.SPREAD_LABEL_KEYS: 0.02,
+    ClusterFeature.AFFINITY: 0.01,
+    ClusterFeature.AFFINITY_OTHER: 0.01,
+    ClusterFeature.AFFINITY_PREFERENCE: 0.02,
+    ClusterFeature.ANTI_AFFINITY: 0.10,
+    ClusterFeature.ANTI_AFFINITY_OTHER: 0.01,
+    ClusterFeature.ANTI_AFFINITY_PREFERENCE: 0.08,
+    ClusterFeature.TERM_NAMESPACES: 0.005,
+    ClusterFeature.VOLUME_BOUND: 0.06,
+    ClusterFeature.VOLUME_EPHEMERAL: 0.01,
+    ClusterFeature.INIT_CONTAINER: 0.12,
+    ClusterFeature.SIDECAR: 0.08,
+    ClusterFeature.OVERHEAD: 0.01,
+    ClusterFeature.LIMITS_ONLY: 0.05,
+    ClusterFeature.EXTENDED_RESOURCE: 0.01,
+    ClusterFeature.POD_RESOURCES: 0.01,
+    ClusterFeature.PRIORITY: 0.10,
+    ClusterFeature.PDB: 0.40,
+    ClusterFeature.DO_NOT_EVICT: 0.03,
+    ClusterFeature.BARE_POD: 0.01,
+    ClusterFeature.TAINT: 0.05,
+    ClusterFeature.STARTUP_TAINT: 0.01,
+    ClusterFeature.EPHEMERAL_TAINT: 0.01,
+    ClusterFeature.CORDON: 0.01,
+    ClusterFeature.UNMANAGED: 0.04,
+    ClusterFeature.NO_MACHINE: 0.04,
+    ClusterFeature.IN_FLIGHT: 0.01,
 }
-"""As far as one may guess what an ordinary cluster has."""
+"""Estimated shares for a typical cluster."""
 
-HARD_KINDS = 10
-"""So many kinds meet in a hard cluster for which none are named."""
+HARD_FEATURE_COUNT = 10
+"""Number of random features in a hard cluster when none are specified."""
 HARD_SHARE = 0.4
-NODES_DEFAULT = 100
+DEFAULT_NODE_COUNT = 100
 
 
-class Mix(msgspec.Struct, frozen=True, kw_only=True):
-    """A cluster before it is made.
+class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
+    """The parameters from which a cluster is generated.
 
-    ``nodes`` 0: as many as the pods leave as full as ``utilisation`` says; ``pods`` 0: as many as
-    fill the nodes so far. With both given, pods ask for less if they must. Pods of DaemonSets are
-    not counted.
+    If ``nodes`` or ``pods`` is 0, it is derived from the other and ``utilisation``. If both are
+    set, requests shrink as needed. DaemonSet pods are not counted.
     """
 
     seed: int = 0
     nodes: int = 0
     pods: int = 0
-    shares: dict[Kind, float] = msgspec.field(default_factory=REALISTIC.copy)
+    shares: dict[ClusterFeature, float] = msgspec.field(default_factory=REALISTIC.copy)
     utilisation: float = 0.5
-    """Of cpu or memory, whichever is asked for more: the cluster was full and was scaled down."""
-    is_contrary: bool = False
-    """Workloads may want what excludes each other."""
+    """The larger of the CPU and memory utilisation after the scale-down."""
+    allows_conflicts: bool = False
+    """Whether a workload may get mutually exclusive constraints."""
     pending: float = 0.0
-    """Of pods: these wait for a place. Others wait, too: if they found none, if they cannot run,
-    and the last pod of each workload whose volumes are yet to be made."""
+    """Share of pods left pending. Unplaceable and gated pods are pending too, as is the last pod of
+    each workload with unbound volumes.
+    """
     cluster: str = "sim"
-    """Whose unmoor has the Machines that are ours."""
+    """The cluster name in the managed-by annotation."""
     daemon_sets: int = 2
     namespaces: int = 0
-    """0: one for eight workloads."""
+    """0 means one per eight workloads."""
     spot: float = 0.3
-    """Of nodes."""
+    """Share of spot nodes."""
     batch: float = 0.01
-    """Of workloads: large ones, as in the trace of a batch cluster."""
+    """Share of large workloads, sized from a batch cluster trace."""
     replicas: int = 0
-    """Of a workload, at most; 0: as in the histogram."""
+    """Maximum replicas per workload; 0 follows the histogram."""
     largest: float = 1.0
-    """The largest pod: this part of the largest machine."""
+    """The largest pod, as a fraction of the largest instance type."""
     cpus: tuple[int, int] = (4, 16)
-    """Of the smallest and the largest machine."""
+    """CPU counts of the smallest and largest instance type."""
 
-    def dice(self, concern: str) -> Random:
-        """Dice of its own for each concern."""
+    def rng(self, concern: str) -> Random:
+        """Return a new random generator for one concern."""
         return Random(f"cluster/{self.seed}/{concern}")
 
-    def count_of(self, kind: Kind, whole: int) -> int:
-        """How many of ``whole`` a share comes to, rounded up."""
-        return ceil(round(self.shares.get(kind, 0.0) * whole, 6))
+    def feature_count(self, feature: ClusterFeature, total: int) -> int:
+        """Return the feature's share of ``total``, rounded up."""
+        return ceil(round(self.shares.get(feature, 0.0) * total, 6))
 
-    def has(self, *kinds: Kind) -> bool:
-        """True when one of these occurs."""
-        return any(self.shares.get(kind, 0.0) > 0 for kind in kinds)
+    def has(self, *features: ClusterFeature) -> bool:
+        """Return whether any of the features occurs."""
+        return any(self.shares.get(feature, 0.0) > 0 for feature in features)
 
 
-def hard(seed: int, *only: Kind) -> Mix:
-    """A small cluster of 3 to 12 nodes and 5 to 60 pods, in which much comes together.
+def hard_profile(seed: int, *only: ClusterFeature) -> ClusterProfile:
+    """Return a small, heavily constrained cluster: 3 to 12 nodes and 5 to 60 pods.
 
-    ``only``: the kinds that occur, and what they need; without them a dozen that the seed draws.
+    ``only`` lists the features, to which prerequisites are added; by default ten are drawn.
     """
-    dice = Random(f"hard/{seed}")
-    nodes, pods = dice.randint(3, 12), dice.randint(5, 60)
-    drawn = dice.sample(list(Kind), HARD_KINDS)
-    shares = dict.fromkeys(only or drawn, HARD_SHARE)
-    for kind in tuple(shares):
-        if kind in NEEDS:
-            shares.setdefault(NEEDS[kind], HARD_SHARE)
-    return Mix(
+    rng = Random(f"hard/{seed}")
+    nodes, pods = rng.randint(3, 12), rng.randint(5, 60)
+    random_features = rng.sample(list(ClusterFeature), HARD_FEATURE_COUNT)
+    shares = dict.fromkeys(only or random_features, HARD_SHARE)
+    for feature in tuple(shares):
+        if feature in PREREQUISITES:
+            shares.setdefault(PREREQUISITES[feature], HARD_SHARE)
+    return ClusterProfile(
         seed=seed,
         nodes=nodes,
         pods=pods,
         shares=shares,
-        is_contrary=True,
+        allows_conflicts=True,
         pending=0.3,
-        daemon_sets=dice.randint(0, 2),
+        daemon_sets=rng.randint(0, 2),
         namespaces=3,
         batch=0.0,
         replicas=5,

@@ -1,9 +1,7 @@
-"""Which pods may be beside which? Counts of pods by domain, one watch for each rule that needs one.
+"""Tracks pod counts per topology domain while a generated cluster is filled.
 
-All pods of an app are alike, so rules are between apps: which apps a term selects is found once.
-Spreading, nearness and distance that are required are kept to; preferences are not looked at.
-
-Must not: choose a node.
+All pods of an app are identical, so each term is resolved to apps once. Required spread, affinity
+and anti-affinity are enforced; preferences are ignored.
 """
 
 from __future__ import annotations
@@ -19,243 +17,266 @@ from unmoor.model.scheduling import DO_NOT_SCHEDULE, HONOR, IGNORE, PodAffinityT
 from unmoor.model.scheduling import TopologySpreadConstraint as Spread
 from unmoor.model.selector import LabelSelector, LabelSelectorRequirement
 from unmoor.model.taint import Taint
-from unmoor.sim.clusters.apps import App, namespace_labels
-from unmoor.sim.clusters.nodes import Site
+from unmoor.sim.clusters.apps import GeneratedApp, namespace_labels
+from unmoor.sim.clusters.nodes import GeneratedNode
 
 
-class Over(msgspec.Struct, frozen=True):
-    """The nodes that count for a constraint, and how many domains they are."""
+class SpreadScope(msgspec.Struct, frozen=True):
+    """The nodes that count for a spread constraint, and their number of domains."""
 
     nodes: frozenset[str]
     domains: int
 
 
-class Watch(msgspec.Struct):
-    """How many pods of some apps are in each domain of a key, as far as there are any."""
+class DomainCounter(msgspec.Struct):
+    """Counts the pods of some apps per domain of a topology key; zeros are dropped."""
 
     key: str
-    over: Over | None = None
-    skew: int = 0
-    least: int = 0
-    is_own: bool = False
-    """The pod that is placed counts itself."""
+    scope: SpreadScope | None = None
+    max_skew: int = 0
+    min_domains: int = 0
+    selects_self: bool = False
+    """The incoming pod counts towards its own constraint."""
     counts: Counter[str] = msgspec.field(default_factory=Counter)
 
-    def note(self, site: Site, change: int) -> None:
-        """One pod more or less."""
-        domain = site.labels.get(self.key)
-        if domain is None or (self.over is not None and site.name not in self.over.nodes):
+    def update(self, node: GeneratedNode, delta: int) -> None:
+        """Add ``delta`` to the count of the node's domain."""
+        domain = node.labels.get(self.key)
+        if domain is None or (self.scope is not None and node.name not in self.scope.nodes):
             return
-        self.counts[domain] += change
+        self.counts[domain] += delta
         if not self.counts[domain]:
             del self.counts[domain]
 
-    def at(self, site: Site) -> int:
-        """How many are where this site is."""
-        return self.counts[site.labels.get(self.key, "")]
+    def count_at(self, node: GeneratedNode) -> int:
+        """Return the count of the node's domain."""
+        return self.counts[node.labels.get(self.key, "")]
 
-    def is_even(self, site: Site) -> bool:
-        """True when one pod more here keeps within the skew."""
-        domain = site.labels.get(self.key)
-        if domain is None or self.over is None:
+    def is_within_skew(self, node: GeneratedNode) -> bool:
+        """Return whether one more pod on the node stays within maxSkew."""
+        domain = node.labels.get(self.key)
+        if domain is None or self.scope is None:
             return False
-        is_somewhere_empty = len(self.counts) < self.over.domains
-        if is_somewhere_empty or self.over.domains < self.least:
+        has_empty_domain = len(self.counts) < self.scope.domains
+        if has_empty_domain or self.scope.domains < self.min_domains:
             lowest = 0
         else:
             lowest = min(self.counts.values(), default=0)
-        return self.counts[domain] + self.is_own - lowest <= self.skew
+        return self.counts[domain] + self.selects_self - lowest <= self.max_skew
 
 
-class Rules(msgspec.Struct):
-    """What one app asks of where its pods go."""
+class AppTopology(msgspec.Struct):
+    """The required topology constraints of one app."""
 
-    spreads: list[Watch] = []
-    near: list[Watch] = []
-    far: list[Watch] = []
-    bootstraps: bool = False
-    """Its pods are near to each other: the first one may go anywhere."""
+    spreads: list[DomainCounter] = []
+    affinity: list[DomainCounter] = []
+    anti_affinity: list[DomainCounter] = []
+    has_self_affinity: bool = False
+    """Its affinity terms select its own pods, so the first pod can go anywhere."""
 
 
-class Neighbours:
-    """Every app's rules, kept up to date as pods come and go."""
+class AppTopologyTracker:
+    """The topology constraints of every app, updated as pods are added and removed."""
 
-    def __init__(self, apps: Sequence[App], pods: Sequence[Pod], sites: Sequence[Site]) -> None:
-        """``pods``: one of each app, in their order."""
-        self._apps, self._pods, self._sites = apps, pods, sites
+    def __init__(
+        self, apps: Sequence[GeneratedApp], pods: Sequence[Pod], nodes: Sequence[GeneratedNode]
+    ) -> None:
+        """``pods`` holds one sample pod per app, in the same order."""
+        self._apps, self._pods, self._nodes = apps, pods, nodes
         self._by_label: dict[tuple[str, str], list[int]] = {}
-        for number, app in enumerate(apps):
+        for app_index, app in enumerate(apps):
             for pair in app.labels.items():
-                self._by_label.setdefault(pair, []).append(number)
-        self._rules = [Rules([], [], []) for _ in apps]
-        self._watched_by: list[list[Watch]] = [[] for _ in apps]
-        self._overs: dict[tuple[object, ...], Over] = {}
-        for number in range(len(apps)):
-            self._read(number)
+                self._by_label.setdefault(pair, []).append(app_index)
+        self._constraints = [AppTopology([], [], []) for _ in apps]
+        self._counters_by_app: list[list[DomainCounter]] = [[] for _ in apps]
+        self._scopes: dict[tuple[object, ...], SpreadScope] = {}
+        for app_index in range(len(apps)):
+            self._register_app(app_index)
 
-    def admits(self, number: int, site: Site) -> bool:
-        """True when one more pod of this app may go there."""
-        rules = self._rules[number]
-        if any(watch.at(site) for watch in rules.far):
+    def admits(self, app_index: int, node: GeneratedNode) -> bool:
+        """Return whether another pod of the app can go on the node."""
+        constraints = self._constraints[app_index]
+        if any(counter.count_at(node) for counter in constraints.anti_affinity):
             return False
-        if not all(watch.is_even(site) for watch in rules.spreads):
+        if not all(counter.is_within_skew(node) for counter in constraints.spreads):
             return False
-        if not rules.near or all(watch.at(site) for watch in rules.near):
+        if not constraints.affinity or all(
+            counter.count_at(node) for counter in constraints.affinity
+        ):
             return True
-        is_first = not any(watch.counts.total() for watch in rules.near)
-        has_keys = all(watch.key in site.labels for watch in rules.near)
-        return rules.bootstraps and is_first and has_keys
+        is_first = not any(counter.counts.total() for counter in constraints.affinity)
+        has_keys = all(counter.key in node.labels for counter in constraints.affinity)
+        return constraints.has_self_affinity and is_first and has_keys
 
-    def closes_zone(self, number: int, site: Site) -> bool:
-        """True when it may go nowhere in the zone of this site."""
-        rules = self._rules[number]
-        return any(watch.at(site) for watch in rules.far if watch.key == names.ZONE) or not all(
-            watch.is_even(site) for watch in rules.spreads if watch.key == names.ZONE
+    def excludes_zone(self, app_index: int, node: GeneratedNode) -> bool:
+        """Return whether the app's constraints rule out the node's whole zone."""
+        constraints = self._constraints[app_index]
+        return any(
+            counter.count_at(node)
+            for counter in constraints.anti_affinity
+            if counter.key == names.ZONE
+        ) or not all(
+            counter.is_within_skew(node)
+            for counter in constraints.spreads
+            if counter.key == names.ZONE
         )
 
-    def note(self, number: int, site: Site, change: int = 1) -> None:
-        """A pod of this app has come to a site, or has left it."""
-        for watch in self._watched_by[number]:
-            watch.note(site, change)
+    def update(self, app_index: int, node: GeneratedNode, delta: int = 1) -> None:
+        """Record that a pod of the app was added to or removed from the node."""
+        for counter in self._counters_by_app[app_index]:
+            counter.update(node, delta)
 
-    def _read(self, number: int) -> None:
-        pod, rules = self._pods[number], self._rules[number]
-        for one in pod.spec.topology_spread_constraints:
-            if one.when_unsatisfiable == DO_NOT_SCHEDULE:
-                self._read_spread(number, one)
+    def _register_app(self, app_index: int) -> None:
+        pod, constraints = self._pods[app_index], self._constraints[app_index]
+        for spread in pod.spec.topology_spread_constraints:
+            if spread.when_unsatisfiable == DO_NOT_SCHEDULE:
+                self._register_spread(app_index, spread)
         affinity = pod.spec.affinity
         if affinity is None:
             return
         if affinity.pod_affinity is not None and affinity.pod_affinity.required:
-            self._read_near(number, affinity.pod_affinity.required)
+            self._register_affinity(app_index, affinity.pod_affinity.required)
         if affinity.pod_anti_affinity is not None:
             for term in affinity.pod_anti_affinity.required:
-                selected = self._selected(number, term)
-                rules.far.append(self._watch(Watch(term.topology_key), selected))
-                # Who is selected may not come to where this app is, either.
-                back = self._watch(Watch(term.topology_key), [number])
+                selected = self._selected_apps(app_index, term)
+                constraints.anti_affinity.append(
+                    self._subscribe(DomainCounter(term.topology_key), selected)
+                )
+                # Anti-affinity is symmetric: the selected apps must avoid this one too.
+                inverse = self._subscribe(DomainCounter(term.topology_key), [app_index])
                 for other in selected:
-                    self._rules[other].far.append(back)
+                    self._constraints[other].anti_affinity.append(inverse)
 
-    def _read_near(self, number: int, terms: tuple[PodAffinityTerm, ...]) -> None:
-        """Only a pod that all terms select counts for any of them."""
-        common = set(self._selected(number, terms[0]))
+    def _register_affinity(self, app_index: int, terms: tuple[PodAffinityTerm, ...]) -> None:
+        """A pod counts only if all terms select it."""
+        common = set(self._selected_apps(app_index, terms[0]))
         for term in terms[1:]:
-            common &= set(self._selected(number, term))
-        rules = self._rules[number]
-        rules.bootstraps = number in common
-        rules.near = [self._watch(Watch(term.topology_key), sorted(common)) for term in terms]
+            common &= set(self._selected_apps(app_index, term))
+        constraints = self._constraints[app_index]
+        constraints.has_self_affinity = app_index in common
+        constraints.affinity = [
+            self._subscribe(DomainCounter(term.topology_key), sorted(common)) for term in terms
+        ]
 
-    def _read_spread(self, number: int, one: Spread) -> None:
-        pod = self._pods[number]
-        asked = _asked(one.label_selector, pod, one.match_label_keys)
-        namespace = self._apps[number].namespace
+    def _register_spread(self, app_index: int, spread: Spread) -> None:
+        pod = self._pods[app_index]
+        label_selector = _merge_label_keys(spread.label_selector, pod, spread.match_label_keys)
+        namespace = self._apps[app_index].namespace
         selected = [
             other
-            for other in self._candidates(asked)
+            for other in self._candidate_apps(label_selector)
             if self._apps[other].namespace == namespace
-            and selector.matches(asked, self._apps[other].labels)
+            and selector.matches(label_selector, self._apps[other].labels)
         ]
-        watch = Watch(
-            one.topology_key,
-            self._over(pod, one),
-            skew=one.max_skew,
-            least=one.min_domains or 0,
-            is_own=number in selected,
+        counter = DomainCounter(
+            spread.topology_key,
+            self._spread_scope(pod, spread),
+            max_skew=spread.max_skew,
+            min_domains=spread.min_domains or 0,
+            selects_self=app_index in selected,
         )
-        self._rules[number].spreads.append(self._watch(watch, selected))
+        self._constraints[app_index].spreads.append(self._subscribe(counter, selected))
 
-    def _over(self, pod: Pod, one: Spread) -> Over:
-        """The nodes over which a constraint spreads; the same for all pods that want the same."""
-        heeds = one.node_affinity_policy or HONOR, one.node_taints_policy or IGNORE
-        signature = (one.topology_key, heeds, wishes_of(pod))
-        found = self._overs.get(signature)
-        if found is None:
+    def _spread_scope(self, pod: Pod, spread: Spread) -> SpreadScope:
+        """Return the nodes that count for a spread; cached by node constraints."""
+        policies = spread.node_affinity_policy or HONOR, spread.node_taints_policy or IGNORE
+        signature = (spread.topology_key, policies, node_constraint_signature(pod))
+        scope = self._scopes.get(signature)
+        if scope is None:
             nodes = [
-                site
-                for site in self._sites
-                if one.topology_key in site.labels
-                and (heeds[0] == IGNORE or wants(pod, site))
-                and (heeds[1] == IGNORE or puts_up_with(pod, site))
+                node
+                for node in self._nodes
+                if spread.topology_key in node.labels
+                and (policies[0] == IGNORE or matches_node(pod, node))
+                and (policies[1] == IGNORE or tolerates_node(pod, node))
             ]
-            found = Over(
-                frozenset(site.name for site in nodes),
-                len({site.labels[one.topology_key] for site in nodes}),
+            scope = SpreadScope(
+                frozenset(node.name for node in nodes),
+                len({node.labels[spread.topology_key] for node in nodes}),
             )
-            self._overs[signature] = found
-        return found
+            self._scopes[signature] = scope
+        return scope
 
-    def _watch(self, watch: Watch, apps: Iterable[int]) -> Watch:
-        for number in apps:
-            self._watched_by[number].append(watch)
-        return watch
+    def _subscribe(self, counter: DomainCounter, apps: Iterable[int]) -> DomainCounter:
+        for app_index in apps:
+            self._counters_by_app[app_index].append(counter)
+        return counter
 
-    def _candidates(self, asked: LabelSelector | None) -> Iterable[int]:
-        """Apps that may be selected: those with the rarest label that is asked for, or all."""
-        if asked is None:
+    def _candidate_apps(self, label_selector: LabelSelector | None) -> Iterable[int]:
+        """Narrow the search to the apps with the selector's rarest label."""
+        if label_selector is None:
             return ()
-        only = [
-            (one.key, one.values[0])
-            for one in asked.match_expressions
-            if one.operator == selector.IN and len(one.values) == 1
+        single_values = [
+            (expression.key, expression.values[0])
+            for expression in label_selector.match_expressions
+            if expression.operator == selector.IN and len(expression.values) == 1
         ]
-        found = [self._by_label.get(pair, []) for pair in (*asked.match_labels.items(), *only)]
-        if not found:
+        matches = [
+            self._by_label.get(pair, [])
+            for pair in (*label_selector.match_labels.items(), *single_values)
+        ]
+        if not matches:
             return range(len(self._apps))
-        return min(found, key=len)
+        return min(matches, key=len)
 
-    def _selected(self, number: int, term: PodAffinityTerm) -> list[int]:
-        """The apps whose pods a term is about."""
-        pod = self._pods[number]
-        asked = _asked(term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys)
+    def _selected_apps(self, app_index: int, term: PodAffinityTerm) -> list[int]:
+        pod = self._pods[app_index]
+        label_selector = _merge_label_keys(
+            term.label_selector, pod, term.match_label_keys, term.mismatch_label_keys
+        )
         namespaces = {*term.namespaces}
         if not term.namespaces and term.namespace_selector is None:
             namespaces = {pod.namespace}
-        found = []
-        for other in self._candidates(asked):
-            there = self._apps[other].namespace
-            is_there = there in namespaces or selector.matches(
-                term.namespace_selector, namespace_labels(there)
+        selected = []
+        for other in self._candidate_apps(label_selector):
+            namespace = self._apps[other].namespace
+            in_namespace = namespace in namespaces or selector.matches(
+                term.namespace_selector, namespace_labels(namespace)
             )
-            if is_there and selector.matches(asked, self._apps[other].labels):
-                found.append(other)
-        return found
+            if in_namespace and selector.matches(label_selector, self._apps[other].labels):
+                selected.append(other)
+        return selected
 
 
-def _asked(
-    given: LabelSelector | None, pod: Pod, same: Iterable[str], other: Iterable[str] = ()
+def _merge_label_keys(
+    label_selector: LabelSelector | None,
+    pod: Pod,
+    match_keys: Iterable[str],
+    mismatch_keys: Iterable[str] = (),
 ) -> LabelSelector | None:
-    """The selector with what label keys add to it: the pod's own values, or any but those."""
-    if given is None:
+    """Merge matchLabelKeys and mismatchLabelKeys into the selector."""
+    if label_selector is None:
         return None
     labels = pod.metadata.labels
-    more = [
+    extra = [
         LabelSelectorRequirement(key=key, operator=operator, values=(labels[key],))
-        for keys, operator in ((same, selector.IN), (other, selector.NOT_IN))
+        for keys, operator in ((match_keys, selector.IN), (mismatch_keys, selector.NOT_IN))
         for key in keys
         if key in labels
     ]
-    return msgspec.structs.replace(given, match_expressions=(*given.match_expressions, *more))
+    return msgspec.structs.replace(
+        label_selector, match_expressions=(*label_selector.match_expressions, *extra)
+    )
 
 
-def wants(pod: Pod, site: Site) -> bool:
-    """True when the pod's node selector and required node affinity are for such a node."""
+def matches_node(pod: Pod, node: GeneratedNode) -> bool:
+    """Return whether the node matches the pod's node selector and required affinity."""
     spec = pod.spec
-    if any(site.labels.get(key) != value for key, value in spec.node_selector.items()):
+    if any(node.labels.get(key) != value for key, value in spec.node_selector.items()):
         return False
     affinity = spec.affinity.node_affinity if spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
-    return required is None or required.matches(site.labels, site.name)
+    return required is None or required.matches(node.labels, node.name)
 
 
-def wishes_of(pod: Pod) -> bytes:
-    """What :func:`wants` and :func:`puts_up_with` look at, to compare with that of others."""
+def node_constraint_signature(pod: Pod) -> bytes:
+    """Return a key over the fields that ``matches_node`` and ``tolerates_node`` read."""
     affinity = pod.spec.affinity.node_affinity if pod.spec.affinity is not None else None
     required = affinity.required if affinity is not None else None
     return msgspec.json.encode((pod.spec.node_selector, required, pod.spec.tolerations))
 
 
-def puts_up_with(pod: Pod, site: Site) -> bool:
-    """True when the pod tolerates the taints of the node."""
-    taints = msgspec.convert(site.taints, tuple[Taint, ...])
+def tolerates_node(pod: Pod, node: GeneratedNode) -> bool:
+    """Return whether the pod tolerates the node's taints."""
+    taints = msgspec.convert(node.taints, tuple[Taint, ...])
     return taint.tolerates_all(pod.spec.tolerations, taints)

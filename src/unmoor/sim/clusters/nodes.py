@@ -1,10 +1,7 @@
-"""Which nodes are there, behind which Machines, of which Provisioners?
+"""Nodes, Machines and Provisioners of a generated cluster.
 
-Most nodes are ours; some have a Machine that is somebody else's, some have none. Some are not ready
-for pods yet: their startup taint is still there, or a taint that goes away by itself. Machines in
-flight have no node: every other one has been launched.
-
-Must not: know pods.
+Most nodes are managed; some have another controller's Machine and some have none. Some still have a
+startup or ephemeral taint. In-flight Machines have no node, and every second one is launched.
 """
 
 from __future__ import annotations
@@ -21,13 +18,13 @@ from unmoor.model.cluster import SIMULATED_SCHEME
 from unmoor.model.instance import InstanceType
 from unmoor.model.taint import NO_EXECUTE, NO_SCHEDULE, PREFER_NO_SCHEDULE
 from unmoor.sim.clusters import bodies, sizes
-from unmoor.sim.clusters.mix import Kind, Mix
+from unmoor.sim.clusters.mix import ClusterFeature, ClusterProfile
 from unmoor.sim.manifests import Manifest
 
 GENERAL = "general"
 DEDICATED = "dedicated"
 POOL = "example.com/pool"
-"""A label of our own that the general Provisioner lets be one of several."""
+"""A custom label for which the general Provisioner allows several values."""
 POOLS = ("blue", "green")
 DEDICATED_TAINT: JSON = {"key": "dedicated", "value": "batch", "effect": NO_SCHEDULE}
 TAINTS: tuple[JSON, ...] = (
@@ -35,7 +32,7 @@ TAINTS: tuple[JSON, ...] = (
     {"key": "example.com/maintenance", "effect": NO_EXECUTE},
     {"key": "example.com/spare", "value": "yes", "effect": PREFER_NO_SCHEDULE},
 )
-"""The first one is a Provisioner's, the others were put on by hand. In turns."""
+"""Assigned in rotation. The first comes from a Provisioner; the others are manual."""
 STARTUP_TAINT: JSON = {"key": "example.com/agent-not-ready", "effect": NO_EXECUTE}
 EPHEMERAL_TAINTS: tuple[JSON, ...] = (
     {"key": names.NOT_READY, "effect": NO_SCHEDULE},
@@ -45,16 +42,16 @@ EPHEMERAL_TAINTS: tuple[JSON, ...] = (
 CORDON_TAINT: JSON = {"key": names.UNSCHEDULABLE, "effect": NO_SCHEDULE}
 DEVICE = "example.com/device"
 DEVICES = 4
-"""On every third node, if any pod wants one."""
+"""Devices on every third node, if any pod requests one."""
 DRIVER = "ebs.csi.aws.com"
-VOLUMES_USUAL = 25
-VOLUMES_FEW = (1, 2)
+DEFAULT_VOLUME_LIMIT = 25
+LOW_VOLUME_LIMITS = (1, 2)
 ID_CHARS = 17
 KUBELET_VERSION = "v1.36.3"
 
 
-class Site(msgspec.Struct, kw_only=True):
-    """One node while it is made. ``volumes``: how many it can attach; ``taints`` as in the API."""
+class GeneratedNode(msgspec.Struct, kw_only=True):
+    """A node under construction. ``taints`` are in API form."""
 
     name: str
     type: InstanceType
@@ -63,143 +60,147 @@ class Site(msgspec.Struct, kw_only=True):
     provisioner: str
     labels: dict[str, str]
     taints: list[JSON]
-    marks: tuple[Kind, ...] = ()
+    features: tuple[ClusterFeature, ...] = ()
     allocatable: dict[str, int]
     capacity: dict[str, int]
-    volumes: int = VOLUMES_USUAL
+    volume_limit: int = DEFAULT_VOLUME_LIMIT
 
     @property
-    def takes_pods(self) -> bool:
-        """Nobody but daemons is on a node that is not initialized, nor on a cordoned one."""
-        return not {Kind.STARTUP_TAINT, Kind.EPHEMERAL_TAINT, Kind.CORDON} & {*self.marks}
+    def is_schedulable(self) -> bool:
+        """False for an uninitialized or cordoned node, which runs only DaemonSet pods."""
+        return not {
+            ClusterFeature.STARTUP_TAINT,
+            ClusterFeature.EPHEMERAL_TAINT,
+            ClusterFeature.CORDON,
+        } & {*self.features}
 
 
-class Nodes:
-    """Draws the sites of a cluster, one after the other."""
+class NodeGenerator:
+    """Generates the nodes of a cluster one at a time."""
 
-    def __init__(self, mix: Mix, types: Iterable[InstanceType]) -> None:
-        """Choose some of the types."""
-        self._mix = mix
-        self.pool = sizes.pool(mix, types)
-        self.zones = sizes.zones_of(self.pool)
-        self._dice = mix.dice("nodes")
-        self._names = mix.dice("node names")
+    def __init__(self, profile: ClusterProfile, types: Iterable[InstanceType]) -> None:
+        """Pick the cluster's instance types."""
+        self._profile = profile
+        self.instance_types = sizes.pick_instance_types(profile, types)
+        self.zones = sizes.common_zones(self.instance_types)
+        self._rng = profile.rng("nodes")
+        self._name_rng = profile.rng("node names")
 
-    def draw(self) -> Site:
-        """The next node, with nothing special about it."""
-        sold = self._dice.choice(self.pool)
-        zone = self._dice.choice(self.zones)
-        is_spot = self._dice.random() < self._mix.spot
-        pool = self._dice.choice(POOLS)
-        return Site(
-            name=_machine_name(self._names),
-            type=sold,
+    def next_node(self) -> GeneratedNode:
+        """Return the next node, without features."""
+        instance_type = self._rng.choice(self.instance_types)
+        zone = self._rng.choice(self.zones)
+        is_spot = self._rng.random() < self._profile.spot
+        pool = self._rng.choice(POOLS)
+        return GeneratedNode(
+            name=_random_instance_id(self._name_rng),
+            type=instance_type,
             zone=zone,
             capacity_type=names.SPOT if is_spot else names.ON_DEMAND,
             provisioner=GENERAL,
             labels={POOL: pool},
             taints=[],
-            allocatable=dict(sold.allocatable),
-            capacity=dict(sold.capacity),
+            allocatable=dict(instance_type.allocatable),
+            capacity=dict(instance_type.capacity),
         )
 
-    def mark(self, sites: Sequence[Site]) -> None:
-        """Make some of them special, as the shares say; then their labels are known."""
-        for kind in (
-            Kind.TAINT,
-            Kind.STARTUP_TAINT,
-            Kind.EPHEMERAL_TAINT,
-            Kind.CORDON,
-            Kind.CSI_LIMIT,
-            Kind.NO_MACHINE,
-            Kind.NOT_OURS,
+    def assign_features(self, nodes: Sequence[GeneratedNode]) -> None:
+        """Assign node features according to the profile's shares, then set labels."""
+        for feature in (
+            ClusterFeature.TAINT,
+            ClusterFeature.STARTUP_TAINT,
+            ClusterFeature.EPHEMERAL_TAINT,
+            ClusterFeature.CORDON,
+            ClusterFeature.CSI_LIMIT,
+            ClusterFeature.NO_MACHINE,
+            ClusterFeature.UNMANAGED,
         ):
-            dice = self._mix.dice(kind)
-            those = [site for site in sites if Kind.NO_MACHINE not in site.marks]
-            those = those if kind is Kind.NOT_OURS else list(sites)
-            count = min(self._mix.count_of(kind, len(sites)), len(those))
-            first = dice.randrange(len(TAINTS))
-            for turn, site in enumerate(dice.sample(those, count), start=first):
-                site.marks = (*site.marks, kind)
-                _MARKED.get(kind, _nothing_more)(site, turn)
-        for number, site in enumerate(sites):
-            if self._mix.has(Kind.EXTENDED_RESOURCE) and number % 3 == 0:
-                for amounts in (site.capacity, site.allocatable):
+            rng = self._profile.rng(feature)
+            eligible = [node for node in nodes if ClusterFeature.NO_MACHINE not in node.features]
+            eligible = eligible if feature is ClusterFeature.UNMANAGED else list(nodes)
+            count = min(self._profile.feature_count(feature, len(nodes)), len(eligible))
+            first = rng.randrange(len(TAINTS))
+            for variant, node in enumerate(rng.sample(eligible, count), start=first):
+                node.features = (*node.features, feature)
+                _MUTATORS.get(feature, _leave_unchanged)(node, variant)
+        for index, node in enumerate(nodes):
+            if self._profile.has(ClusterFeature.EXTENDED_RESOURCE) and index % 3 == 0:
+                for amounts in (node.capacity, node.allocatable):
                     amounts[DEVICE] = DEVICES
-            _label(site)
+            _set_labels(node)
 
 
-def _machine_name(dice: Random) -> str:
-    return f"i-{dice.getrandbits(4 * ID_CHARS):0{ID_CHARS}x}"
+def _random_instance_id(rng: Random) -> str:
+    return f"i-{rng.getrandbits(4 * ID_CHARS):0{ID_CHARS}x}"
 
 
-def _nothing_more(site: Site, turn: int) -> None:
-    del site, turn
+def _leave_unchanged(node: GeneratedNode, variant: int) -> None:
+    del node, variant
 
 
-def _taint(site: Site, turn: int) -> None:
-    taint = TAINTS[turn % len(TAINTS)]
-    site.taints.append(taint)
+def _add_taint(node: GeneratedNode, variant: int) -> None:
+    taint = TAINTS[variant % len(TAINTS)]
+    node.taints.append(taint)
     if taint is DEDICATED_TAINT:
-        site.provisioner = DEDICATED
-        site.labels = {"dedicated": "batch"}
+        node.provisioner = DEDICATED
+        node.labels = {"dedicated": "batch"}
 
 
-def _startup_taint(site: Site, turn: int) -> None:
-    del turn
-    site.taints.append(STARTUP_TAINT)
+def _add_startup_taint(node: GeneratedNode, variant: int) -> None:
+    del variant
+    node.taints.append(STARTUP_TAINT)
 
 
-def _ephemeral_taint(site: Site, turn: int) -> None:
-    site.taints.append(EPHEMERAL_TAINTS[turn % len(EPHEMERAL_TAINTS)])
+def _add_ephemeral_taint(node: GeneratedNode, variant: int) -> None:
+    node.taints.append(EPHEMERAL_TAINTS[variant % len(EPHEMERAL_TAINTS)])
 
 
-def _cordon(site: Site, turn: int) -> None:
-    del turn
-    site.taints.append(CORDON_TAINT)
+def _cordon(node: GeneratedNode, variant: int) -> None:
+    del variant
+    node.taints.append(CORDON_TAINT)
 
 
-def _few_volumes(site: Site, turn: int) -> None:
-    site.volumes = VOLUMES_FEW[turn % len(VOLUMES_FEW)]
+def _lower_volume_limit(node: GeneratedNode, variant: int) -> None:
+    node.volume_limit = LOW_VOLUME_LIMITS[variant % len(LOW_VOLUME_LIMITS)]
 
 
-def _no_machine(site: Site, turn: int) -> None:
-    """A taint that its Provisioner had put on it stays, as if by hand."""
-    del turn
-    site.provisioner = ""
+def _remove_machine(node: GeneratedNode, variant: int) -> None:
+    """A taint from the Provisioner stays, as if added manually."""
+    del variant
+    node.provisioner = ""
 
 
-_MARKED = {
-    Kind.TAINT: _taint,
-    Kind.STARTUP_TAINT: _startup_taint,
-    Kind.EPHEMERAL_TAINT: _ephemeral_taint,
-    Kind.CORDON: _cordon,
-    Kind.CSI_LIMIT: _few_volumes,
-    Kind.NO_MACHINE: _no_machine,
+_MUTATORS = {
+    ClusterFeature.TAINT: _add_taint,
+    ClusterFeature.STARTUP_TAINT: _add_startup_taint,
+    ClusterFeature.EPHEMERAL_TAINT: _add_ephemeral_taint,
+    ClusterFeature.CORDON: _cordon,
+    ClusterFeature.CSI_LIMIT: _lower_volume_limit,
+    ClusterFeature.NO_MACHINE: _remove_machine,
 }
 
 
-def _label(site: Site) -> None:
-    ours: dict[str, str] = {}
-    if site.provisioner:
-        ours = {names.PROVISIONER_NAME: site.provisioner, names.REGISTERED: names.TRUE}
-        if not {Kind.STARTUP_TAINT, Kind.EPHEMERAL_TAINT} & {*site.marks}:
-            ours[names.INITIALIZED] = names.TRUE
-    site.labels = {
-        **site.labels,
-        **ours,
-        **site.type.labels,
-        names.ZONE: site.zone,
-        names.CAPACITY_TYPE: site.capacity_type,
-        names.HOSTNAME: site.name,
+def _set_labels(node: GeneratedNode) -> None:
+    managed_labels: dict[str, str] = {}
+    if node.provisioner:
+        managed_labels = {names.PROVISIONER_NAME: node.provisioner, names.REGISTERED: names.TRUE}
+        if not {ClusterFeature.STARTUP_TAINT, ClusterFeature.EPHEMERAL_TAINT} & {*node.features}:
+            managed_labels[names.INITIALIZED] = names.TRUE
+    node.labels = {
+        **node.labels,
+        **managed_labels,
+        **node.type.labels,
+        names.ZONE: node.zone,
+        names.CAPACITY_TYPE: node.capacity_type,
+        names.HOSTNAME: node.name,
     }
 
 
 # Objects.
 
 
-def provisioners(mix: Mix) -> Iterator[Manifest]:
-    """The general one, and one whose nodes are for those who put up with its taint."""
+def build_provisioners(profile: ClusterProfile) -> Iterator[Manifest]:
+    """Yield the general Provisioner and, if taints occur, the dedicated one."""
     capacity = bodies.expression(names.CAPACITY_TYPE, "In", names.SPOT, names.ON_DEMAND)
     arch = bodies.expression(names.ARCH, "In", "amd64", "arm64")
     category = bodies.expression(names.INSTANCE_CATEGORY, "In", "c", "m", "r")
@@ -210,10 +211,10 @@ def provisioners(mix: Mix) -> Iterator[Manifest]:
         "consolidation": {"enabled": True},
         "limits": {"resources": {"cpu": "100000"}},
     }
-    if mix.has(Kind.STARTUP_TAINT):
+    if profile.has(ClusterFeature.STARTUP_TAINT):
         general["startupTaints"] = [STARTUP_TAINT]
-    yield bodies.made(kinds.PROVISIONERS, GENERAL, general)
-    if mix.has(Kind.TAINT):
+    yield bodies.stored_object(kinds.PROVISIONERS, GENERAL, general)
+    if profile.has(ClusterFeature.TAINT):
         dedicated = {
             "providerRef": {"name": "default"},
             "labels": {"dedicated": "batch"},
@@ -221,70 +222,74 @@ def provisioners(mix: Mix) -> Iterator[Manifest]:
             "requirements": [capacity, arch, category],
             "ttlSecondsAfterEmpty": 300,
         }
-        yield bodies.made(kinds.PROVISIONERS, DEDICATED, dedicated)
+        yield bodies.stored_object(kinds.PROVISIONERS, DEDICATED, dedicated)
 
 
-def objects_of(site: Site, mix: Mix, pool: Sequence[InstanceType]) -> Iterator[Manifest]:
-    """The Machine of a site if it has one, its Node and its CSINode."""
+def build_node_objects(
+    node: GeneratedNode, profile: ClusterProfile, instance_types: Sequence[InstanceType]
+) -> Iterator[Manifest]:
+    """Yield the node's Machine if it has one, its Node and its CSINode."""
     machine = None
-    if site.provisioner:
-        ref, machine = _machine(site, mix, pool)
+    if node.provisioner:
+        ref, machine = _build_machine(node, profile, instance_types)
         yield ref, machine
-    ref, node = _node(site, machine)
-    yield ref, node
+    ref, node_body = _build_node(node, machine)
+    yield ref, node_body
     driver = {
         "name": DRIVER,
-        "nodeID": site.name,
+        "nodeID": node.name,
         "topologyKeys": [names.ZONE],
-        "allocatable": {"count": site.volumes},
+        "allocatable": {"count": node.volume_limit},
     }
-    yield bodies.made(
+    yield bodies.stored_object(
         kinds.CSI_NODES,
-        site.name,
+        node.name,
         {"drivers": [driver]},
-        ownerReferences=[bodies.owner(node, is_controller=False)],
+        ownerReferences=[bodies.owner_reference(node_body, is_controller=False)],
     )
 
 
-def in_flight(mix: Mix, nodes: int, sites: Nodes) -> Iterator[Manifest]:
-    """Machines without nodes, launched and not launched in turns."""
-    for number in range(mix.count_of(Kind.IN_FLIGHT, nodes)):
-        site = sites.draw()
-        _label(site)
-        ref, body = _machine(site, mix, sites.pool, has_node=False)
-        if number % 2:
-            # Nobody knows yet what it will be.
-            labels = {names.PROVISIONER_NAME: site.provisioner}
+def build_in_flight_machines(
+    profile: ClusterProfile, node_count: int, generator: NodeGenerator
+) -> Iterator[Manifest]:
+    """Yield Machines without nodes, alternately launched and not launched."""
+    for index in range(profile.feature_count(ClusterFeature.IN_FLIGHT, node_count)):
+        node = generator.next_node()
+        _set_labels(node)
+        ref, body = _build_machine(node, profile, generator.instance_types, has_node=False)
+        if index % 2:
+            # Not launched, so its instance type and zone are unknown.
+            labels = {names.PROVISIONER_NAME: node.provisioner}
             body["metadata"]["labels"] = labels
             body["status"] = {"conditions": [_condition("MachineLaunched", "False")]}
         yield ref, body
 
 
-def _node(site: Site, machine: JSON | None) -> Manifest:
-    meta: dict[str, Any] = {"labels": site.labels}
+def _build_node(node: GeneratedNode, machine: JSON | None) -> Manifest:
+    meta: dict[str, Any] = {"labels": node.labels}
     spec: JSON = {}
     if machine is not None:
-        meta["ownerReferences"] = [bodies.owner(machine, is_controller=False)]
+        meta["ownerReferences"] = [bodies.owner_reference(machine, is_controller=False)]
         meta["finalizers"] = [names.TERMINATION_FINALIZER]
-        spec["providerID"] = _provider_id(site)
-    if site.taints:
-        spec["taints"] = site.taints
-    if Kind.CORDON in site.marks:
+        spec["providerID"] = _provider_id(node)
+    if node.taints:
+        spec["taints"] = node.taints
+    if ClusterFeature.CORDON in node.features:
         spec["unschedulable"] = True
-    ref, body = bodies.made(kinds.NODES, site.name, spec, **meta)
-    is_ready = Kind.EPHEMERAL_TAINT not in site.marks
-    ready = {**_condition("Ready", str(is_ready)), "lastHeartbeatTime": bodies.STARTED}
+    ref, body = bodies.stored_object(kinds.NODES, node.name, spec, **meta)
+    is_ready = ClusterFeature.EPHEMERAL_TAINT not in node.features
+    ready = {**_condition("Ready", str(is_ready)), "lastHeartbeatTime": bodies.STARTED_AT}
     pressures = [
-        {**_condition(kind, "False"), "lastHeartbeatTime": bodies.STARTED}
+        {**_condition(kind, "False"), "lastHeartbeatTime": bodies.STARTED_AT}
         for kind in ("MemoryPressure", "DiskPressure", "PIDPressure")
     ]
     status = {
-        "capacity": resources.render(site.capacity),
-        "allocatable": resources.render(site.allocatable),
+        "capacity": resources.render(node.capacity),
+        "allocatable": resources.render(node.allocatable),
         "conditions": [*pressures, ready],
-        "addresses": [{"type": "Hostname", "address": site.name}],
+        "addresses": [{"type": "Hostname", "address": node.name}],
         "nodeInfo": {
-            "architecture": site.type.arch,
+            "architecture": node.type.arch,
             "operatingSystem": "linux",
             "kubeletVersion": KUBELET_VERSION,
             "containerRuntimeVersion": "hollow://1",
@@ -297,52 +302,58 @@ def _node(site: Site, machine: JSON | None) -> Manifest:
     return ref, {**body, "status": status}
 
 
-def _provider_id(site: Site) -> str:
-    return f"{SIMULATED_SCHEME}:///{site.zone}/{site.name}"
+def _provider_id(node: GeneratedNode) -> str:
+    return f"{SIMULATED_SCHEME}:///{node.zone}/{node.name}"
 
 
-def _machine(
-    site: Site, mix: Mix, pool: Sequence[InstanceType], *, has_node: bool = True
+def _build_machine(
+    node: GeneratedNode,
+    profile: ClusterProfile,
+    instance_types: Sequence[InstanceType],
+    *,
+    has_node: bool = True,
 ) -> Manifest:
     requirements = [
-        bodies.expression(names.INSTANCE_TYPE, "In", *(one.name for one in pool)),
-        bodies.expression(names.CAPACITY_TYPE, "In", site.capacity_type),
+        bodies.expression(
+            names.INSTANCE_TYPE, "In", *(instance_type.name for instance_type in instance_types)
+        ),
+        bodies.expression(names.CAPACITY_TYPE, "In", node.capacity_type),
     ]
     spec: JSON = {
         "requirements": requirements,
         "resources": {"requests": {"cpu": "1", "memory": "1Gi", "pods": "5"}},
         "machineTemplateRef": {"name": "default"},
     }
-    if site.provisioner == DEDICATED:
+    if node.provisioner == DEDICATED:
         spec["taints"] = [DEDICATED_TAINT]
-    elif mix.has(Kind.STARTUP_TAINT):
+    elif profile.has(ClusterFeature.STARTUP_TAINT):
         spec["startupTaints"] = [STARTUP_TAINT]
-    is_ours = Kind.NOT_OURS not in site.marks
-    name = f"{site.provisioner}-{site.name[-12:]}"
+    is_managed = ClusterFeature.UNMANAGED not in node.features
+    name = f"{node.provisioner}-{node.name[-12:]}"
     labels = {
         key: value
-        for key, value in site.labels.items()
+        for key, value in node.labels.items()
         if key not in {names.HOSTNAME, names.REGISTERED, names.INITIALIZED}
     }
-    ref, body = bodies.made(
+    ref, body = bodies.stored_object(
         kinds.MACHINES,
         name,
         spec,
         labels=labels,
-        annotations={names.MANAGED_BY: mix.cluster} if is_ours else {},
+        annotations={names.MANAGED_BY: profile.cluster} if is_managed else {},
         finalizers=[names.TERMINATION_FINALIZER],
-        ownerReferences=[_of_provisioner(site.provisioner)],
+        ownerReferences=[_provisioner_reference(node.provisioner)],
     )
-    return ref, {**body, "status": _machine_status(site, has_node=has_node)}
+    return ref, {**body, "status": _machine_status(node, has_node=has_node)}
 
 
-def _of_provisioner(name: str) -> JSON:
-    _, body = bodies.made(kinds.PROVISIONERS, name)
-    return bodies.owner(body, is_controller=False)
+def _provisioner_reference(name: str) -> JSON:
+    _, body = bodies.stored_object(kinds.PROVISIONERS, name)
+    return bodies.owner_reference(body, is_controller=False)
 
 
-def _machine_status(site: Site, *, has_node: bool) -> JSON:
-    is_initialized = has_node and names.INITIALIZED in site.labels
+def _machine_status(node: GeneratedNode, *, has_node: bool) -> JSON:
+    is_initialized = has_node and names.INITIALIZED in node.labels
     states = {
         "MachineLaunched": True,
         "MachineRegistered": has_node,
@@ -350,13 +361,13 @@ def _machine_status(site: Site, *, has_node: bool) -> JSON:
         "Ready": is_initialized,
     }
     status: JSON = {
-        "providerID": _provider_id(site),
-        "capacity": resources.render(site.capacity),
-        "allocatable": resources.render(site.allocatable),
+        "providerID": _provider_id(node),
+        "capacity": resources.render(node.capacity),
+        "allocatable": resources.render(node.allocatable),
         "conditions": [_condition(kind, str(is_true)) for kind, is_true in states.items()],
     }
-    return {**status, "nodeName": site.name} if has_node else status
+    return {**status, "nodeName": node.name} if has_node else status
 
 
 def _condition(kind: str, status: str) -> JSON:
-    return {"type": kind, "status": status, "lastTransitionTime": bodies.STARTED}
+    return {"type": kind, "status": status, "lastTransitionTime": bodies.STARTED_AT}

@@ -1,6 +1,8 @@
-"""What else can a pod be? How much it asks for and in which way, and what it is worth.
+"""Functions that add one constraint to a generated workload.
 
-Must not: look at nodes or other pods.
+They cover resource requests and priority, inter-pod constraints and node constraints. ``variant``
+cycles through the forms of each. ``matchLabelKeys`` are left as written: API servers from 1.34
+merge them into the selector on pod creation, with the same meaning.
 """
 
 from __future__ import annotations
@@ -10,12 +12,12 @@ from unmoor.model.base import JSON
 from unmoor.model.names import TRUE
 from unmoor.model.resources import CPU, MEMORY
 from unmoor.sim.clusters import bodies
-from unmoor.sim.clusters.apps import App, Constrain, Scene, append
+from unmoor.sim.clusters.apps import GeneratedApp, GenerationContext, Mutator, append_at
 from unmoor.sim.clusters.bodies import MIB
-from unmoor.sim.clusters.mix import Kind
+from unmoor.sim.clusters.mix import ClusterFeature
 from unmoor.sim.clusters.nodes import DEVICE
-from unmoor.sim.manifests import Manifest, budget
-from unmoor.sim.stored import STORED
+from unmoor.sim.manifests import Manifest, pdb
+from unmoor.sim.stored import PASSIVE_KINDS
 
 SANDBOX = "sandbox"
 OVERHEAD = {"cpu": "100m", "memory": "64Mi"}
@@ -26,144 +28,149 @@ PRIORITIES: dict[str, tuple[int, str]] = {
 """Value and preemption policy of each PriorityClass."""
 
 
-def init_container(app: App, turn: int, scene: Scene) -> None:
-    """Asks for half of what the pod asks for, or for more than that."""
-    del scene
+def add_init_container(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add an init container that requests half of the pod's size, or more than the pod."""
+    del ctx
     cpu, memory = app.size
-    if turn % 2:
+    if variant % 2:
         cpu, memory = cpu + 250, memory + 128
     else:
         cpu, memory = cpu // 2, memory // 2
     init = bodies.container("init", cpu_milli=cpu, memory_mib=memory)
-    append(app.spec, ("initContainers",), init)
+    append_at(app.spec, ("initContainers",), init)
 
 
-def sidecar(app: App, turn: int, scene: Scene) -> None:
-    """Starts before all other init containers, or after them."""
-    del scene
+def add_sidecar(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a sidecar before or after the other init containers."""
+    del ctx
     inits = app.spec.setdefault("initContainers", [])
-    one = bodies.container("sidecar", cpu_milli=50, memory_mib=64, restartPolicy="Always")
-    inits.insert(0 if turn % 2 else len(inits), one)
+    container = bodies.container("sidecar", cpu_milli=50, memory_mib=64, restartPolicy="Always")
+    inits.insert(0 if variant % 2 else len(inits), container)
 
 
-def overhead(app: App, turn: int, scene: Scene) -> None:
-    """What its RuntimeClass costs."""
-    del turn, scene
+def add_overhead(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a RuntimeClass and its overhead."""
+    del variant, ctx
     app.spec |= {"runtimeClassName": SANDBOX, "overhead": OVERHEAD}
 
 
-def limits_only(app: App, turn: int, scene: Scene) -> None:
-    """Limits that stand in for requests: for all of them, or for memory alone."""
-    del scene
-    asked = app.main["resources"]["requests"]
-    if turn % 2:
-        app.main["resources"] = {"limits": asked}
+def use_limits_only(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Replace requests with limits, for all resources or for memory only."""
+    del ctx
+    requests = app.main_container["resources"]["requests"]
+    if variant % 2:
+        app.main_container["resources"] = {"limits": requests}
     else:
-        app.main["resources"] = {
-            "limits": {"memory": asked["memory"]},
-            "requests": {"cpu": asked["cpu"]},
+        app.main_container["resources"] = {
+            "limits": {"memory": requests["memory"]},
+            "requests": {"cpu": requests["cpu"]},
         }
 
 
-def extended_resource(app: App, turn: int, scene: Scene) -> None:
-    """One device, or two."""
-    del scene
-    given = app.main["resources"]
-    count = str(1 + turn % 2)
+def add_extended_resource(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Request one or two devices."""
+    del ctx
+    requirements = app.main_container["resources"]
+    count = str(1 + variant % 2)
     for part in ("limits", "requests"):
-        given[part] = {**given.get(part, {}), DEVICE: count}
+        requirements[part] = {**requirements.get(part, {}), DEVICE: count}
 
 
-def pod_resources(app: App, turn: int, scene: Scene) -> None:
-    """What the whole pod asks for: as much as its containers, or half as much again."""
-    del scene
-    needed = most_asked(app.spec, with_overhead=False)
+def add_pod_resources(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Set pod-level requests to 1 or 1.5 times those of the containers."""
+    del ctx
+    needed = max_requests(app.spec, with_overhead=False)
     cpu, memory = needed[CPU], needed[MEMORY] // MIB
-    if turn % 2:
+    if variant % 2:
         cpu, memory = cpu * 3 // 2, memory * 3 // 2
-    app.spec["resources"] = {"requests": bodies.amounts(cpu, memory)}
+    app.spec["resources"] = {"requests": bodies.resource_list(cpu, memory)}
 
 
-def priority(app: App, turn: int, scene: Scene) -> None:
-    """One of the classes."""
-    del scene
-    name = sorted(PRIORITIES)[turn % len(PRIORITIES)]
+def add_priority(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Set one of the PriorityClasses."""
+    del ctx
+    name = sorted(PRIORITIES)[variant % len(PRIORITIES)]
     value, policy = PRIORITIES[name]
     app.spec |= {"priorityClassName": name, "priority": value, "preemptionPolicy": policy}
 
 
-def do_not_evict(app: App, turn: int, scene: Scene) -> None:
-    """Its pods are not to be evicted."""
-    del turn, scene
+def add_do_not_evict(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add the do-not-evict annotation."""
+    del variant, ctx
     app.annotations = {**app.annotations, names.DO_NOT_EVICT: TRUE}
 
 
-def gate(app: App, turn: int, scene: Scene) -> None:
-    """Somebody has not agreed yet."""
-    del turn, scene
-    append(app.spec, ("schedulingGates",), {"name": "example.com/quota"})
+def add_scheduling_gate(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a scheduling gate."""
+    del variant, ctx
+    append_at(app.spec, ("schedulingGates",), {"name": "example.com/quota"})
 
 
-def _nothing_more(app: App, turn: int, scene: Scene) -> None:
-    """Being of the kind is all."""
-    del app, turn, scene
+def _leave_unchanged(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    del app, variant, ctx
 
 
-HOW: dict[Kind, Constrain] = {
-    Kind.INIT_CONTAINER: init_container,
-    Kind.SIDECAR: sidecar,
-    Kind.OVERHEAD: overhead,
-    Kind.LIMITS_ONLY: limits_only,
-    Kind.EXTENDED_RESOURCE: extended_resource,
-    Kind.POD_RESOURCES: pod_resources,
-    Kind.PRIORITY: priority,
-    Kind.BUDGET: _nothing_more,
-    Kind.DO_NOT_EVICT: do_not_evict,
-    Kind.NAKED: _nothing_more,
-    Kind.GATE: gate,
+POD_MUTATORS: dict[ClusterFeature, Mutator] = {
+    ClusterFeature.INIT_CONTAINER: add_init_container,
+    ClusterFeature.SIDECAR: add_sidecar,
+    ClusterFeature.OVERHEAD: add_overhead,
+    ClusterFeature.LIMITS_ONLY: use_limits_only,
+    ClusterFeature.EXTENDED_RESOURCE: add_extended_resource,
+    ClusterFeature.POD_RESOURCES: add_pod_resources,
+    ClusterFeature.PRIORITY: add_priority,
+    ClusterFeature.PDB: _leave_unchanged,
+    ClusterFeature.DO_NOT_EVICT: add_do_not_evict,
+    ClusterFeature.BARE_POD: _leave_unchanged,
+    ClusterFeature.SCHEDULING_GATE: add_scheduling_gate,
 }
 
 
-def most_asked(spec: JSON, *, with_overhead: bool = True) -> dict[str, int]:
-    """At least what a pod asks for, however one reads it: what fits like this fits in any case.
+def max_requests(spec: JSON, *, with_overhead: bool = True) -> dict[str, int]:
+    """Return an upper bound on a pod's requests under any way of computing them.
 
-    All sidecars run beside the containers, and beside each init container. The pod's own requests
-    count if they are more.
+    All sidecars are counted alongside the containers and alongside each init container. Pod-level
+    requests count if they are larger.
     """
     inits = spec.get("initContainers", ())
-    beside = resources.total(_of(one) for one in inits if "restartPolicy" in one)
-    running = resources.total(map(_of, spec["containers"]))
-    starting = resources.largest(*(_of(one) for one in inits if "restartPolicy" not in one))
-    own = resources.parse_resources(spec.get("resources", {}).get("requests", {}))
-    together = resources.add(resources.largest(running, starting), beside)
-    needed = resources.largest(together, own)
+    sidecars = resources.total(
+        _container_requests(init) for init in inits if "restartPolicy" in init
+    )
+    running = resources.total(map(_container_requests, spec["containers"]))
+    starting = resources.max_resources(
+        *(_container_requests(init) for init in inits if "restartPolicy" not in init)
+    )
+    pod_level = resources.parse_resources(spec.get("resources", {}).get("requests", {}))
+    combined = resources.add(resources.max_resources(running, starting), sidecars)
+    needed = resources.max_resources(combined, pod_level)
     if with_overhead:
         return resources.add(needed, resources.parse_resources(spec.get("overhead", {})))
     return needed
 
 
-def _of(container: JSON) -> dict[str, int]:
-    """A limit stands in for a request that is not there."""
-    given = container.get("resources", {})
-    return resources.parse_resources({**given.get("limits", {}), **given.get("requests", {})})
+def _container_requests(container: JSON) -> dict[str, int]:
+    """A missing request defaults to the limit."""
+    requirements = container.get("resources", {})
+    return resources.parse_resources(
+        {**requirements.get("limits", {}), **requirements.get("requests", {})}
+    )
 
 
-# Objects that such pods need.
+# Supporting objects.
 
 
-def classes() -> list[Manifest]:
-    """The PriorityClasses and the RuntimeClass."""
-    made = []
+def build_priority_and_runtime_classes() -> list[Manifest]:
+    """Build the PriorityClasses and the RuntimeClass."""
+    class_manifests = []
     for name, (value, policy) in PRIORITIES.items():
-        ref, body = bodies.made(kinds.PRIORITY_CLASSES, name)
-        made.append((ref, {**body, "value": value, "preemptionPolicy": policy}))
-    ref, body = bodies.made(STORED["RuntimeClass"], SANDBOX)
-    made.append((ref, {**body, "handler": SANDBOX, "overhead": {"podFixed": OVERHEAD}}))
-    return made
+        ref, body = bodies.stored_object(kinds.PRIORITY_CLASSES, name)
+        class_manifests.append((ref, {**body, "value": value, "preemptionPolicy": policy}))
+    ref, body = bodies.stored_object(PASSIVE_KINDS["RuntimeClass"], SANDBOX)
+    class_manifests.append((ref, {**body, "handler": SANDBOX, "overhead": {"podFixed": OVERHEAD}}))
+    return class_manifests
 
 
-def budget_of(app: App, turn: int, running: int) -> Manifest:
-    """One of ten: most let one pod go at a time, two let none go."""
+def build_pdb(app: GeneratedApp, variant: int, running: int) -> Manifest:
+    """Build one of ten PDB variants: most allow one disruption, two allow none."""
     rules: dict[int, JSON] = {
         1: {"minAvailable": "50%"},
         4: {"minAvailable": 1},
@@ -171,22 +178,22 @@ def budget_of(app: App, turn: int, running: int) -> Manifest:
         8: {"maxUnavailable": 0},
         9: {"minAvailable": "100%"},
     }
-    rule = rules.get(turn % 10, {"maxUnavailable": 1})
-    ref, given = budget(app.name, app.namespace, app.name, **rule)
-    _, body = bodies.made(kinds.BUDGETS, app.name, given["spec"], app.namespace)
-    needed = app.pods - _spared(rule, app.pods)
+    rule = rules.get(variant % 10, {"maxUnavailable": 1})
+    ref, template = pdb(app.name, app.namespace, app.name, **rule)
+    _, body = bodies.stored_object(kinds.PDBS, app.name, template["spec"], app.namespace)
+    desired_healthy = app.pods - _max_unavailable(rule, app.pods)
     status = {
         "currentHealthy": running,
-        "desiredHealthy": needed,
+        "desiredHealthy": desired_healthy,
         "expectedPods": app.pods,
-        "disruptionsAllowed": max(running - needed, 0),
+        "disruptionsAllowed": max(running - desired_healthy, 0),
         "observedGeneration": 1,
     }
     return ref, {**body, "status": status}
 
 
-def _spared(rule: JSON, pods: int) -> int:
-    """How many may be missing; percentages are rounded up, as the controller does."""
+def _max_unavailable(rule: JSON, pods: int) -> int:
+    """Percentages round up, as in the disruption controller."""
     ((field, value),) = rule.items()
     count = -(-int(value[:-1]) * pods // 100) if isinstance(value, str) else int(value)
     return max(pods - count, 0) if field == "minAvailable" else min(count, pods)

@@ -1,208 +1,231 @@
-"""What can a pod want of other pods? Spreading, nearness, distance; variants in turns.
-
-``matchLabelKeys`` stand as they were written: a server from 1.34 on puts what they come to into the
-selector when the pod is created, and means the same.
-
-Must not: look at nodes.
-"""
+"""Inter-pod constraints."""
 
 from __future__ import annotations
 
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.sim.clusters.apps import APP, TEAM, TENANT, TENANTS, TIER, App, Constrain, Scene, append
+from unmoor.sim.clusters.apps import (
+    APP,
+    TEAM,
+    TENANT,
+    TENANTS,
+    TIER,
+    GeneratedApp,
+    GenerationContext,
+    Mutator,
+    append_at,
+)
 from unmoor.sim.clusters.bodies import expression, selector
-from unmoor.sim.clusters.mix import Kind
+from unmoor.sim.clusters.mix import ClusterFeature
 from unmoor.sim.clusters.of_nodes import PREFERRED, REQUIRED
 
-NEAR = "podAffinity"
-FAR = "podAntiAffinity"
-HASH = "pod-template-hash"
+POD_AFFINITY = "podAffinity"
+POD_ANTI_AFFINITY = "podAntiAffinity"
+TEMPLATE_HASH = "pod-template-hash"
 
 
-def _spread(app: App, key: str, when: str = "DoNotSchedule", **more: object) -> None:
-    """A server refuses two constraints of the same key and manner, so one gets all."""
+def _add_spread(
+    app: GeneratedApp, key: str, when_unsatisfiable: str = "DoNotSchedule", **fields: object
+) -> None:
+    """Merge into an existing constraint: the API rejects duplicate (key, action) pairs."""
     constraints = app.spec.setdefault("topologySpreadConstraints", [])
-    for one in constraints:
-        if (one["topologyKey"], one["whenUnsatisfiable"]) == (key, when):
-            one.update(more)
+    for constraint in constraints:
+        if (constraint["topologyKey"], constraint["whenUnsatisfiable"]) == (
+            key,
+            when_unsatisfiable,
+        ):
+            constraint.update(fields)
             return
     body = {
         "topologyKey": key,
         "maxSkew": 1,
-        "whenUnsatisfiable": when,
+        "whenUnsatisfiable": when_unsatisfiable,
         "labelSelector": selector({APP: app.name}),
     }
-    constraints.append({**body, **more})
+    constraints.append({**body, **fields})
 
 
-def zone_spread(app: App, turn: int, scene: Scene) -> None:
-    """Over zones; every fourth may be two apart."""
-    del scene
-    _spread(app, names.ZONE, maxSkew=2 if turn % 4 == 3 else 1)  # noqa: PLR2004
+def add_zone_spread(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Spread over zones; every fourth variant has maxSkew 2."""
+    del ctx
+    _add_spread(app, names.ZONE, maxSkew=2 if variant % 4 == 3 else 1)  # noqa: PLR2004
 
 
-def zone_spread_preference(app: App, turn: int, scene: Scene) -> None:
-    """Over zones or hosts, if possible."""
-    del scene
-    _spread(app, (names.ZONE, names.HOSTNAME)[turn % 2], "ScheduleAnyway")
+def add_preferred_spread(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Spread over zones or hosts with ScheduleAnyway."""
+    del ctx
+    _add_spread(app, (names.ZONE, names.HOSTNAME)[variant % 2], "ScheduleAnyway")
 
 
-def host_spread(app: App, turn: int, scene: Scene) -> None:
-    """Over hosts; every fourth counts the pods of its whole tier."""
-    del scene
-    _spread(app, names.HOSTNAME, maxSkew=1 + turn % 2)
-    if turn % 4 == 3:  # noqa: PLR2004
-        _spread(app, names.HOSTNAME, labelSelector=selector({TIER: app.labels[TIER]}))
+def add_host_spread(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Spread over hosts; every fourth variant selects the whole tier."""
+    del ctx
+    _add_spread(app, names.HOSTNAME, maxSkew=1 + variant % 2)
+    if variant % 4 == 3:  # noqa: PLR2004
+        _add_spread(app, names.HOSTNAME, labelSelector=selector({TIER: app.labels[TIER]}))
 
 
-def min_domains(app: App, turn: int, scene: Scene) -> None:
-    """Over as many zones as there are, or over one more than there are."""
-    least = len(scene.zones) + turn % 2
-    _spread(app, names.ZONE, minDomains=least)
+def add_min_domains(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Set minDomains to the number of zones, or to one more."""
+    min_domains = len(ctx.zones) + variant % 2
+    _add_spread(app, names.ZONE, minDomains=min_domains)
 
 
-def spread_label_keys(app: App, turn: int, scene: Scene) -> None:
-    """Each revision for itself."""
-    del scene
-    _spread(app, (names.ZONE, names.HOSTNAME)[turn % 2], matchLabelKeys=[HASH])
+def add_spread_label_keys(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Spread each revision separately."""
+    del ctx
+    _add_spread(app, (names.ZONE, names.HOSTNAME)[variant % 2], matchLabelKeys=[TEMPLATE_HASH])
 
 
-def spread_policies(app: App, turn: int, scene: Scene) -> None:
-    """Every pair of policies about which nodes count."""
-    del scene
+def add_spread_policies(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Cycle through the combinations of nodeAffinityPolicy and nodeTaintsPolicy."""
+    del ctx
     values = ("Honor", "Ignore")
-    _spread(
+    _add_spread(
         app,
         names.ZONE,
-        nodeAffinityPolicy=values[turn % 2],
-        nodeTaintsPolicy=values[turn // 2 % 2],
+        nodeAffinityPolicy=values[variant % 2],
+        nodeTaintsPolicy=values[variant // 2 % 2],
     )
 
 
-def _require(app: App, side: str, term: JSON) -> None:
-    append(app.spec, ("affinity", side, REQUIRED), term)
+def _add_required_term(app: GeneratedApp, affinity_type: str, term: JSON) -> None:
+    append_at(app.spec, ("affinity", affinity_type, REQUIRED), term)
 
 
-def _prefer(app: App, side: str, weight: int, term: JSON) -> None:
-    append(app.spec, ("affinity", side, PREFERRED), {"weight": weight, "podAffinityTerm": term})
+def _add_preferred_term(app: GeneratedApp, affinity_type: str, weight: int, term: JSON) -> None:
+    append_at(
+        app.spec,
+        ("affinity", affinity_type, PREFERRED),
+        {"weight": weight, "podAffinityTerm": term},
+    )
 
 
-def _term(key: str, labels: dict[str, str] | None = None, *more: JSON) -> JSON:
-    return {"topologyKey": key, "labelSelector": selector(labels, *more)}
+def _pod_term(key: str, labels: dict[str, str] | None = None, *expressions: JSON) -> JSON:
+    return {"topologyKey": key, "labelSelector": selector(labels, *expressions)}
 
 
-def _about(app: App, other: App, key: str) -> JSON:
-    """A term about another app; about one of another namespace, too."""
-    term = _term(key, {APP: other.name})
-    is_near = other.namespace == app.namespace
-    return term if is_near else {**term, "namespaces": [other.namespace]}
+def _term_for_app(app: GeneratedApp, other: GeneratedApp, key: str) -> JSON:
+    """Build a term that selects another app, naming its namespace if that differs."""
+    term = _pod_term(key, {APP: other.name})
+    is_same_namespace = other.namespace == app.namespace
+    return term if is_same_namespace else {**term, "namespaces": [other.namespace]}
 
 
-def affinity(app: App, turn: int, scene: Scene) -> None:
-    """All of an app in one zone; on one host, if it may want what cannot be."""
-    is_hard = scene.mix.is_contrary and turn % 4 == 3  # noqa: PLR2004
+def add_self_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Require all pods in one zone, or on one host if the profile allows conflicts."""
+    is_hard = ctx.profile.allows_conflicts and variant % 4 == 3  # noqa: PLR2004
     key = names.HOSTNAME if is_hard else names.ZONE
-    _require(app, NEAR, _term(key, {APP: app.name}))
+    _add_required_term(app, POD_AFFINITY, _pod_term(key, {APP: app.name}))
 
 
-def affinity_other(app: App, turn: int, scene: Scene) -> None:
-    """In the zone of another app; on a host of it, if it may want what cannot be."""
-    other = scene.other(app, turn)
-    key = names.HOSTNAME if scene.mix.is_contrary and turn % 2 else names.ZONE
-    _require(app, NEAR, _about(app, other, key))
+def add_affinity_to_other(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Require another app's zone, or its host if the profile allows conflicts."""
+    other = ctx.other_app(app, variant)
+    key = names.HOSTNAME if ctx.profile.allows_conflicts and variant % 2 else names.ZONE
+    _add_required_term(app, POD_AFFINITY, _term_for_app(app, other, key))
 
 
-def affinity_preference(app: App, turn: int, scene: Scene) -> None:
-    """Where another app is, if possible."""
-    other = scene.other(app, turn)
-    _prefer(app, NEAR, 50, _about(app, other, names.ZONE))
+def add_preferred_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Prefer another app's zone."""
+    other = ctx.other_app(app, variant)
+    _add_preferred_term(app, POD_AFFINITY, 50, _term_for_app(app, other, names.ZONE))
 
 
-def anti_affinity(app: App, turn: int, scene: Scene) -> None:
-    """One on each host; every third says so by an expression."""
-    del scene
-    term = _term(names.HOSTNAME, {APP: app.name})
-    if turn % 3 == 2:  # noqa: PLR2004
-        term = _term(names.HOSTNAME, None, expression(APP, "In", app.name))
-    _require(app, FAR, term)
+def add_host_anti_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Require one pod per host; every third variant uses matchExpressions."""
+    del ctx
+    term = _pod_term(names.HOSTNAME, {APP: app.name})
+    if variant % 3 == 2:  # noqa: PLR2004
+        term = _pod_term(names.HOSTNAME, None, expression(APP, "In", app.name))
+    _add_required_term(app, POD_ANTI_AFFINITY, term)
 
 
-def anti_affinity_zone(app: App, turn: int, scene: Scene) -> None:
-    """One in each zone."""
-    del turn, scene
-    _require(app, FAR, _term(names.ZONE, {APP: app.name}))
+def add_zone_anti_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Require one pod per zone."""
+    del variant, ctx
+    _add_required_term(app, POD_ANTI_AFFINITY, _pod_term(names.ZONE, {APP: app.name}))
 
 
-def anti_affinity_other(app: App, turn: int, scene: Scene) -> None:
-    """Not on a host, or in a zone, of another app, which itself does not mind."""
-    other = scene.other(app, turn)
-    _require(app, FAR, _about(app, other, (names.HOSTNAME, names.ZONE)[turn % 2]))
+def add_anti_affinity_to_other(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Avoid the hosts or zones of another app, which has no such term itself."""
+    other = ctx.other_app(app, variant)
+    _add_required_term(
+        app, POD_ANTI_AFFINITY, _term_for_app(app, other, (names.HOSTNAME, names.ZONE)[variant % 2])
+    )
 
 
-def anti_affinity_preference(app: App, turn: int, scene: Scene) -> None:
-    """One on each host, if possible; every other one wants its own zone, too."""
-    del scene
-    _prefer(app, FAR, 100, _term(names.HOSTNAME, {APP: app.name}))
-    if turn % 2:
-        _prefer(app, FAR, 10, _term(names.ZONE, {APP: app.name}))
+def add_preferred_anti_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Prefer one pod per host; every second variant also prefers one per zone."""
+    del ctx
+    _add_preferred_term(app, POD_ANTI_AFFINITY, 100, _pod_term(names.HOSTNAME, {APP: app.name}))
+    if variant % 2:
+        _add_preferred_term(app, POD_ANTI_AFFINITY, 10, _pod_term(names.ZONE, {APP: app.name}))
 
 
-def term_namespaces(app: App, turn: int, scene: Scene) -> None:
-    """About an app of another namespace, or about a tier in two of them."""
-    if turn % 2:
-        other = scene.other(app, turn, is_near=False)
-        term = {**_term(names.ZONE, {APP: other.name}), "namespaces": [other.namespace]}
-        _require(app, NEAR, term)
+def add_term_namespaces(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Select an app in another namespace, or a tier in two namespaces."""
+    if variant % 2:
+        other = ctx.other_app(app, variant, same_namespace=False)
+        term = {**_pod_term(names.ZONE, {APP: other.name}), "namespaces": [other.namespace]}
+        _add_required_term(app, POD_AFFINITY, term)
         return
-    first = scene.namespaces[turn // 2 % len(scene.namespaces)]
-    where = sorted({first, app.namespace})
-    _require(app, FAR, {**_term(names.HOSTNAME, {TIER: "db"}), "namespaces": where})
+    first = ctx.namespaces[variant // 2 % len(ctx.namespaces)]
+    namespaces = sorted({first, app.namespace})
+    _add_required_term(
+        app,
+        POD_ANTI_AFFINITY,
+        {**_pod_term(names.HOSTNAME, {TIER: "db"}), "namespaces": namespaces},
+    )
 
 
-def term_namespace_selector(app: App, turn: int, scene: Scene) -> None:
-    """About the namespaces of a team; every third about all of them."""
-    del scene
-    teams = selector({} if turn % 3 == 2 else {TEAM: ("north", "south")[turn % 2]})  # noqa: PLR2004
-    near = {**_term(names.ZONE, {TIER: app.labels[TIER]}), "namespaceSelector": teams}
-    if turn % 2:
-        _require(app, NEAR, near)
+def add_term_namespace_selector(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Select a team's namespaces; every third variant selects all namespaces."""
+    del ctx
+    teams = selector({} if variant % 3 == 2 else {TEAM: ("north", "south")[variant % 2]})  # noqa: PLR2004
+    tier_term = {**_pod_term(names.ZONE, {TIER: app.labels[TIER]}), "namespaceSelector": teams}
+    if variant % 2:
+        _add_required_term(app, POD_AFFINITY, tier_term)
     else:
-        cache = {**_term(names.HOSTNAME, {TIER: "cache"}), "namespaceSelector": teams}
-        _require(app, FAR, cache)
+        cache_term = {**_pod_term(names.HOSTNAME, {TIER: "cache"}), "namespaceSelector": teams}
+        _add_required_term(app, POD_ANTI_AFFINITY, cache_term)
 
 
-def term_label_keys(app: App, turn: int, scene: Scene) -> None:
-    """About one's own revision."""
-    del scene
-    side, key = ((FAR, names.HOSTNAME), (NEAR, names.ZONE))[turn % 2]
-    _require(app, side, {**_term(key, {APP: app.name}), "matchLabelKeys": [HASH]})
+def add_term_label_keys(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Select only the pod's own revision."""
+    del ctx
+    affinity_type, key = ((POD_ANTI_AFFINITY, names.HOSTNAME), (POD_AFFINITY, names.ZONE))[
+        variant % 2
+    ]
+    _add_required_term(
+        app, affinity_type, {**_pod_term(key, {APP: app.name}), "matchLabelKeys": [TEMPLATE_HASH]}
+    )
 
 
-def term_mismatch_keys(app: App, turn: int, scene: Scene) -> None:
-    """Not with other tenants: on a host, or in a zone."""
-    del scene
-    app.labels.setdefault(TENANT, TENANTS[turn // 2 % len(TENANTS)])
-    term = _term((names.HOSTNAME, names.ZONE)[turn % 2], None, expression(TENANT, "Exists"))
-    _require(app, FAR, {**term, "mismatchLabelKeys": [TENANT]})
+def add_term_mismatch_keys(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Avoid hosts or zones that run other tenants."""
+    del ctx
+    app.labels.setdefault(TENANT, TENANTS[variant // 2 % len(TENANTS)])
+    term = _pod_term((names.HOSTNAME, names.ZONE)[variant % 2], None, expression(TENANT, "Exists"))
+    _add_required_term(app, POD_ANTI_AFFINITY, {**term, "mismatchLabelKeys": [TENANT]})
 
 
-HOW: dict[Kind, Constrain] = {
-    Kind.ZONE_SPREAD: zone_spread,
-    Kind.ZONE_SPREAD_PREFERENCE: zone_spread_preference,
-    Kind.HOST_SPREAD: host_spread,
-    Kind.SPREAD_MIN_DOMAINS: min_domains,
-    Kind.SPREAD_LABEL_KEYS: spread_label_keys,
-    Kind.SPREAD_POLICIES: spread_policies,
-    Kind.AFFINITY: affinity,
-    Kind.AFFINITY_OTHER: affinity_other,
-    Kind.AFFINITY_PREFERENCE: affinity_preference,
-    Kind.ANTI_AFFINITY: anti_affinity,
-    Kind.ANTI_AFFINITY_ZONE: anti_affinity_zone,
-    Kind.ANTI_AFFINITY_OTHER: anti_affinity_other,
-    Kind.ANTI_AFFINITY_PREFERENCE: anti_affinity_preference,
-    Kind.TERM_NAMESPACES: term_namespaces,
-    Kind.TERM_NAMESPACE_SELECTOR: term_namespace_selector,
-    Kind.TERM_LABEL_KEYS: term_label_keys,
-    Kind.TERM_MISMATCH_KEYS: term_mismatch_keys,
+INTER_POD_MUTATORS: dict[ClusterFeature, Mutator] = {
+    ClusterFeature.ZONE_SPREAD: add_zone_spread,
+    ClusterFeature.ZONE_SPREAD_PREFERENCE: add_preferred_spread,
+    ClusterFeature.HOST_SPREAD: add_host_spread,
+    ClusterFeature.SPREAD_MIN_DOMAINS: add_min_domains,
+    ClusterFeature.SPREAD_LABEL_KEYS: add_spread_label_keys,
+    ClusterFeature.SPREAD_POLICIES: add_spread_policies,
+    ClusterFeature.AFFINITY: add_self_affinity,
+    ClusterFeature.AFFINITY_OTHER: add_affinity_to_other,
+    ClusterFeature.AFFINITY_PREFERENCE: add_preferred_affinity,
+    ClusterFeature.ANTI_AFFINITY: add_host_anti_affinity,
+    ClusterFeature.ANTI_AFFINITY_ZONE: add_zone_anti_affinity,
+    ClusterFeature.ANTI_AFFINITY_OTHER: add_anti_affinity_to_other,
+    ClusterFeature.ANTI_AFFINITY_PREFERENCE: add_preferred_anti_affinity,
+    ClusterFeature.TERM_NAMESPACES: add_term_namespaces,
+    ClusterFeature.TERM_NAMESPACE_SELECTOR: add_term_namespace_selector,
+    ClusterFeature.TERM_LABEL_KEYS: add_term_label_keys,
+    ClusterFeature.TERM_MISMATCH_KEYS: add_term_mismatch_keys,
 }

@@ -1,7 +1,4 @@
-"""What can a pod want of its node? One function for each kind, variants in turns.
-
-Must not: look at other pods.
-"""
+"""Node constraints."""
 
 from __future__ import annotations
 
@@ -9,16 +6,16 @@ from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.node_selector import FIELD_NAME
 from unmoor.sim.clusters import nodes
-from unmoor.sim.clusters.apps import App, Constrain, Scene, append
+from unmoor.sim.clusters.apps import GeneratedApp, GenerationContext, Mutator, append_at
 from unmoor.sim.clusters.bodies import expression
-from unmoor.sim.clusters.mix import Kind
+from unmoor.sim.clusters.mix import ClusterFeature
 from unmoor.sim.clusters.nodes import POOL, POOLS
 
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
-GONE = "example.com/retired"
+ABSENT_LABEL = "example.com/retired"
 """A label that no node has."""
-PORTS = (
+HOST_PORTS = (
     {"hostPort": 9100, "protocol": "TCP"},
     {"hostPort": 9100, "protocol": "UDP"},
     {"hostPort": 9100, "protocol": "TCP", "hostIP": "127.0.0.1"},
@@ -27,64 +24,64 @@ PORTS = (
 )
 
 
-def selector(app: App, turn: int, scene: Scene) -> None:
-    """One label, or two."""
-    zone = {names.ZONE: scene.zones[turn % len(scene.zones)]}
-    pool = {POOL: POOLS[turn % len(POOLS)]}
+def add_node_selector(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a node selector with one or two labels."""
+    zone = {names.ZONE: ctx.zones[variant % len(ctx.zones)]}
+    pool = {POOL: POOLS[variant % len(POOLS)]}
     on_demand = {names.CAPACITY_TYPE: names.ON_DEMAND}
-    wanted = (zone, pool, on_demand, {names.ARCH: "amd64"}, {**zone, **pool})
-    app.spec.setdefault("nodeSelector", {}).update(wanted[turn % len(wanted)])
+    selectors = (zone, pool, on_demand, {names.ARCH: "amd64"}, {**zone, **pool})
+    app.spec.setdefault("nodeSelector", {}).update(selectors[variant % len(selectors)])
 
 
-def affinity(app: App, turn: int, scene: Scene) -> None:
-    """Terms that must hold."""
-    terms = [{"matchExpressions": parts} for parts in _terms(turn, scene)]
-    where = app.spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
-    where.setdefault(REQUIRED, {}).setdefault("nodeSelectorTerms", []).extend(terms)
+def add_node_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add required node affinity."""
+    terms = [{"matchExpressions": expressions} for expressions in _node_terms(variant, ctx)]
+    node_affinity = app.spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
+    node_affinity.setdefault(REQUIRED, {}).setdefault("nodeSelectorTerms", []).extend(terms)
 
 
-def preference(app: App, turn: int, scene: Scene) -> None:
-    """The same, as wishes of different weight."""
-    for weight, parts in enumerate(_terms(turn, scene), start=1):
-        wish = {"weight": 40 * weight, "preference": {"matchExpressions": parts}}
-        append(app.spec, ("affinity", "nodeAffinity", PREFERRED), wish)
+def add_preferred_node_affinity(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add preferred node affinity terms with different weights."""
+    for weight, expressions in enumerate(_node_terms(variant, ctx), start=1):
+        preferred_term = {"weight": 40 * weight, "preference": {"matchExpressions": expressions}}
+        append_at(app.spec, ("affinity", "nodeAffinity", PREFERRED), preferred_term)
 
 
-def _terms(turn: int, scene: Scene) -> list[list[JSON]]:
-    """One of eight: every operator, two that must both hold, two of which one must."""
-    first, *rest = scene.zones
+def _node_terms(variant: int, ctx: GenerationContext) -> list[list[JSON]]:
+    """Return one of eight variants: each operator, two ORed terms, two ANDed expressions."""
+    first, *other_zones = ctx.zones
     variants: list[list[list[JSON]]] = [
-        [[expression(names.ZONE, "In", first, rest[0])]],
+        [[expression(names.ZONE, "In", first, other_zones[0])]],
         [[expression(names.ZONE, "NotIn", first)]],
         [[expression(POOL, "Exists")]],
-        [[expression(GONE, "DoesNotExist")]],
+        [[expression(ABSENT_LABEL, "DoesNotExist")]],
         [[expression(names.INSTANCE_CPU, "Gt", "3")]],
         [[expression(names.INSTANCE_CPU, "Lt", "9")]],
         [
             [expression(names.ZONE, "In", first)],
             [expression(names.CAPACITY_TYPE, "In", names.SPOT)],
         ],
-        [[expression(names.ARCH, "In", "amd64"), expression(names.ZONE, "NotIn", rest[-1])]],
+        [[expression(names.ARCH, "In", "amd64"), expression(names.ZONE, "NotIn", other_zones[-1])]],
     ]
-    return variants[turn % len(variants)]
+    return variants[variant % len(variants)]
 
 
-def pinned(app: App, turn: int, scene: Scene) -> None:
-    """To one node by field or label, or to any but that one."""
-    name = scene.sites[turn // 3 % len(scene.sites)].name
-    if turn % 3 == 0:
+def pin_to_node(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Pin to one node by label or field, or exclude that node."""
+    name = ctx.nodes[variant // 3 % len(ctx.nodes)].name
+    if variant % 3 == 0:
         app.spec.setdefault("nodeSelector", {})[names.HOSTNAME] = name
         return
-    operator = ("In", "NotIn")[turn % 3 - 1]
-    where = app.spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
-    terms = where.setdefault(REQUIRED, {}).setdefault("nodeSelectorTerms", [])
+    operator = ("In", "NotIn")[variant % 3 - 1]
+    node_affinity = app.spec.setdefault("affinity", {}).setdefault("nodeAffinity", {})
+    terms = node_affinity.setdefault(REQUIRED, {}).setdefault("nodeSelectorTerms", [])
     terms.append({"matchFields": [expression(FIELD_NAME, operator, name)]})
 
 
-def toleration(app: App, turn: int, scene: Scene) -> None:
-    """Of one of the taints that nodes have, said in one of five ways."""
-    del scene
-    taint = nodes.TAINTS[turn % len(nodes.TAINTS)]
+def add_toleration(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Tolerate one of the node taints, in one of five forms."""
+    del ctx
+    taint = nodes.TAINTS[variant % len(nodes.TAINTS)]
     key, effect = {"key": taint["key"]}, {"effect": taint["effect"]}
     value = {"value": taint["value"]} if "value" in taint else {}
     variants: tuple[JSON, ...] = (
@@ -94,21 +91,21 @@ def toleration(app: App, turn: int, scene: Scene) -> None:
         {"operator": "Exists"},
         {**key, **value},
     )
-    append(app.spec, ("tolerations",), variants[turn // len(nodes.TAINTS) % len(variants)])
+    append_at(app.spec, ("tolerations",), variants[variant // len(nodes.TAINTS) % len(variants)])
 
 
-def host_port(app: App, turn: int, scene: Scene) -> None:
-    """One of a few ports, which get in each other's way or do not."""
-    del scene
-    port = PORTS[turn % len(PORTS)]
-    append(app.main, ("ports",), {"containerPort": 8080, **port})
+def add_host_port(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add one of several host ports, some of which conflict."""
+    del ctx
+    port = HOST_PORTS[variant % len(HOST_PORTS)]
+    append_at(app.main_container, ("ports",), {"containerPort": 8080, **port})
 
 
-HOW: dict[Kind, Constrain] = {
-    Kind.NODE_SELECTOR: selector,
-    Kind.NODE_AFFINITY: affinity,
-    Kind.NODE_PREFERENCE: preference,
-    Kind.PINNED: pinned,
-    Kind.TOLERATION: toleration,
-    Kind.HOST_PORT: host_port,
+NODE_MUTATORS: dict[ClusterFeature, Mutator] = {
+    ClusterFeature.NODE_SELECTOR: add_node_selector,
+    ClusterFeature.NODE_AFFINITY: add_node_affinity,
+    ClusterFeature.NODE_PREFERENCE: add_preferred_node_affinity,
+    ClusterFeature.PINNED: pin_to_node,
+    ClusterFeature.TOLERATION: add_toleration,
+    ClusterFeature.HOST_PORT: add_host_port,
 }

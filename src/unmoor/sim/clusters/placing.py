@@ -1,11 +1,4 @@
-"""Where do pods run? A plain scheduler: the least used of a few nodes that take the pod.
-
-Zones are taken in turns. A node takes a pod when taints, selectors, resources, host ports, volumes
-and the required rules about other pods allow it; requests are counted generously, so that a pod
-that fits here fits however one reads it. Who finds no place waits.
-
-Must not: know preferences, or move a pod.
-"""
+"""A simple scheduler."""
 
 from __future__ import annotations
 
@@ -20,172 +13,204 @@ from unmoor.model.base import JSON
 from unmoor.model.pod import Pod
 from unmoor.model.resources import CPU, MEMORY
 from unmoor.sim.clusters import bodies, of_itself, volumes
-from unmoor.sim.clusters.apps import App
-from unmoor.sim.clusters.neighbours import Neighbours, puts_up_with, wants, wishes_of
-from unmoor.sim.clusters.nodes import Site
+from unmoor.sim.clusters.apps import GeneratedApp
+from unmoor.sim.clusters.neighbours import (
+    AppTopologyTracker,
+    matches_node,
+    node_constraint_signature,
+    tolerates_node,
+)
+from unmoor.sim.clusters.nodes import GeneratedNode
 
-TRIES = 4
-"""So many nodes are looked at before all are."""
-ANY_ADDRESS = ("", "0.0.0.0")  # noqa: S104 - compared with, not listened on
+NODE_SAMPLE_SIZE = 4
+"""Nodes sampled before falling back to a full scan."""
+ANY_ADDRESS = ("", "0.0.0.0")  # noqa: S104  # only compared, never bound
 
-Port: TypeAlias = tuple[str, str, int]
+HostPortKey: TypeAlias = tuple[str, str, int]
 """(address, protocol, number)."""
 
 
-class Room(msgspec.Struct):
-    """What is left on a node."""
+class FreeCapacity(msgspec.Struct):
+    """The unallocated resources, volume slots and host ports of a node."""
 
-    site: Site
+    node: GeneratedNode
     free: dict[str, int]
     volumes: int
-    ports: list[Port] = []
+    ports: list[HostPortKey] = []
 
-    def takes(self, asked: dict[str, int], ports: Sequence[Port], count: int) -> bool:
-        """True when all of it fits beside what is there."""
+    def fits(
+        self, requests: dict[str, int], ports: Sequence[HostPortKey], volume_count: int
+    ) -> bool:
+        """Return whether the requests, ports and volumes fit."""
         return (
-            count <= self.volumes
-            and resources.fits(asked, self.free)
-            and not any(_collide(one, other) for one in ports for other in self.ports)
+            volume_count <= self.volumes
+            and resources.fits(requests, self.free)
+            and not any(_ports_conflict(port, other) for port in ports for other in self.ports)
         )
 
-    def use(self, asked: dict[str, int], ports: Sequence[Port], count: int) -> None:
-        """A pod comes."""
-        self.free = resources.subtract(self.free, asked)
+    def allocate(
+        self, requests: dict[str, int], ports: Sequence[HostPortKey], volume_count: int
+    ) -> None:
+        """Account for a pod that is added."""
+        self.free = resources.subtract(self.free, requests)
         self.ports = [*self.ports, *ports]
-        self.volumes -= count
+        self.volumes -= volume_count
 
-    def give_back(self, asked: dict[str, int], ports: Sequence[Port], count: int) -> None:
-        """A pod goes."""
-        self.free = resources.add(self.free, asked)
+    def release(
+        self, requests: dict[str, int], ports: Sequence[HostPortKey], volume_count: int
+    ) -> None:
+        """Account for a pod that is removed."""
+        self.free = resources.add(self.free, requests)
         for port in ports:
             self.ports.remove(port)
-        self.volumes += count
+        self.volumes += volume_count
 
     @property
-    def used(self) -> float:
-        """The share that is used of cpu or memory, whichever is more."""
-        whole = self.site.allocatable
-        return max(1 - self.free[name] / whole[name] for name in (CPU, MEMORY))
+    def utilisation(self) -> float:
+        """The larger of the CPU and memory utilisation."""
+        allocatable = self.node.allocatable
+        return max(1 - self.free[name] / allocatable[name] for name in (CPU, MEMORY))
 
 
-def _collide(one: Port, other: Port) -> bool:
-    if one[1:] != other[1:]:
+def _ports_conflict(port: HostPortKey, other: HostPortKey) -> bool:
+    if port[1:] != other[1:]:
         return False
-    return one[0] == other[0] or one[0] in ANY_ADDRESS or other[0] in ANY_ADDRESS
+    return port[0] == other[0] or port[0] in ANY_ADDRESS or other[0] in ANY_ADDRESS
 
 
-def ports_of(spec: JSON) -> list[Port]:
-    """The host ports of a pod."""
+def host_ports(spec: JSON) -> list[HostPortKey]:
+    """Return the host ports of a pod spec."""
     return [
         (port.get("hostIP", ""), port.get("protocol", "TCP"), port["hostPort"])
-        for one in spec["containers"]
-        for port in one.get("ports", ())
+        for container in spec["containers"]
+        for port in container.get("ports", ())
         if port.get("hostPort")
     ]
 
 
-class Asking(msgspec.Struct, frozen=True):
-    """What every pod of an app needs, and which nodes could take one at all, by zone."""
+class AppRequirements(msgspec.Struct, frozen=True):
+    """What each pod of an app needs, and the nodes that are eligible for it."""
 
     resources: dict[str, int]
-    ports: list[Port]
+    ports: list[HostPortKey]
     volumes: int
-    rooms: dict[str, list[Room]]
+    nodes_by_zone: dict[str, list[FreeCapacity]]
 
 
-class Placer:
+class PodPlacer:
     """Places the pods of a cluster."""
 
     def __init__(
-        self, apps: Sequence[App], sites: Sequence[Site], zones: tuple[str, ...], dice: Random
+        self,
+        apps: Sequence[GeneratedApp],
+        nodes: Sequence[GeneratedNode],
+        zones: tuple[str, ...],
+        rng: Random,
     ) -> None:
-        """All nodes are empty."""
-        self.apps, self._zones, self._dice = apps, zones, dice
-        self.rooms = [Room(site, dict(site.allocatable), site.volumes) for site in sites]
-        self._by_name = {room.site.name: room for room in self.rooms}
-        self._pods = [_example(app) for app in apps]
-        self._neighbours = Neighbours(apps, self._pods, sites)
-        self._asking: dict[int, Asking] = {}
-        self._suitable: dict[bytes, dict[str, list[Room]]] = {}
+        """Start with empty nodes."""
+        self.apps, self._zones, self._rng = apps, zones, rng
+        self.capacities = [
+            FreeCapacity(node, dict(node.allocatable), node.volume_limit) for node in nodes
+        ]
+        self._by_name = {capacity.node.name: capacity for capacity in self.capacities}
+        self._pods = [_sample_pod(app) for app in apps]
+        self._topology = AppTopologyTracker(apps, self._pods, nodes)
+        self._requirements: dict[int, AppRequirements] = {}
+        self._eligible: dict[bytes, dict[str, list[FreeCapacity]]] = {}
 
-    def take(self, room: Room, spec: JSON) -> bool:
-        """Put a pod of a DaemonSet on a node, if it fits there."""
-        asked = {**of_itself.most_asked(spec), resources.PODS: 1}
+    def place_daemon_pod(self, capacity: FreeCapacity, spec: JSON) -> bool:
+        """Place a DaemonSet pod on a node; return False if it does not fit."""
+        requests = {**of_itself.max_requests(spec), resources.PODS: 1}
         pod = msgspec.convert({"spec": spec}, Pod)
-        if not (wants(pod, room.site) and puts_up_with(pod, room.site)):
+        if not (matches_node(pod, capacity.node) and tolerates_node(pod, capacity.node)):
             return False
-        if not room.takes(asked, ports := ports_of(spec), 0):
+        if not capacity.fits(requests, ports := host_ports(spec), 0):
             return False
-        room.use(asked, ports, 0)
+        capacity.allocate(requests, ports, 0)
         return True
 
-    def place(self, number: int, ordinal: int) -> str:
-        """The node of the next pod of an app, "" when there is none."""
-        asking = self._asking_of(number)
-        allowed = volumes.zones_for(self.apps[number], ordinal, self._zones)
-        turned = [
+    def place(self, app_index: int, ordinal: int) -> str:
+        """Place one pod of an app; return its node, or "" if none fits."""
+        requirements = self._app_requirements(app_index)
+        allowed = volumes.allowed_zones(self.apps[app_index], ordinal, self._zones)
+        zone_order = [
             zone
-            for turn in range(len(self._zones))
-            if (zone := self._zones[(number + ordinal + turn) % len(self._zones)]) in allowed
+            for offset in range(len(self._zones))
+            if (zone := self._zones[(app_index + ordinal + offset) % len(self._zones)]) in allowed
         ]
-        for zone in turned:
-            room = self._best(number, asking, asking.rooms.get(zone, []))
-            if room is not None:
-                room.use(asking.resources, asking.ports, asking.volumes)
-                self._neighbours.note(number, room.site)
-                return room.site.name
+        for zone in zone_order:
+            capacity = self._select_node(
+                app_index, requirements, requirements.nodes_by_zone.get(zone, [])
+            )
+            if capacity is not None:
+                capacity.allocate(requirements.resources, requirements.ports, requirements.volumes)
+                self._topology.update(app_index, capacity.node)
+                return capacity.node.name
         return ""
 
-    def remove(self, number: int, node: str) -> None:
-        """A pod of an app has gone from its node."""
-        asking, room = self._asking_of(number), self._by_name[node]
-        room.give_back(asking.resources, asking.ports, asking.volumes)
-        self._neighbours.note(number, room.site, -1)
+    def remove(self, app_index: int, node: str) -> None:
+        """Remove one pod of an app from a node."""
+        requirements, capacity = self._app_requirements(app_index), self._by_name[node]
+        capacity.release(requirements.resources, requirements.ports, requirements.volumes)
+        self._topology.update(app_index, capacity.node, -1)
 
-    def _best(self, number: int, asking: Asking, rooms: list[Room]) -> Room | None:
-        """The least used of a few in a zone that take it; only if none does, all are asked."""
-        if not rooms or self._neighbours.closes_zone(number, rooms[0].site):
+    def _select_node(
+        self, app_index: int, requirements: AppRequirements, capacities: list[FreeCapacity]
+    ) -> FreeCapacity | None:
+        """Pick the least used feasible node of a sample; scan the zone only if there is none."""
+        if not capacities or self._topology.excludes_zone(app_index, capacities[0].node):
             return None
-        tried = self._dice.choices(rooms, k=TRIES) if len(rooms) > TRIES else rooms
-        for some in (tried, rooms) if tried is not rooms else (rooms,):
-            taking = self._taking(number, asking, some)
-            best = min(taking, key=lambda room: (room.used, room.site.name), default=None)
+        sample = (
+            self._rng.choices(capacities, k=NODE_SAMPLE_SIZE)
+            if len(capacities) > NODE_SAMPLE_SIZE
+            else capacities
+        )
+        for candidates in (sample, capacities) if sample is not capacities else (capacities,):
+            feasible = self._feasible_nodes(app_index, requirements, candidates)
+            best = min(
+                feasible,
+                key=lambda capacity: (capacity.utilisation, capacity.node.name),
+                default=None,
+            )
             if best is not None:
                 return best
         return None
 
-    def _taking(self, number: int, asking: Asking, rooms: Iterable[Room]) -> Iterator[Room]:
-        for room in rooms:
-            fits = room.takes(asking.resources, asking.ports, asking.volumes)
-            if fits and self._neighbours.admits(number, room.site):
-                yield room
+    def _feasible_nodes(
+        self, app_index: int, requirements: AppRequirements, capacities: Iterable[FreeCapacity]
+    ) -> Iterator[FreeCapacity]:
+        for capacity in capacities:
+            fits = capacity.fits(requirements.resources, requirements.ports, requirements.volumes)
+            if fits and self._topology.admits(app_index, capacity.node):
+                yield capacity
 
-    def _asking_of(self, number: int) -> Asking:
-        found = self._asking.get(number)
-        if found is None:
-            app, pod = self.apps[number], self._pods[number]
-            asked = {**of_itself.most_asked(app.spec), resources.PODS: 1}
-            rooms = self._rooms_for(pod)
-            found = Asking(asked, ports_of(app.spec), len(app.volumes), rooms)
-            self._asking[number] = found
-        return found
+    def _app_requirements(self, app_index: int) -> AppRequirements:
+        requirements = self._requirements.get(app_index)
+        if requirements is None:
+            app, pod = self.apps[app_index], self._pods[app_index]
+            requests = {**of_itself.max_requests(app.spec), resources.PODS: 1}
+            capacities = self._eligible_nodes(pod)
+            requirements = AppRequirements(
+                requests, host_ports(app.spec), len(app.volumes), capacities
+            )
+            self._requirements[app_index] = requirements
+        return requirements
 
-    def _rooms_for(self, pod: Pod) -> dict[str, list[Room]]:
-        """The nodes that could take a pod if they were empty."""
-        wishes = wishes_of(pod)
-        rooms = self._suitable.get(wishes)
-        if rooms is None:
-            rooms = self._suitable[wishes] = {}
-            for room in self.rooms:
-                site = room.site
-                if site.takes_pods and wants(pod, site) and puts_up_with(pod, site):
-                    rooms.setdefault(site.zone, []).append(room)
-        return rooms
+    def _eligible_nodes(self, pod: Pod) -> dict[str, list[FreeCapacity]]:
+        """Return the nodes that match the pod's selectors and tolerations, by zone."""
+        signature = node_constraint_signature(pod)
+        capacities = self._eligible.get(signature)
+        if capacities is None:
+            capacities = self._eligible[signature] = {}
+            for capacity in self.capacities:
+                node = capacity.node
+                if node.is_schedulable and matches_node(pod, node) and tolerates_node(pod, node):
+                    capacities.setdefault(node.zone, []).append(capacity)
+        return capacities
 
 
-def _example(app: App) -> Pod:
-    """A pod of the app as the scheduler sees it."""
-    tolerations = [*app.spec.get("tolerations", ()), *bodies.USUAL_TOLERATIONS]
+def _sample_pod(app: GeneratedApp) -> Pod:
+    tolerations = [*app.spec.get("tolerations", ()), *bodies.DEFAULT_TOLERATIONS]
     meta = {"name": app.name, "namespace": app.namespace, "labels": app.labels}
     return msgspec.convert(
         {"metadata": meta, "spec": {**app.spec, "tolerations": tolerations}}, Pod

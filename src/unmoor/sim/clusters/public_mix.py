@@ -1,11 +1,9 @@
-"""The mix of the public benchmark: its types, its Provisioner, and its two kinds of crowds.
+"""Karpenter's scheduling benchmark: its instance types, Provisioner and two pod sets.
 
-Rebuilt from its description. The diverse crowd has five kinds of pods in equal parts: plain; spread
-over zones; spread over hosts; near their own kind, by zone; and alone on their host. A pod of the
-first three kinds has one of seven label values, and a spreading one looks at the pods of another,
-drawn apart. The preferring crowd is of one kind, and wants what it cannot get.
-
-Must not: know how the pods are placed.
+Rebuilt from its description. The diverse set has five equal parts: unconstrained, zone spread, host
+spread, zonal self-affinity and host anti-affinity. A pod of the first three has one of seven label
+values, and a spread constraint selects an independently drawn value. In the preference set all pods
+are alike and have preferences that cannot be satisfied.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ from unmoor.model.resources import CPU, EPHEMERAL_STORAGE, MEMORY, PODS
 from unmoor.sim.clusters import bodies
 from unmoor.sim.manifests import Manifest
 
-TYPES = 400
+INSTANCE_TYPE_COUNT = 400
 GIB = 2**30
 MIB = 2**20
 PODS_PER_CPU = 10
@@ -29,28 +27,28 @@ MEMORY_RESERVED_BYTES = 10 * MIB
 DISK_BYTES = 20 * GIB
 USD_PER_CPU_H = 0.1
 USD_PER_GB_H = 0.1
-"""For 10^9 bytes."""
-SOLD = (
+"""Per 10^9 bytes."""
+OFFERING_ZONES = (
     (names.SPOT, ("zone-1", "zone-2")),
     (names.ON_DEMAND, ("zone-1", "zone-2", "zone-3")),
 )
-"""Zones in which a capacity type is to be had; all at the same price."""
+"""The zones that offer each capacity type, all at the same price."""
 
 NAMESPACE = "crowd"
 PROVISIONER = "public"
 CPUS_MILLI = (100, 250, 500, 1000, 1500)
 MEMORIES_MIB = (100, 256, 512, 1024, 2048, 4096)
 LETTERS = "abcdefg"
-CROWD = "crowd.example/letter"
-FRIENDS = "crowd.example/friends"
-ALONE = {"crowd.example/alone": "yes"}
-EQUAL = {"crowd.example/equal": "yes"}
-PREFERRING_PODS = 4000
+SPREAD_LABEL = "crowd.example/letter"
+AFFINITY_LABEL = "crowd.example/friends"
+ANTI_AFFINITY_LABELS = {"crowd.example/alone": "yes"}
+PREFERENCE_LABELS = {"crowd.example/equal": "yes"}
+PREFERENCE_POD_COUNT = 4000
 
 
 def instance_types() -> tuple[InstanceType, ...]:
-    """The 400 types, the smallest first."""
-    return tuple(_instance_type(cpus) for cpus in range(1, TYPES + 1))
+    """Return the 400 instance types, smallest first."""
+    return tuple(_instance_type(cpus) for cpus in range(1, INSTANCE_TYPE_COUNT + 1))
 
 
 def _instance_type(cpus: int) -> InstanceType:
@@ -68,10 +66,12 @@ def _instance_type(cpus: int) -> InstanceType:
         name=name,
         arch="amd64",
         capacity=capacity,
-        allocatable={what: amount - reserved.get(what, 0) for what, amount in capacity.items()},
+        allocatable={
+            resource: amount - reserved.get(resource, 0) for resource, amount in capacity.items()
+        },
         offerings=tuple(
             Offering(zone=zone, capacity_type=capacity_type, price_usd_per_h=price)
-            for capacity_type, zones in SOLD
+            for capacity_type, zones in OFFERING_ZONES
             for zone in zones
         ),
         labels={names.INSTANCE_TYPE: name, names.ARCH: "amd64", names.OS: "linux"},
@@ -79,9 +79,9 @@ def _instance_type(cpus: int) -> InstanceType:
 
 
 def provisioner() -> Manifest:
-    """The one Provisioner: any type, any zone, spot or on demand.
+    """Build the Provisioner: any type, any zone, spot or on-demand.
 
-    Its template is not one of AWS, whose defaults would ask for categories and generations.
+    It references a non-AWS template, because the AWS defaults restrict categories and generations.
     """
     spec = {
         "providerRef": {
@@ -91,74 +91,82 @@ def provisioner() -> Manifest:
         },
         "requirements": [bodies.expression(names.CAPACITY_TYPE, "In", names.SPOT, names.ON_DEMAND)],
     }
-    return bodies.made(kinds.PROVISIONERS, PROVISIONER, spec)
+    return bodies.stored_object(kinds.PROVISIONERS, PROVISIONER, spec)
 
 
 def diverse_pods(count: int, seed: int = 0) -> tuple[Manifest, ...]:
-    """``count`` pending pods: a fifth of each kind, and what is left over plain."""
-    dice = Random(f"public/diverse/{seed}")
-    each, over = divmod(count, len(_KINDS))
-    made = []
-    for number, kind in enumerate(_KINDS):
-        made += [kind for _ in range(each + (over if number == 0 else 0))]
-    return tuple(_pod(number, kind, dice) for number, kind in enumerate(made))
+    """Build pending pods: a fifth of each variant, with the remainder unconstrained."""
+    rng = Random(f"public/diverse/{seed}")
+    per_builder, remainder = divmod(count, len(_CONSTRAINT_BUILDERS))
+    builders = []
+    for index, builder in enumerate(_CONSTRAINT_BUILDERS):
+        builders += [builder for _ in range(per_builder + (remainder if index == 0 else 0))]
+    return tuple(_pod(index, builder, rng) for index, builder in enumerate(builders))
 
 
-def preferring_pods(count: int = PREFERRING_PODS, seed: int = 0) -> tuple[Manifest, ...]:
-    """``count`` pending pods that want one zone, a host alone, and (in vain) a zone alone."""
-    dice = Random(f"public/preferring/{seed}")
-    return tuple(_pod(number, _preferring, dice) for number in range(count))
+def preference_pods(count: int = PREFERENCE_POD_COUNT, seed: int = 0) -> tuple[Manifest, ...]:
+    """Build pending pods that prefer one zone, their own host and their own zone."""
+    rng = Random(f"public/preferring/{seed}")
+    return tuple(_pod(index, _preferences, rng) for index in range(count))
 
 
 def _pod(
-    number: int, kind: Callable[[Random], tuple[dict[str, str], JSON]], dice: Random
+    index: int, builder: Callable[[Random], tuple[dict[str, str], JSON]], rng: Random
 ) -> Manifest:
-    labels, wishes = kind(dice)
-    size = bodies.container(
-        "main", cpu_milli=dice.choice(CPUS_MILLI), memory_mib=dice.choice(MEMORIES_MIB)
+    labels, constraints = builder(rng)
+    container = bodies.container(
+        "main", cpu_milli=rng.choice(CPUS_MILLI), memory_mib=rng.choice(MEMORIES_MIB)
     )
-    spec = {"containers": [size], **wishes}
-    return bodies.pod(f"pod-{number:05d}", NAMESPACE, spec, labels=labels)
+    spec = {"containers": [container], **constraints}
+    return bodies.pod(f"pod-{index:05d}", NAMESPACE, spec, labels=labels)
 
 
-def _letter(dice: Random) -> dict[str, str]:
-    return {CROWD: dice.choice(LETTERS)}
+def _random_label(rng: Random) -> dict[str, str]:
+    return {SPREAD_LABEL: rng.choice(LETTERS)}
 
 
-def _plain(dice: Random) -> tuple[dict[str, str], JSON]:
-    return _letter(dice), {}
+def _unconstrained(rng: Random) -> tuple[dict[str, str], JSON]:
+    return _random_label(rng), {}
 
 
-def _spread(key: str, dice: Random) -> tuple[dict[str, str], JSON]:
-    labels = _letter(dice)
+def _spread(key: str, rng: Random) -> tuple[dict[str, str], JSON]:
+    labels = _random_label(rng)
     constraint = {
         "topologyKey": key,
         "maxSkew": 1,
         "whenUnsatisfiable": "DoNotSchedule",
-        "labelSelector": bodies.selector(_letter(dice)),
+        "labelSelector": bodies.selector(_random_label(rng)),
     }
     return labels, {"topologySpreadConstraints": [constraint]}
 
 
-def _zone_spread(dice: Random) -> tuple[dict[str, str], JSON]:
-    return _spread(names.ZONE, dice)
+def _zone_spread(rng: Random) -> tuple[dict[str, str], JSON]:
+    return _spread(names.ZONE, rng)
 
 
-def _host_spread(dice: Random) -> tuple[dict[str, str], JSON]:
-    return _spread(names.HOSTNAME, dice)
+def _host_spread(rng: Random) -> tuple[dict[str, str], JSON]:
+    return _spread(names.HOSTNAME, rng)
 
 
-def _near_its_kind(dice: Random) -> tuple[dict[str, str], JSON]:
-    labels = {FRIENDS: dice.choice(LETTERS)}
+def _zone_affinity(rng: Random) -> tuple[dict[str, str], JSON]:
+    labels = {AFFINITY_LABEL: rng.choice(LETTERS)}
     return labels, {"affinity": {"podAffinity": _required(labels, names.ZONE)}}
 
 
-def _alone(dice: Random) -> tuple[dict[str, str], JSON]:
-    del dice
-    return ALONE, {"affinity": {"podAntiAffinity": _required(ALONE, names.HOSTNAME)}}
+def _host_anti_affinity(rng: Random) -> tuple[dict[str, str], JSON]:
+    del rng
+    return ANTI_AFFINITY_LABELS, {
+        "affinity": {"podAntiAffinity": _required(ANTI_AFFINITY_LABELS, names.HOSTNAME)}
+    }
 
 
-_KINDS = (_plain, _zone_spread, _host_spread, _near_its_kind, _alone)
+_CONSTRAINT_BUILDERS = (
+    _unconstrained,
+    _zone_spread,
+    _host_spread,
+    _zone_affinity,
+    _host_anti_affinity,
+)
 
 
 def _term(labels: dict[str, str], key: str) -> JSON:
@@ -169,17 +177,17 @@ def _required(labels: dict[str, str], key: str) -> JSON:
     return {"requiredDuringSchedulingIgnoredDuringExecution": [_term(labels, key)]}
 
 
-def _preferring(dice: Random) -> tuple[dict[str, str], JSON]:
-    del dice
+def _preferences(rng: Random) -> tuple[dict[str, str], JSON]:
+    del rng
     zone = {"matchExpressions": [bodies.expression(names.ZONE, "In", "zone-1")]}
-    alone = [
-        {"weight": weight, "podAffinityTerm": _term(EQUAL, key)}
+    anti_affinity = [
+        {"weight": weight, "podAffinityTerm": _term(PREFERENCE_LABELS, key)}
         for weight, key in ((10, names.HOSTNAME), (50, names.ZONE))
     ]
     preferred = "preferredDuringSchedulingIgnoredDuringExecution"
-    return EQUAL, {
+    return PREFERENCE_LABELS, {
         "affinity": {
             "nodeAffinity": {preferred: [{"weight": 100, "preference": zone}]},
-            "podAntiAffinity": {preferred: alone},
+            "podAntiAffinity": {preferred: anti_affinity},
         }
     }

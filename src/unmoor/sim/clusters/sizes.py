@@ -1,8 +1,7 @@
-"""How much do pods ask for, how many are there of an application, which machines are there?
+"""Pod sizes, replica counts and instance types for generated clusters.
 
-Drawn from histograms of public data (``data/histograms.json`` says of which).
-
-Must not: be read before somebody asks.
+They are drawn from histograms of public data, loaded lazily. ``data/histograms.json`` names the
+sources.
 """
 
 from __future__ import annotations
@@ -17,23 +16,22 @@ import msgspec
 from unmoor.model import names
 from unmoor.model.instance import InstanceType
 from unmoor.model.resources import CPU, MEMORY
-from unmoor.sim.clusters.mix import Mix
+from unmoor.sim.clusters.mix import ClusterProfile
 
 MIB = 2**20
 CPU_STEP_MILLI, MEMORY_STEP_MIB = 10, 8
-POOL_SIZE = 6
-"""So many types a cluster has."""
+INSTANCE_TYPES_PER_CLUSTER = 6
 
 
-class Size(NamedTuple):
-    """What one pod asks for."""
+class PodSize(NamedTuple):
+    """The requests of one pod."""
 
     cpu_milli: int
     memory_mib: int
 
-    def times(self, factor: float) -> Size:
-        """A part of it, in steps that people write."""
-        return Size(
+    def scaled(self, factor: float) -> PodSize:
+        """Return the size times ``factor``, rounded to typical increments."""
+        return PodSize(
             max(round(self.cpu_milli * factor / CPU_STEP_MILLI), 1) * CPU_STEP_MILLI,
             max(round(self.memory_mib * factor / MEMORY_STEP_MIB), 1) * MEMORY_STEP_MIB,
         )
@@ -52,91 +50,98 @@ def _histograms() -> _Histograms:
     return msgspec.json.decode(text, type=_Histograms)
 
 
-class Sizes:
-    """Draws the sizes of workloads; what is larger than ``most`` is left out."""
+class WorkloadSampler:
+    """Draws workload sizes and replica counts."""
 
-    def __init__(self, mix: Mix, most: Size) -> None:
-        """``most`` is what the largest pod may ask for."""
-        self._dice = mix.dice("sizes")
-        self._replicas_dice = mix.dice("replicas")
-        self._batch, self._most = mix.batch, mix.replicas
-        found = _histograms()
+    def __init__(self, profile: ClusterProfile, max_size: PodSize) -> None:
+        """Exclude pods larger than ``max_size``."""
+        self._rng = profile.rng("sizes")
+        self._replicas_rng = profile.rng("replicas")
+        self._batch, self._max_replicas = profile.batch, profile.replicas
+        histograms = _histograms()
         self._tables = {
-            True: _fitting(found.batch, most) or _fitting(found.services, most),
-            False: _fitting(found.services, most),
+            True: _sizes_within(histograms.batch, max_size)
+            or _sizes_within(histograms.services, max_size),
+            False: _sizes_within(histograms.services, max_size),
         }
-        self._replicas = found.replicas
+        self._replicas = histograms.replicas
 
-    def size(self) -> Size:
-        """Of the next workload."""
-        is_batch = self._dice.random() < self._batch
+    def next_size(self) -> PodSize:
+        """Draw the pod size of the next workload."""
+        is_batch = self._rng.random() < self._batch
         sizes, weights = zip(*self._tables[is_batch], strict=True)
-        (drawn,) = self._dice.choices(sizes, weights)
-        return Size(*drawn)
+        (size,) = self._rng.choices(sizes, weights)
+        return PodSize(*size)
 
-    def replicas(self) -> int:
-        """How many pods the next workload has."""
+    def next_replicas(self) -> int:
+        """Draw the replica count of the next workload."""
         counts, weights = zip(*self._replicas, strict=True)
-        (drawn,) = self._replicas_dice.choices(counts, weights)
-        return min(int(drawn), self._most) if self._most else int(drawn)
+        (count,) = self._replicas_rng.choices(counts, weights)
+        return min(int(count), self._max_replicas) if self._max_replicas else int(count)
 
 
-def _fitting(
-    table: tuple[tuple[int, int, int], ...], most: Size
+def _sizes_within(
+    table: tuple[tuple[int, int, int], ...], max_size: PodSize
 ) -> list[tuple[tuple[int, int], int]]:
-    """The sizes that are not too large, with their weights; the smallest of all if all are."""
+    """Return the weighted sizes up to ``max_size``, or the smallest if there are none."""
     fitting = [
         ((cpu, memory), weight)
         for cpu, memory, weight in table
-        if cpu <= most.cpu_milli and memory <= most.memory_mib
+        if cpu <= max_size.cpu_milli and memory <= max_size.memory_mib
     ]
     return fitting or [(min((cpu, memory) for cpu, memory, _ in table), 1)]
 
 
-def pool(mix: Mix, types: Iterable[InstanceType]) -> tuple[InstanceType, ...]:
-    """The types of a cluster: some of those that are sold in every zone, spot and on demand.
+def pick_instance_types(
+    profile: ClusterProfile, types: Iterable[InstanceType]
+) -> tuple[InstanceType, ...]:
+    """Pick instance types that are offered in every zone, both spot and on-demand.
 
-    Raises ValueError when none of ``types`` is of a size that the mix wants.
+    Raises ValueError if none is within the profile's CPU range.
     """
-    dice = mix.dice("types")
-    least, most = (1000 * cpus for cpus in mix.cpus)
+    rng = profile.rng("types")
+    min_cpu, max_cpu = (1000 * cpus for cpus in profile.cpus)
     weights = dict(_histograms().categories)
-    usual = [
-        one
-        for one in types
-        if least <= one.capacity[CPU] <= most
-        and one.labels.get(names.INSTANCE_CATEGORY) in weights
-        and _is_sold_everywhere(one)
+    eligible = [
+        instance_type
+        for instance_type in types
+        if min_cpu <= instance_type.capacity[CPU] <= max_cpu
+        and instance_type.labels.get(names.INSTANCE_CATEGORY) in weights
+        and _is_offered_everywhere(instance_type)
     ]
-    if not usual:
-        raise ValueError(f"no type with {mix.cpus[0]} to {mix.cpus[1]} cpus is sold everywhere")
-    wanted = [weights[one.labels[names.INSTANCE_CATEGORY]] for one in usual]
-    drawn: dict[str, InstanceType] = {}
-    while len(drawn) < min(POOL_SIZE, len(usual)):
-        (one,) = dice.choices(usual, wanted)
-        drawn.setdefault(one.name, one)
-    return tuple(sorted(drawn.values(), key=lambda one: one.name))
+    if not eligible:
+        raise ValueError(
+            f"no type with {profile.cpus[0]} to {profile.cpus[1]} cpus is sold everywhere"
+        )
+    type_weights = [
+        weights[instance_type.labels[names.INSTANCE_CATEGORY]] for instance_type in eligible
+    ]
+    picked: dict[str, InstanceType] = {}
+    while len(picked) < min(INSTANCE_TYPES_PER_CLUSTER, len(eligible)):
+        (instance_type,) = rng.choices(eligible, type_weights)
+        picked.setdefault(instance_type.name, instance_type)
+    return tuple(sorted(picked.values(), key=lambda instance_type: instance_type.name))
 
 
-def zones_of(types: tuple[InstanceType, ...]) -> tuple[str, ...]:
-    """The zones in which all of them are sold."""
-    common = [{offering.zone for offering in one.offerings} for one in types]
-    return tuple(sorted(set.intersection(*common)))
+def common_zones(types: tuple[InstanceType, ...]) -> tuple[str, ...]:
+    """Return the zones that offer all of the types."""
+    zone_sets = [{offering.zone for offering in instance_type.offerings} for instance_type in types]
+    return tuple(sorted(set.intersection(*zone_sets)))
 
 
-def _is_sold_everywhere(one: InstanceType) -> bool:
-    sold = {
+def _is_offered_everywhere(instance_type: InstanceType) -> bool:
+    offered = {
         (offering.zone, offering.capacity_type)
-        for offering in one.offerings
+        for offering in instance_type.offerings
         if offering.price_usd_per_h is not None
     }
-    zones = {zone for zone, _ in sold}
-    return len(zones) > 1 and len(sold) == len(zones) * 2
+    zones = {zone for zone, _ in offered}
+    return len(zones) > 1 and len(offered) == len(zones) * 2
 
 
-def largest(types: tuple[InstanceType, ...], part: float) -> Size:
-    """This part of the largest machine there is."""
-    return Size(
-        int(part * max(one.allocatable[CPU] for one in types)),
-        int(part * max(one.allocatable[MEMORY] for one in types)) // MIB,
+def max_pod_size(types: tuple[InstanceType, ...], fraction: float) -> PodSize:
+    """Return a fraction of the largest allocatable CPU and memory."""
+    return PodSize(
+        int(fraction * max(instance_type.allocatable[CPU] for instance_type in types)),
+        int(fraction * max(instance_type.allocatable[MEMORY] for instance_type in types)) // MIB,
     )

@@ -1,8 +1,6 @@
-"""Which volumes do pods have, how far have their claims come, and where can they be reached from?
+"""StorageClasses, claims and volumes of a generated cluster.
 
-A claim is bound to a volume in one zone when its pod runs, and for VOLUME_BOUND in any case.
-
-Must not: place pods.
+A claim is bound to a zonal volume if its pod runs. VOLUME_BOUND claims are always bound.
 """
 
 from __future__ import annotations
@@ -12,166 +10,170 @@ from collections.abc import Iterator
 from unmoor.model import kinds, names
 from unmoor.model.base import JSON
 from unmoor.sim.clusters import bodies
-from unmoor.sim.clusters.apps import App, Constrain, Scene, Volume
-from unmoor.sim.clusters.mix import Kind
+from unmoor.sim.clusters.apps import AppVolume, GeneratedApp, GenerationContext, Mutator
+from unmoor.sim.clusters.mix import ClusterFeature
 from unmoor.sim.clusters.nodes import DRIVER
 from unmoor.sim.manifests import Manifest
 
 STANDARD = "standard"
 IMMEDIATE = "immediate"
 ZONAL = "zonal"
-"""May be in the first two zones only."""
-GIB_OF_VOLUME = 8
+"""A StorageClass restricted to the first two zones."""
+VOLUME_SIZE_GIB = 8
 
 
-def _give(app: App, kind: Kind, storage_class: str) -> None:
-    volume = Volume(f"data-{len(app.volumes)}", kind, storage_class)
+def _add_volume(app: GeneratedApp, feature: ClusterFeature, storage_class: str) -> None:
+    volume = AppVolume(f"data-{len(app.volumes)}", feature, storage_class)
     app.volumes = (*app.volumes, volume)
-    if kind is Kind.VOLUME_EPHEMERAL:
+    if feature is ClusterFeature.VOLUME_EPHEMERAL:
         template = {"metadata": {"labels": {"app": app.name}}, "spec": _claim_spec(volume)}
         source = {"ephemeral": {"volumeClaimTemplate": template}}
         app.spec.setdefault("volumes", []).append({"name": volume.name, **source})
-    mounts = app.main.setdefault("volumeMounts", [])
+    mounts = app.main_container.setdefault("volumeMounts", [])
     mounts.append({"name": volume.name, "mountPath": f"/{volume.name}"})
 
 
-def bound(app: App, turn: int, scene: Scene) -> None:
-    """In some zone since long."""
-    del turn, scene
-    _give(app, Kind.VOLUME_BOUND, STANDARD)
+def add_bound_volume(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a volume that is already bound in some zone."""
+    del variant, ctx
+    _add_volume(app, ClusterFeature.VOLUME_BOUND, STANDARD)
 
 
-def immediate(app: App, turn: int, scene: Scene) -> None:
-    """Should have been made at once, and has not been."""
-    del turn, scene
-    _give(app, Kind.VOLUME_IMMEDIATE, IMMEDIATE)
+def add_immediate_volume(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add an Immediate claim that was never provisioned."""
+    del variant, ctx
+    _add_volume(app, ClusterFeature.VOLUME_IMMEDIATE, IMMEDIATE)
 
 
-def waiting(app: App, turn: int, scene: Scene) -> None:
-    """Made where the pod goes, in one class in some zones only."""
-    del scene
-    _give(app, Kind.VOLUME_WAITING, (ZONAL, STANDARD)[turn % 2])
+def add_waiting_volume(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a WaitForFirstConsumer claim; one variant is restricted to some zones."""
+    del ctx
+    _add_volume(app, ClusterFeature.VOLUME_WAITING, (ZONAL, STANDARD)[variant % 2])
 
 
-def ephemeral(app: App, turn: int, scene: Scene) -> None:
-    """The same, and gone with the pod."""
-    del scene
-    _give(app, Kind.VOLUME_EPHEMERAL, (STANDARD, ZONAL)[turn % 2])
+def add_ephemeral_volume(app: GeneratedApp, variant: int, ctx: GenerationContext) -> None:
+    """Add a generic ephemeral volume; one variant is restricted to some zones."""
+    del ctx
+    _add_volume(app, ClusterFeature.VOLUME_EPHEMERAL, (STANDARD, ZONAL)[variant % 2])
 
 
-HOW: dict[Kind, Constrain] = {
-    Kind.VOLUME_BOUND: bound,
-    Kind.VOLUME_IMMEDIATE: immediate,
-    Kind.VOLUME_WAITING: waiting,
-    Kind.VOLUME_EPHEMERAL: ephemeral,
+VOLUME_MUTATORS: dict[ClusterFeature, Mutator] = {
+    ClusterFeature.VOLUME_BOUND: add_bound_volume,
+    ClusterFeature.VOLUME_IMMEDIATE: add_immediate_volume,
+    ClusterFeature.VOLUME_WAITING: add_waiting_volume,
+    ClusterFeature.VOLUME_EPHEMERAL: add_ephemeral_volume,
 }
 
 
-def zones_for(app: App, ordinal: int, zones: tuple[str, ...]) -> tuple[str, ...]:
-    """The zones from which all volumes of a pod can be reached."""
+def allowed_zones(app: GeneratedApp, ordinal: int, zones: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the zones from which all of a pod's volumes are reachable."""
     allowed = zones
-    for one in app.volumes:
-        if one.kind is Kind.VOLUME_BOUND:
-            home = home_of(app, ordinal, zones)
-            allowed = tuple(zone for zone in allowed if zone == home)
-        elif one.storage_class == ZONAL:
-            allowed = tuple(zone for zone in allowed if zone in _zonal(zones))
+    for volume in app.volumes:
+        if volume.feature is ClusterFeature.VOLUME_BOUND:
+            home_zone = bound_volume_zone(app, ordinal, zones)
+            allowed = tuple(zone for zone in allowed if zone == home_zone)
+        elif volume.storage_class == ZONAL:
+            allowed = tuple(zone for zone in allowed if zone in _zonal_class_zones(zones))
     return allowed
 
 
-def home_of(app: App, ordinal: int, zones: tuple[str, ...]) -> str:
-    """The zone of volumes that are there already: in turns."""
-    return zones[(app.number + ordinal) % len(zones)]
+def bound_volume_zone(app: GeneratedApp, ordinal: int, zones: tuple[str, ...]) -> str:
+    """Return the zone of a pod's pre-bound volumes; zones rotate."""
+    return zones[(app.index + ordinal) % len(zones)]
 
 
-def _zonal(zones: tuple[str, ...]) -> tuple[str, ...]:
+def _zonal_class_zones(zones: tuple[str, ...]) -> tuple[str, ...]:
     return zones[:2]
 
 
 # Objects.
 
 
-def classes(zones: tuple[str, ...]) -> Iterator[Manifest]:
-    """The StorageClasses; the first is the default."""
+def build_storage_classes(zones: tuple[str, ...]) -> Iterator[Manifest]:
+    """Yield the StorageClasses; the first is the default."""
     for name, mode in (
         (STANDARD, "WaitForFirstConsumer"),
         (IMMEDIATE, "Immediate"),
         (ZONAL, "WaitForFirstConsumer"),
     ):
         is_default = {names.DEFAULT_STORAGE_CLASS: names.TRUE} if name == STANDARD else {}
-        ref, body = bodies.made(kinds.STORAGE_CLASSES, name, annotations=is_default)
+        ref, body = bodies.stored_object(kinds.STORAGE_CLASSES, name, annotations=is_default)
         body |= {"provisioner": DRIVER, "volumeBindingMode": mode, "reclaimPolicy": "Delete"}
         if name == ZONAL:
-            term = {"key": names.ZONE, "values": list(_zonal(zones))}
+            term = {"key": names.ZONE, "values": list(_zonal_class_zones(zones))}
             body["allowedTopologies"] = [{"matchLabelExpressions": [term]}]
         yield ref, body
 
 
-def claim_name(volume: Volume, pod: str) -> str:
-    """As a StatefulSet calls it, or as the ephemeral-volume controller does."""
-    parts = (pod, volume.name) if volume.kind is Kind.VOLUME_EPHEMERAL else (volume.name, pod)
+def claim_name(volume: AppVolume, pod: str) -> str:
+    """Return the name that the StatefulSet or ephemeral volume controller gives the claim."""
+    parts = (
+        (pod, volume.name)
+        if volume.feature is ClusterFeature.VOLUME_EPHEMERAL
+        else (volume.name, pod)
+    )
     return "-".join(parts)
 
 
-def volumes_of(app: App, pod: str) -> list[JSON]:
-    """The volumes in the spec of a pod."""
-    own = [
-        {"name": one.name, "persistentVolumeClaim": {"claimName": claim_name(one, pod)}}
-        for one in app.volumes
-        if one.kind is not Kind.VOLUME_EPHEMERAL
+def pod_volumes(app: GeneratedApp, pod: str) -> list[JSON]:
+    """Return the volumes for a pod's spec."""
+    claim_volumes = [
+        {"name": volume.name, "persistentVolumeClaim": {"claimName": claim_name(volume, pod)}}
+        for volume in app.volumes
+        if volume.feature is not ClusterFeature.VOLUME_EPHEMERAL
     ]
-    return [*app.spec.get("volumes", ()), *own]
+    return [*app.spec.get("volumes", ()), *claim_volumes]
 
 
-def templates_of(app: App) -> list[JSON]:
-    """The claim templates of its StatefulSet."""
+def claim_templates(app: GeneratedApp) -> list[JSON]:
+    """Return the volumeClaimTemplates of the app's StatefulSet."""
     return [
-        {"metadata": {"name": one.name}, "spec": _claim_spec(one)}
-        for one in app.volumes
-        if one.kind is not Kind.VOLUME_EPHEMERAL
+        {"metadata": {"name": volume.name}, "spec": _claim_spec(volume)}
+        for volume in app.volumes
+        if volume.feature is not ClusterFeature.VOLUME_EPHEMERAL
     ]
 
 
-def _claim_spec(volume: Volume) -> JSON:
+def _claim_spec(volume: AppVolume) -> JSON:
     return {
         "accessModes": ["ReadWriteOnce"],
         "storageClassName": volume.storage_class,
-        "resources": {"requests": {"storage": f"{GIB_OF_VOLUME}Gi"}},
+        "resources": {"requests": {"storage": f"{VOLUME_SIZE_GIB}Gi"}},
     }
 
 
-def claims_of(app: App, pod: JSON, zone: str, home: str) -> Iterator[Manifest]:
-    """The claims of a pod, and their volumes.
+def build_claims(app: GeneratedApp, pod: JSON, zone: str, home_zone: str) -> Iterator[Manifest]:
+    """Yield a pod's claims and their volumes.
 
-    ``zone`` "": it does not run. ``home``: where its VOLUME_BOUND ones are all the same.
+    ``zone`` is "" for a pending pod. VOLUME_BOUND claims are always bound in ``home_zone``.
     """
     for volume in app.volumes:
-        where = home if volume.kind is Kind.VOLUME_BOUND else zone
+        volume_zone = home_zone if volume.feature is ClusterFeature.VOLUME_BOUND else zone
         name = claim_name(volume, pod["metadata"]["name"])
         meta: JSON = {"labels": {"app": app.name}}
-        if volume.kind is Kind.VOLUME_EPHEMERAL:
-            meta |= {"ownerReferences": [bodies.owner(pod)]}
+        if volume.feature is ClusterFeature.VOLUME_EPHEMERAL:
+            meta |= {"ownerReferences": [bodies.owner_reference(pod)]}
         spec = _claim_spec(volume)
-        if not where:
-            ref, body = bodies.made(kinds.CLAIMS, name, spec, app.namespace, **meta)
+        if not volume_zone:
+            ref, body = bodies.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
             yield ref, {**body, "status": {"phase": "Pending"}}
             continue
-        bound_to = f"pv-{bodies.uid_of(kinds.CLAIMS, name, app.namespace)}"
-        spec["volumeName"] = bound_to
+        volume_name = f"pv-{bodies.stable_uid(kinds.CLAIMS, name, app.namespace)}"
+        spec["volumeName"] = volume_name
         meta |= {"annotations": {names.BIND_COMPLETED: "yes"}}
-        ref, body = bodies.made(kinds.CLAIMS, name, spec, app.namespace, **meta)
-        capacity = {"storage": f"{GIB_OF_VOLUME}Gi"}
-        yield _volume(bound_to, body, where)
+        ref, body = bodies.stored_object(kinds.CLAIMS, name, spec, app.namespace, **meta)
+        capacity = {"storage": f"{VOLUME_SIZE_GIB}Gi"}
+        yield _build_volume(volume_name, body, volume_zone)
         status = {"phase": "Bound", "accessModes": ["ReadWriteOnce"], "capacity": capacity}
         yield ref, {**body, "status": status}
 
 
-def _volume(name: str, claim: JSON, zone: str) -> Manifest:
+def _build_volume(name: str, claim: JSON, zone: str) -> Manifest:
     term = {"matchExpressions": [bodies.expression(names.ZONE, "In", zone)]}
     meta = claim["metadata"]
     spec = {
         "accessModes": ["ReadWriteOnce"],
-        "capacity": {"storage": f"{GIB_OF_VOLUME}Gi"},
+        "capacity": {"storage": f"{VOLUME_SIZE_GIB}Gi"},
         "claimRef": {
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
@@ -184,5 +186,5 @@ def _volume(name: str, claim: JSON, zone: str) -> Manifest:
         "persistentVolumeReclaimPolicy": "Delete",
         "storageClassName": claim["spec"]["storageClassName"],
     }
-    ref, body = bodies.made(kinds.VOLUMES, name, spec)
+    ref, body = bodies.stored_object(kinds.VOLUMES, name, spec)
     return ref, {**body, "status": {"phase": "Bound"}}

@@ -1,16 +1,13 @@
-"""How does anybody else reach the embedded API server? Over HTTPS, as kubectl speaks it.
+"""HTTPS front end of the embedded API server, for kubectl and other clients.
 
-``HttpFace`` puts a port before a ``Server``: paths, parameters, content types, tables, discovery,
-schemas. What an object becomes is the server's answer, never this package's.
+``HttpApiServer`` handles paths, parameters, content types, tables, discovery and OpenAPI. Object
+semantics stay in ``ApiServer``.
 
-Left out on purpose: CBOR, answers in protobuf (requests in it are read), and everything that would
-need a container (logs, exec, attach, port-forward) or measure one (metrics). Those are refused in
-words.
-
-Must not: change an object, or know who plays in the cluster.
+Not supported: CBOR, protobuf responses (protobuf requests are accepted), and anything that needs a
+running container (logs, exec, attach, port-forward, metrics). These get an explanatory error.
 """
 
-from unmoor.sim.http.face import HttpFace
-from unmoor.sim.http.target import Asked
+from unmoor.sim.http.face import HttpApiServer
+from unmoor.sim.http.target import RequestInfo
 
-__all__ = ["Asked", "HttpFace"]
+__all__ = ["HttpApiServer", "RequestInfo"]

@@ -1,6 +1,6 @@
-"""How old is it, as a person reads it: ``5m12s``, ``3d``, ``<unknown>``.
+"""Table columns, age formatting, and printers for most built-in kinds.
 
-Must not: read a clock.
+Printers must tolerate any missing field. Pods and workloads have their own modules.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ UNKNOWN = "<unknown>"
 INVALID = "<invalid>"
 _MINUTE, _HOUR, _DAY, _YEAR = 60, 3600, 86_400, 365 * 86_400
 
-_STEPS: tuple[tuple[int, int, str, int, str], ...] = (
-    # Below this many seconds: so many of the first unit, and the rest in the second.
+_DURATION_FORMATS: tuple[tuple[int, int, str, int, str], ...] = (
+    # Upper bound in seconds, major unit and suffix, minor unit and suffix.
     (2 * _MINUTE, 1, "s", 0, ""),
     (10 * _MINUTE, _MINUTE, "m", 1, "s"),
     (3 * _HOUR, _MINUTE, "m", 0, ""),
@@ -25,36 +25,36 @@ _STEPS: tuple[tuple[int, int, str, int, str], ...] = (
 )
 
 
-def duration(passed: timedelta) -> str:
-    """A length of time with at most two units."""
-    seconds = int(passed.total_seconds())
+def format_duration(elapsed: timedelta) -> str:
+    """Format a duration with at most two units, like kubectl: ``5m12s``, ``3d``."""
+    seconds = int(elapsed.total_seconds())
     if seconds < 0:
         return INVALID if seconds < -1 else "0s"
-    for below, unit, letter, lesser, lesser_letter in _STEPS:
-        if seconds < below:
-            text = f"{seconds // unit}{letter}"
-            rest = seconds % unit // lesser if lesser else 0
-            return f"{text}{rest}{lesser_letter}" if rest else text
+    for limit_s, unit, suffix, minor_unit, minor_suffix in _DURATION_FORMATS:
+        if seconds < limit_s:
+            text = f"{seconds // unit}{suffix}"
+            remainder = seconds % unit // minor_unit if minor_unit else 0
+            return f"{text}{remainder}{minor_suffix}" if remainder else text
     return f"{seconds // _YEAR}y"
 
 
-def time_of(text: Any) -> datetime | None:
-    """An API time stamp, None when it is none."""
+def parse_time(text: Any) -> datetime | None:
+    """Parse an API timestamp, or return None."""
     if not isinstance(text, str) or not text:
         return None
     try:
-        found = datetime.fromisoformat(text)
+        parsed = datetime.fromisoformat(text)
     except ValueError:
         return None
-    return found if found.tzinfo is not None else None
+    return parsed if parsed.tzinfo is not None else None
 
 
-def since(text: Any, now: datetime) -> str:
-    """The time that has passed since a time stamp."""
-    then = time_of(text)
-    return UNKNOWN if then is None else duration(now - then)
+def format_since(text: Any, now: datetime) -> str:
+    """Format the time elapsed since a timestamp."""
+    timestamp = parse_time(text)
+    return UNKNOWN if timestamp is None else format_duration(now - timestamp)
 
 
-def age(obj: dict[str, Any], now: datetime) -> str:
-    """How long an object has existed."""
-    return since(obj["metadata"].get("creationTimestamp"), now)
+def format_age(obj: dict[str, Any], now: datetime) -> str:
+    """Format the age of an object."""
+    return format_since(obj["metadata"].get("creationTimestamp"), now)

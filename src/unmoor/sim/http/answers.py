@@ -1,7 +1,4 @@
-"""How does an answer look on the wire? Objects, lists, tables and refusals, as bytes.
-
-Must not: ask the server anything.
-"""
+"""Encodes objects, lists, tables and errors as HTTP responses."""
 
 from __future__ import annotations
 
@@ -15,64 +12,64 @@ from aiohttp import web
 from unmoor.model.base import JSON
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver.rules import SCALE_VERSION
-from unmoor.sim.apiserver.server import Listing
+from unmoor.sim.apiserver.server import ListResult
 from unmoor.sim.http import events, tables
-from unmoor.sim.http.catalog import Served
-from unmoor.sim.http.columns import Layout
-from unmoor.sim.http.negotiation import PLAIN, Form
+from unmoor.sim.http.catalog import ServedResource
+from unmoor.sim.http.columns import TablePrinter
+from unmoor.sim.http.negotiation import DEFAULT_FORMAT, ResponseFormat
 
 JSON_TYPE = "application/json"
 YAML_TYPE = "application/yaml"
-_NOT_IN_LISTS = ("kind", "apiVersion")
+_TYPE_META_FIELDS = ("kind", "apiVersion")
 
 
-class Shaper:
-    """Brings stored objects of one kind into the form that one client wants."""
+class ResponseTransformer:
+    """Converts stored objects of one kind to the format that the client negotiated."""
 
-    def __init__(self, served: Served, form: Form, now: datetime) -> None:
-        """``now``: what ages are reckoned from."""
-        self._served, self._form, self._now = served, form, now
+    def __init__(self, served: ServedResource, output: ResponseFormat, now: datetime) -> None:
+        """Compute ages in tables relative to ``now``."""
+        self._served, self._output, self._now = served, output, now
 
-    def one(self, obj: JSON) -> JSON:
-        """An answer with one object; a Status stays as it is."""
+    def transform_object(self, obj: JSON) -> JSON:
+        """Convert one object. A Status is returned unchanged."""
         is_scale = obj.get("apiVersion") == SCALE_VERSION
-        if is_scale and self._form.shape == "Table":
-            return self._table([obj], _version_of(obj), tables.SCALE)
+        if is_scale and self._output.conversion == "Table":
+            return self._build_table([obj], _table_metadata(obj), tables.SCALE_PRINTER)
         if is_scale or obj.get("kind") != self._served.kind:
             return obj
-        obj = self._viewed(obj)
-        match self._form.shape:
+        obj = self._convert_version(obj)
+        match self._output.conversion:
             case "Table":
-                return self._table([obj], _version_of(obj))
+                return self._build_table([obj], _table_metadata(obj))
             case "PartialObjectMetadata":
-                return partial(obj, self._form.version)
+                return to_partial_metadata(obj, self._output.version)
             case _:
                 return obj
 
-    def page(self, listing: Listing) -> JSON:
-        """An answer with a list."""
-        meta: JSON = {"resourceVersion": listing.resource_version}
-        if listing.next:
-            meta["continue"] = listing.next
-            meta["remainingItemCount"] = listing.remaining
-        items = [self._viewed(obj) for obj in listing.items]
+    def transform_list(self, result: ListResult) -> JSON:
+        """Convert one page of a list."""
+        meta: JSON = {"resourceVersion": result.resource_version}
+        if result.continue_token:
+            meta["continue"] = result.continue_token
+            meta["remainingItemCount"] = result.remaining
+        items = [self._convert_version(obj) for obj in result.items]
         served = self._served
-        match self._form.shape:
+        match self._output.conversion:
             case "Table":
-                return self._table(items, meta)
+                return self._build_table(items, meta)
             case "PartialObjectMetadataList":
-                version = self._form.version
+                version = self._output.version
                 return {
                     "kind": "PartialObjectMetadataList",
                     "apiVersion": f"meta.k8s.io/{version}",
                     "metadata": meta,
-                    "items": [partial(obj, version) for obj in items],
+                    "items": [to_partial_metadata(obj, version) for obj in items],
                 }
             case _:
                 pass
-        if not served.rules.is_custom:
+        if not served.strategy.is_custom:
             items = [
-                {name: value for name, value in obj.items() if name not in _NOT_IN_LISTS}
+                {name: value for name, value in obj.items() if name not in _TYPE_META_FIELDS}
                 for obj in items
             ]
         return {
@@ -82,50 +79,54 @@ class Shaper:
             "items": items,
         }
 
-    def event(self, change: str, obj: JSON, now: datetime, *, is_first: bool) -> JSON:
-        """One line of a watch; the columns of a table are told once."""
+    def build_event(self, change: str, obj: JSON, now: datetime, *, is_first: bool) -> JSON:
+        """Build a watch event. Only the first one has the table's column definitions."""
         self._now = now
-        shown = self.one(obj)
-        if self._form.shape == "Table" and not is_first:
-            shown = {**shown, "columnDefinitions": None}
-        return {"type": change, "object": shown}
+        payload = self.transform_object(obj)
+        if self._output.conversion == "Table" and not is_first:
+            payload = {**payload, "columnDefinitions": None}
+        return {"type": change, "object": payload}
 
-    def bookmark(self, version: str, annotations: dict[str, str], *, is_first: bool) -> JSON:
-        """How far a watch is."""
+    def build_bookmark(self, version: str, annotations: dict[str, str], *, is_first: bool) -> JSON:
+        """Build a BOOKMARK event."""
         meta: JSON = {"resourceVersion": version, "creationTimestamp": None}
         if annotations:
             meta["annotations"] = annotations
         served = self._served
         obj: JSON = {"kind": served.kind, "apiVersion": served.api_version, "metadata": meta}
-        match self._form.shape:
+        match self._output.conversion:
             case "Table":
-                row = {"cells": [], "object": partial(obj, self._form.version)}
-                layout = tables.layout_of(served)
-                shown = tables.head(layout, self._form.version, {"resourceVersion": version})
-                shown["rows"] = [row]
+                row = {"cells": [], "object": to_partial_metadata(obj, self._output.version)}
+                printer = tables.get_printer(served)
+                payload = tables.new_table(
+                    printer, self._output.version, {"resourceVersion": version}
+                )
+                payload["rows"] = [row]
                 if not is_first:
-                    shown["columnDefinitions"] = None
+                    payload["columnDefinitions"] = None
             case "PartialObjectMetadata" | "PartialObjectMetadataList":
-                shown = partial(obj, self._form.version)
+                payload = to_partial_metadata(obj, self._output.version)
             case _:
-                shown = obj
-        return {"type": "BOOKMARK", "object": shown}
+                payload = obj
+        return {"type": "BOOKMARK", "object": payload}
 
-    def _viewed(self, obj: JSON) -> JSON:
+    def _convert_version(self, obj: JSON) -> JSON:
         if self._served.kind != "Event":
             return obj
-        return events.shown(obj, is_view=self._served.is_view)
+        return events.from_storage(obj, is_alias=self._served.is_alias)
 
-    def _table(self, objects: list[JSON], meta: JSON, layout: Layout | None = None) -> JSON:
-        form = self._form
-        layout = layout or tables.layout_of(self._served)
-        table = tables.head(layout, form.version, meta)
+    def _build_table(
+        self, objects: list[JSON], meta: JSON, printer: TablePrinter | None = None
+    ) -> JSON:
+        output = self._output
+        printer = printer or tables.get_printer(self._served)
+        table = tables.new_table(printer, output.version, meta)
         rows = []
         for obj in objects:
-            row: JSON = {"cells": tables.cells(layout, obj, self._now)}
-            match form.include:
+            row: JSON = {"cells": tables.print_row(printer, obj, self._now)}
+            match output.include:
                 case "Metadata":
-                    row["object"] = partial(obj, form.version)
+                    row["object"] = to_partial_metadata(obj, output.version)
                 case "Object":
                     row["object"] = obj
                 case _:
@@ -135,14 +136,14 @@ class Shaper:
         return table
 
 
-def _version_of(obj: JSON) -> JSON:
-    """The metadata of a table with one row."""
+def _table_metadata(obj: JSON) -> JSON:
+    """Return the list metadata of a single-row table."""
     version = obj["metadata"].get("resourceVersion")
     return {"resourceVersion": version} if version else {}
 
 
-def partial(obj: JSON, version: str) -> JSON:
-    """Nothing of an object but its metadata."""
+def to_partial_metadata(obj: JSON, version: str) -> JSON:
+    """Convert an object to PartialObjectMetadata."""
     return {
         "kind": "PartialObjectMetadata",
         "apiVersion": f"meta.k8s.io/{version}",
@@ -150,28 +151,32 @@ def partial(obj: JSON, version: str) -> JSON:
     }
 
 
-def encoded(value: Any) -> bytes:
-    """JSON as it goes out."""
+def encode_json(value: Any) -> bytes:
+    """Encode a value as JSON."""
     return msgspec.json.encode(value)
 
 
-def response(
-    value: Any, *, code: int = 200, form: Form = PLAIN, warnings: tuple[str, ...] = ()
+def build_response(
+    value: Any,
+    *,
+    code: int = 200,
+    output: ResponseFormat = DEFAULT_FORMAT,
+    warnings: tuple[str, ...] = (),
 ) -> web.Response:
-    """A whole answer."""
-    if form.is_yaml:
+    """Build a JSON or YAML response, with Warning headers."""
+    if output.is_yaml:
         body, media = yaml.safe_dump(value, sort_keys=False).encode(), YAML_TYPE
     else:
-        body, media = encoded(value), JSON_TYPE
-    answer = web.Response(status=code, body=body, headers={"Content-Type": media})
+        body, media = encode_json(value), JSON_TYPE
+    response = web.Response(status=code, body=body, headers={"Content-Type": media})
     for text in warnings:
         quoted = text.replace("\\", "\\\\").replace('"', '\\"')
-        answer.headers.add("Warning", f'299 - "{quoted}"')
-    return answer
+        response.headers.add("Warning", f'299 - "{quoted}"')
+    return response
 
 
-def refusal(error: ApiError) -> web.Response:
-    """The Status of a refusal, and how long to wait if it says so."""
+def build_error_response(error: ApiError) -> web.Response:
+    """Build the Status response for an error, with Retry-After if it is set."""
     body = error.status or {
         "kind": "Status",
         "apiVersion": "v1",
@@ -181,7 +186,7 @@ def refusal(error: ApiError) -> web.Response:
         "reason": error.reason,
         "code": error.code,
     }
-    answer = response(body, code=error.code)
+    response = build_response(body, code=error.code)
     if error.retry_after_s is not None:
-        answer.headers["Retry-After"] = str(max(int(error.retry_after_s), 1))
-    return answer
+        response.headers["Retry-After"] = str(max(int(error.retry_after_s), 1))
+    return response

@@ -1,9 +1,7 @@
-"""What a request's body is, as JSON; or why it cannot be read.
+"""Reads and decodes request bodies in JSON, YAML or protobuf.
 
-JSON and YAML come in, objects as deep and as big as the real server takes them and no more. What
-JSON could not say (NaN, numbers without end, half characters) does not get past here.
-
-Must not: know any kind.
+Size and depth are limited as in kube-apiserver. Values that JSON cannot represent (NaN, infinity,
+lone surrogates) never reach the server.
 """
 
 from __future__ import annotations
@@ -21,15 +19,15 @@ from unmoor.sim.apiserver import status
 from unmoor.sim.apiserver.fields import problems
 from unmoor.sim.http import protobuf
 
-LIMIT_BYTES = 3 * 2**20
-DEPTH_LIMIT = 200
-"""Deeper objects are refused; the kinds we serve are a tenth as deep at most."""
-YAML_NODES_LIMIT = 200_000
-"""What the aliases of a YAML document may grow to."""
+MAX_BODY_BYTES = 3 * 2**20
+MAX_DEPTH = 200
+"""Deeper objects are rejected; served kinds reach a tenth of this at most."""
+MAX_YAML_NODES = 200_000
+"""Size limit for a YAML document after alias expansion."""
 
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 OBJECT_TYPES = ("application/json", "application/yaml", PROTOBUF)
-PATCHES: dict[str, PatchType] = {
+PATCH_TYPES: dict[str, PatchType] = {
     "application/json-patch+json": "json",
     "application/merge-patch+json": "merge",
     "application/strategic-merge-patch+json": "strategic",
@@ -37,181 +35,190 @@ PATCHES: dict[str, PatchType] = {
 }
 _INT_MIN, _INT_MAX = -(2**63), 2**63 - 1
 _LONG_NUMBER = re.compile(rb"[0-9]{19}")
-_HIGH, _LOW = r"\\u[dD][89abAB][0-9a-fA-F]{2}", r"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
-_LONE = re.compile(rf"(?P<pair>{_HIGH}{_LOW})|{_HIGH}|{_LOW}|(?P<other>\\[^uU])")
-_WORDS: dict[type, str] = {str: "string", bool: "bool", list: "array", dict: "object"}
+_HIGH_SURROGATE, _LOW_SURROGATE = r"\\u[dD][89abAB][0-9a-fA-F]{2}", r"\\u[dD][c-fC-F][0-9a-fA-F]{2}"
+_SURROGATE_ESCAPE = re.compile(
+    rf"(?P<pair>{_HIGH_SURROGATE}{_LOW_SURROGATE})|{_HIGH_SURROGATE}|{_LOW_SURROGATE}|(?P<other>\\[^uU])"
+)
+_JSON_TYPE_NAMES: dict[type, str] = {str: "string", bool: "bool", list: "array", dict: "object"}
 _TOO_DEEP = "exceeded max depth"
 
 
 async def read(request: web.Request) -> bytes:
-    """The whole body; raises 413 for one that is too big, 415 for one that is packed."""
-    packing = request.headers.get("Content-Encoding", "identity")
-    if packing.lower() not in {"", "identity"}:
-        text = f"the body of the request was packed as {packing}; only identity is served"
-        raise status.failure(415, "UnsupportedMediaType", text)
-    if request.content_length is not None and request.content_length > LIMIT_BYTES:
-        raise _too_large()
+    """Read the body. Raises 413 if it is too large and 415 if it is compressed."""
+    encoding = request.headers.get("Content-Encoding", "identity")
+    if encoding.lower() not in {"", "identity"}:
+        text = f"the body of the request was packed as {encoding}; only identity is served"
+        raise status.new_error(415, "UnsupportedMediaType", text)
+    if request.content_length is not None and request.content_length > MAX_BODY_BYTES:
+        raise _too_large_error()
     body = bytearray()
     async for chunk in request.content.iter_any():
         body += chunk
-        if len(body) > LIMIT_BYTES:
-            raise _too_large()
+        if len(body) > MAX_BODY_BYTES:
+            raise _too_large_error()
     return bytes(body)
 
 
-def _too_large() -> ApiError:
-    text = f"Request entity too large: limit is {LIMIT_BYTES}"
-    return status.failure(413, "RequestEntityTooLarge", text, {})
+def _too_large_error() -> ApiError:
+    text = f"Request entity too large: limit is {MAX_BODY_BYTES}"
+    return status.new_error(413, "RequestEntityTooLarge", text, {})
 
 
 def media_type(request: web.Request, default: str = "application/json") -> str:
-    """The body's content type without its parameters."""
+    """Return the body's content type without parameters."""
     return (request.headers.get("Content-Type") or default).split(";", 1)[0].strip().lower()
 
 
 def patch_type(request: web.Request) -> PatchType:
-    """How a PATCH is meant; raises 415 for another kind of patch."""
-    found = PATCHES.get(media_type(request, ""))
-    if found is None:
-        raise _unsupported(PATCHES)
-    return found
+    """Return the patch type for the Content-Type. Raises 415 if it is unknown."""
+    matched_type = PATCH_TYPES.get(media_type(request, ""))
+    if matched_type is None:
+        raise _unsupported_media_error(PATCH_TYPES)
+    return matched_type
 
 
-def _unsupported(accepted: Any) -> ApiError:
+def _unsupported_media_error(accepted: Any) -> ApiError:
     text = "the body of the request was in an unknown format - accepted media types include: "
-    return status.failure(415, "UnsupportedMediaType", text + ", ".join(accepted))
+    return status.new_error(415, "UnsupportedMediaType", text + ", ".join(accepted))
 
 
-class Unreadable(ValueError):
-    """A body that is no JSON, in the decoder's words."""
+class BodyDecodeError(ValueError):
+    """The body cannot be decoded."""
 
 
-def decoded(body: bytes, media: str) -> Any:
-    """The JSON that a body says; raises 400."""
+def decode(body: bytes, media: str) -> Any:
+    """Decode a body. Raises 400."""
     try:
-        return _decoded(body, media)
-    except Unreadable as error:
+        return _decode(body, media)
+    except BodyDecodeError as error:
         raise status.bad_request(f"couldn't get version/kind; {error}") from None
 
 
-def decoded_patch(body: bytes, media: str) -> Any:
-    """The same, of a patch."""
+def decode_patch(body: bytes, media: str) -> Any:
+    """Decode the body of a PATCH. Raises 400."""
     try:
-        return _decoded(body, media)
-    except Unreadable as error:
-        said = str(error).removeprefix("json parse error: ")
-        raise status.bad_request(f"error decoding patch: {said}") from None
+        return _decode(body, media)
+    except BodyDecodeError as error:
+        detail = str(error).removeprefix("json parse error: ")
+        raise status.bad_request(f"error decoding patch: {detail}") from None
 
 
-def decoded_object(body: bytes, media: str, kind: str) -> JSON:
-    """The same, of a body that has to be an object of a kind."""
+def decode_object(body: bytes, media: str, kind: str) -> JSON:
+    """Decode a body that must be an object of this kind. Raises 400."""
     unrecognized = f"the object provided is unrecognized (must be of type {kind}): "
     try:
-        value = _decoded(body, media)
-        _hold_identity(value)
-    except Unreadable as error:
+        value = _decode(body, media)
+        _check_type_meta(value)
+    except BodyDecodeError as error:
         raise status.bad_request(f"{unrecognized}couldn't get version/kind; {error}") from None
     assert isinstance(value, dict)
     meta = value.get("metadata")
     if meta is not None and not isinstance(meta, dict):
-        text = f"json: cannot unmarshal {_word(meta)} into Go struct field {kind}.metadata of type"
+        text = (
+            f"json: cannot unmarshal {_json_type_name(meta)} into Go struct field {kind}.metadata "
+            "of type"
+        )
         raise status.bad_request(f"{kind} cannot be handled as a {kind}: {text} v1.ObjectMeta")
     return value
 
 
-def _hold_identity(value: Any) -> None:
+def _check_type_meta(value: Any) -> None:
     if not isinstance(value, dict):
-        raise Unreadable(f"json parse error: json: cannot unmarshal {_word(value)} into an object")
+        raise BodyDecodeError(
+            f"json parse error: json: cannot unmarshal {_json_type_name(value)} into an object"
+        )
     for name in ("kind", "apiVersion"):
-        found = value.get(name)
-        if not isinstance(found or "", str):
-            text = f"json: cannot unmarshal {_word(found)} into Go struct field .{name}"
-            raise Unreadable(f"json parse error: {text} of type string")
+        field_value = value.get(name)
+        if not isinstance(field_value or "", str):
+            text = (
+                f"json: cannot unmarshal {_json_type_name(field_value)} into Go struct field "
+                f".{name}"
+            )
+            raise BodyDecodeError(f"json parse error: {text} of type string")
 
 
-def _word(value: Any) -> str:
-    return _WORDS.get(type(value), "number")
+def _json_type_name(value: Any) -> str:
+    return _JSON_TYPE_NAMES.get(type(value), "number")
 
 
-def _decoded(body: bytes, media: str) -> Any:
+def _decode(body: bytes, media: str) -> Any:
     if media == PROTOBUF:
         try:
-            return protobuf.decoded(body)
-        except protobuf.NotProtobuf as error:
-            raise Unreadable(str(error)) from None
-    if media not in {"application/json", "application/yaml", *PATCHES}:
-        raise _unsupported(OBJECT_TYPES)
+            return protobuf.decode(body)
+        except protobuf.ProtobufDecodeError as error:
+            raise BodyDecodeError(str(error)) from None
+    if media not in {"application/json", "application/yaml", *PATCH_TYPES}:
+        raise _unsupported_media_error(OBJECT_TYPES)
     try:
         value = _from_yaml(body) if media.endswith("yaml") else _from_json(body)
     except RecursionError:
-        raise Unreadable(f"json parse error: {_TOO_DEEP}") from None
-    if body.count(b"{") + body.count(b"[") > DEPTH_LIMIT:
-        _hold_depth(value)
+        raise BodyDecodeError(f"json parse error: {_TOO_DEEP}") from None
+    if body.count(b"{") + body.count(b"[") > MAX_DEPTH:
+        _check_depth(value)
     if _LONG_NUMBER.search(body):
-        value = _with_real_numbers(value)
+        value = _convert_big_ints(value)
     return value
 
 
 def _from_json(body: bytes) -> Any:
-    """JSON; what is no text in it becomes the sign for that (as the real server reads it)."""
+    """Decode JSON, replacing invalid Unicode with U+FFFD as kube-apiserver does."""
     try:
         return msgspec.json.decode(body)
-    except msgspec.MsgspecError as first:
-        said = first
-    text = _LONE.sub(_whole, body.decode(errors="replace"))
+    except msgspec.MsgspecError as error:
+        detail = error
+    text = _SURROGATE_ESCAPE.sub(_replace_lone_surrogate, body.decode(errors="replace"))
     try:
         return msgspec.json.decode(text)
     except msgspec.MsgspecError:
         start = body.strip()[:1].decode(errors="replace")
         if not start:
-            raise Unreadable("json parse error: unexpected end of JSON input") from None
+            raise BodyDecodeError("json parse error: unexpected end of JSON input") from None
         if start not in '{["-0123456789tfn':
-            why = f"invalid character '{start}' looking for beginning of value"
-            raise Unreadable(f"json parse error: {why}") from None
-        raise Unreadable(f"json parse error: {said}") from None
+            reason = f"invalid character '{start}' looking for beginning of value"
+            raise BodyDecodeError(f"json parse error: {reason}") from None
+        raise BodyDecodeError(f"json parse error: {detail}") from None
 
 
-def _whole(found: re.Match[str]) -> str:
-    """Two halves of a character stay, one is replaced."""
-    return found[0] if found["pair"] or found["other"] else "\\ufffd"
+def _replace_lone_surrogate(match: re.Match[str]) -> str:
+    return match[0] if match["pair"] or match["other"] else "\\ufffd"
 
 
-def doubled(body: bytes, media: str) -> tuple[str, ...]:
-    """Fields that an object has twice, by path; the later value counts."""
+def find_duplicate_fields(body: bytes, media: str) -> tuple[str, ...]:
+    """Return the paths of duplicate fields. When decoding, the last value wins."""
     if media == PROTOBUF or (media.endswith("yaml") and not body.lstrip().startswith(b"{")):
         return ()
     try:
         value = msgspec.json.decode(body)
         if len(msgspec.json.encode(value)) == len(body.strip()):
-            return ()  # What was said twice would have made it longer.
-        return problems.read(body)[1]
+            return ()  # A duplicate would make the body longer than its re-encoding.
+        return problems.parse_with_duplicates(body)[1]
     except (ValueError, RecursionError):
         return ()
 
 
-def _hold_depth(value: Any) -> None:
+def _check_depth(value: Any) -> None:
     level = [value]
-    for _ in range(DEPTH_LIMIT):
+    for _ in range(MAX_DEPTH):
         level = [
-            inner
-            for one in level
-            for inner in (one.values() if isinstance(one, dict) else one)
-            if isinstance(inner, (dict, list))
+            child
+            for parent in level
+            for child in (parent.values() if isinstance(parent, dict) else parent)
+            if isinstance(child, (dict, list))
         ]
         if not level:
             return
-    raise Unreadable(f"json parse error: {_TOO_DEEP}")
+    raise BodyDecodeError(f"json parse error: {_TOO_DEEP}")
 
 
-def _with_real_numbers(value: Any) -> Any:
-    """Numbers too big for 64 bits are floating (as Go reads them)."""
+def _convert_big_ints(value: Any) -> Any:
+    """Convert integers beyond 64 bits to floats, as Go does."""
     if isinstance(value, dict):
-        return {name: _with_real_numbers(inner) for name, inner in value.items()}
+        return {name: _convert_big_ints(child) for name, child in value.items()}
     if isinstance(value, list):
-        return [_with_real_numbers(inner) for inner in value]
+        return [_convert_big_ints(child) for child in value]
     if isinstance(value, int) and not _INT_MIN <= value <= _INT_MAX:
         if value.bit_length() > 1000:  # noqa: PLR2004
-            raise Unreadable("json parse error: number out of range")
+            raise BodyDecodeError("json parse error: number out of range")
         return float(value)
     return value
 
@@ -220,7 +227,7 @@ def _with_real_numbers(value: Any) -> Any:
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]
-    """YAML as JSON: no dates, no binary, no sets."""
+    """YAML loader that leaves timestamps as strings."""
 
 
 _Loader.yaml_implicit_resolvers = {
@@ -234,31 +241,33 @@ def _from_yaml(body: bytes) -> Any:
         return _from_json(body)
     try:
         text = body.decode()
-        return _Plain().copy(yaml.load(text, Loader=_Loader), 0)  # noqa: S506 - a safe loader
-    except Unreadable:
+        return _JsonCopier().copy(yaml.load(text, Loader=_Loader), 0)  # noqa: S506 - a safe loader
+    except BodyDecodeError:
         raise
     except (ValueError, yaml.YAMLError) as error:
-        said = " ".join(str(error).split())
-        raise Unreadable(f"yaml: {said}") from None
+        detail = " ".join(str(error).split())
+        raise BodyDecodeError(f"yaml: {detail}") from None
 
 
-class _Plain:
-    """A copy in which nothing is shared, and nothing is but what JSON has."""
+class _JsonCopier:
+    """Deep-copies YAML data, expanding aliases and rejecting non-JSON values."""
 
     def __init__(self) -> None:
         self._nodes = 0
 
     def copy(self, value: Any, depth: int) -> Any:
         self._nodes += 1
-        if self._nodes > YAML_NODES_LIMIT:
+        if self._nodes > MAX_YAML_NODES:
             raise ValueError("its aliases make it too big")
-        if depth > DEPTH_LIMIT:
-            raise Unreadable(f"json parse error: {_TOO_DEEP}")
+        if depth > MAX_DEPTH:
+            raise BodyDecodeError(f"json parse error: {_TOO_DEEP}")
         match value:
             case dict():
-                return {_key(name): self.copy(inner, depth + 1) for name, inner in value.items()}
+                return {
+                    _to_json_key(name): self.copy(child, depth + 1) for name, child in value.items()
+                }
             case list():
-                return [self.copy(inner, depth + 1) for inner in value]
+                return [self.copy(child, depth + 1) for child in value]
             case float() if value != value or value in {float("inf"), float("-inf")}:  # noqa: PLR0124
                 raise ValueError(f"{value} is no number that JSON has")
             case None | bool() | int() | float() | str():
@@ -267,7 +276,7 @@ class _Plain:
                 raise ValueError(f"{type(value).__name__} is nothing that JSON has")
 
 
-def _key(name: Any) -> str:
+def _to_json_key(name: Any) -> str:
     if isinstance(name, str):
         return name
     if isinstance(name, bool):

@@ -1,8 +1,6 @@
-"""Which kinds are served, under which group and version, and by which names people call them.
+"""The served resources, with their groups, versions, short names and categories.
 
-Read off the server's tables each time, so that a kind which comes later is served as well.
-
-Must not: hold what the server needs to know of a kind; that is ``apiserver.rules``.
+The catalog follows the server's tables, so kinds added by CRDs appear too.
 """
 
 from __future__ import annotations
@@ -14,10 +12,10 @@ import msgspec
 
 from unmoor.model.base import JSON
 from unmoor.model.kinds import Resource
-from unmoor.sim.apiserver.rules import SCALE_VERSION, Rules
-from unmoor.sim.apiserver.server import Server
+from unmoor.sim.apiserver.rules import SCALE_VERSION, ResourceStrategy
+from unmoor.sim.apiserver.server import ApiServer
 
-_SHORT: dict[str, tuple[str, ...]] = {
+_SHORT_NAMES: dict[str, tuple[str, ...]] = {
     "Pod": ("po",),
     "Node": ("no",),
     "Namespace": ("ns",),
@@ -52,53 +50,52 @@ _OBJECT_VERBS = ("delete", "get", "patch", "update")
 _COLLECTION_VERBS = ("create", "deletecollection", "list", "watch")
 
 
-class Served(msgspec.Struct, frozen=True, kw_only=True):
-    """One kind under one group and version. ``is_view``: stored as another version of the kind."""
+class ServedResource(msgspec.Struct, frozen=True, kw_only=True):
+    """One kind as served under one group and version."""
 
     resource: Resource[Any]
-    rules: Rules
+    strategy: ResourceStrategy
     group: str
     version: str
     singular: str
-    short: tuple[str, ...] = ()
+    short_names: tuple[str, ...] = ()
     categories: tuple[str, ...] = ()
-    definition: JSON | None = None
-    """The CustomResourceDefinition's spec."""
+    crd_spec: JSON | None = None
 
     @property
     def kind(self) -> str:
-        """The kind's name."""
+        """The name of the kind."""
         return self.resource.kind
 
     @property
     def plural(self) -> str:
-        """The kind's name in paths."""
+        """The resource name used in paths."""
         return self.resource.plural
 
     @property
     def api_version(self) -> str:
-        """What objects say here."""
+        """The apiVersion of objects served here."""
         return f"{self.group}/{self.version}" if self.group else self.version
 
     @property
-    def is_view(self) -> bool:
-        """True where objects are stored under another group."""
+    def is_alias(self) -> bool:
+        """True if the objects are stored under another group (events.k8s.io)."""
         return self.group != self.resource.group
 
     @property
     def verbs(self) -> tuple[str, ...]:
-        """What can be done to it, sorted."""
+        """The supported verbs, sorted."""
         verbs = {*_OBJECT_VERBS, *_COLLECTION_VERBS}
         if self.kind == "Namespace":
             verbs.discard("deletecollection")
         return tuple(sorted(verbs))
 
     def subresources(self) -> Iterator[tuple[str, str, str, tuple[str, ...]]]:
-        """Name, kind, group and version, and verbs of each door beside the main one."""
+        """Yield the name, kind, apiVersion and verbs of each subresource."""
         readable = ("get", "patch", "update")
-        if self.rules.has_status:
+        if self.strategy.has_status:
             yield "status", self.kind, self.api_version, readable
-        if self.rules.has_scale:
+        if self.strategy.has_scale:
             yield "scale", "Scale", SCALE_VERSION, readable
         if self.kind == "Pod":
             yield "binding", "Binding", "v1", ("create",)
@@ -107,58 +104,62 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
             yield "finalize", "Namespace", "v1", ("update",)
 
 
-class Catalog:
-    """All that a server serves."""
+class ResourceCatalog:
+    """All resources that a server serves."""
 
-    def __init__(self, server: Server) -> None:
-        """Read the server's tables whenever they have become others."""
+    def __init__(self, server: ApiServer) -> None:
+        """Build the catalog lazily, and again whenever the served kinds change."""
         self._server = server
-        self._known = -1
-        self._served: dict[tuple[str, str, str], Served] = {}
+        self._discovery_version = -1
+        self._served: dict[tuple[str, str, str], ServedResource] = {}
 
-    def find(self, group: str, version: str, plural: str) -> Served | None:
-        """The kind behind a path, None when there is none."""
-        return self._current().get((group, version, plural))
+    def find_resource(self, group: str, version: str, plural: str) -> ServedResource | None:
+        """Return the resource for a path, or None."""
+        return self._refresh().get((group, version, plural))
 
-    def all(self) -> tuple[Served, ...]:
-        """Every kind, in the order in which the server has them."""
-        return tuple(self._current().values())
+    def all(self) -> tuple[ServedResource, ...]:
+        """Return all resources, in the server's table order."""
+        return tuple(self._refresh().values())
 
     def groups(self) -> dict[str, tuple[str, ...]]:
-        """The versions of each group, the unnamed one first and then by name."""
-        found: dict[str, set[str]] = {}
-        for one in self.all():
-            found.setdefault(one.group, set()).add(one.version)
-        return {group: tuple(sorted(found[group])) for group in sorted(found)}
+        """Return the versions of each group, sorted by name with the core group first."""
+        versions: dict[str, set[str]] = {}
+        for served in self.all():
+            versions.setdefault(served.group, set()).add(served.version)
+        return {group: tuple(sorted(versions[group])) for group in sorted(versions)}
 
-    def of(self, group: str, version: str) -> tuple[Served, ...]:
-        """The kinds of one group and version, by name."""
-        found = [one for one in self.all() if (one.group, one.version) == (group, version)]
-        return tuple(sorted(found, key=lambda one: one.plural))
+    def list_resources(self, group: str, version: str) -> tuple[ServedResource, ...]:
+        """Return the resources of one group and version, sorted by name."""
+        matching = [
+            served for served in self.all() if (served.group, served.version) == (group, version)
+        ]
+        return tuple(sorted(matching, key=lambda served: served.plural))
 
-    def _current(self) -> dict[tuple[str, str, str], Served]:
+    def _refresh(self) -> dict[tuple[str, str, str], ServedResource]:
         store = self._server.store
-        if store.served != self._known:
+        if store.discovery_version != self._discovery_version:
             self._served = {}
             for table in store.tables.values():
-                for one in _served(table.resource, table.rules, table.definition):
-                    self._served[one.group, one.version, one.plural] = one
-            self._known = store.served
+                for served in _build_served(table.resource, table.strategy, table.crd_spec):
+                    self._served[served.group, served.version, served.plural] = served
+            self._discovery_version = store.discovery_version
         return self._served
 
 
-def _served(resource: Resource[Any], rules: Rules, definition: JSON | None) -> Iterator[Served]:
-    names = definition["names"] if definition else {}
-    one = Served(
+def _build_served(
+    resource: Resource[Any], strategy: ResourceStrategy, crd_spec: JSON | None
+) -> Iterator[ServedResource]:
+    names = crd_spec["names"] if crd_spec else {}
+    served = ServedResource(
         resource=resource,
-        rules=rules,
+        strategy=strategy,
         group=resource.group,
         version=resource.version,
         singular=names.get("singular") or resource.kind.lower(),
-        short=tuple(names.get("shortNames") or _SHORT.get(resource.kind, ())),
+        short_names=tuple(names.get("shortNames") or _SHORT_NAMES.get(resource.kind, ())),
         categories=tuple(names.get("categories") or _CATEGORIES.get(resource.kind, ())),
-        definition=definition,
+        crd_spec=crd_spec,
     )
-    yield one
+    yield served
     if resource.kind == "Event":
-        yield msgspec.structs.replace(one, group=EVENTS_GROUP, version="v1")
+        yield msgspec.structs.replace(served, group=EVENTS_GROUP, version="v1")

@@ -1,9 +1,7 @@
-"""Who are we, to a client that looks at certificates? An authority made at start, and its word.
+"""Generates an ephemeral CA, serving certificate and admin client certificate.
 
-Nothing is written anywhere but to a directory that is gone when the server listens; the keys die
-with the process.
-
-Must not: be imported where nobody serves; ``cryptography`` is slow to load.
+The serving key is written only to a temporary directory that is removed before the server listens.
+``cryptography`` is slow to load, so it is imported lazily.
 """
 
 from __future__ import annotations
@@ -21,12 +19,12 @@ if TYPE_CHECKING:
     from cryptography import x509
     from cryptography.hazmat.primitives.asymmetric import ec
 
-VALID = timedelta(days=3650)
-ADMIN = "unmoor-admin"
+VALIDITY = timedelta(days=3650)
+ADMIN_USER = "unmoor-admin"
 ADMIN_GROUP = "system:masters"
 
 
-class Pair(msgspec.Struct, frozen=True):
+class KeyPair(msgspec.Struct, frozen=True):
     """A certificate and its key, in PEM."""
 
     certificate: str
@@ -34,14 +32,14 @@ class Pair(msgspec.Struct, frozen=True):
 
 
 class Certificates(msgspec.Struct, frozen=True):
-    """The authority's certificate, the server's pair, and one for an administrator."""
+    """The CA certificate, the serving key pair and the admin's key pair."""
 
     ca_pem: str
-    server: Pair
-    client: Pair
+    server: KeyPair
+    client: KeyPair
 
-    def context(self) -> ssl.SSLContext:
-        """TLS as the server speaks it; a client may show a certificate and need not."""
+    def new_ssl_context(self) -> ssl.SSLContext:
+        """Build the server's TLS context. Client certificates are optional."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.load_verify_locations(cadata=self.ca_pem)
@@ -55,15 +53,15 @@ class Certificates(msgspec.Struct, frozen=True):
         return context
 
 
-def make(hosts: tuple[str, ...], now: datetime) -> Certificates:
-    """Make an authority, a certificate for these hosts and one for the administrator."""
+def generate(hosts: tuple[str, ...], now: datetime) -> Certificates:
+    """Generate a CA, a serving certificate for ``hosts`` and an admin certificate."""
     from cryptography import x509  # noqa: PLC0415 - heavy
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
     from cryptography.x509.oid import NameOID  # noqa: PLC0415
 
     ca_key = ec.generate_private_key(ec.SECP256R1())
-    authority = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "unmoor simulation")])
-    signs = x509.KeyUsage(
+    ca_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "unmoor simulation")])
+    key_usage = x509.KeyUsage(
         digital_signature=False,
         content_commitment=False,
         key_encipherment=False,
@@ -74,31 +72,35 @@ def make(hosts: tuple[str, ...], now: datetime) -> Certificates:
         encipher_only=False,
         decipher_only=False,
     )
-    is_ca = x509.BasicConstraints(ca=True, path_length=0)
-    signer = _Signer(authority, ca_key, now)
-    ca = signer.certificate(authority, ca_key.public_key(), ((is_ca, True), (signs, True)))
-    names = x509.SubjectAlternativeName([_host(host) for host in hosts])
+    constraints = x509.BasicConstraints(ca=True, path_length=0)
+    signer = _Signer(ca_name, ca_key, now)
+    ca = signer.sign(ca_name, ca_key.public_key(), ((constraints, True), (key_usage, True)))
+    names = x509.SubjectAlternativeName([_to_san(host) for host in hosts])
     server = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "kube-apiserver")])
     admin = x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, ADMIN_GROUP),
-            x509.NameAttribute(NameOID.COMMON_NAME, ADMIN),
+            x509.NameAttribute(NameOID.COMMON_NAME, ADMIN_USER),
         ]
     )
-    return Certificates(_pem(ca), signer.pair(server, ((names, False),)), signer.pair(admin, ()))
+    return Certificates(
+        _to_pem(ca),
+        signer.issue_key_pair(server, ((names, False),)),
+        signer.issue_key_pair(admin, ()),
+    )
 
 
 class _Signer:
-    """An authority at work."""
+    """Signs certificates with the CA key."""
 
     def __init__(self, name: x509.Name, key: ec.EllipticCurvePrivateKey, now: datetime) -> None:
         self._name, self._key = name, key
-        self._since = now.astimezone(UTC) - timedelta(hours=1)
+        self._not_before = now.astimezone(UTC) - timedelta(hours=1)
 
-    def pair(
+    def issue_key_pair(
         self, subject: x509.Name, extensions: tuple[tuple[x509.ExtensionType, bool], ...]
-    ) -> Pair:
-        """A new key and its certificate."""
+    ) -> KeyPair:
+        """Generate a key and sign a certificate for it."""
         from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
         from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
 
@@ -108,15 +110,15 @@ class _Signer:
             serialization.PrivateFormat.PKCS8,
             serialization.NoEncryption(),
         )
-        return Pair(_pem(self.certificate(subject, key.public_key(), extensions)), pem.decode())
+        return KeyPair(_to_pem(self.sign(subject, key.public_key(), extensions)), pem.decode())
 
-    def certificate(
+    def sign(
         self,
         subject: x509.Name,
         key: ec.EllipticCurvePublicKey,
         extensions: tuple[tuple[x509.ExtensionType, bool], ...],
     ) -> x509.Certificate:
-        """A certificate of this key."""
+        """Sign a certificate for this public key."""
         from cryptography import x509  # noqa: PLC0415
         from cryptography.hazmat.primitives import hashes  # noqa: PLC0415
 
@@ -126,8 +128,8 @@ class _Signer:
             .issuer_name(self._name)
             .public_key(key)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(self._since)
-            .not_valid_after(self._since + VALID)
+            .not_valid_before(self._not_before)
+            .not_valid_after(self._not_before + VALIDITY)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
             .add_extension(
                 x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()),
@@ -139,13 +141,13 @@ class _Signer:
         return builder.sign(self._key, hashes.SHA256())
 
 
-def _pem(certificate: x509.Certificate) -> str:
+def _to_pem(certificate: x509.Certificate) -> str:
     from cryptography.hazmat.primitives import serialization  # noqa: PLC0415
 
     return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
 
-def _host(name: str) -> Any:
+def _to_san(name: str) -> Any:
     from cryptography import x509  # noqa: PLC0415
 
     try:

@@ -1,9 +1,4 @@
-"""What a column is, and how the cells of most built-in kinds read.
-
-Everything is read with care: an object may lack any field.
-
-Must not: know pods and workloads, which have modules of their own.
-"""
+"""Table columns and printers for most built-in kinds."""
 
 from __future__ import annotations
 
@@ -14,25 +9,25 @@ from typing import Any
 import msgspec
 
 from unmoor.model.base import JSON
-from unmoor.sim.http.ages import age, duration, since, time_of
+from unmoor.sim.http.ages import format_age, format_duration, format_since, parse_time
 
 NONE = "<none>"
 UNSET = "<unset>"
-_ROLE = "node-role.kubernetes.io/"
-_MODES = {
+_ROLE_LABEL_PREFIX = "node-role.kubernetes.io/"
+_ACCESS_MODES = {
     "ReadWriteOnce": "RWO",
     "ReadOnlyMany": "ROX",
     "ReadWriteMany": "RWX",
     "ReadWriteOncePod": "RWOP",
 }
-_OLD_CLASS = "volume.beta.kubernetes.io/storage-class"
-_DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
+_BETA_CLASS_ANNOTATION = "volume.beta.kubernetes.io/storage-class"
+_DEFAULT_CLASS_ANNOTATION = "storageclass.kubernetes.io/is-default-class"
 
-Cells = Callable[[JSON, datetime], list[Any]]
+RowPrinter = Callable[[JSON, datetime], list[Any]]
 
 
-class Column(msgspec.Struct, frozen=True):
-    """One column. ``priority`` over 0: shown with ``-o wide``."""
+class TableColumn(msgspec.Struct, frozen=True):
+    """One column. A ``priority`` above 0 is shown only with ``-o wide``."""
 
     name: str
     type: str = "string"
@@ -40,7 +35,7 @@ class Column(msgspec.Struct, frozen=True):
     priority: int = 0
 
     def to_json(self) -> JSON:
-        """As it stands in a table."""
+        """Return the entry for a Table's ``columnDefinitions``."""
         return {
             "name": self.name,
             "type": self.type,
@@ -50,337 +45,365 @@ class Column(msgspec.Struct, frozen=True):
         }
 
 
-class Layout(msgspec.Struct, frozen=True):
-    """The columns of a kind and what fills them."""
+class TablePrinter(msgspec.Struct, frozen=True):
+    """The columns of a kind and the function that prints a row."""
 
-    columns: tuple[Column, ...]
-    cells: Cells
-
-
-NAME = Column("Name", format="name")
-AGE = Column("Age")
+    columns: tuple[TableColumn, ...]
+    cells: RowPrinter
 
 
-def text(*names: str) -> tuple[Column, ...]:
-    """Columns of text."""
-    return tuple(Column(name) for name in names)
+NAME = TableColumn("Name", format="name")
+AGE = TableColumn("Age")
 
 
-def numbers(*names: str) -> tuple[Column, ...]:
-    """Columns of whole numbers."""
-    return tuple(Column(name, type="integer") for name in names)
+def text_columns(*names: str) -> tuple[TableColumn, ...]:
+    """Return string columns."""
+    return tuple(TableColumn(name) for name in names)
 
 
-def wide(*names: str) -> tuple[Column, ...]:
-    """Columns of text that only ``-o wide`` shows."""
-    return tuple(Column(name, priority=1) for name in names)
+def integer_columns(*names: str) -> tuple[TableColumn, ...]:
+    """Return integer columns."""
+    return tuple(TableColumn(name, type="integer") for name in names)
 
 
-def part(obj: JSON, *names: str) -> Any:
-    """What is found there, an empty object when nothing is."""
+def wide_columns(*names: str) -> tuple[TableColumn, ...]:
+    """Return string columns that only ``-o wide`` shows."""
+    return tuple(TableColumn(name, priority=1) for name in names)
+
+
+def get_nested(obj: JSON, *names: str) -> Any:
+    """Return a nested field, or {} if it is missing."""
     value: Any = obj
     for name in names:
         value = value.get(name) if isinstance(value, dict) else None
     return {} if value is None else value
 
 
-def name_of(obj: JSON) -> str:
-    """The object's name."""
+def get_name(obj: JSON) -> str:
+    """Return the object's name."""
     return str(obj["metadata"].get("name", ""))
 
 
-def labels_text(labels: JSON) -> str:
-    """``a=b,c=d``, or that there are none."""
+def format_labels(labels: JSON) -> str:
+    """Format labels as ``a=b,c=d``, or ``<none>``."""
     return ",".join(f"{key}={labels[key]}" for key in sorted(labels)) or NONE
 
 
-# ----------------------------------------------------------------------------- nodes and namespaces
+# Nodes and namespaces
 
 
-def _node(obj: JSON, now: datetime) -> list[Any]:
-    conditions = part(obj, "status", "conditions") or []
-    ready = next((one for one in conditions if one.get("type") == "Ready"), None)
+def _print_node(obj: JSON, now: datetime) -> list[Any]:
+    conditions = get_nested(obj, "status", "conditions") or []
+    ready = next((condition for condition in conditions if condition.get("type") == "Ready"), None)
     state = "Unknown"
     if ready is not None:
         state = "Ready" if ready.get("status") == "True" else "NotReady"
-    if part(obj, "spec", "unschedulable"):
+    if get_nested(obj, "spec", "unschedulable"):
         state += ",SchedulingDisabled"
-    info = part(obj, "status", "nodeInfo")
-    known = {name: info.get(name) or "<unknown>" for name in _NODE_INFO}
+    info = get_nested(obj, "status", "nodeInfo")
+    versions = {name: info.get(name) or "<unknown>" for name in _NODE_INFO}
     if info.get("architecture"):
-        known["kernelVersion"] += f" ({info['architecture']})"
+        versions["kernelVersion"] += f" ({info['architecture']})"
     return [
-        name_of(obj),
+        get_name(obj),
         state,
-        _roles(part(obj, "metadata", "labels")),
-        age(obj, now),
+        _format_roles(get_nested(obj, "metadata", "labels")),
+        format_age(obj, now),
         info.get("kubeletVersion", ""),
-        _address(obj, "InternalIP"),
-        _address(obj, "ExternalIP"),
-        *known.values(),
+        _find_address(obj, "InternalIP"),
+        _find_address(obj, "ExternalIP"),
+        *versions.values(),
     ]
 
 
 _NODE_INFO = ("osImage", "kernelVersion", "containerRuntimeVersion")
 
 
-def _roles(labels: JSON) -> str:
-    roles = {key[len(_ROLE) :] for key in labels if key.startswith(_ROLE)}
+def _format_roles(labels: JSON) -> str:
+    roles = {key[len(_ROLE_LABEL_PREFIX) :] for key in labels if key.startswith(_ROLE_LABEL_PREFIX)}
     roles.add(labels.get("kubernetes.io/role", ""))
     return ",".join(sorted(role for role in roles if role)) or NONE
 
 
-def _address(node: JSON, kind: str) -> str:
-    found = part(node, "status", "addresses") or []
-    return next((one.get("address", "") for one in found if one.get("type") == kind), NONE)
+def _find_address(node: JSON, address_type: str) -> str:
+    addresses = get_nested(node, "status", "addresses") or []
+    return next(
+        (
+            address.get("address", "")
+            for address in addresses
+            if address.get("type") == address_type
+        ),
+        NONE,
+    )
 
 
-def _namespace(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), part(obj, "status", "phase") or "", age(obj, now)]
+def _print_namespace(obj: JSON, now: datetime) -> list[Any]:
+    return [get_name(obj), get_nested(obj, "status", "phase") or "", format_age(obj, now)]
 
 
-def _config_map(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), len(part(obj, "data")) + len(part(obj, "binaryData")), age(obj, now)]
+def _print_config_map(obj: JSON, now: datetime) -> list[Any]:
+    return [
+        get_name(obj),
+        len(get_nested(obj, "data")) + len(get_nested(obj, "binaryData")),
+        format_age(obj, now),
+    ]
 
 
-def _lease(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), part(obj, "spec", "holderIdentity") or "", age(obj, now)]
+def _print_lease(obj: JSON, now: datetime) -> list[Any]:
+    return [get_name(obj), get_nested(obj, "spec", "holderIdentity") or "", format_age(obj, now)]
 
 
-# ------------------------------------------------------------------------------------------- events
+# Events
 
 
-def _event(obj: JSON, now: datetime) -> list[Any]:
+def _print_event(obj: JSON, now: datetime) -> list[Any]:
     first_at = obj.get("firstTimestamp") or obj.get("eventTime")
     last_at = obj.get("lastTimestamp") or first_at
     count = obj.get("count") or 1
     series = obj.get("series")
     if series:
         last_at, count = series.get("lastObservedTime") or last_at, series.get("count") or count
-    about = part(obj, "involvedObject")
-    kind, name = str(about.get("kind", "")).lower(), about.get("name", "")
+    involved = get_nested(obj, "involvedObject")
+    kind, name = str(involved.get("kind", "")).lower(), involved.get("name", "")
     return [
-        since(last_at, now),
+        format_since(last_at, now),
         obj.get("type", ""),
         obj.get("reason", ""),
         f"{kind}/{name}" if name else kind,
-        about.get("fieldPath", ""),
-        _source(obj),
+        involved.get("fieldPath", ""),
+        _format_event_source(obj),
         str(obj.get("message", "")).strip(),
-        since(first_at, now),
+        format_since(first_at, now),
         count,
-        name_of(obj),
+        get_name(obj),
     ]
 
 
-def _source(event: JSON) -> str:
-    source = part(event, "source")
+def _format_event_source(event: JSON) -> str:
+    source = get_nested(event, "source")
     component = source.get("component") or event.get("reportingComponent", "")
     host = source.get("host") or event.get("reportingInstance", "")
     return f"{component}, {host}" if host else str(component)
 
 
-# ------------------------------------------------------------------------------------------ storage
+# Storage
 
 
-def _modes(modes: Any) -> str:
-    return ",".join(short for mode, short in _MODES.items() if mode in (modes or ()))
+def _format_access_modes(modes: Any) -> str:
+    return ",".join(short for mode, short in _ACCESS_MODES.items() if mode in (modes or ()))
 
 
-def _class_of(obj: JSON) -> str:
-    old = part(obj, "metadata", "annotations").get(_OLD_CLASS)
-    return str(old or part(obj, "spec").get("storageClassName") or "")
+def _get_storage_class(obj: JSON) -> str:
+    beta_class = get_nested(obj, "metadata", "annotations").get(_BETA_CLASS_ANNOTATION)
+    return str(beta_class or get_nested(obj, "spec").get("storageClassName") or "")
 
 
-def _phase(obj: JSON) -> str:
+def _format_phase(obj: JSON) -> str:
     if "deletionTimestamp" in obj["metadata"]:
         return "Terminating"
-    return part(obj, "status", "phase") or ""
+    return get_nested(obj, "status", "phase") or ""
 
 
-def _claim(obj: JSON, now: datetime) -> list[Any]:
-    spec, found = part(obj, "spec"), part(obj, "status")
+def _print_claim(obj: JSON, now: datetime) -> list[Any]:
+    spec, obj_status = get_nested(obj, "spec"), get_nested(obj, "status")
     volume = spec.get("volumeName") or ""
     return [
-        name_of(obj),
-        _phase(obj),
+        get_name(obj),
+        _format_phase(obj),
         volume,
-        part(found, "capacity").get("storage", "0") if volume else "",
-        _modes(found.get("accessModes")) if volume else "",
-        _class_of(obj),
+        get_nested(obj_status, "capacity").get("storage", "0") if volume else "",
+        _format_access_modes(obj_status.get("accessModes")) if volume else "",
+        _get_storage_class(obj),
         spec.get("volumeAttributesClassName") or UNSET,
-        age(obj, now),
+        format_age(obj, now),
         spec.get("volumeMode") or UNSET,
     ]
 
 
-def _volume(obj: JSON, now: datetime) -> list[Any]:
-    spec, found = part(obj, "spec"), part(obj, "status")
+def _print_volume(obj: JSON, now: datetime) -> list[Any]:
+    spec, obj_status = get_nested(obj, "spec"), get_nested(obj, "status")
     claim = spec.get("claimRef")
     return [
-        name_of(obj),
-        part(spec, "capacity").get("storage", "0"),
-        _modes(spec.get("accessModes")),
+        get_name(obj),
+        get_nested(spec, "capacity").get("storage", "0"),
+        _format_access_modes(spec.get("accessModes")),
         spec.get("persistentVolumeReclaimPolicy", ""),
-        _phase(obj),
+        _format_phase(obj),
         f"{claim.get('namespace', '')}/{claim.get('name', '')}" if claim else "",
-        _class_of(obj),
+        _get_storage_class(obj),
         spec.get("volumeAttributesClassName") or UNSET,
-        found.get("reason", ""),
-        age(obj, now),
+        obj_status.get("reason", ""),
+        format_age(obj, now),
         spec.get("volumeMode") or UNSET,
     ]
 
 
-def _storage_class(obj: JSON, now: datetime) -> list[Any]:
-    is_default = part(obj, "metadata", "annotations").get(_DEFAULT_CLASS) == "true"
+def _print_storage_class(obj: JSON, now: datetime) -> list[Any]:
+    is_default = get_nested(obj, "metadata", "annotations").get(_DEFAULT_CLASS_ANNOTATION) == "true"
     return [
-        name_of(obj) + (" (default)" if is_default else ""),
+        get_name(obj) + (" (default)" if is_default else ""),
         obj.get("provisioner", ""),
         obj.get("reclaimPolicy") or "Delete",
         obj.get("volumeBindingMode") or "Immediate",
         bool(obj.get("allowVolumeExpansion")),
-        age(obj, now),
+        format_age(obj, now),
     ]
 
 
-def _csi_node(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), len(part(obj, "spec", "drivers")), age(obj, now)]
+def _print_csi_node(obj: JSON, now: datetime) -> list[Any]:
+    return [get_name(obj), len(get_nested(obj, "spec", "drivers")), format_age(obj, now)]
 
 
-def _attachment(obj: JSON, now: datetime) -> list[Any]:
-    spec = part(obj, "spec")
+def _print_attachment(obj: JSON, now: datetime) -> list[Any]:
+    spec = get_nested(obj, "spec")
     return [
-        name_of(obj),
+        get_name(obj),
         spec.get("attacher", ""),
-        part(spec, "source").get("persistentVolumeName") or "",
+        get_nested(spec, "source").get("persistentVolumeName") or "",
         spec.get("nodeName", ""),
-        bool(part(obj, "status").get("attached")),
-        age(obj, now),
+        bool(get_nested(obj, "status").get("attached")),
+        format_age(obj, now),
     ]
 
 
-# ----------------------------------------------------------------------------------------- policies
+# Policies
 
 
-def _budget(obj: JSON, now: datetime) -> list[Any]:
-    spec = part(obj, "spec")
+def _print_pdb(obj: JSON, now: datetime) -> list[Any]:
+    spec = get_nested(obj, "spec")
 
-    def shown(name: str) -> str:
+    def format_field(name: str) -> str:
         value = spec.get(name)
         return "N/A" if value is None else str(value)
 
-    allowed = part(obj, "status").get("disruptionsAllowed", 0)
-    return [name_of(obj), shown("minAvailable"), shown("maxUnavailable"), allowed, age(obj, now)]
-
-
-def _priority_class(obj: JSON, now: datetime) -> list[Any]:
+    allowed = get_nested(obj, "status").get("disruptionsAllowed", 0)
     return [
-        name_of(obj),
+        get_name(obj),
+        format_field("minAvailable"),
+        format_field("maxUnavailable"),
+        allowed,
+        format_age(obj, now),
+    ]
+
+
+def _print_priority_class(obj: JSON, now: datetime) -> list[Any]:
+    return [
+        get_name(obj),
         obj.get("value", 0),
         bool(obj.get("globalDefault")),
-        age(obj, now),
+        format_age(obj, now),
         obj.get("preemptionPolicy") or "PreemptLowerPriority",
     ]
 
 
-def _created(obj: JSON, _: datetime) -> list[Any]:
-    return [name_of(obj), obj["metadata"].get("creationTimestamp")]
+def _print_default(obj: JSON, _: datetime) -> list[Any]:
+    return [get_name(obj), obj["metadata"].get("creationTimestamp")]
 
 
-PLAIN = Layout((NAME, Column("Created At", type="date")), _created)
-"""What a kind without columns of its own gets."""
+DEFAULT_PRINTER = TablePrinter((NAME, TableColumn("Created At", type="date")), _print_default)
+"""Used for kinds that have no printer."""
 
-LAYOUTS: dict[str, Layout] = {
-    "Node": Layout(
+PRINTERS: dict[str, TablePrinter] = {
+    "Node": TablePrinter(
         (
             NAME,
-            *text("Status", "Roles", "Age", "Version"),
-            *wide("Internal-IP", "External-IP", "OS-Image", "Kernel-Version", "Container-Runtime"),
+            *text_columns("Status", "Roles", "Age", "Version"),
+            *wide_columns(
+                "Internal-IP", "External-IP", "OS-Image", "Kernel-Version", "Container-Runtime"
+            ),
         ),
-        _node,
+        _print_node,
     ),
-    "Namespace": Layout((NAME, *text("Status", "Age")), _namespace),
-    "ConfigMap": Layout((NAME, *text("Data", "Age")), _config_map),
-    "Lease": Layout((NAME, *text("Holder", "Age")), _lease),
-    "Event": Layout(
+    "Namespace": TablePrinter((NAME, *text_columns("Status", "Age")), _print_namespace),
+    "ConfigMap": TablePrinter((NAME, *text_columns("Data", "Age")), _print_config_map),
+    "Lease": TablePrinter((NAME, *text_columns("Holder", "Age")), _print_lease),
+    "Event": TablePrinter(
         (
-            *text("Last Seen", "Type", "Reason", "Object"),
-            *wide("Subobject", "Source"),
-            Column("Message"),
-            *wide("First Seen", "Count"),
-            Column("Name", format="name", priority=1),
+            *text_columns("Last Seen", "Type", "Reason", "Object"),
+            *wide_columns("Subobject", "Source"),
+            TableColumn("Message"),
+            *wide_columns("First Seen", "Count"),
+            TableColumn("Name", format="name", priority=1),
         ),
-        _event,
+        _print_event,
     ),
-    "PersistentVolumeClaim": Layout(
-        (
-            NAME,
-            *text("Status", "Volume", "Capacity", "Access Modes", "StorageClass"),
-            *text("VolumeAttributesClass", "Age"),
-            *wide("VolumeMode"),
-        ),
-        _claim,
-    ),
-    "PersistentVolume": Layout(
+    "PersistentVolumeClaim": TablePrinter(
         (
             NAME,
-            *text("Capacity", "Access Modes", "Reclaim Policy", "Status", "Claim", "StorageClass"),
-            *text("VolumeAttributesClass", "Reason", "Age"),
-            *wide("VolumeMode"),
+            *text_columns("Status", "Volume", "Capacity", "Access Modes", "StorageClass"),
+            *text_columns("VolumeAttributesClass", "Age"),
+            *wide_columns("VolumeMode"),
         ),
-        _volume,
+        _print_claim,
     ),
-    "StorageClass": Layout(
+    "PersistentVolume": TablePrinter(
         (
             NAME,
-            *text("Provisioner", "ReclaimPolicy", "VolumeBindingMode", "AllowVolumeExpansion"),
+            *text_columns(
+                "Capacity", "Access Modes", "Reclaim Policy", "Status", "Claim", "StorageClass"
+            ),
+            *text_columns("VolumeAttributesClass", "Reason", "Age"),
+            *wide_columns("VolumeMode"),
+        ),
+        _print_volume,
+    ),
+    "StorageClass": TablePrinter(
+        (
+            NAME,
+            *text_columns(
+                "Provisioner", "ReclaimPolicy", "VolumeBindingMode", "AllowVolumeExpansion"
+            ),
             AGE,
         ),
-        _storage_class,
+        _print_storage_class,
     ),
-    "CSINode": Layout((NAME, *numbers("Drivers"), AGE), _csi_node),
-    "VolumeAttachment": Layout(
+    "CSINode": TablePrinter((NAME, *integer_columns("Drivers"), AGE), _print_csi_node),
+    "VolumeAttachment": TablePrinter(
         (
             NAME,
-            Column("Attacher", format="name"),
-            *text("PV", "Node"),
-            Column("Attached", type="boolean"),
+            TableColumn("Attacher", format="name"),
+            *text_columns("PV", "Node"),
+            TableColumn("Attached", type="boolean"),
             AGE,
         ),
-        _attachment,
+        _print_attachment,
     ),
-    "PodDisruptionBudget": Layout(
-        (NAME, *text("Min Available", "Max Unavailable"), *numbers("Allowed Disruptions"), AGE),
-        _budget,
-    ),
-    "PriorityClass": Layout(
+    "PodDisruptionBudget": TablePrinter(
         (
             NAME,
-            *numbers("Value"),
-            Column("Global-Default", type="boolean"),
-            *text("Age", "PreemptionPolicy"),
+            *text_columns("Min Available", "Max Unavailable"),
+            *integer_columns("Allowed Disruptions"),
+            AGE,
         ),
-        _priority_class,
+        _print_pdb,
+    ),
+    "PriorityClass": TablePrinter(
+        (
+            NAME,
+            *integer_columns("Value"),
+            TableColumn("Global-Default", type="boolean"),
+            *text_columns("Age", "PreemptionPolicy"),
+        ),
+        _print_priority_class,
     ),
 }
 
 __all__ = [
     "AGE",
-    "LAYOUTS",
+    "DEFAULT_PRINTER",
     "NAME",
     "NONE",
-    "PLAIN",
-    "Cells",
-    "Column",
-    "Layout",
-    "age",
-    "duration",
-    "labels_text",
-    "name_of",
-    "numbers",
-    "part",
-    "text",
-    "time_of",
-    "wide",
+    "PRINTERS",
+    "RowPrinter",
+    "TableColumn",
+    "TablePrinter",
+    "format_age",
+    "format_duration",
+    "format_labels",
+    "get_name",
+    "get_nested",
+    "integer_columns",
+    "parse_time",
+    "text_columns",
+    "wide_columns",
 ]

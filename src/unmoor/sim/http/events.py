@@ -1,9 +1,4 @@
-"""How does an event look in ``events.k8s.io/v1``? Every stored one is a ``v1`` Event.
-
-The two are one kind under two names: what the newer one dropped it keeps as ``deprecated...``.
-
-Must not: judge an event.
-"""
+"""Converts events between the stored core ``v1`` and ``events.k8s.io/v1``."""
 
 from __future__ import annotations
 
@@ -14,7 +9,7 @@ from unmoor.model.selector import parse_fields
 from unmoor.sim.http.catalog import EVENTS_GROUP
 
 API_VERSION = f"{EVENTS_GROUP}/v1"
-_NEW_OF_OLD = {
+_FROM_CORE_FIELDS = {
     "message": "note",
     "involvedObject": "regarding",
     "source": "deprecatedSource",
@@ -23,50 +18,50 @@ _NEW_OF_OLD = {
     "count": "deprecatedCount",
     "reportingComponent": "reportingController",
 }
-_OLD_OF_NEW = {new: old for old, new in _NEW_OF_OLD.items()}
+_TO_CORE_FIELDS = {new: old for old, new in _FROM_CORE_FIELDS.items()}
 
 
-_ALWAYS: JSON = {
+_ZERO_FIELDS: JSON = {
     "firstTimestamp": None,
     "lastTimestamp": None,
     "source": {},
     "eventTime": None,
 }
-"""What every event has on the wire, said or not."""
-_ALWAYS_OLD: JSON = {**_ALWAYS, "reportingComponent": "", "reportingInstance": ""}
+"""Fields that are always serialized, even when unset."""
+_CORE_ZERO_FIELDS: JSON = {**_ZERO_FIELDS, "reportingComponent": "", "reportingInstance": ""}
 
 
-def shown(obj: JSON, *, is_view: bool) -> JSON:
-    """A stored event as it goes out; in ``events.k8s.io/v1`` if that ``is_view``."""
-    if not is_view:
-        return {**_ALWAYS_OLD, **obj}
-    found = {**_ALWAYS, **obj, "apiVersion": API_VERSION}
+def from_storage(obj: JSON, *, is_alias: bool) -> JSON:
+    """Convert a stored event for a response; to ``events.k8s.io/v1`` if ``is_alias``."""
+    if not is_alias:
+        return {**_CORE_ZERO_FIELDS, **obj}
+    event = {**_ZERO_FIELDS, **obj, "apiVersion": API_VERSION}
     for name in ("reportingComponent", "reportingInstance"):
-        if not found.get(name):
-            found.pop(name, None)
-    return _renamed(found.items(), _NEW_OF_OLD)
+        if not event.get(name):
+            event.pop(name, None)
+    return _rename_keys(event.items(), _FROM_CORE_FIELDS)
 
 
-def stored(body: JSON) -> JSON:
-    """What a client says in ``events.k8s.io/v1``, as it is stored."""
-    found = _renamed(body.items(), _OLD_OF_NEW)
-    if found.get("apiVersion") == API_VERSION:
-        found["apiVersion"] = "v1"
-    return found
+def to_storage(body: JSON) -> JSON:
+    """Convert an ``events.k8s.io/v1`` event to core ``v1``."""
+    event = _rename_keys(body.items(), _TO_CORE_FIELDS)
+    if event.get("apiVersion") == API_VERSION:
+        event["apiVersion"] = "v1"
+    return event
 
 
-def _renamed(items: Iterable[tuple[str, object]], names: dict[str, str]) -> JSON:
+def _rename_keys(items: Iterable[tuple[str, object]], names: dict[str, str]) -> JSON:
     return {names.get(name, name): value for name, value in items}
 
 
-def stored_fields(selector: str) -> str:
-    """A field selector of ``events.k8s.io/v1`` in the words of ``v1``."""
+def convert_field_selector(selector: str) -> str:
+    """Translate an ``events.k8s.io/v1`` field selector to core ``v1`` field names."""
     if not selector:
         return ""
     parts = []
-    for one in parse_fields(selector):
-        first, dot, rest = one.path.partition(".")
-        path = f"{_OLD_OF_NEW.get(first, first)}{dot}{rest}"
-        value = one.value.replace("\\", "\\\\").replace(",", "\\,").replace("=", "\\=")
-        parts.append(f"{path}{'=' if one.is_equal else '!='}{value}")
+    for requirement in parse_fields(selector):
+        first, dot, subpath = requirement.path.partition(".")
+        path = f"{_TO_CORE_FIELDS.get(first, first)}{dot}{subpath}"
+        value = requirement.value.replace("\\", "\\\\").replace(",", "\\,").replace("=", "\\=")
+        parts.append(f"{path}{'=' if requirement.is_equal else '!='}{value}")
     return ",".join(parts)

@@ -1,10 +1,7 @@
-"""How is the embedded API server reached? By HTTPS, with a token, on a port of this machine.
+"""HTTPS listener and authentication for the embedded API server.
 
-Every answer but a stream is made at once: a request sees the server as it is, and is carried out
-whole or not at all. Nothing that a client sends is an error of ours; what cannot be served gets a
-Status that says why.
-
-Must not: play anybody, or let time pass.
+Every request except a watch runs atomically against the current state. Invalid requests get a
+Status with the reason.
 """
 
 from __future__ import annotations
@@ -25,13 +22,13 @@ from unmoor.model.base import JSON
 from unmoor.runtime.clock import SystemClock
 from unmoor.runtime.ports import ApiError, Clock
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.server import Server
+from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.direct import send_bookmarks
 from unmoor.sim.http import answers, certificates
 from unmoor.sim.http.certificates import Certificates
-from unmoor.sim.http.front import After, Front, Gate, open_gate, tell_nobody
-from unmoor.sim.http.reviews import User
-from unmoor.sim.http.target import segments
+from unmoor.sim.http.front import RequestHook, RequestRouter, WriteHook, allow_all, ignore_write
+from unmoor.sim.http.reviews import UserInfo
+from unmoor.sim.http.target import split_path
 
 VERSION = {
     "major": "1",
@@ -44,76 +41,75 @@ VERSION = {
     "compiler": "unmoor",
     "platform": "python",
 }
-HEALTH = ("healthz", "livez", "readyz")
-LINE_LIMIT_BYTES = 64 * 1024
+HEALTH_PATHS = ("healthz", "livez", "readyz")
+MAX_HEADER_LINE_BYTES = 64 * 1024
 CONTEXT = "unmoor-sim"
-EVERYWHERE = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - what a client asks instead
-STOP_S = 0.2
-"""Who still waits for an answer when the face stops is cut off after this time."""
-IDLE_S = 3600.0
-HANDSHAKE_S = 60.0
-GOODBYE_S = 5.0
-"""How long clients may be silent, take for TLS, and take to end it."""
+WILDCARD_TO_LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104  # not a bind address
+SHUTDOWN_TIMEOUT_S = 0.2
+"""Requests still in flight at shutdown are aborted after this time."""
+IDLE_TIMEOUT_S = 3600.0
+TLS_HANDSHAKE_TIMEOUT_S = 60.0
+TLS_SHUTDOWN_TIMEOUT_S = 5.0
 
 _log = structlog.get_logger()
 
 
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """Where and how to listen. ``port`` 0: any that is free. ``token`` "": one is made."""
+class ServingOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Listener options. Port 0 picks a free port; an empty token is generated."""
 
     host: str = "127.0.0.1"
     port: int = 0
     token: str = ""
     names: tuple[str, ...] = ("localhost", "kubernetes.default.svc")
-    """More names that the certificate is good for."""
+    """Additional subject alternative names for the serving certificate."""
     pace: float = 1.0
-    """Seconds of the event loop in one of the clients', who must not suffer for its speed."""
+    """Event-loop seconds per client second. Scales timeouts in an accelerated simulation."""
     metrics: Mapping[str, int] | None = None
     """Live values by series, served at ``/metrics``."""
 
 
-class HttpFace:
-    """A port before a server. Enter it as a context, or call ``start`` and ``stop``.
+class HttpApiServer:
+    """Serves an ``ApiServer`` over HTTPS. Use ``async with``, or ``start`` and ``stop``.
 
-    ``gate`` is asked before each request about objects; it may raise ApiError, or wait. ``after``
-    hears of each write that was carried out or refused.
+    ``before_request`` runs before each resource request and may wait or raise ApiError.
+    ``after_write`` runs after each successful or rejected write.
     """
 
     def __init__(
         self,
-        server: Server,
+        server: ApiServer,
         *,
         clock: Clock | None = None,
-        gate: Gate = open_gate,
-        after: After = tell_nobody,
-        settings: Settings = Settings(),
+        before_request: RequestHook = allow_all,
+        after_write: WriteHook = ignore_write,
+        settings: ServingOptions = ServingOptions(),
     ) -> None:
-        """Make the certificates; nothing listens yet. ``clock``: the time of clients."""
+        """Generate the certificates without listening yet. ``clock`` is the clients' clock."""
         self._server, self._settings = server, settings
         self._clock = clock or SystemClock()
         self.token = settings.token or secrets.token_urlsafe(24)
-        self._host = EVERYWHERE.get(settings.host, settings.host)
+        self._host = WILDCARD_TO_LOOPBACK.get(settings.host, settings.host)
         names = tuple(dict.fromkeys((settings.host, self._host, *settings.names)))
-        self._certificates: Certificates = certificates.make(names, self._clock.now().wall)
+        self._certificates: Certificates = certificates.generate(names, self._clock.now().wall)
         self.port = settings.port
-        self._front = Front(server, gate, after, pace=settings.pace)
+        self._router = RequestRouter(server, before_request, after_write, pace=settings.pace)
         self._runner: web.AppRunner | None = None
         self._listener: asyncio.Server | None = None
-        self._bookmarks: asyncio.Task[None] | None = None
+        self._bookmark_task: asyncio.Task[None] | None = None
 
     @property
     def url(self) -> str:
-        """Where a client on this machine reaches it."""
+        """The URL for local clients."""
         host = self._host
         return f"https://[{host}]:{self.port}" if ":" in host else f"https://{host}:{self.port}"
 
     @property
     def ca_pem(self) -> str:
-        """The authority that vouches for it."""
+        """The CA certificate in PEM."""
         return self._certificates.ca_pem
 
     def kubeconfig(self) -> JSON:
-        """What a client needs, as a kubeconfig with nothing beside it."""
+        """Return a self-contained kubeconfig for this server."""
         cluster = {"server": self.url, "certificate-authority-data": _base64(self.ca_pem)}
         client = self._certificates.client
         by_certificate = {
@@ -133,49 +129,49 @@ class HttpFace:
         }
 
     async def __aenter__(self) -> Self:
-        """Listen."""
+        """Start listening."""
         await self.start()
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Listen no more."""
+        """Stop listening."""
         await self.stop()
 
     async def start(self) -> None:
-        """Listen; raises OSError when the port is taken."""
+        """Start listening. Raises OSError if the port is in use."""
         pace = self._settings.pace
         app = web.Application()
-        app.router.add_route("*", r"/{path:[\s\S]*}", self._answer)
+        app.router.add_route("*", r"/{path:[\s\S]*}", self._handle)
         self._runner = web.AppRunner(
             app,
             access_log=None,
             handler_cancellation=True,
             auto_decompress=False,
-            keepalive_timeout=IDLE_S * pace,
-            shutdown_timeout=STOP_S,
-            max_line_size=LINE_LIMIT_BYTES,
-            max_field_size=LINE_LIMIT_BYTES,
+            keepalive_timeout=IDLE_TIMEOUT_S * pace,
+            shutdown_timeout=SHUTDOWN_TIMEOUT_S,
+            max_line_size=MAX_HEADER_LINE_BYTES,
+            max_field_size=MAX_HEADER_LINE_BYTES,
         )
         await self._runner.setup()
-        protocols: Any = self._runner.server
+        protocol_factory: Any = self._runner.server
         self._listener = await asyncio.get_running_loop().create_server(
-            protocols,
+            protocol_factory,
             self._settings.host,
             self.port,
-            ssl=self._certificates.context(),
-            ssl_handshake_timeout=HANDSHAKE_S * pace,
-            ssl_shutdown_timeout=GOODBYE_S * pace,
+            ssl=self._certificates.new_ssl_context(),
+            ssl_handshake_timeout=TLS_HANDSHAKE_TIMEOUT_S * pace,
+            ssl_shutdown_timeout=TLS_SHUTDOWN_TIMEOUT_S * pace,
         )
         self.port = int(self._listener.sockets[0].getsockname()[1])
-        self._bookmarks = asyncio.create_task(send_bookmarks(self._server, self._clock))
+        self._bookmark_task = asyncio.create_task(send_bookmarks(self._server, self._clock))
 
     async def stop(self) -> None:
-        """End every watch and listen no more."""
-        if self._bookmarks is not None:
-            self._bookmarks.cancel()
+        """End all watches and stop listening."""
+        if self._bookmark_task is not None:
+            self._bookmark_task.cancel()
             with suppress(asyncio.CancelledError):
-                await self._bookmarks
-            self._bookmarks = None
+                await self._bookmark_task
+            self._bookmark_task = None
         if self._listener is not None:
             self._listener.close()
             self._listener = None
@@ -183,54 +179,54 @@ class HttpFace:
             await self._runner.cleanup()
             self._runner = None
 
-    # ----------------------------------------------------------------------------------- answering
+    # Request handling
 
-    async def _answer(self, request: web.Request) -> web.StreamResponse:
+    async def _handle(self, request: web.Request) -> web.StreamResponse:
         try:
-            return await self._served(request)
+            return await self._dispatch(request)
         except ApiError as error:
-            return answers.refusal(error)
+            return answers.build_error_response(error)
         except ConnectionError:
             raise
-        except Exception:  # noqa: BLE001 - a bug of ours must not look like a cut wire
+        except Exception:  # noqa: BLE001  # a bug must not look like a dropped connection
             _log.exception("request failed", method=request.method, path=request.path)
             text = "the simulated API server failed to answer; this is a bug of it"
-            return answers.refusal(status.failure(500, "InternalError", text))
+            return answers.build_error_response(status.new_error(500, "InternalError", text))
 
-    async def _served(self, request: web.Request) -> web.StreamResponse:
-        parts = segments(request.raw_path)
+    async def _dispatch(self, request: web.Request) -> web.StreamResponse:
+        parts = split_path(request.raw_path)
         if parts[0] == "version":
-            return answers.response(VERSION)
-        if parts[0] in HEALTH:
+            return answers.build_response(VERSION)
+        if parts[0] in HEALTH_PATHS:
             return web.Response(text="ok")
         self._authenticate(request)
         if parts[0] == "metrics" and self._settings.metrics is not None:
             series = sorted(self._settings.metrics.items())
             return web.Response(text="".join(f"{name} {value}\n" for name, value in series))
-        return await self._front.answer(request, parts, _user(request))
+        return await self._router.handle(request, parts, _get_user(request))
 
     def _authenticate(self, request: web.Request) -> None:
         scheme, _, token = request.headers.get("Authorization", "").partition(" ")
         if scheme.lower() == "bearer":
-            given, wanted = token.strip().encode(errors="replace"), self.token.encode()
-            if hmac.compare_digest(given, wanted):
+            presented, expected = token.strip().encode(errors="replace"), self.token.encode()
+            if hmac.compare_digest(presented, expected):
                 return
-        elif not scheme and _peer(request):
+        elif not scheme and _get_peer_certificate(request):
             return
-        raise status.failure(401, "Unauthorized", "Unauthorized")
+        raise status.new_error(401, "Unauthorized", "Unauthorized")
 
 
-def _user(request: web.Request) -> User:
-    """Whom the client wants to be: the administrator, or whom that one impersonates."""
+def _get_user(request: web.Request) -> UserInfo:
+    """Return the admin, or the impersonated user."""
     name = request.headers.get("Impersonate-User", "")
     if not name:
-        return User(certificates.ADMIN)
+        return UserInfo(certificates.ADMIN_USER)
     groups = request.headers.getall("Impersonate-Group", [])
-    return User(name, (*groups, "system:authenticated"))
+    return UserInfo(name, (*groups, "system:authenticated"))
 
 
-def _peer(request: web.Request) -> Any:
-    """The client's certificate, which our authority has signed; None when it showed none."""
+def _get_peer_certificate(request: web.Request) -> Any:
+    """Return the verified client certificate, or None if there is none."""
     transport = request.transport
     tls: ssl.SSLObject | None = transport.get_extra_info("ssl_object") if transport else None
     return tls.getpeercert() if tls is not None else None

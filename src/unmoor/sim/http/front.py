@@ -1,7 +1,4 @@
-"""Which part answers a path? Discovery, schemas, reviews, or the verbs on objects.
-
-Must not: know about certificates or tokens; whoever comes here has been let in.
-"""
+"""Routes authenticated requests to discovery, OpenAPI, reviews or the REST handlers."""
 
 from __future__ import annotations
 
@@ -12,136 +9,148 @@ from aiohttp import web
 
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.server import Server
+from unmoor.sim.apiserver.server import ApiServer
 from unmoor.sim.http import answers, bodies, openapi, refusals, reviews
-from unmoor.sim.http.catalog import Catalog
-from unmoor.sim.http.discovery import Discovery
-from unmoor.sim.http.openapi import OpenApi
-from unmoor.sim.http.reviews import Review, User
-from unmoor.sim.http.target import Asked, Target, asked_of, target_of
-from unmoor.sim.http.verbs import Verbs
+from unmoor.sim.http.catalog import ResourceCatalog
+from unmoor.sim.http.discovery import DiscoveryHandler
+from unmoor.sim.http.openapi import OpenApiDocuments
+from unmoor.sim.http.reviews import ReviewResource, UserInfo
+from unmoor.sim.http.target import RequestInfo, RequestTarget, build_request_info, resolve_target
+from unmoor.sim.http.verbs import ResourceHandler
 
-Gate = Callable[[Asked], Awaitable[None]]
-After = Callable[[Asked, ApiError | None], None]
+RequestHook = Callable[[RequestInfo], Awaitable[None]]
+WriteHook = Callable[[RequestInfo, ApiError | None], None]
 _OPENAPI = ["openapi", "v3"]
 
 
-async def open_gate(_: Asked) -> None:
-    """Let everything pass."""
+async def allow_all(_: RequestInfo) -> None:
+    """Allow every request."""
 
 
-def tell_nobody(_: Asked, _error: ApiError | None) -> None:
-    """Keep it to oneself."""
+def ignore_write(_: RequestInfo, _error: ApiError | None) -> None:
+    """Do nothing."""
 
 
-class Front:
-    """All paths of one server. ``gate`` is asked before each request about objects.
+class RequestRouter:
+    """Routes all paths of one server.
 
-    ``after`` is told when a write is done, or why it was refused.
+    ``before_request`` runs before each resource request. ``after_write`` runs after each write,
+    with the error if it failed.
     """
 
-    def __init__(self, server: Server, gate: Gate, after: After, *, pace: float = 1.0) -> None:
-        """Answer for this server. ``pace``: seconds of the loop in one of the clients'."""
-        self._server, self._gate, self._after = server, gate, after
-        self._catalog = Catalog(server)
-        self._discovery = Discovery(self._catalog)
-        self._openapi = OpenApi(self._catalog)
-        self._verbs = Verbs(server, pace=pace)
+    def __init__(
+        self,
+        server: ApiServer,
+        before_request: RequestHook,
+        after_write: WriteHook,
+        *,
+        pace: float = 1.0,
+    ) -> None:
+        """Serve ``server``. ``pace`` is event-loop seconds per client second."""
+        self._server, self._before_request, self._after_write = server, before_request, after_write
+        self._catalog = ResourceCatalog(server)
+        self._discovery = DiscoveryHandler(self._catalog)
+        self._openapi = OpenApiDocuments(self._catalog)
+        self._handler = ResourceHandler(server, pace=pace)
 
-    async def answer(
-        self, request: web.Request, parts: list[str], user: User
+    async def handle(
+        self, request: web.Request, parts: list[str], user: UserInfo
     ) -> web.StreamResponse:
-        """One request, its path taken apart; raises ApiError for a refusal."""
+        """Handle a request whose path has been split into ``parts``. Raises ApiError."""
         if parts == [""]:
-            return self._read_only(request, {"paths": self._paths()})
+            return self._serve_document(request, {"paths": self._list_paths()})
         if parts == ["openapi", "v2"]:
-            return self._old_schemas(request)
+            return self._serve_openapi_v2(request)
         if parts[:2] == _OPENAPI:
-            return self._schemas(request, parts[2:])
-        found = self._discovery.answer(parts, request.headers.get("Accept", ""))
-        if found is not None:
-            document, media = found
-            return self._read_only(request, document, media)
-        review = reviews.find(parts)
+            return self._serve_openapi_v3(request, parts[2:])
+        discovered = self._discovery.handle(parts, request.headers.get("Accept", ""))
+        if discovered is not None:
+            document, media = discovered
+            return self._serve_document(request, document, media)
+        review = reviews.find_review(parts)
         if review is not None:
-            return await self._review(request, review, user)
-        target = self._target(parts)
-        shut = refusals.door(target)
-        if shut is not None:
-            raise shut
-        if target.subresource and target.served.definition is not None:
-            _hold_door(target)
-        asked = asked_of(target, request)
-        await self._gate(asked)
+            return await self._serve_review(request, review, user)
+        target = self._resolve_target(parts)
+        unsupported_error = refusals.check_subresource(target)
+        if unsupported_error is not None:
+            raise unsupported_error
+        if target.subresource and target.served.crd_spec is not None:
+            _check_custom_subresource(target)
+        info = build_request_info(target, request)
+        await self._before_request(info)
         try:
-            answer, name = await self._verbs.answer(request, target)
+            response, name = await self._handler.handle(request, target)
         except ApiError as error:
-            self._heed(asked, error)
+            self._notify_write(info, error)
             raise
-        self._heed(msgspec.structs.replace(asked, name=name or asked.name))
-        return answer
+        self._notify_write(msgspec.structs.replace(info, name=name or info.name))
+        return response
 
-    def _heed(self, asked: Asked, error: ApiError | None = None) -> None:
-        if asked.is_write:
-            self._after(asked, error)
+    def _notify_write(self, info: RequestInfo, error: ApiError | None = None) -> None:
+        if info.is_write:
+            self._after_write(info, error)
 
-    def _target(self, parts: list[str]) -> Target:
+    def _resolve_target(self, parts: list[str]) -> RequestTarget:
         if parts[0] not in {"api", "apis"}:
-            raise status.no_such_page()
+            raise status.path_not_found()
         try:
-            return target_of(self._catalog, parts)
+            return resolve_target(self._catalog, parts)
         except ApiError:
-            expected = refusals.absent(parts)
-            if expected is not None:
-                raise expected from None
+            explained = refusals.explain_missing_resource(parts)
+            if explained is not None:
+                raise explained from None
             raise
 
-    def _paths(self) -> list[str]:
-        found = ["/api", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version"]
+    def _list_paths(self) -> list[str]:
+        paths = ["/api", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version"]
         for group, versions in self._discovery.group_versions().items():
-            found += [f"/apis/{group}"] if group else []
-            found += [f"/apis/{group}/{one}" if group else f"/api/{one}" for one in versions]
-        return sorted(found)
+            paths += [f"/apis/{group}"] if group else []
+            paths += [
+                f"/apis/{group}/{version}" if group else f"/api/{version}" for version in versions
+            ]
+        return sorted(paths)
 
-    def _read_only(
+    def _serve_document(
         self, request: web.Request, document: object, media: str = answers.JSON_TYPE
     ) -> web.Response:
         if request.method != "GET":
-            raise status.not_allowed()
-        return web.Response(body=answers.encoded(document), headers={"Content-Type": media})
+            raise status.method_not_allowed()
+        return web.Response(body=answers.encode_json(document), headers={"Content-Type": media})
 
-    def _schemas(self, request: web.Request, rest: list[str]) -> web.Response:
-        if not rest:
-            return self._read_only(request, self._openapi.index())
+    def _serve_openapi_v3(self, request: web.Request, subpath: list[str]) -> web.Response:
+        if not subpath:
+            return self._serve_document(request, self._openapi.index())
         if request.method != "GET":
-            raise status.not_allowed()
-        body = self._openapi.document("/".join(rest))
+            raise status.method_not_allowed()
+        body = self._openapi.document("/".join(subpath))
         return web.Response(body=body, headers={"Content-Type": answers.JSON_TYPE})
 
-    def _old_schemas(self, request: web.Request) -> web.Response:
-        """OpenAPI v2 has no schemas here: who still asks leaves all checks to the server."""
+    def _serve_openapi_v2(self, request: web.Request) -> web.Response:
+        """Serve an empty v2 document, so that clients leave validation to the server."""
         if request.method != "GET":
-            raise status.not_allowed()
+            raise status.method_not_allowed()
         accept = request.headers.get("Accept", "")
-        is_protobuf = any(one in accept for one in openapi.V2_PROTOBUF_ASKED)
+        is_protobuf = any(media_type in accept for media_type in openapi.V2_PROTOBUF_ACCEPTED)
         body, media = (
             (openapi.EMPTY_V2_PROTOBUF, openapi.V2_PROTOBUF)
             if is_protobuf
-            else (answers.encoded(openapi.EMPTY_V2), answers.JSON_TYPE)
+            else (answers.encode_json(openapi.EMPTY_V2), answers.JSON_TYPE)
         )
         return web.Response(body=body, headers={"Content-Type": media})
 
-    async def _review(self, request: web.Request, review: Review, user: User) -> web.Response:
+    async def _serve_review(
+        self, request: web.Request, review: ReviewResource, user: UserInfo
+    ) -> web.Response:
         if request.method != "POST":
-            raise status.not_allowed()
+            raise status.method_not_allowed()
         raw = await bodies.read(request)
-        body = bodies.decoded_object(raw, bodies.media_type(request), review.kind)
-        answer = reviews.answered(review, body, user, self._server.store.now())
-        return answers.response(answer, code=201)
+        body = bodies.decode_object(raw, bodies.media_type(request), review.kind)
+        result = reviews.evaluate(review, body, user, self._server.store.now())
+        return answers.build_response(result, code=201)
 
 
-def _hold_door(target: Target) -> None:
-    """Raise 404 for a door that a custom kind does not have, in words about the object."""
+def _check_custom_subresource(target: RequestTarget) -> None:
+    """Raise 404, naming the object, for a subresource that the CRD does not define."""
     served = target.served
     if target.subresource not in {name for name, _, _, _ in served.subresources()}:
         raise status.not_found(served.resource, target.name)

@@ -1,8 +1,6 @@
-"""What does a printer column's path find? The part of JSONPath that CRDs may use.
+"""The JSONPath subset for CRD printer columns.
 
-Steps by name, by index, ``[*]``, and ``[?(@.type=="Ready")]``.
-
-Must not: raise for an object in which there is nothing to find.
+Supports names, indices, ``[*]`` and ``[?(@.type=="Ready")]``. Missing fields never raise.
 """
 
 from __future__ import annotations
@@ -15,30 +13,30 @@ from typing import Any, TypeAlias
 import msgspec
 
 
-class Named(msgspec.Struct, frozen=True):
+class FieldStep(msgspec.Struct, frozen=True):
     """``.name``."""
 
     name: str
 
 
-class At(msgspec.Struct, frozen=True):
+class IndexStep(msgspec.Struct, frozen=True):
     """``[3]``."""
 
     index: int
 
 
-class Every(msgspec.Struct, frozen=True):
+class WildcardStep(msgspec.Struct, frozen=True):
     """``[*]``."""
 
 
-class Where(msgspec.Struct, frozen=True):
+class FilterStep(msgspec.Struct, frozen=True):
     """``[?(@.path=="value")]``."""
 
     path: tuple[str, ...]
     value: str
 
 
-Step: TypeAlias = Named | At | Every | Where
+JsonPathStep: TypeAlias = FieldStep | IndexStep | WildcardStep | FilterStep
 
 _STEP = re.compile(
     r"""
@@ -53,58 +51,58 @@ _STEP = re.compile(
 
 
 @lru_cache(maxsize=512)
-def parse(path: str) -> tuple[Step, ...] | None:
-    """The steps of a path, None for one that is more than a column may have."""
-    steps: list[Step] = []
+def parse(path: str) -> tuple[JsonPathStep, ...] | None:
+    """Parse a path into steps. Return None for unsupported syntax."""
+    steps: list[JsonPathStep] = []
     position = 0
     while position < len(path):
-        found = _STEP.match(path, position)
-        if found is None:
+        match = _STEP.match(path, position)
+        if match is None:
             return None
-        position = found.end()
-        parts = found.groupdict()
+        position = match.end()
+        parts = match.groupdict()
         if parts["every"] or parts["name"] == "*":
-            steps.append(Every())
+            steps.append(WildcardStep())
         elif parts["index"] is not None:
-            steps.append(At(int(parts["index"])))
+            steps.append(IndexStep(int(parts["index"])))
         elif parts["path"] is not None:
-            steps.append(Where(tuple(parts["path"].split(".")), parts["value"]))
+            steps.append(FilterStep(tuple(parts["path"].split(".")), parts["value"]))
         else:
             name = parts["quoted"] or parts["name"]
-            steps.append(Named(re.sub(r"\\(.)", r"\1", name)))
+            steps.append(FieldStep(re.sub(r"\\(.)", r"\1", name)))
     return tuple(steps)
 
 
-def find(path: str, obj: Any) -> list[Any]:
-    """Every value that the path leads to."""
+def evaluate(path: str, obj: Any) -> list[Any]:
+    """Return all values that the path selects."""
     steps = parse(path)
     if steps is None:
         return []
-    found: Iterable[Any] = [obj]
+    values: Iterable[Any] = [obj]
     for step in steps:
-        found = [inner for value in found for inner in _taken(step, value)]
-    return list(found)
+        values = [child for value in values for child in _apply_step(step, value)]
+    return list(values)
 
 
-def _taken(step: Step, value: Any) -> Iterator[Any]:
+def _apply_step(step: JsonPathStep, value: Any) -> Iterator[Any]:
     match step:
-        case Named() if isinstance(value, dict) and step.name in value:
+        case FieldStep() if isinstance(value, dict) and step.name in value:
             yield value[step.name]
-        case At() if isinstance(value, list) and -len(value) <= step.index < len(value):
+        case IndexStep() if isinstance(value, list) and -len(value) <= step.index < len(value):
             yield value[step.index]
-        case Every() if isinstance(value, list):
+        case WildcardStep() if isinstance(value, list):
             yield from value
-        case Every() if isinstance(value, dict):
+        case WildcardStep() if isinstance(value, dict):
             yield from value.values()
-        case Named() | At() | Every():
+        case FieldStep() | IndexStep() | WildcardStep():
             return
-        case Where():
-            for one in value if isinstance(value, list) else ():
-                if _inner(one, step.path) == step.value:
-                    yield one
+        case FilterStep():
+            for item in value if isinstance(value, list) else ():
+                if _get_nested(item, step.path) == step.value:
+                    yield item
 
 
-def _inner(value: Any, path: tuple[str, ...]) -> Any:
+def _get_nested(value: Any, path: tuple[str, ...]) -> Any:
     for name in path:
         value = value.get(name) if isinstance(value, dict) else None
     return value

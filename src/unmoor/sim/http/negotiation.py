@@ -1,7 +1,4 @@
-"""In which form does a client want its answer? What its Accept header says, best first.
-
-Must not: build any answer.
-"""
+"""Content negotiation from the Accept header."""
 
 from __future__ import annotations
 
@@ -12,86 +9,95 @@ import msgspec
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import status
 
-Shape = Literal["", "Table", "PartialObjectMetadata", "PartialObjectMetadataList"]
+Conversion = Literal["", "Table", "PartialObjectMetadata", "PartialObjectMetadataList"]
 
-SERVED = ("application/json", "application/yaml")
-_META = "meta.k8s.io"
-_SHAPES: dict[str, tuple[Shape, tuple[str, ...]]] = {
+MEDIA_TYPES = ("application/json", "application/yaml")
+_META_GROUP = "meta.k8s.io"
+_CONVERSIONS: dict[str, tuple[Conversion, tuple[str, ...]]] = {
     "Table": ("Table", ("v1", "v1beta1")),
     "PartialObjectMetadata": ("PartialObjectMetadata", ("v1", "v1beta1")),
     "PartialObjectMetadataList": ("PartialObjectMetadataList", ("v1", "v1beta1")),
 }
-INCLUDES = ("None", "Metadata", "Object")
-RANGES_LIMIT = 64
+INCLUDE_OBJECT_POLICIES = ("None", "Metadata", "Object")
+MAX_MEDIA_RANGES = 64
 
 
-class Form(msgspec.Struct, frozen=True, kw_only=True):
-    """The form of an answer. ``include``: what of the object goes along with a table's row."""
+class ResponseFormat(msgspec.Struct, frozen=True, kw_only=True):
+    """The negotiated format. ``include`` is the ``includeObject`` policy for tables."""
 
-    shape: Shape = ""
+    conversion: Conversion = ""
     version: str = "v1"
     is_yaml: bool = False
     include: str = "Metadata"
 
 
-PLAIN = Form()
+DEFAULT_FORMAT = ResponseFormat()
 
 
-class Range(msgspec.Struct, frozen=True):
-    """One alternative of an Accept header."""
+class MediaRange(msgspec.Struct, frozen=True):
+    """One media range of an Accept header."""
 
     media: str
     parameters: dict[str, str]
 
 
-def ranges(header: str) -> list[Range]:
-    """The alternatives of an Accept header, best first."""
-    found: list[tuple[float, Range]] = []
-    for text in header.split(",")[:RANGES_LIMIT]:
-        media, *rest = (part.strip() for part in text.split(";"))
+def parse_accept(header: str) -> list[MediaRange]:
+    """Parse an Accept header, highest quality first."""
+    ranked: list[tuple[float, MediaRange]] = []
+    for text in header.split(",")[:MAX_MEDIA_RANGES]:
+        media, *raw_parameters = (part.strip() for part in text.split(";"))
         parameters = {}
-        for part in rest:
+        for part in raw_parameters:
             name, _, value = part.partition("=")
             parameters[name.strip().lower()] = value.strip().strip('"')
-        quality = _quality(parameters.pop("q", "1"))
+        quality = _parse_quality(parameters.pop("q", "1"))
         if media and quality > 0:
-            found.append((-quality, Range(media.lower(), parameters)))
-    found.sort(key=lambda one: one[0])
-    return [one for _, one in found]
+            ranked.append((-quality, MediaRange(media.lower(), parameters)))
+    ranked.sort(key=lambda entry: entry[0])
+    return [media_range for _, media_range in ranked]
 
 
-def _quality(text: str) -> float:
+def _parse_quality(text: str) -> float:
     try:
         return min(max(float(text), 0.0), 1.0)
     except ValueError:
         return 1.0
 
 
-def form_of(header: str, query: Any) -> Form:
-    """The first form that we have; raises 406 when there is none."""
-    for one in ranges(header or "*/*"):
-        if one.media in {"*/*", "application/*", "application/json", "application/yaml"}:
-            is_yaml = one.media == "application/yaml"
-            wanted = one.parameters.get("as", "")
-            if not wanted:
-                return Form(is_yaml=is_yaml)
-            shape, versions = _SHAPES.get(wanted, ("", ()))
-            version = one.parameters.get("v", "")
-            if shape and one.parameters.get("g") == _META and version in versions:
-                return Form(shape=shape, version=version, is_yaml=is_yaml, include=_include(query))
+def negotiate(header: str, query: Any) -> ResponseFormat:
+    """Return the first supported format. Raises 406 if there is none."""
+    for media_range in parse_accept(header or "*/*"):
+        if media_range.media in {"*/*", "application/*", "application/json", "application/yaml"}:
+            is_yaml = media_range.media == "application/yaml"
+            requested = media_range.parameters.get("as", "")
+            if not requested:
+                return ResponseFormat(is_yaml=is_yaml)
+            conversion, versions = _CONVERSIONS.get(requested, ("", ()))
+            version = media_range.parameters.get("v", "")
+            if (
+                conversion
+                and media_range.parameters.get("g") == _META_GROUP
+                and version in versions
+            ):
+                return ResponseFormat(
+                    conversion=conversion,
+                    version=version,
+                    is_yaml=is_yaml,
+                    include=_parse_include_object(query),
+                )
     raise not_acceptable()
 
 
-def _include(query: Any) -> str:
-    found = query.get("includeObject", "") or "Metadata"
-    if found not in INCLUDES:
-        cause = status.unsupported("includeObject", found, INCLUDES)
+def _parse_include_object(query: Any) -> str:
+    policy = query.get("includeObject", "") or "Metadata"
+    if policy not in INCLUDE_OBJECT_POLICIES:
+        cause = status.unsupported_value("includeObject", policy, INCLUDE_OBJECT_POLICIES)
         raise status.bad_request(str(cause))
-    return str(found)
+    return str(policy)
 
 
 def not_acceptable() -> ApiError:
-    """406: none of the forms that the client takes is served."""
-    listed = ", ".join((*SERVED, "application/vnd.kubernetes.protobuf"))
+    """406: none of the accepted media types is supported."""
+    listed = ", ".join((*MEDIA_TYPES, "application/vnd.kubernetes.protobuf"))
     text = f"only the following media types are accepted: {listed}"
-    return status.failure(406, "NotAcceptable", text)
+    return status.new_error(406, "NotAcceptable", text)

@@ -1,9 +1,7 @@
-"""Which fields does each kind have, for clients? OpenAPI v3, a document for each group and version.
+"""OpenAPI v3 documents, one per group and version.
 
-Built-in kinds have the schemas of a real server, custom kinds those of their definitions.
-Descriptions of built-in fields are left out, and so is what only people read.
-
-Must not: be what the server itself holds objects against; ``apiserver.forms`` is.
+Built-in kinds use kube-apiserver's schemas without descriptions; custom kinds use their CRDs. The
+documents are for clients only and play no part in validation.
 """
 
 from __future__ import annotations
@@ -19,26 +17,26 @@ import msgspec
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status
 from unmoor.sim.apiserver.rules import SCALE_VERSION
-from unmoor.sim.http.catalog import Catalog, Served
+from unmoor.sim.http.catalog import ResourceCatalog, ServedResource
 
-REF = "#/components/schemas/"
+REF_PREFIX = "#/components/schemas/"
 ROOT = "/openapi/v3"
-_META = "io.k8s.apimachinery.pkg.apis.meta.v1."
+_META_PREFIX = "io.k8s.apimachinery.pkg.apis.meta.v1."
 _ACTION = "x-kubernetes-action"
-IDENTITY = "x-kubernetes-group-version-kind"
-_WRITES = ("dryRun", "fieldManager", "fieldValidation")
-_PATCHES = (
+GVK_EXTENSION = "x-kubernetes-group-version-kind"
+_WRITE_PARAMETERS = ("dryRun", "fieldManager", "fieldValidation")
+_PATCH_MEDIA_TYPES = (
     "application/apply-patch+yaml",
     "application/json-patch+json",
     "application/merge-patch+json",
     "application/strategic-merge-patch+json",
 )
-_OTHERS = {"Scale": SCALE_VERSION, "Eviction": "policy/v1", "Binding": "v1"}
+_SUBRESOURCE_KINDS = {"Scale": SCALE_VERSION, "Eviction": "policy/v1", "Binding": "v1"}
 
 
 V2_PROTOBUF = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf"
-V2_PROTOBUF_ASKED = (V2_PROTOBUF, V2_PROTOBUF.replace(".v1.0", "@v1.0"))
-"""Clients write an @ that is not allowed in answers."""
+V2_PROTOBUF_ACCEPTED = (V2_PROTOBUF, V2_PROTOBUF.replace(".v1.0", "@v1.0"))
+"""Clients send the type with an "@", which is not allowed in responses."""
 EMPTY_V2: JSON = {
     "swagger": "2.0",
     "info": {"title": "unmoor simulation", "version": "unversioned"},
@@ -46,233 +44,236 @@ EMPTY_V2: JSON = {
     "definitions": {},
 }
 EMPTY_V2_PROTOBUF = b"\x0a\x032.0"
-"""A document with nothing but its ``swagger``."""
+"""A document that has only the ``swagger`` field."""
 
 
-class OpenApi:
-    """All documents, made when somebody first asks."""
+class OpenApiDocuments:
+    """The OpenAPI v3 documents, built on first use."""
 
-    def __init__(self, catalog: Catalog) -> None:
-        """Describe what this catalogue has."""
+    def __init__(self, catalog: ResourceCatalog) -> None:
+        """Describe the resources of this catalog."""
         self._catalog = catalog
-        self._made: dict[str, bytes] = {}
-        self._of: tuple[Served, ...] = ()
+        self._cache: dict[str, bytes] = {}
+        self._cached_for: tuple[ServedResource, ...] = ()
 
     def index(self) -> JSON:
-        """Where the document of each group and version is; the hash changes with it."""
+        """Return the index of documents, with a content hash in each URL."""
         paths = {}
-        for name, text in self._documents().items():
+        for name, text in self._refresh().items():
             digest = hashlib.sha256(text).hexdigest().upper()
             paths[name] = {"serverRelativeURL": f"{ROOT}/{name}?hash={digest}"}
         return {"paths": paths}
 
     def document(self, name: str) -> bytes:
-        """One document, by ``api/v1`` or ``apis/apps/v1``; raises 404."""
-        found = self._documents().get(name)
-        if found is None:
-            raise status.no_such_page()
-        return found
+        """Return one document, such as ``api/v1`` or ``apis/apps/v1``. Raises 404."""
+        encoded = self._refresh().get(name)
+        if encoded is None:
+            raise status.path_not_found()
+        return encoded
 
-    def _documents(self) -> dict[str, bytes]:
+    def _refresh(self) -> dict[str, bytes]:
         served = self._catalog.all()
-        if served != self._of:
-            self._of = served
-            self._made = {
-                _place(group, version): msgspec.json.encode(
-                    _document(self._catalog.of(group, version))
+        if served != self._cached_for:
+            self._cached_for = served
+            self._cache = {
+                _group_version_path(group, version): msgspec.json.encode(
+                    _build_document(self._catalog.list_resources(group, version))
                 )
                 for group, versions in self._catalog.groups().items()
                 for version in versions
             }
-        return self._made
+        return self._cache
 
 
-def _place(group: str, version: str) -> str:
+def _group_version_path(group: str, version: str) -> str:
     return f"apis/{group}/{version}" if group else f"api/{version}"
 
 
-def _document(kinds: tuple[Served, ...]) -> JSON:
+def _build_document(kinds: tuple[ServedResource, ...]) -> JSON:
     schemas: JSON = {}
     paths: JSON = {}
-    wanted = [f"{_META}{name}" for name in ("DeleteOptions", "Status", "ObjectMeta", "ListMeta")]
+    roots = [
+        f"{_META_PREFIX}{name}" for name in ("DeleteOptions", "Status", "ObjectMeta", "ListMeta")
+    ]
     for served in kinds:
-        if served.definition is not None:
-            schemas |= _custom(served)
+        if served.crd_spec is not None:
+            schemas |= _build_custom_schemas(served)
         else:
-            wanted += [_name(served.kind, served.api_version)]
-            wanted += [_name(f"{served.kind}List", served.api_version)]
-        wanted += [
-            _name(kind, version) for _, kind, version, _ in served.subresources() if kind in _OTHERS
+            roots += [_find_schema_name(served.kind, served.api_version)]
+            roots += [_find_schema_name(f"{served.kind}List", served.api_version)]
+        roots += [
+            _find_schema_name(kind, version)
+            for _, kind, version, _ in served.subresources()
+            if kind in _SUBRESOURCE_KINDS
         ]
-        paths |= _paths(served)
-    schemas |= _reachable(wanted)
+        paths |= _build_paths(served)
+    schemas |= _collect_reachable(roots)
     return {
         "openapi": "3.0.0",
-        "info": {"title": "unmoor simulation", "version": _published()["version"]},
+        "info": {"title": "unmoor simulation", "version": _load_openapi()["version"]},
         "paths": paths,
         "components": {"schemas": schemas},
     }
 
 
 @lru_cache(maxsize=1)
-def _published() -> JSON:
+def _load_openapi() -> JSON:
     text = resources.files("unmoor.sim").joinpath("data", "openapi.json").read_bytes()
-    found: JSON = msgspec.json.decode(text)
-    return found
+    document: JSON = msgspec.json.decode(text)
+    return document
 
 
-def _builtin() -> dict[str, JSON]:
-    """The schemas of the built-in kinds, by name."""
-    found: dict[str, JSON] = _published()["schemas"]
-    return found
+def _builtin_schemas() -> dict[str, JSON]:
+    schemas: dict[str, JSON] = _load_openapi()["schemas"]
+    return schemas
 
 
-# ------------------------------------------------------------------------------------------ schemas
+# Schemas
 
 
-def _name(kind: str, api_version: str) -> str:
-    """The schema of a kind, "" when there is none."""
+def _find_schema_name(kind: str, api_version: str) -> str:
+    """Return the schema name of a built-in kind, or ""."""
     group, _, version = api_version.rpartition("/")
-    identity = {"group": group, "kind": kind, "version": version}
-    for name, schema in _builtin().items():
-        if identity in schema.get(IDENTITY, ()):
+    gvk = {"group": group, "kind": kind, "version": version}
+    for name, schema in _builtin_schemas().items():
+        if gvk in schema.get(GVK_EXTENSION, ()):
             return name
     return ""
 
 
-def _reachable(wanted: list[str]) -> JSON:
-    found: JSON = {}
-    known = _builtin()
-    waiting = list(wanted)
-    while waiting:
-        name = waiting.pop()
-        if name in found or name not in known:
+def _collect_reachable(roots: list[str]) -> JSON:
+    reachable: JSON = {}
+    all_schemas = _builtin_schemas()
+    pending = list(roots)
+    while pending:
+        name = pending.pop()
+        if name in reachable or name not in all_schemas:
             continue
-        found[name] = known[name]
-        waiting += _references(known[name])
-    return dict(sorted(found.items()))
+        reachable[name] = all_schemas[name]
+        pending += _iter_references(all_schemas[name])
+    return dict(sorted(reachable.items()))
 
 
-def _references(schema: Any) -> Iterator[str]:
+def _iter_references(schema: Any) -> Iterator[str]:
     if isinstance(schema, list):
-        for one in schema:
-            yield from _references(one)
+        for child in schema:
+            yield from _iter_references(child)
     elif isinstance(schema, dict):
         if isinstance(schema.get("$ref"), str):
-            yield schema["$ref"].removeprefix(REF)
-        for one in schema.values():
-            yield from _references(one)
+            yield schema["$ref"].removeprefix(REF_PREFIX)
+        for child in schema.values():
+            yield from _iter_references(child)
 
 
-def _custom_name(served: Served) -> str:
-    backwards = ".".join(reversed(served.group.split(".")))
-    return f"{backwards}.{served.version}.{served.kind}"
+def _custom_schema_name(served: ServedResource) -> str:
+    reversed_group = ".".join(reversed(served.group.split(".")))
+    return f"{reversed_group}.{served.version}.{served.kind}"
 
 
-def _custom(served: Served) -> JSON:
-    """The schemas of a custom kind and of its list."""
-    assert served.definition is not None
-    versions = served.definition["versions"]
-    version = next(one for one in versions if one["name"] == served.version)
+def _build_custom_schemas(served: ServedResource) -> JSON:
+    """Build the schemas of a custom kind and its list."""
+    assert served.crd_spec is not None
+    versions = served.crd_spec["versions"]
+    version = next(candidate for candidate in versions if candidate["name"] == served.version)
     root: JSON = (version.get("schema") or {}).get("openAPIV3Schema") or {"type": "object"}
     properties = {
         **(root.get("properties") or {}),
         "apiVersion": {"type": "string"},
         "kind": {"type": "string"},
-        "metadata": {"allOf": [{"$ref": f"{REF}{_META}ObjectMeta"}]},
+        "metadata": {"allOf": [{"$ref": f"{REF_PREFIX}{_META_PREFIX}ObjectMeta"}]},
     }
-    name = _custom_name(served)
-    items = {"type": "array", "items": {"$ref": REF + name}}
+    name = _custom_schema_name(served)
+    items = {"type": "array", "items": {"$ref": REF_PREFIX + name}}
     list_properties = {
         "apiVersion": {"type": "string"},
         "kind": {"type": "string"},
-        "metadata": {"allOf": [{"$ref": f"{REF}{_META}ListMeta"}]},
+        "metadata": {"allOf": [{"$ref": f"{REF_PREFIX}{_META_PREFIX}ListMeta"}]},
         "items": items,
     }
     return {
-        name: {**root, "properties": properties, IDENTITY: [_identity(served)]},
+        name: {**root, "properties": properties, GVK_EXTENSION: [_to_gvk(served)]},
         f"{name}List": {
             "type": "object",
             "required": ["items"],
             "properties": list_properties,
-            IDENTITY: [{**_identity(served), "kind": f"{served.kind}List"}],
+            GVK_EXTENSION: [{**_to_gvk(served), "kind": f"{served.kind}List"}],
         },
     }
 
 
-def _identity(served: Served) -> JSON:
+def _to_gvk(served: ServedResource) -> JSON:
     return {"group": served.group, "kind": served.kind, "version": served.version}
 
 
-# -------------------------------------------------------------------------------------------- paths
+# Paths
 
 
-def _paths(served: Served) -> JSON:
-    prefix = f"/{_place(served.group, served.version)}"
-    found: JSON = {}
+def _build_paths(served: ServedResource) -> JSON:
+    prefix = f"/{_group_version_path(served.group, served.version)}"
+    paths: JSON = {}
     collection = prefix
     if served.resource.is_namespaced:
-        found[f"{prefix}/{served.plural}"] = {"get": _operation(served, "list")}
+        paths[f"{prefix}/{served.plural}"] = {"get": _build_operation(served, "list")}
         collection = f"{prefix}/namespaces/{{namespace}}"
     collection = f"{collection}/{served.plural}"
-    found[collection] = {
-        "get": _operation(served, "list"),
-        "post": _operation(served, "post", _WRITES),
-        "delete": _operation(served, "deletecollection"),
+    paths[collection] = {
+        "get": _build_operation(served, "list"),
+        "post": _build_operation(served, "post", _WRITE_PARAMETERS),
+        "delete": _build_operation(served, "deletecollection"),
     }
-    found[f"{collection}/{{name}}"] = {
-        "get": _operation(served, "get"),
-        "put": _operation(served, "put", _WRITES),
-        "patch": _patch(served),
-        "delete": _operation(served, "delete", ("dryRun",)),
+    paths[f"{collection}/{{name}}"] = {
+        "get": _build_operation(served, "get"),
+        "put": _build_operation(served, "put", _WRITE_PARAMETERS),
+        "patch": _build_patch_operation(served),
+        "delete": _build_operation(served, "delete", ("dryRun",)),
     }
-    for door, _, _, verbs in served.subresources():
-        path = f"{collection}/{{name}}/{door}"
+    for subresource, _, _, verbs in served.subresources():
+        path = f"{collection}/{{name}}/{subresource}"
         if "create" in verbs:
-            found[path] = {"post": _operation(served, "post", _WRITES)}
+            paths[path] = {"post": _build_operation(served, "post", _WRITE_PARAMETERS)}
         elif "get" in verbs:
-            found[path] = {
-                "get": _operation(served, "get"),
-                "put": _operation(served, "put", _WRITES),
-                "patch": _patch(served),
+            paths[path] = {
+                "get": _build_operation(served, "get"),
+                "put": _build_operation(served, "put", _WRITE_PARAMETERS),
+                "patch": _build_patch_operation(served),
             }
         else:
-            found[path] = {"put": _operation(served, "put", _WRITES)}
-    return found
+            paths[path] = {"put": _build_operation(served, "put", _WRITE_PARAMETERS)}
+    return paths
 
 
-def _operation(served: Served, action: str, parameters: tuple[str, ...] = ()) -> JSON:
-    schema = {"$ref": REF + _schema_name(served, action)}
-    answer = {"description": "OK", "content": {"application/json": {"schema": schema}}}
-    found: JSON = {
+def _build_operation(served: ServedResource, action: str, parameters: tuple[str, ...] = ()) -> JSON:
+    schema = {"$ref": REF_PREFIX + _schema_name(served, action)}
+    response = {"description": "OK", "content": {"application/json": {"schema": schema}}}
+    operation: JSON = {
         "operationId": f"{action}{served.kind}",
-        "responses": {"200": answer},
+        "responses": {"200": response},
         _ACTION: action,
-        IDENTITY: _identity(served),
+        GVK_EXTENSION: _to_gvk(served),
     }
     if parameters:
-        found["parameters"] = [
+        operation["parameters"] = [
             {"name": name, "in": "query", "schema": {"type": "string", "uniqueItems": True}}
             for name in parameters
         ]
     if action in {"post", "put"}:
-        found["requestBody"] = {"content": {"*/*": {"schema": schema}}, "required": True}
-    return found
+        operation["requestBody"] = {"content": {"*/*": {"schema": schema}}, "required": True}
+    return operation
 
 
-def _patch(served: Served) -> JSON:
-    found = _operation(served, "patch", (*_WRITES, "force"))
-    is_custom = served.definition is not None
+def _build_patch_operation(served: ServedResource) -> JSON:
+    operation = _build_operation(served, "patch", (*_WRITE_PARAMETERS, "force"))
+    is_custom = served.crd_spec is not None
     patches = {
         media: {"schema": {"type": "object"}}
-        for media in _PATCHES
+        for media in _PATCH_MEDIA_TYPES
         if not (is_custom and "strategic" in media)
     }
-    return {**found, "requestBody": {"content": patches, "required": True}}
+    return {**operation, "requestBody": {"content": patches, "required": True}}
 
 
-def _schema_name(served: Served, action: str) -> str:
+def _schema_name(served: ServedResource, action: str) -> str:
     kind = f"{served.kind}List" if action == "list" else served.kind
-    if served.definition is not None:
-        return _custom_name(served) + ("List" if action == "list" else "")
-    return _name(kind, served.api_version)
+    if served.crd_spec is not None:
+        return _custom_schema_name(served) + ("List" if action == "list" else "")
+    return _find_schema_name(kind, served.api_version)

@@ -1,7 +1,4 @@
-"""What a query string says: selectors, versions, limits, options; or why it cannot be.
-
-Must not: act on any of it.
-"""
+"""Parses and validates query parameters into list, write and delete options."""
 
 from __future__ import annotations
 
@@ -14,77 +11,79 @@ import msgspec
 from unmoor.model.base import JSON
 from unmoor.runtime.ports import ApiError, DeleteOptions, Query
 from unmoor.sim.apiserver import deletion, status
-from unmoor.sim.apiserver.status import Cause
-from unmoor.sim.apiserver.terms import Validation
+from unmoor.sim.apiserver.status import StatusCause
+from unmoor.sim.apiserver.terms import FieldValidation
 
-MANAGER_LIMIT_CHARS = 128
-INT64_MAX = 2**63 - 1
-MATCHES = ("Exact", "NotOlderThan", "")
-VALIDATIONS = ("", "Ignore", "Strict", "Warn")
-RETRY_S = 1
+MAX_MANAGER_CHARS = 128
+MAX_INT64 = 2**63 - 1
+VERSION_MATCHES = ("Exact", "NotOlderThan", "")
+FIELD_VALIDATIONS = ("", "Ignore", "Strict", "Warn")
+RETRY_AFTER_S = 1
 _NUMBER = re.compile("[+-]?[0-9]+")
 
 
-def flag(query: Mapping[str, str], name: str) -> bool:
-    """A yes or no; anything that is not clearly no is a yes (as the real server reads it)."""
+def parse_bool(query: Mapping[str, str], name: str) -> bool:
+    """Parse a boolean. As in kube-apiserver, anything but "false" or "0" is true."""
     return name in query and query[name].lower() not in {"false", "0"}
 
 
-def number(query: Mapping[str, str], name: str) -> int | None:
-    """A whole number, None when it is not given."""
+def parse_int(query: Mapping[str, str], name: str) -> int | None:
+    """Parse an integer, or return None if it is not set."""
     text = query.get(name, "")
     if not text:
         return None
     if not _NUMBER.fullmatch(text):
         raise status.bad_request(f'strconv.ParseInt: parsing "{text}": invalid syntax')
-    value = int(text) if len(text) < 32 else INT64_MAX + 1  # noqa: PLR2004
-    if abs(value) > INT64_MAX:
+    value = int(text) if len(text) < 32 else MAX_INT64 + 1  # noqa: PLR2004
+    if abs(value) > MAX_INT64:
         raise status.bad_request(f'strconv.ParseInt: parsing "{text}": value out of range')
     return value
 
 
 class ListOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What GET of a collection may say (API reference: metav1.ListOptions)."""
+    """Options of a list or watch (metav1.ListOptions)."""
 
     query: Query
     is_watch: bool
     limit: int
-    after: str
+    continue_token: str
     version: str
     match: str
-    bookmarks: bool
-    initial: bool
-    """Begin a watch with what there is, and say where that ends."""
+    allow_bookmarks: bool
+    send_initial_events: bool
+    """Start the watch with the existing objects, followed by a bookmark."""
     timeout_s: int | None
 
 
-def list_options(query: Mapping[str, str], namespace: str, name: str = "") -> ListOptions:
-    """Read and hold together what a list or a watch is asked with."""
+def parse_list_options(query: Mapping[str, str], namespace: str, name: str = "") -> ListOptions:
+    """Parse and validate the options of a list or watch."""
     fields = query.get("fieldSelector", "")
     if name:
         fields = f"metadata.name={name}"
-    is_watch = flag(query, "watch")
+    is_watch = parse_bool(query, "watch")
     options = ListOptions(
         query=Query(namespace=namespace, labels=query.get("labelSelector", ""), fields=fields),
         is_watch=is_watch,
-        limit=max(number(query, "limit") or 0, 0),
-        after=query.get("continue", ""),
+        limit=max(parse_int(query, "limit") or 0, 0),
+        continue_token=query.get("continue", ""),
         version=query.get("resourceVersion", ""),
         match=query.get("resourceVersionMatch", ""),
-        bookmarks=flag(query, "allowWatchBookmarks"),
-        initial=flag(query, "sendInitialEvents"),
-        timeout_s=number(query, "timeoutSeconds"),
+        allow_bookmarks=parse_bool(query, "allowWatchBookmarks"),
+        send_initial_events=parse_bool(query, "sendInitialEvents"),
+        timeout_s=parse_int(query, "timeoutSeconds"),
     )
-    causes = _list_causes(options, has_initial="sendInitialEvents" in query)
+    causes = _validate_list_options(options, has_initial="sendInitialEvents" in query)
     if causes:
-        raise _invalid("ListOptions", causes)
+        raise _invalid_options_error("ListOptions", causes)
     return options
 
 
-def _list_causes(options: ListOptions, *, has_initial: bool) -> list[Cause]:
+def _validate_list_options(options: ListOptions, *, has_initial: bool) -> list[StatusCause]:
     causes = []
-    if options.match not in MATCHES:
-        causes.append(status.unsupported("resourceVersionMatch", options.match, MATCHES))
+    if options.match not in VERSION_MATCHES:
+        causes.append(
+            status.unsupported_value("resourceVersionMatch", options.match, VERSION_MATCHES)
+        )
     if has_initial:
         if not options.is_watch:
             text = "sendInitialEvents is forbidden for list"
@@ -98,7 +97,7 @@ def _list_causes(options: ListOptions, *, has_initial: bool) -> list[Cause]:
                 "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided"
             )
             causes.append(status.forbidden_field("resourceVersionMatch", text))
-        elif options.after:
+        elif options.continue_token:
             text = "resourceVersionMatch is forbidden when continue is provided"
             causes.append(status.forbidden_field("resourceVersionMatch", text))
         elif not options.version:
@@ -110,98 +109,106 @@ def _list_causes(options: ListOptions, *, has_initial: bool) -> list[Cause]:
     return causes
 
 
-def hold_version(options: ListOptions, current: str) -> None:
-    """Raise for a version that a list cannot be of: one that is no number, to come, or gone."""
+def check_resource_version(options: ListOptions, current: str) -> None:
+    """Raise if a list's resourceVersion is malformed, in the future or expired."""
     version = options.version
-    if not version or options.after:
+    if not version or options.continue_token:
         return
-    if not (version.isascii() and version.isdigit()) or int(version) > INT64_MAX:
+    if not (version.isascii() and version.isdigit()) or int(version) > MAX_INT64:
         text = f'strconv.ParseUint: parsing "{version}": invalid syntax'
-        raise status.bad_request(str(status.bad_value("resourceVersion", version, text)))
+        raise status.bad_request(str(status.invalid_value("resourceVersion", version, text)))
     if int(version) > int(current):
-        raise too_large(version, current)
+        raise too_large_version_error(version, current)
     if options.match == "Exact" and version != current:
         raise status.expired("The provided resource version is too old.")
 
 
-def too_large(version: str, current: str) -> ApiError:
-    """504: a version that is yet to come."""
-    cause = Cause("ResourceVersionTooLarge", "Too large resource version")
+def too_large_version_error(version: str, current: str) -> ApiError:
+    """504: the resourceVersion is in the future."""
+    cause = StatusCause("ResourceVersionTooLarge", "Too large resource version")
     text = f"Too large resource version: {version}, current: {current}"
-    return status.failure(504, "Timeout", text, {"causes": [cause.to_json()]}, RETRY_S)
+    return status.new_error(504, "Timeout", text, {"causes": [cause.to_json()]}, RETRY_AFTER_S)
 
 
 class WriteOptions(msgspec.Struct, frozen=True, kw_only=True):
-    """What a write may say (API reference: metav1.CreateOptions and its like)."""
+    """Options of a write (metav1.CreateOptions and similar)."""
 
     dry_run: bool = False
     manager: str = ""
     force: bool | None = None
-    validation: Validation = "Warn"
+    validation: FieldValidation = "Warn"
 
 
-def write_options(query: Any, what: str) -> WriteOptions:
-    """Read the options of a write; ``what`` names them in refusals, as ``CreateOptions``."""
-    dry = query.getall("dryRun", [])
-    causes = [status.unsupported("dryRun", dry, ("All",)) for one in dry if one != "All"]
+def parse_write_options(query: Any, options_kind: str) -> WriteOptions:
+    """Parse write options. ``options_kind``, such as CreateOptions, is used in errors."""
+    dry_run = query.getall("dryRun", [])
+    causes = [
+        status.unsupported_value("dryRun", dry_run, ("All",))
+        for directive in dry_run
+        if directive != "All"
+    ]
     manager = query.get("fieldManager", "")
-    if len(manager) > MANAGER_LIMIT_CHARS:
-        text = f"may not be more than {MANAGER_LIMIT_CHARS} bytes"
-        causes.append(Cause("FieldValueTooLong", f"Too long: {text}", "fieldManager"))
+    if len(manager) > MAX_MANAGER_CHARS:
+        text = f"may not be more than {MAX_MANAGER_CHARS} bytes"
+        causes.append(StatusCause("FieldValueTooLong", f"Too long: {text}", "fieldManager"))
     elif not manager.isprintable():
         text = "should only contain printable characters"
-        causes.append(status.bad_value("fieldManager", manager, text))
+        causes.append(status.invalid_value("fieldManager", manager, text))
     validation = query.get("fieldValidation", "")
-    if validation not in VALIDATIONS:
-        causes.append(status.unsupported("fieldValidation", validation, VALIDATIONS))
+    if validation not in FIELD_VALIDATIONS:
+        causes.append(status.unsupported_value("fieldValidation", validation, FIELD_VALIDATIONS))
     if causes:
-        raise _invalid(what, causes)
+        raise _invalid_options_error(options_kind, causes)
     return WriteOptions(
-        dry_run=bool(dry),
+        dry_run=bool(dry_run),
         manager=manager,
-        force=flag(query, "force") if "force" in query else None,
+        force=parse_bool(query, "force") if "force" in query else None,
         validation=validation or "Warn",
     )
 
 
-def delete_options(query: Any, body: Any) -> DeleteOptions:
-    """Read a deletion's options from its body, or from the query when there is none."""
+def parse_delete_options(query: Any, body: Any) -> DeleteOptions:
+    """Parse DeleteOptions from the body, or from the query if there is no body."""
     if not body:
-        body = _delete_body(query)
+        body = _delete_options_from_query(query)
     if not isinstance(body, dict):
         raise status.bad_request("the body of a DELETE is an object: DeleteOptions")
     kind = body.get("kind") or "DeleteOptions"
     if kind != "DeleteOptions":
         text = "cannot be handled as a DeleteOptions"
         raise status.bad_request(f"converting (v1.{kind}) to (v1.DeleteOptions): {text}")
-    _hold_types(body)
-    dry = body.get("dryRun") or ()
-    if any(one != "All" for one in dry):
-        raise _invalid("DeleteOptions", [status.unsupported("dryRun", dry, ("All",))])
+    _check_delete_option_types(body)
+    dry_run = body.get("dryRun") or ()
+    if any(directive != "All" for directive in dry_run):
+        raise _invalid_options_error(
+            "DeleteOptions", [status.unsupported_value("dryRun", dry_run, ("All",))]
+        )
     orphan = body.get("orphanDependents")
     if orphan is not None:
         if body.get("propagationPolicy"):
             text = "orphanDependents and deletionPropagation cannot be both set"
-            raise _invalid("DeleteOptions", [status.bad_value("propagationPolicy", "", text)])
+            raise _invalid_options_error(
+                "DeleteOptions", [status.invalid_value("propagationPolicy", "", text)]
+            )
         body = {**body, "propagationPolicy": "Orphan" if orphan else "Background"}
-    return deletion.options_of(body)
+    return deletion.parse_delete_options(body)
 
 
-def _delete_body(query: Any) -> JSON:
+def _delete_options_from_query(query: Any) -> JSON:
     body: JSON = {}
     if query.get("propagationPolicy"):
         body["propagationPolicy"] = query["propagationPolicy"]
-    grace_s = number(query, "gracePeriodSeconds")
+    grace_s = parse_int(query, "gracePeriodSeconds")
     if grace_s is not None:
         body["gracePeriodSeconds"] = grace_s
     if query.getall("dryRun", []):
         body["dryRun"] = query.getall("dryRun")
     if "orphanDependents" in query:
-        body["orphanDependents"] = flag(query, "orphanDependents")
+        body["orphanDependents"] = parse_bool(query, "orphanDependents")
     return body
 
 
-_TYPES: dict[str, type] = {
+_DELETE_OPTION_TYPES: dict[str, type] = {
     "gracePeriodSeconds": int,
     "preconditions": dict,
     "propagationPolicy": str,
@@ -210,11 +217,13 @@ _TYPES: dict[str, type] = {
 }
 
 
-def _hold_types(body: JSON) -> None:
-    for name, wanted in _TYPES.items():
+def _check_delete_option_types(body: JSON) -> None:
+    for name, expected_type in _DELETE_OPTION_TYPES.items():
         value = body.get(name)
-        is_right = isinstance(value, wanted) and (wanted is bool or not isinstance(value, bool))
-        if value is not None and not is_right:
+        is_valid = isinstance(value, expected_type) and (
+            expected_type is bool or not isinstance(value, bool)
+        )
+        if value is not None and not is_valid:
             text = f"json: cannot unmarshal into Go struct field DeleteOptions.{name}"
             raise status.bad_request(text)
     for name, value in (body.get("preconditions") or {}).items():
@@ -223,12 +232,14 @@ def _hold_types(body: JSON) -> None:
             raise status.bad_request(text)
 
 
-def _invalid(what: str, causes: list[Cause]) -> ApiError:
-    words = [str(cause) for cause in causes]
-    text = words[0] if len(words) == 1 else f"[{', '.join(words)}]"
+def _invalid_options_error(options_kind: str, causes: list[StatusCause]) -> ApiError:
+    messages = [str(cause) for cause in causes]
+    text = messages[0] if len(messages) == 1 else f"[{', '.join(messages)}]"
     details = {
         "group": "meta.k8s.io",
-        "kind": what,
+        "kind": options_kind,
         "causes": [cause.to_json() for cause in causes],
     }
-    return status.failure(422, "Invalid", f'{what}.meta.k8s.io "" is invalid: {text}', details)
+    return status.new_error(
+        422, "Invalid", f'{options_kind}.meta.k8s.io "" is invalid: {text}', details
+    )

@@ -1,17 +1,12 @@
-"""What is asked for that a simulation cannot have? Containers, measurements, autoscalers.
-
-Each gets a sentence that says so; nothing is imitated.
-
-Must not: refuse what the server serves.
-"""
+"""Explanatory errors for APIs that a simulated cluster does not support."""
 
 from __future__ import annotations
 
 from unmoor.runtime.ports import ApiError
 from unmoor.sim.apiserver import status
-from unmoor.sim.http.target import Target
+from unmoor.sim.http.target import RequestTarget
 
-_DOORS = {
+_SUBRESOURCE_MESSAGES = {
     "log": "there are no logs: containers do not run in a simulated cluster",
     "exec": "nothing can be executed: containers do not run in a simulated cluster",
     "attach": "there is nothing to attach to: containers do not run in a simulated cluster",
@@ -21,7 +16,7 @@ _DOORS = {
     "ephemeralcontainers": "pods cannot be debugged: containers do not run in a simulated cluster",
     "resize": "pods cannot be resized in place in a simulated cluster",
 }
-_PLURALS = (
+_UNSUPPORTED_RESOURCES = (
     "certificatesigningrequests",
     "cronjobs",
     "endpoints",
@@ -29,29 +24,29 @@ _PLURALS = (
     "podtemplates",
     "replicationcontrollers",
 )
-"""Kinds that every real cluster has, and that commands create without asking whether there are."""
-_GROUPS = {
+"""Standard resources that kubectl commands use without checking discovery."""
+_GROUP_MESSAGES = {
     "metrics.k8s.io": "nothing is measured: there is no metrics API in a simulated cluster",
     "autoscaling": "there are no horizontal pod autoscalers in a simulated cluster; "
     "kubectl scale works",
 }
 
 
-def door(target: Target) -> ApiError | None:
-    """Say why this door of such an object is shut; None for one that may be open."""
-    text = _DOORS.get(target.subresource)
+def check_subresource(target: RequestTarget) -> ApiError | None:
+    """Return a 405 error for an unsupported subresource, or None."""
+    text = _SUBRESOURCE_MESSAGES.get(target.subresource)
     if text is None or target.served.kind not in {"Pod", "Node", "Service", "ServiceAccount"}:
         return None
-    return status.failure(405, "MethodNotAllowed", text, {"kind": target.served.plural})
+    return status.new_error(405, "MethodNotAllowed", text, {"kind": target.served.plural})
 
 
-def absent(parts: list[str]) -> ApiError | None:
-    """Say why there is no such group or kind; None for one that nobody would expect."""
-    text = _GROUPS.get(parts[1]) if parts[0] == "apis" and len(parts) > 1 else None
-    rest = parts[2:] if parts[0] == "api" else parts[3:]
-    if rest[:1] == ["namespaces"]:
-        rest = rest[2:]
-    plural = rest[0] if rest else ""
-    if text is None and plural in _PLURALS:
+def explain_missing_resource(parts: list[str]) -> ApiError | None:
+    """Return an explanatory 404 for a well-known group or resource, or None."""
+    text = _GROUP_MESSAGES.get(parts[1]) if parts[0] == "apis" and len(parts) > 1 else None
+    remaining = parts[2:] if parts[0] == "api" else parts[3:]
+    if remaining[:1] == ["namespaces"]:
+        remaining = remaining[2:]
+    plural = remaining[0] if remaining else ""
+    if text is None and plural in _UNSUPPORTED_RESOURCES:
         text = f"there are no {plural} in a simulated cluster"
-    return None if text is None else status.failure(404, "NotFound", text, {})
+    return None if text is None else status.new_error(404, "NotFound", text, {})

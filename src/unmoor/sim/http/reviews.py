@@ -1,7 +1,4 @@
-"""Who am I, and what may I do? The self reviews; whoever is let in may do everything.
-
-Must not: hold any rule; the only one there is stands in the sentence above.
-"""
+"""SelfSubject reviews. Every authenticated user is allowed to do everything."""
 
 from __future__ import annotations
 
@@ -11,22 +8,22 @@ import msgspec
 
 from unmoor.model.base import JSON
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.status import Cause
+from unmoor.sim.apiserver.status import StatusCause
 
 ADMIN_GROUPS = ("system:masters", "system:authenticated")
-AUTHORIZATION = "authorization.k8s.io"
-AUTHENTICATION = "authentication.k8s.io"
+AUTHORIZATION_GROUP = "authorization.k8s.io"
+AUTHENTICATION_GROUP = "authentication.k8s.io"
 
 
-class User(msgspec.Struct, frozen=True):
-    """Whom the server takes a client for."""
+class UserInfo(msgspec.Struct, frozen=True):
+    """The authenticated or impersonated user."""
 
     name: str
     groups: tuple[str, ...] = ADMIN_GROUPS
 
 
-class Review(msgspec.Struct, frozen=True):
-    """One kind of question; nothing of it is stored."""
+class ReviewResource(msgspec.Struct, frozen=True):
+    """A review resource. Reviews are never stored."""
 
     group: str
     kind: str
@@ -39,35 +36,35 @@ class Review(msgspec.Struct, frozen=True):
         return self.kind.lower()
 
 
-ALL = (
-    Review(AUTHENTICATION, "SelfSubjectReview", "selfsubjectreviews"),
-    Review(AUTHORIZATION, "SelfSubjectAccessReview", "selfsubjectaccessreviews"),
-    Review(AUTHORIZATION, "SelfSubjectRulesReview", "selfsubjectrulesreviews"),
+REVIEWS = (
+    ReviewResource(AUTHENTICATION_GROUP, "SelfSubjectReview", "selfsubjectreviews"),
+    ReviewResource(AUTHORIZATION_GROUP, "SelfSubjectAccessReview", "selfsubjectaccessreviews"),
+    ReviewResource(AUTHORIZATION_GROUP, "SelfSubjectRulesReview", "selfsubjectrulesreviews"),
 )
-GROUPS = tuple(dict.fromkeys((one.group, one.version) for one in ALL))
+GROUP_VERSIONS = tuple(dict.fromkeys((review.group, review.version) for review in REVIEWS))
 
-_EVERYTHING: JSON = {
+_ALLOW_ALL_RULES: JSON = {
     "resourceRules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}],
     "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
     "incomplete": False,
 }
 
 
-def of(group: str, version: str) -> list[Review]:
-    """The reviews of a group and version."""
-    return [one for one in ALL if (one.group, one.version) == (group, version)]
+def list_reviews(group: str, version: str) -> list[ReviewResource]:
+    """Return the review resources of a group and version."""
+    return [review for review in REVIEWS if (review.group, review.version) == (group, version)]
 
 
-def find(parts: list[str]) -> Review | None:
-    """The review under a path."""
-    for one in ALL:
-        if parts == ["apis", one.group, one.version, one.plural]:
-            return one
+def find_review(parts: list[str]) -> ReviewResource | None:
+    """Return the review resource for a path, or None."""
+    for review in REVIEWS:
+        if parts == ["apis", review.group, review.version, review.plural]:
+            return review
     return None
 
 
-def answered(review: Review, body: JSON, user: User, now: str) -> JSON:
-    """The review with its answer; raises 400 or 422 for a question that is none."""
+def evaluate(review: ReviewResource, body: JSON, user: UserInfo, now: str) -> JSON:
+    """Return the review with its status set. Raises 400 or 422 if it is invalid."""
     kind = body.get("kind") or review.kind
     if kind != review.kind:
         text = f'{kind} in version "{review.version}" cannot be handled as a {review.kind}'
@@ -76,33 +73,33 @@ def answered(review: Review, body: JSON, user: User, now: str) -> JSON:
     if not isinstance(spec, dict):
         text = f"json: cannot unmarshal into Go struct field {review.kind}.spec"
         raise status.bad_request(text)
-    answer: JSON = {
+    response: JSON = {
         "kind": review.kind,
         "apiVersion": f"{review.group}/{review.version}",
         "metadata": {"creationTimestamp": None},
     }
     match review.kind:
         case "SelfSubjectReview":
-            answer["metadata"] = {"creationTimestamp": now}
+            response["metadata"] = {"creationTimestamp": now}
             user_info = {"username": user.name, "groups": list(user.groups)}
-            return {**answer, "status": {"userInfo": user_info}}
+            return {**response, "status": {"userInfo": user_info}}
         case "SelfSubjectAccessReview":
-            _hold_attributes(spec)
+            _validate_attributes(spec)
             reason = "everybody who is let in may do everything here"
-            return {**answer, "spec": spec, "status": {"allowed": True, "reason": reason}}
+            return {**response, "spec": spec, "status": {"allowed": True, "reason": reason}}
         case _:
-            return {**answer, "spec": spec, "status": _EVERYTHING}
+            return {**response, "spec": spec, "status": _ALLOW_ALL_RULES}
 
 
-def _hold_attributes(spec: JSON) -> None:
-    given: list[Any] = [
+def _validate_attributes(spec: JSON) -> None:
+    attributes: list[Any] = [
         spec[name] for name in ("resourceAttributes", "nonResourceAttributes") if spec.get(name)
     ]
-    if len(given) == 1 and isinstance(given[0], dict):
+    if len(attributes) == 1 and isinstance(attributes[0], dict):
         return
-    where = "spec.resourceAttributes"
+    field_path = "spec.resourceAttributes"
     text = "exactly one of nonResourceAttributes or resourceAttributes must be specified"
-    cause = Cause("FieldValueInvalid", f"Invalid value: null: {text}", where)
-    details = {"group": AUTHORIZATION, "causes": [cause.to_json()]}
-    said = f'.{AUTHORIZATION} "" is invalid: {cause}'
-    raise status.failure(422, "Invalid", said, details)
+    cause = StatusCause("FieldValueInvalid", f"Invalid value: null: {text}", field_path)
+    details = {"group": AUTHORIZATION_GROUP, "causes": [cause.to_json()]}
+    message = f'.{AUTHORIZATION_GROUP} "" is invalid: {cause}'
+    raise status.new_error(422, "Invalid", message, details)

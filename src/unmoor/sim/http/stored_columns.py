@@ -1,8 +1,6 @@
-"""Which columns do the kinds have that are only stored, and how do their cells read?
+"""Table printers for passive kinds.
 
-Kinds that are not here have a name and a time and nothing else, as in a real cluster.
-
-Must not: judge what it shows.
+As in kube-apiserver, the other passive kinds show only name and creation time.
 """
 
 from __future__ import annotations
@@ -16,136 +14,155 @@ from unmoor.sim.http.columns import (
     AGE,
     NAME,
     NONE,
-    Layout,
-    age,
-    labels_text,
-    name_of,
-    part,
-    text,
-    wide,
+    TablePrinter,
+    format_age,
+    format_labels,
+    get_name,
+    get_nested,
+    text_columns,
+    wide_columns,
 )
-from unmoor.sim.http.workload_columns import selector_text
+from unmoor.sim.http.workload_columns import format_selector
 
-HOSTS_SHOWN = 3
+MAX_HOSTS_SHOWN = 3
 PENDING = "<pending>"
 
 
-def _service(obj: JSON, now: datetime) -> list[Any]:
-    spec = part(obj, "spec")
-    ports = [_port(one) for one in spec.get("ports") or ()]
+def _print_service(obj: JSON, now: datetime) -> list[Any]:
+    spec = get_nested(obj, "spec")
+    ports = [_format_port(port) for port in spec.get("ports") or ()]
     return [
-        name_of(obj),
+        get_name(obj),
         spec.get("type") or "",
         spec.get("clusterIP") or NONE,
-        _outside(spec, part(obj, "status")),
+        _format_external_ip(spec, get_nested(obj, "status")),
         ",".join(ports) or NONE,
-        age(obj, now),
-        labels_text(spec.get("selector") or {}),
+        format_age(obj, now),
+        format_labels(spec.get("selector") or {}),
     ]
 
 
-def _port(port: JSON) -> str:
-    node = f":{port['nodePort']}" if port.get("nodePort") else ""
-    return f"{port.get('port', 0)}{node}/{port.get('protocol', '')}"
+def _format_port(port: JSON) -> str:
+    node_port = f":{port['nodePort']}" if port.get("nodePort") else ""
+    return f"{port.get('port', 0)}{node_port}/{port.get('protocol', '')}"
 
 
-def _outside(spec: JSON, found: JSON) -> str:
-    """Where a Service is reached from outside the cluster."""
+def _format_external_ip(spec: JSON, obj_status: JSON) -> str:
     if spec.get("type") == "ExternalName":
         return str(spec.get("externalName") or "")
-    is_balanced = spec.get("type") == "LoadBalancer"
-    addresses = [*(_balancers(found) if is_balanced else ()), *(spec.get("externalIPs") or ())]
-    return ",".join(addresses) or (PENDING if is_balanced else NONE)
+    is_load_balancer = spec.get("type") == "LoadBalancer"
+    addresses = [
+        *(_iter_load_balancer_addresses(obj_status) if is_load_balancer else ()),
+        *(spec.get("externalIPs") or ()),
+    ]
+    return ",".join(addresses) or (PENDING if is_load_balancer else NONE)
 
 
-def _balancers(found: JSON) -> Iterator[str]:
-    for one in part(found, "loadBalancer").get("ingress") or ():
-        yield one.get("ip") or one.get("hostname") or ""
+def _iter_load_balancer_addresses(obj_status: JSON) -> Iterator[str]:
+    for ingress in get_nested(obj_status, "loadBalancer").get("ingress") or ():
+        yield ingress.get("ip") or ingress.get("hostname") or ""
 
 
-def _secret(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), obj.get("type", ""), len(part(obj, "data")), age(obj, now)]
+def _print_secret(obj: JSON, now: datetime) -> list[Any]:
+    return [get_name(obj), obj.get("type", ""), len(get_nested(obj, "data")), format_age(obj, now)]
 
 
-def _account(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), age(obj, now)]
+def _print_service_account(obj: JSON, now: datetime) -> list[Any]:
+    return [get_name(obj), format_age(obj, now)]
 
 
-def _quota(obj: JSON, now: datetime) -> list[Any]:
-    """What is counted, if anybody counts."""
-    hard, used = part(obj, "status", "hard"), part(obj, "status", "used")
-    shown: dict[bool, list[str]] = {True: [], False: []}
+def _print_quota(obj: JSON, now: datetime) -> list[Any]:
+    hard, used = get_nested(obj, "status", "hard"), get_nested(obj, "status", "used")
+    formatted: dict[bool, list[str]] = {True: [], False: []}
     for name in sorted(hard):
-        shown[name.startswith("limits.")].append(f"{name}: {used.get(name, '0')}/{hard[name]}")
-    return [name_of(obj), ", ".join(shown[False]), ", ".join(shown[True]), age(obj, now)]
-
-
-def _binding(obj: JSON, now: datetime) -> list[Any]:
-    role = part(obj, "roleRef")
-    subjects: dict[str, list[str]] = {"User": [], "Group": [], "ServiceAccount": []}
-    for one in obj.get("subjects") or ():
-        where = f"{one.get('namespace', '')}/" if one.get("kind") == "ServiceAccount" else ""
-        subjects.get(one.get("kind", ""), []).append(f"{where}{one.get('name', '')}")
+        formatted[name.startswith("limits.")].append(f"{name}: {used.get(name, '0')}/{hard[name]}")
     return [
-        name_of(obj),
+        get_name(obj),
+        ", ".join(formatted[False]),
+        ", ".join(formatted[True]),
+        format_age(obj, now),
+    ]
+
+
+def _print_role_binding(obj: JSON, now: datetime) -> list[Any]:
+    role = get_nested(obj, "roleRef")
+    subjects: dict[str, list[str]] = {"User": [], "Group": [], "ServiceAccount": []}
+    for subject in obj.get("subjects") or ():
+        prefix = (
+            f"{subject.get('namespace', '')}/" if subject.get("kind") == "ServiceAccount" else ""
+        )
+        subjects.get(subject.get("kind", ""), []).append(f"{prefix}{subject.get('name', '')}")
+    return [
+        get_name(obj),
         f"{role.get('kind', '')}/{role.get('name', '')}",
-        age(obj, now),
+        format_age(obj, now),
         *(", ".join(names) for names in subjects.values()),
     ]
 
 
-def _ingress(obj: JSON, now: datetime) -> list[Any]:
-    spec = part(obj, "spec")
-    hosts = [one["host"] for one in spec.get("rules") or () if one.get("host")]
-    more = f" + {len(hosts) - HOSTS_SHOWN} more..." if len(hosts) > HOSTS_SHOWN else ""
+def _print_ingress(obj: JSON, now: datetime) -> list[Any]:
+    spec = get_nested(obj, "spec")
+    hosts = [rule["host"] for rule in spec.get("rules") or () if rule.get("host")]
+    more = f" + {len(hosts) - MAX_HOSTS_SHOWN} more..." if len(hosts) > MAX_HOSTS_SHOWN else ""
     return [
-        name_of(obj),
+        get_name(obj),
         spec.get("ingressClassName") or NONE,
-        (",".join(hosts[:HOSTS_SHOWN]) or "*") + more,
-        ",".join(_balancers(part(obj, "status"))),
+        (",".join(hosts[:MAX_HOSTS_SHOWN]) or "*") + more,
+        ",".join(_iter_load_balancer_addresses(get_nested(obj, "status"))),
         "80, 443" if spec.get("tls") else "80",
-        age(obj, now),
+        format_age(obj, now),
     ]
 
 
-def _ingress_class(obj: JSON, now: datetime) -> list[Any]:
-    spec = part(obj, "spec")
-    given = spec.get("parameters")
-    shown = NONE
-    if given:
-        group = f".{given['apiGroup']}" if given.get("apiGroup") else ""
-        shown = f"{given.get('kind', '')}{group}/{given.get('name', '')}"
-    return [name_of(obj), spec.get("controller", ""), shown, age(obj, now)]
+def _print_ingress_class(obj: JSON, now: datetime) -> list[Any]:
+    spec = get_nested(obj, "spec")
+    parameters = spec.get("parameters")
+    formatted = NONE
+    if parameters:
+        group = f".{parameters['apiGroup']}" if parameters.get("apiGroup") else ""
+        formatted = f"{parameters.get('kind', '')}{group}/{parameters.get('name', '')}"
+    return [get_name(obj), spec.get("controller", ""), formatted, format_age(obj, now)]
 
 
-def _runtime_class(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), obj.get("handler", ""), age(obj, now)]
+def _print_runtime_class(obj: JSON, now: datetime) -> list[Any]:
+    return [get_name(obj), obj.get("handler", ""), format_age(obj, now)]
 
 
-def _network_policy(obj: JSON, now: datetime) -> list[Any]:
-    return [name_of(obj), selector_text(part(obj, "spec", "podSelector")), age(obj, now)]
+def _print_network_policy(obj: JSON, now: datetime) -> list[Any]:
+    return [
+        get_name(obj),
+        format_selector(get_nested(obj, "spec", "podSelector")),
+        format_age(obj, now),
+    ]
 
 
-_BINDING = Layout(
-    (NAME, *text("Role", "Age"), *wide("Users", "Groups", "ServiceAccounts")), _binding
+_ROLE_BINDING_PRINTER = TablePrinter(
+    (NAME, *text_columns("Role", "Age"), *wide_columns("Users", "Groups", "ServiceAccounts")),
+    _print_role_binding,
 )
 
-LAYOUTS: dict[str, Layout] = {
-    "Service": Layout(
+PRINTERS: dict[str, TablePrinter] = {
+    "Service": TablePrinter(
         (
             NAME,
-            *text("Type", "Cluster-IP", "External-IP", "Port(s)", "Age"),
-            *wide("Selector"),
+            *text_columns("Type", "Cluster-IP", "External-IP", "Port(s)", "Age"),
+            *wide_columns("Selector"),
         ),
-        _service,
+        _print_service,
     ),
-    "Secret": Layout((NAME, *text("Type", "Data", "Age")), _secret),
-    "ServiceAccount": Layout((NAME, AGE), _account),
-    "ResourceQuota": Layout((NAME, *text("Request", "Limit", "Age")), _quota),
-    "RoleBinding": _BINDING,
-    "ClusterRoleBinding": _BINDING,
-    "Ingress": Layout((NAME, *text("Class", "Hosts", "Address", "Ports", "Age")), _ingress),
-    "IngressClass": Layout((NAME, *text("Controller", "Parameters", "Age")), _ingress_class),
-    "NetworkPolicy": Layout((NAME, *text("Pod-Selector", "Age")), _network_policy),
-    "RuntimeClass": Layout((NAME, *text("Handler", "Age")), _runtime_class),
+    "Secret": TablePrinter((NAME, *text_columns("Type", "Data", "Age")), _print_secret),
+    "ServiceAccount": TablePrinter((NAME, AGE), _print_service_account),
+    "ResourceQuota": TablePrinter((NAME, *text_columns("Request", "Limit", "Age")), _print_quota),
+    "RoleBinding": _ROLE_BINDING_PRINTER,
+    "ClusterRoleBinding": _ROLE_BINDING_PRINTER,
+    "Ingress": TablePrinter(
+        (NAME, *text_columns("Class", "Hosts", "Address", "Ports", "Age")), _print_ingress
+    ),
+    "IngressClass": TablePrinter(
+        (NAME, *text_columns("Controller", "Parameters", "Age")), _print_ingress_class
+    ),
+    "NetworkPolicy": TablePrinter(
+        (NAME, *text_columns("Pod-Selector", "Age")), _print_network_policy
+    ),
+    "RuntimeClass": TablePrinter((NAME, *text_columns("Handler", "Age")), _print_runtime_class),
 }

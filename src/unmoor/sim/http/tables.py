@@ -1,8 +1,6 @@
-"""Which columns does a kind have, and what stands in them? What ``kubectl get`` prints.
+"""Builds the meta.k8s.io Tables that ``kubectl get`` prints.
 
-Built-in kinds have their own; a custom kind has those of its definition.
-
-Must not: know about Accept headers.
+Built-in kinds have their own printers; custom kinds use their CRD's printer columns.
 """
 
 from __future__ import annotations
@@ -13,75 +11,84 @@ from typing import Any
 
 from unmoor.model.base import JSON
 from unmoor.sim.http import columns, jsonpath, pod_columns, stored_columns, workload_columns
-from unmoor.sim.http.ages import since
-from unmoor.sim.http.catalog import Served
-from unmoor.sim.http.columns import NAME, Column, Layout, name_of
+from unmoor.sim.http.ages import format_since
+from unmoor.sim.http.catalog import ServedResource
+from unmoor.sim.http.columns import NAME, TableColumn, TablePrinter, get_name
 
-_LAYOUTS: dict[str, Layout] = {
-    **columns.LAYOUTS,
-    **workload_columns.LAYOUTS,
-    **stored_columns.LAYOUTS,
-    "Pod": pod_columns.LAYOUT,
+_PRINTERS: dict[str, TablePrinter] = {
+    **columns.PRINTERS,
+    **workload_columns.PRINTERS,
+    **stored_columns.PRINTERS,
+    "Pod": pod_columns.PRINTER,
 }
-SCALE = workload_columns.SCALE
+SCALE_PRINTER = workload_columns.SCALE_PRINTER
 _AGE = {"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"}
 
 
-def layout_of(served: Served) -> Layout:
-    """The columns of a kind."""
-    if served.definition is not None:
-        return _custom(served)
-    return _LAYOUTS.get(served.kind, columns.PLAIN)
+def get_printer(served: ServedResource) -> TablePrinter:
+    """Return the printer for a resource."""
+    if served.crd_spec is not None:
+        return _new_custom_printer(served)
+    return _PRINTERS.get(served.kind, columns.DEFAULT_PRINTER)
 
 
-def head(layout: Layout, version: str, meta: JSON) -> JSON:
-    """A table without rows."""
+def new_table(printer: TablePrinter, version: str, meta: JSON) -> JSON:
+    """Return a Table without rows."""
     return {
         "kind": "Table",
         "apiVersion": f"meta.k8s.io/{version}",
         "metadata": meta,
-        "columnDefinitions": [column.to_json() for column in layout.columns],
+        "columnDefinitions": [column.to_json() for column in printer.columns],
         "rows": [],
     }
 
 
-def cells(layout: Layout, obj: JSON, now: datetime) -> list[Any]:
-    """The cells of one object's row."""
+def print_row(printer: TablePrinter, obj: JSON, now: datetime) -> list[Any]:
+    """Return the cells for one object."""
     try:
-        return layout.cells(obj, now)
+        return printer.cells(obj, now)
     except (AttributeError, TypeError, ValueError):
-        # Somewhere is something else than the kind has there; what is shown is what can be.
-        return [name_of(obj) if column.format == "name" else None for column in layout.columns]
+        # A field has the wrong type; show only the name.
+        return [get_name(obj) if column.format == "name" else None for column in printer.columns]
 
 
-def _custom(served: Served) -> Layout:
-    assert served.definition is not None
-    versions: list[JSON] = served.definition["versions"]
-    given = next(
-        (one.get("additionalPrinterColumns") for one in versions if one["name"] == served.version),
+def _new_custom_printer(served: ServedResource) -> TablePrinter:
+    assert served.crd_spec is not None
+    versions: list[JSON] = served.crd_spec["versions"]
+    column_specs = next(
+        (
+            version.get("additionalPrinterColumns")
+            for version in versions
+            if version["name"] == served.version
+        ),
         None,
     ) or [_AGE]
-    shown = tuple(
-        Column(one["name"], one["type"], one.get("format", ""), one.get("priority", 0))
-        for one in given
+    custom_columns = tuple(
+        TableColumn(
+            column_spec["name"],
+            column_spec["type"],
+            column_spec.get("format", ""),
+            column_spec.get("priority", 0),
+        )
+        for column_spec in column_specs
     )
-    return Layout((NAME, *shown), partial(_custom_cells, given))
+    return TablePrinter((NAME, *custom_columns), partial(_print_custom, column_specs))
 
 
-def _custom_cells(given: list[JSON], obj: JSON, now: datetime) -> list[Any]:
-    found: list[Any] = [name_of(obj)]
-    for one in given:
-        values = jsonpath.find(one["jsonPath"], obj)
-        found.append(_shown(one["type"], values, now) if values else None)
-    return found
+def _print_custom(column_specs: list[JSON], obj: JSON, now: datetime) -> list[Any]:
+    row: list[Any] = [get_name(obj)]
+    for column_spec in column_specs:
+        values = jsonpath.evaluate(column_spec["jsonPath"], obj)
+        row.append(_format_cell(column_spec["type"], values, now) if values else None)
+    return row
 
 
-def _shown(kind: str, values: list[Any], now: datetime) -> Any:
-    """A cell, empty when what is found is not of the column's type."""
+def _format_cell(column_type: str, values: list[Any], now: datetime) -> Any:
+    """Convert the first value to the column's type, or return None on a mismatch."""
     value = values[0]
-    match kind:
+    match column_type:
         case "date":
-            return since(value, now) if isinstance(value, str) else None
+            return format_since(value, now) if isinstance(value, str) else None
         case "integer":
             is_number = isinstance(value, (int, float)) and not isinstance(value, bool)
             return int(value) if is_number else None

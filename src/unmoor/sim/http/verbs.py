@@ -1,7 +1,4 @@
-"""What happens on each method? The request is read, the server is asked, the answer is shaped.
-
-Must not: know about sockets, or refuse what the server would take.
-"""
+"""REST handlers: decode the request, call the API server and encode the response."""
 
 from __future__ import annotations
 
@@ -13,170 +10,212 @@ from unmoor.model.base import JSON
 from unmoor.model.selector import SelectorError
 from unmoor.runtime.ports import PatchType
 from unmoor.sim.apiserver import status
-from unmoor.sim.apiserver.server import Listing, Server
-from unmoor.sim.apiserver.terms import Terms
+from unmoor.sim.apiserver.server import ApiServer, ListResult
+from unmoor.sim.apiserver.terms import RequestOptions
 from unmoor.sim.http import answers, bodies, events, parameters, watching
-from unmoor.sim.http.answers import Shaper
-from unmoor.sim.http.negotiation import Form, form_of
-from unmoor.sim.http.target import Target, agent_of
+from unmoor.sim.http.answers import ResponseTransformer
+from unmoor.sim.http.negotiation import ResponseFormat, negotiate
+from unmoor.sim.http.target import RequestTarget, parse_user_agent
 
-_WHAT = {"POST": "CreateOptions", "PUT": "UpdateOptions", "PATCH": "PatchOptions"}
-_POSTED = ("eviction", "binding")
+_OPTIONS_KINDS = {"POST": "CreateOptions", "PUT": "UpdateOptions", "PATCH": "PatchOptions"}
+_POST_ONLY_SUBRESOURCES = ("eviction", "binding")
 
 
-class Verbs:
-    """Every method on objects and collections."""
+class ResourceHandler:
+    """Handles all HTTP methods on objects and collections."""
 
-    def __init__(self, server: Server, *, pace: float = 1.0) -> None:
-        """Answer for this server. ``pace``: seconds of the loop in one of the clients'."""
+    def __init__(self, server: ApiServer, *, pace: float = 1.0) -> None:
+        """Serve ``server``. ``pace`` is event-loop seconds per client second."""
         self._server, self._wall, self._pace = server, server.store.wall, pace
 
-    async def answer(self, request: web.Request, target: Target) -> tuple[web.StreamResponse, str]:
-        """One request, and the name of its object; raises ApiError for a refusal."""
-        form = form_of(request.headers.get("Accept", ""), request.query)
+    async def handle(
+        self, request: web.Request, target: RequestTarget
+    ) -> tuple[web.StreamResponse, str]:
+        """Return the response and the object's name. Raises ApiError."""
+        output = negotiate(request.headers.get("Accept", ""), request.query)
         match request.method:
             case "GET":
-                return await self._read(request, target, form), target.name
+                return await self._read(request, target, output), target.name
             case "POST" | "PUT" | "PATCH":
-                return await self._write(request, target, form)
+                return await self._write(request, target, output)
             case "DELETE":
-                return await self._delete(request, target, form), target.name
+                return await self._delete(request, target, output), target.name
             case _:
-                raise status.not_allowed()
+                raise status.method_not_allowed()
 
-    def _shaper(self, target: Target, form: Form) -> Shaper:
-        return Shaper(target.served, form, self._wall())
+    def _new_transformer(
+        self, target: RequestTarget, output: ResponseFormat
+    ) -> ResponseTransformer:
+        return ResponseTransformer(target.served, output, self._wall())
 
-    # ------------------------------------------------------------------------------------- reading
+    # Reads
 
-    async def _read(self, request: web.Request, target: Target, form: Form) -> web.StreamResponse:
-        if target.name and not parameters.flag(request.query, "watch"):
-            if target.subresource in _POSTED:
-                raise status.not_allowed()
-            found = self._server.get(target.ref, target.subresource)
-            return answers.response(self._shaper(target, form).one(found), form=form)
-        options = self._list_options(request, target)
+    async def _read(
+        self, request: web.Request, target: RequestTarget, output: ResponseFormat
+    ) -> web.StreamResponse:
+        if target.name and not parameters.parse_bool(request.query, "watch"):
+            if target.subresource in _POST_ONLY_SUBRESOURCES:
+                raise status.method_not_allowed()
+            obj = self._server.get(target.ref, target.subresource)
+            return answers.build_response(
+                self._new_transformer(target, output).transform_object(obj), output=output
+            )
+        options = self._parse_list_options(request, target)
         if options.is_watch:
-            return await self._watch(request, target, options, form)
-        parameters.hold_version(options, self._server.version)
-        listing: Listing = self._server.list(
-            target.served.resource, options.query, limit=options.limit, after=options.after
+            return await self._watch(request, target, options, output)
+        parameters.check_resource_version(options, self._server.version)
+        result: ListResult = self._server.list(
+            target.served.resource,
+            options.query,
+            limit=options.limit,
+            continue_token=options.continue_token,
         )
-        return answers.response(self._shaper(target, form).page(listing), form=form)
+        return answers.build_response(
+            self._new_transformer(target, output).transform_list(result), output=output
+        )
 
-    def _list_options(self, request: web.Request, target: Target) -> parameters.ListOptions:
+    def _parse_list_options(
+        self, request: web.Request, target: RequestTarget
+    ) -> parameters.ListOptions:
         query = dict(request.query)
-        if target.served.is_view:
+        if target.served.is_alias:
             try:
-                query["fieldSelector"] = events.stored_fields(query.get("fieldSelector", ""))
+                query["fieldSelector"] = events.convert_field_selector(
+                    query.get("fieldSelector", "")
+                )
             except SelectorError as error:
                 raise status.bad_request(f"invalid field selector: {error}") from None
-        return parameters.list_options(query, target.namespace, target.name)
+        return parameters.parse_list_options(query, target.namespace, target.name)
 
     async def _watch(
-        self, request: web.Request, target: Target, options: parameters.ListOptions, form: Form
+        self,
+        request: web.Request,
+        target: RequestTarget,
+        options: parameters.ListOptions,
+        output: ResponseFormat,
     ) -> web.StreamResponse:
-        stream = watching.Stream(self._server, target, options)
+        stream = watching.WatchStream(self._server, target, options)
         response = web.StreamResponse(headers={"Content-Type": answers.JSON_TYPE})
         response.enable_chunked_encoding()
         try:
             await response.prepare(request)
-            await stream.send(response, self._shaper(target, form), self._wall, pace=self._pace)
+            await stream.send(
+                response, self._new_transformer(target, output), self._wall, pace=self._pace
+            )
         except ConnectionError:
-            pass  # Nobody listens any more.
+            pass  # The client disconnected.
         finally:
             stream.close()
         return response
 
-    # ------------------------------------------------------------------------------------- writing
+    # Writes
 
     async def _write(
-        self, request: web.Request, target: Target, form: Form
+        self, request: web.Request, target: RequestTarget, output: ResponseFormat
     ) -> tuple[web.Response, str]:
-        self._hold_method(request.method, target)
-        options = parameters.write_options(request.query, _WHAT[request.method])
-        how = bodies.patch_type(request) if request.method == "PATCH" else None
+        self._check_method(request.method, target)
+        options = parameters.parse_write_options(request.query, _OPTIONS_KINDS[request.method])
+        patch_type = bodies.patch_type(request) if request.method == "PATCH" else None
         raw = await bodies.read(request)
         media = bodies.media_type(request)
-        body = _object(target, raw, media) if how is None else bodies.decoded_patch(raw, media)
-        if target.served.is_view and isinstance(body, dict):
-            body = events.stored(body)
+        body = (
+            _decode_object(target, raw, media)
+            if patch_type is None
+            else bodies.decode_patch(raw, media)
+        )
+        if target.served.is_alias and isinstance(body, dict):
+            body = events.to_storage(body)
         warnings: list[str] = []
-        is_applied = how == "apply"
-        is_strict = options.validation != "Ignore"
-        terms = Terms(
-            manager=options.manager or ("" if is_applied else _manager(request)),
+        is_apply = patch_type == "apply"
+        validates_fields = options.validation != "Ignore"
+        request_options = RequestOptions(
+            manager=options.manager or ("" if is_apply else _default_field_manager(request)),
             force=options.force,
             validation=options.validation,
-            doubled=bodies.doubled(raw, media) if is_strict else (),
+            duplicate_fields=bodies.find_duplicate_fields(raw, media) if validates_fields else (),
             warn=warnings.append,
         )
         is_new = target.ref.key not in self._server.store.tables[target.served.kind].objects
-        found = self._written(target, body, how or request.method, options.dry_run, terms)
-        response = answers.response(
-            self._shaper(target, form).one(found),
+        obj = self._dispatch_write(
+            target, body, patch_type or request.method, options.dry_run, request_options
+        )
+        response = answers.build_response(
+            self._new_transformer(target, output).transform_object(obj),
             code=201 if is_new or request.method == "POST" else 200,
-            form=form,
+            output=output,
             warnings=tuple(warnings),
         )
-        return response, target.name or found["metadata"]["name"]
+        return response, target.name or obj["metadata"]["name"]
 
-    def _written(
+    def _dispatch_write(
         self,
-        target: Target,
+        target: RequestTarget,
         body: Any,
-        how: PatchType | str,
+        operation: PatchType | str,
         dry_run: bool,  # noqa: FBT001
-        terms: Terms,
+        options: RequestOptions,
     ) -> JSON:
-        server, ref, door = self._server, target.ref, target.subresource
-        match how:
+        server, ref, subresource = self._server, target.ref, target.subresource
+        match operation:
             case "POST":
-                return server.create(ref, body, subresource=door, dry_run=dry_run, terms=terms)
+                return server.create(
+                    ref, body, subresource=subresource, dry_run=dry_run, options=options
+                )
             case "PUT":
-                return server.replace(ref, body, subresource=door, dry_run=dry_run, terms=terms)
+                return server.replace(
+                    ref, body, subresource=subresource, dry_run=dry_run, options=options
+                )
             case "json" | "merge" | "strategic" | "apply":
                 return server.patch(
-                    ref, body, how=how, subresource=door, dry_run=dry_run, terms=terms
+                    ref,
+                    body,
+                    patch_type=operation,
+                    subresource=subresource,
+                    dry_run=dry_run,
+                    options=options,
                 )
             case _:
-                raise status.not_allowed()
+                raise status.method_not_allowed()
 
-    def _hold_method(self, method: str, target: Target) -> None:
-        """Raise 405 where the path exists and the method does not."""
-        is_posted = not target.name or target.subresource in _POSTED
-        is_nowhere = target.served.resource.is_namespaced and not target.namespace
-        if (method == "POST") != is_posted or is_nowhere:
-            raise status.not_allowed()
+    def _check_method(self, method: str, target: RequestTarget) -> None:
+        """Raise 405 if the path does not support the method."""
+        expects_post = not target.name or target.subresource in _POST_ONLY_SUBRESOURCES
+        lacks_namespace = target.served.resource.is_namespaced and not target.namespace
+        if (method == "POST") != expects_post or lacks_namespace:
+            raise status.method_not_allowed()
 
-    async def _delete(self, request: web.Request, target: Target, form: Form) -> web.Response:
+    async def _delete(
+        self, request: web.Request, target: RequestTarget, output: ResponseFormat
+    ) -> web.Response:
         if target.subresource or (target.served.resource.is_namespaced and not target.namespace):
-            raise status.not_allowed()
+            raise status.method_not_allowed()
         raw = await bodies.read(request)
-        body = bodies.decoded(raw, bodies.media_type(request)) if raw.strip() else None
-        options = parameters.delete_options(request.query, body)
-        shaper = self._shaper(target, form)
+        body = bodies.decode(raw, bodies.media_type(request)) if raw.strip() else None
+        options = parameters.parse_delete_options(request.query, body)
+        transformer = self._new_transformer(target, output)
         if target.name:
-            found = self._server.delete(target.ref, options)
-            return answers.response(shaper.one(found), form=form)
+            obj = self._server.delete(target.ref, options)
+            return answers.build_response(transformer.transform_object(obj), output=output)
         if "deletecollection" not in target.served.verbs:
-            raise status.not_allowed()
-        listed = self._list_options(request, target)
-        items = self._server.delete_collection(target.served.resource, listed.query, options)
-        return answers.response(shaper.page(Listing(items, self._server.version)), form=form)
+            raise status.method_not_allowed()
+        list_options = self._parse_list_options(request, target)
+        items = self._server.delete_collection(target.served.resource, list_options.query, options)
+        return answers.build_response(
+            transformer.transform_list(ListResult(items, self._server.version)), output=output
+        )
 
 
-def _object(target: Target, raw: bytes, media: str) -> JSON:
-    """The body of a POST or PUT; only built-in kinds may leave out what they are."""
+def _decode_object(target: RequestTarget, raw: bytes, media: str) -> JSON:
+    """Decode the body of a POST or PUT. Only built-in kinds may omit ``kind``."""
     kind = target.served.kind
-    body = bodies.decoded_object(raw, media, kind)
-    if target.served.rules.is_custom and not body.get("kind"):
-        shown = raw[:256].decode(errors="replace")
+    body = bodies.decode_object(raw, media, kind)
+    if target.served.strategy.is_custom and not body.get("kind"):
+        excerpt = raw[:256].decode(errors="replace")
         text = f"the object provided is unrecognized (must be of type {kind}): Object 'Kind'"
-        raise status.bad_request(f"{text} is missing in '{shown}'")
+        raise status.bad_request(f"{text} is missing in '{excerpt}'")
     return body
 
 
-def _manager(request: web.Request) -> str:
-    """Who writes, when the request does not say."""
-    return agent_of(request)[: parameters.MANAGER_LIMIT_CHARS]
+def _default_field_manager(request: web.Request) -> str:
+    """Derive the field manager from the User-Agent."""
+    return parse_user_agent(request)[: parameters.MAX_MANAGER_CHARS]

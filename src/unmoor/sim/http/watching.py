@@ -1,9 +1,7 @@
-"""How is a watch told? One line of JSON for each event, until it ends.
+"""Streams a watch over HTTP, one JSON line per event.
 
-What is there to tell is sent in one piece; a client that does not read holds up only itself. An
-error after the first byte is an ERROR event, as is a version that is too old.
-
-Must not: decide what is told; ``apiserver.watch`` does.
+Pending events are batched, and a slow client blocks only its own stream. An expired
+resourceVersion, or any error after the headers, is sent as an ERROR event.
 """
 
 from __future__ import annotations
@@ -16,36 +14,36 @@ from aiohttp import web
 
 from unmoor.model.base import JSON
 from unmoor.runtime.ports import ApiError
-from unmoor.sim.apiserver.server import Listing, Server
-from unmoor.sim.apiserver.watch import Watch
-from unmoor.sim.http.answers import Shaper, encoded
+from unmoor.sim.apiserver.server import ApiServer, ListResult
+from unmoor.sim.apiserver.watch import ServerWatch
+from unmoor.sim.http.answers import ResponseTransformer, encode_json
 from unmoor.sim.http.parameters import ListOptions
-from unmoor.sim.http.target import Target
+from unmoor.sim.http.target import RequestTarget
 
 INITIAL_EVENTS_END = "k8s.io/initial-events-end"
 DEFAULT_TIMEOUT_S = 1800
 CHUNK_BYTES = 64 * 1024
-"""About as much is sent in one piece."""
+"""Approximate size of one batch of events."""
 
 
-class Stream:
-    """One watch on its way to one client."""
+class WatchStream:
+    """One watch being streamed to one client."""
 
-    def __init__(self, server: Server, target: Target, options: ListOptions) -> None:
-        """Look at the server at once, so that a refusal is a plain answer."""
+    def __init__(self, server: ApiServer, target: RequestTarget, options: ListOptions) -> None:
+        """Open the watch now, so that most errors become ordinary HTTP responses."""
         self._server, self._options = server, options
-        self._first: list[JSON] = []
-        self._end_of_first = ""
+        self._initial_objects: list[JSON] = []
+        self._initial_version = ""
         self._error: ApiError | None = None
-        self._watch: Watch | None = None
-        self._told_any = False
+        self._watch: ServerWatch | None = None
+        self._has_sent_event = False
         resource = target.served.resource
         since = options.version
         try:
-            if options.initial:
-                listing: Listing = server.list(resource, options.query)
-                self._first = list(listing.items)
-                since = self._end_of_first = listing.resource_version
+            if options.send_initial_events:
+                result: ListResult = server.list(resource, options.query)
+                self._initial_objects = list(result.items)
+                since = self._initial_version = result.resource_version
             self._watch = server.watch(resource, options.query, since=since)
         except ApiError as error:
             if error.reason != "Expired":
@@ -55,79 +53,95 @@ class Stream:
     async def send(
         self,
         response: web.StreamResponse,
-        shaper: Shaper,
+        transformer: ResponseTransformer,
         wall: Callable[[], datetime],
         *,
         pace: float = 1.0,
     ) -> None:
-        """Tell everything until the time is up, the server closes the watch or nobody listens."""
+        """Stream events until the timeout, the end of the watch or a client disconnect."""
         timeout_s = self._options.timeout_s
         if timeout_s is None or timeout_s <= 0:
             timeout_s = DEFAULT_TIMEOUT_S
         try:
             async with asyncio.timeout(timeout_s * pace):
-                await self._send(response, shaper, wall)
+                await self._send(response, transformer, wall)
         except TimeoutError:
             pass
         finally:
             self.close()
 
     def close(self) -> None:
-        """Forget the watch."""
+        """Close the watch."""
         if self._watch is not None:
             self._watch.is_open = False
 
     async def _send(
-        self, response: web.StreamResponse, shaper: Shaper, wall: Callable[[], datetime]
+        self,
+        response: web.StreamResponse,
+        transformer: ResponseTransformer,
+        wall: Callable[[], datetime],
     ) -> None:
-        for obj in self._first:
-            await response.write(self._line(shaper, "ADDED", obj, wall()))
-        if self._options.initial and self._options.bookmarks and self._error is None:
-            ended = {INITIAL_EVENTS_END: "true"}
-            await response.write(self._bookmark(shaper, self._end_of_first, ended))
+        for obj in self._initial_objects:
+            await response.write(self._encode_event(transformer, "ADDED", obj, wall()))
+        if (
+            self._options.send_initial_events
+            and self._options.allow_bookmarks
+            and self._error is None
+        ):
+            annotations = {INITIAL_EVENTS_END: "true"}
+            await response.write(
+                self._encode_bookmark(transformer, self._initial_version, annotations)
+            )
         while self._watch is not None:
-            lines = self._ready(shaper, wall())
+            lines = self._next_batch(transformer, wall())
             if lines:
                 await response.write(b"".join(lines))
             elif self._error is None and self._watch.is_open:
-                await _something(self._watch)
+                await _wait_until_ready(self._watch)
             else:
                 break
         if self._error is not None:
-            await response.write(encoded({"type": "ERROR", "object": self._error.status}) + b"\n")
+            await response.write(
+                encode_json({"type": "ERROR", "object": self._error.status}) + b"\n"
+            )
 
-    def _ready(self, shaper: Shaper, now: datetime) -> list[bytes]:
-        """What can be told now, up to a piece."""
+    def _next_batch(self, transformer: ResponseTransformer, now: datetime) -> list[bytes]:
+        """Return the pending events, up to about ``CHUNK_BYTES``."""
         watch = self._watch
         assert watch is not None
         lines: list[bytes] = []
         size = 0
         while size < CHUNK_BYTES:
             try:
-                told = watch.next()
+                event = watch.next()
             except ApiError as error:
                 self._error = error
                 break
-            if told is not None:
-                lines.append(self._line(shaper, told[0], told[1], now))
-            elif watch.take_bookmark() and self._options.bookmarks:
-                lines.append(self._bookmark(shaper, str(watch.seen), {}))
+            if event is not None:
+                lines.append(self._encode_event(transformer, event[0], event[1], now))
+            elif watch.take_bookmark() and self._options.allow_bookmarks:
+                lines.append(self._encode_bookmark(transformer, str(watch.last_version), {}))
             else:
                 break
             size += len(lines[-1])
         return lines
 
-    def _line(self, shaper: Shaper, change: str, obj: JSON, now: datetime) -> bytes:
-        is_first, self._told_any = not self._told_any, True
-        return encoded(shaper.event(change, obj, now, is_first=is_first)) + b"\n"
+    def _encode_event(
+        self, transformer: ResponseTransformer, change: str, obj: JSON, now: datetime
+    ) -> bytes:
+        is_first, self._has_sent_event = not self._has_sent_event, True
+        return encode_json(transformer.build_event(change, obj, now, is_first=is_first)) + b"\n"
 
-    def _bookmark(self, shaper: Shaper, version: str, annotations: dict[str, str]) -> bytes:
-        is_first, self._told_any = not self._told_any, True
-        return encoded(shaper.bookmark(version, annotations, is_first=is_first)) + b"\n"
+    def _encode_bookmark(
+        self, transformer: ResponseTransformer, version: str, annotations: dict[str, str]
+    ) -> bytes:
+        is_first, self._has_sent_event = not self._has_sent_event, True
+        return (
+            encode_json(transformer.build_bookmark(version, annotations, is_first=is_first)) + b"\n"
+        )
 
 
-async def _something(watch: Watch) -> None:
-    """Wait until there may be something to tell."""
+async def _wait_until_ready(watch: ServerWatch) -> None:
     future = asyncio.get_running_loop().create_future()
 
     def wake() -> None:

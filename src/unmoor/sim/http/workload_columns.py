@@ -1,7 +1,4 @@
-"""How does a workload read in a line? How many are wanted, and how many there are.
-
-Must not: count pods; what is shown is what the controllers wrote.
-"""
+"""Table printers for workloads."""
 
 from __future__ import annotations
 
@@ -10,43 +7,43 @@ from datetime import datetime
 from typing import Any
 
 from unmoor.model.base import JSON
-from unmoor.sim.http.ages import age, duration, time_of
+from unmoor.sim.http.ages import format_age, format_duration, parse_time
 from unmoor.sim.http.columns import (
     AGE,
     NAME,
     NONE,
-    Column,
-    Layout,
-    labels_text,
-    name_of,
-    numbers,
-    part,
-    text,
-    wide,
+    TableColumn,
+    TablePrinter,
+    format_labels,
+    get_name,
+    get_nested,
+    integer_columns,
+    text_columns,
+    wide_columns,
 )
 
-_JOB_STATES = ("Complete", "Failed")
-_JOB_LATER_STATES = ("Suspended", "FailureTarget", "SuccessCriteriaMet")
+_JOB_FINAL_STATES = ("Complete", "Failed")
+_JOB_INTERIM_STATES = ("Suspended", "FailureTarget", "SuccessCriteriaMet")
 
 
-def _containers(obj: JSON) -> list[str]:
-    containers = part(obj, "spec", "template", "spec", "containers") or []
-    names = (str(one.get("name", "")) for one in containers)
-    images = (str(one.get("image", "")) for one in containers)
+def _format_containers(obj: JSON) -> list[str]:
+    containers = get_nested(obj, "spec", "template", "spec", "containers") or []
+    names = (str(container.get("name", "")) for container in containers)
+    images = (str(container.get("image", "")) for container in containers)
     return [",".join(names), ",".join(images)]
 
 
-def selector_text(selector: JSON) -> str:
-    """A label selector as people write it."""
-    parts = [(key, f"{key}={value}") for key, value in part(selector, "matchLabels").items()]
-    parts += _expressions(selector.get("matchExpressions") or [])
-    return ",".join(shown for _, shown in sorted(parts)) or NONE
+def format_selector(selector: JSON) -> str:
+    """Format a label selector in kubectl syntax."""
+    parts = [(key, f"{key}={value}") for key, value in get_nested(selector, "matchLabels").items()]
+    parts += _format_expressions(selector.get("matchExpressions") or [])
+    return ",".join(formatted for _, formatted in sorted(parts)) or NONE
 
 
-def _expressions(expressions: list[JSON]) -> Iterator[tuple[str, str]]:
-    for one in expressions:
-        key, values = one.get("key", ""), ",".join(sorted(one.get("values") or ()))
-        match one.get("operator"):
+def _format_expressions(expressions: list[JSON]) -> Iterator[tuple[str, str]]:
+    for expression in expressions:
+        key, values = expression.get("key", ""), ",".join(sorted(expression.get("values") or ()))
+        match expression.get("operator"):
             case "In":
                 yield key, f"{key} in ({values})"
             case "NotIn":
@@ -57,39 +54,43 @@ def _expressions(expressions: list[JSON]) -> Iterator[tuple[str, str]]:
                 yield key, f"!{key}"
 
 
-def _wanted(obj: JSON) -> int:
-    found = part(obj, "spec").get("replicas")
-    return 1 if found is None else int(found)
+def _desired_replicas(obj: JSON) -> int:
+    replicas = get_nested(obj, "spec").get("replicas")
+    return 1 if replicas is None else int(replicas)
 
 
-def _deployment(obj: JSON, now: datetime) -> list[Any]:
-    found = part(obj, "status")
+def _print_deployment(obj: JSON, now: datetime) -> list[Any]:
+    obj_status = get_nested(obj, "status")
     return [
-        name_of(obj),
-        f"{found.get('readyReplicas', 0)}/{_wanted(obj)}",
-        found.get("updatedReplicas", 0),
-        found.get("availableReplicas", 0),
-        age(obj, now),
-        *_containers(obj),
-        selector_text(part(obj, "spec", "selector")),
+        get_name(obj),
+        f"{obj_status.get('readyReplicas', 0)}/{_desired_replicas(obj)}",
+        obj_status.get("updatedReplicas", 0),
+        obj_status.get("availableReplicas", 0),
+        format_age(obj, now),
+        *_format_containers(obj),
+        format_selector(get_nested(obj, "spec", "selector")),
     ]
 
 
-def _replica_set(obj: JSON, now: datetime) -> list[Any]:
-    found = part(obj, "status")
-    counts = [_wanted(obj), found.get("replicas", 0), found.get("readyReplicas", 0)]
+def _print_replica_set(obj: JSON, now: datetime) -> list[Any]:
+    obj_status = get_nested(obj, "status")
+    counts = [
+        _desired_replicas(obj),
+        obj_status.get("replicas", 0),
+        obj_status.get("readyReplicas", 0),
+    ]
     return [
-        name_of(obj),
+        get_name(obj),
         *counts,
-        age(obj, now),
-        *_containers(obj),
-        selector_text(part(obj, "spec", "selector")),
+        format_age(obj, now),
+        *_format_containers(obj),
+        format_selector(get_nested(obj, "spec", "selector")),
     ]
 
 
-def _stateful_set(obj: JSON, now: datetime) -> list[Any]:
-    ready = f"{part(obj, 'status').get('readyReplicas', 0)}/{_wanted(obj)}"
-    return [name_of(obj), ready, age(obj, now), *_containers(obj)]
+def _print_stateful_set(obj: JSON, now: datetime) -> list[Any]:
+    ready = f"{get_nested(obj, 'status').get('readyReplicas', 0)}/{_desired_replicas(obj)}"
+    return [get_name(obj), ready, format_age(obj, now), *_format_containers(obj)]
 
 
 _DAEMON_COUNTS = (
@@ -101,91 +102,118 @@ _DAEMON_COUNTS = (
 )
 
 
-def _daemon_set(obj: JSON, now: datetime) -> list[Any]:
-    found = part(obj, "status")
+def _print_daemon_set(obj: JSON, now: datetime) -> list[Any]:
+    obj_status = get_nested(obj, "status")
     return [
-        name_of(obj),
-        *(found.get(name, 0) for name in _DAEMON_COUNTS),
-        labels_text(part(obj, "spec", "template", "spec", "nodeSelector")),
-        age(obj, now),
-        *_containers(obj),
-        selector_text(part(obj, "spec", "selector")),
+        get_name(obj),
+        *(obj_status.get(name, 0) for name in _DAEMON_COUNTS),
+        format_labels(get_nested(obj, "spec", "template", "spec", "nodeSelector")),
+        format_age(obj, now),
+        *_format_containers(obj),
+        format_selector(get_nested(obj, "spec", "selector")),
     ]
 
 
-def _job(obj: JSON, now: datetime) -> list[Any]:
-    spec, found = part(obj, "spec"), part(obj, "status")
-    done = found.get("succeeded", 0)
+def _print_job(obj: JSON, now: datetime) -> list[Any]:
+    spec, obj_status = get_nested(obj, "spec"), get_nested(obj, "status")
+    succeeded = obj_status.get("succeeded", 0)
     if spec.get("completions") is not None:
-        progress = f"{done}/{spec['completions']}"
+        progress = f"{succeeded}/{spec['completions']}"
     elif (spec.get("parallelism") or 0) > 1:
-        progress = f"{done}/1 of {spec['parallelism']}"
+        progress = f"{succeeded}/1 of {spec['parallelism']}"
     else:
-        progress = f"{done}/1"
-    began = time_of(found.get("startTime"))
-    lasted = ""
-    if began is not None:
-        lasted = duration((time_of(found.get("completionTime")) or now) - began)
-    cells = [name_of(obj), _job_state(obj), progress, lasted, age(obj, now)]
-    return [*cells, *_containers(obj), selector_text(part(obj, "spec", "selector"))]
+        progress = f"{succeeded}/1"
+    started_at = parse_time(obj_status.get("startTime"))
+    elapsed = ""
+    if started_at is not None:
+        elapsed = format_duration(
+            (parse_time(obj_status.get("completionTime")) or now) - started_at
+        )
+    cells = [get_name(obj), _format_job_state(obj), progress, elapsed, format_age(obj, now)]
+    return [*cells, *_format_containers(obj), format_selector(get_nested(obj, "spec", "selector"))]
 
 
-def _job_state(obj: JSON) -> str:
-    conditions = part(obj, "status", "conditions") or []
-    true = {one.get("type") for one in conditions if one.get("status") == "True"}
-    for state in _JOB_STATES:
-        if state in true:
+def _format_job_state(obj: JSON) -> str:
+    conditions = get_nested(obj, "status", "conditions") or []
+    true_types = {
+        condition.get("type") for condition in conditions if condition.get("status") == "True"
+    }
+    for state in _JOB_FINAL_STATES:
+        if state in true_types:
             return state
     if "deletionTimestamp" in obj["metadata"]:
         return "Terminating"
-    return next((state for state in _JOB_LATER_STATES if state in true), "Running")
+    return next((state for state in _JOB_INTERIM_STATES if state in true_types), "Running")
 
 
-def _scale(obj: JSON, now: datetime) -> list[Any]:
-    wanted, found = (part(obj, where).get("replicas", 0) for where in ("spec", "status"))
-    return [name_of(obj), wanted, found, age(obj, now)]
+def _print_scale(obj: JSON, now: datetime) -> list[Any]:
+    desired, current = (
+        get_nested(obj, section).get("replicas", 0) for section in ("spec", "status")
+    )
+    return [get_name(obj), desired, current, format_age(obj, now)]
 
 
-def _revision(obj: JSON, now: datetime) -> list[Any]:
-    owners = part(obj, "metadata", "ownerReferences") or []
-    owner = next((one for one in owners if one.get("controller")), None)
-    shown = NONE
+def _print_revision(obj: JSON, now: datetime) -> list[Any]:
+    owners = get_nested(obj, "metadata", "ownerReferences") or []
+    owner = next((reference for reference in owners if reference.get("controller")), None)
+    formatted = NONE
     if owner is not None:
         group = owner.get("apiVersion", "").rpartition("/")[0]
         kind = owner.get("kind", "").lower()
-        shown = f"{kind}.{group}/{owner.get('name', '')}" if group else f"{kind}/{owner['name']}"
-    return [name_of(obj), shown, obj.get("revision", 0), age(obj, now)]
+        formatted = (
+            f"{kind}.{group}/{owner.get('name', '')}" if group else f"{kind}/{owner['name']}"
+        )
+    return [get_name(obj), formatted, obj.get("revision", 0), format_age(obj, now)]
 
 
-_PARTS = wide("Containers", "Images")
+_CONTAINER_COLUMNS = wide_columns("Containers", "Images")
 
-SCALE = Layout((NAME, *numbers("Desired", "Available"), AGE), _scale)
-"""What is behind the door of that name."""
-LAYOUTS: dict[str, Layout] = {
-    "ControllerRevision": Layout(
-        (NAME, Column("Controller"), Column("Revision", type="integer"), AGE), _revision
+SCALE_PRINTER = TablePrinter((NAME, *integer_columns("Desired", "Available"), AGE), _print_scale)
+"""Printer for the scale subresource."""
+PRINTERS: dict[str, TablePrinter] = {
+    "ControllerRevision": TablePrinter(
+        (NAME, TableColumn("Controller"), TableColumn("Revision", type="integer"), AGE),
+        _print_revision,
     ),
-    "Deployment": Layout(
-        (NAME, *text("Ready", "Up-to-date", "Available", "Age"), *_PARTS, *wide("Selector")),
-        _deployment,
-    ),
-    "ReplicaSet": Layout(
-        (NAME, *numbers("Desired", "Current", "Ready"), AGE, *_PARTS, *wide("Selector")),
-        _replica_set,
-    ),
-    "StatefulSet": Layout((NAME, *text("Ready", "Age"), *_PARTS), _stateful_set),
-    "DaemonSet": Layout(
+    "Deployment": TablePrinter(
         (
             NAME,
-            *numbers("Desired", "Current", "Ready", "Up-to-date", "Available"),
-            *text("Node Selector", "Age"),
-            *_PARTS,
-            *wide("Selector"),
+            *text_columns("Ready", "Up-to-date", "Available", "Age"),
+            *_CONTAINER_COLUMNS,
+            *wide_columns("Selector"),
         ),
-        _daemon_set,
+        _print_deployment,
     ),
-    "Job": Layout(
-        (NAME, *text("Status", "Completions", "Duration", "Age"), *_PARTS, *wide("Selector")),
-        _job,
+    "ReplicaSet": TablePrinter(
+        (
+            NAME,
+            *integer_columns("Desired", "Current", "Ready"),
+            AGE,
+            *_CONTAINER_COLUMNS,
+            *wide_columns("Selector"),
+        ),
+        _print_replica_set,
+    ),
+    "StatefulSet": TablePrinter(
+        (NAME, *text_columns("Ready", "Age"), *_CONTAINER_COLUMNS), _print_stateful_set
+    ),
+    "DaemonSet": TablePrinter(
+        (
+            NAME,
+            *integer_columns("Desired", "Current", "Ready", "Up-to-date", "Available"),
+            *text_columns("Node Selector", "Age"),
+            *_CONTAINER_COLUMNS,
+            *wide_columns("Selector"),
+        ),
+        _print_daemon_set,
+    ),
+    "Job": TablePrinter(
+        (
+            NAME,
+            *text_columns("Status", "Completions", "Duration", "Age"),
+            *_CONTAINER_COLUMNS,
+            *wide_columns("Selector"),
+        ),
+        _print_job,
     ),
 }

@@ -1,4 +1,4 @@
-"""The swarm's second family of worlds: nodes that shut down, gracefully and not.
+"""Swarm runs for graceful and non-graceful node shutdown.
 
-Must not: change what a seed of the first family stands for.
+They must not change the scenario of any seed in the main swarm.
 """

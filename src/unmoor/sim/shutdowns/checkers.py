@@ -1,9 +1,12 @@
-"""What must never happen around a shutdown, in addition to the rules of ``sim.checkers``.
+"""Additional safety invariants for node shutdown, and the ground truth they need.
 
-Kubernetes force deletes and detaches on unmoor's word, so everybody's writes are checked. What a
-person or Kubernetes' own timeout does to a live machine is counted under its own name.
+Kubernetes force deletes pods and detaches volumes because of unmoor's taint, so writes by all
+clients are checked. Damage that a user or Kubernetes' own timeout does to a live machine is counted
+separately.
 
-Must not: import policy or lifecycle, or write anything.
+A pod may be running, and a volume mounted, until the machine loses power or the kubelet reports
+otherwise. A machine that is rebooting or being terminated counts as alive, because no outside
+observer can know better.
 """
 
 from __future__ import annotations
@@ -14,112 +17,135 @@ from typing import Any
 
 from unmoor.model import names
 from unmoor.model.base import JSON
-from unmoor.model.cadence import Cadence
+from unmoor.model.cadence import Timing
 from unmoor.model.kinds import NODES, Resource
-from unmoor.sim import truth as true
-from unmoor.sim.allowances import Allowances
-from unmoor.sim.apiserver.storage import Entry
-from unmoor.sim.checkers import Checkers, cordon_of_a_person_stays
-from unmoor.sim.shutdowns.draws import AUTOMATION, KEPT_PODS
-from unmoor.sim.shutdowns.truth import MachineTruth, has_containers, is_true, phase, status, taints
-from unmoor.sim.truth import Truth
-from unmoor.sim.witness import Act, Witness
+from unmoor.sim import truth as raw
+from unmoor.sim.allowances import InvariantTolerances
+from unmoor.sim.apiserver.storage import WriteRecord
+from unmoor.sim.checkers import InvariantChecker, user_cordon_is_kept
+from unmoor.sim.shutdowns.draws import KEPT_PODS_SETTING, OUT_OF_SERVICE_SETTING
+from unmoor.sim.shutdowns.truth import (
+    MachineGroundTruth,
+    get_phase,
+    get_status,
+    get_taints,
+    has_condition,
+    has_running_containers,
+)
+from unmoor.sim.truth import GroundTruth
+from unmoor.sim.witness import AuditedWrite, AuditLog
 
-AGENT = "agent of "
-"""With its node's name, what the witness calls an agent."""
+AGENT_PREFIX = "agent of "
+"""Followed by the node name, an agent's identity in the audit log."""
 FORCE_DETACH_S = 360.0
-PROOF_S = Cadence().power_proof_s
-"""The oldest proof: no lock spans cloud and API (ADR 0025)."""
+MAX_PROOF_AGE_S = Timing().power_proof_s
+"""A proof can be this old, because no lock spans the cloud and the API server."""
 SHUTDOWN_MESSAGES = ("imminent node shutdown.", "the node is shutting down.")
 
 
-class ShutdownCheckers(Checkers):
-    """The rules at work in one shutdown world."""
+class ShutdownInvariantChecker(InvariantChecker):
+    """Checks the safety invariants during one shutdown run."""
 
     def __init__(
-        self, truth: Truth, witness: Witness, allowances: Allowances, settings: Mapping[str, str]
+        self,
+        truth: GroundTruth,
+        audit_log: AuditLog,
+        tolerances: InvariantTolerances,
+        settings: Mapping[str, str],
     ) -> None:
-        """``settings``: unmoor's ConfigMap, which nobody edits in these worlds."""
-        super().__init__(truth, witness, allowances)
-        self.machines = MachineTruth(truth)
-        self.forced_by_hand: set[str] = set()
-        """Uids of the pods that a person force deletes."""
+        """``settings`` is unmoor's ConfigMap, which these runs never edit."""
+        super().__init__(truth, audit_log, tolerances)
+        self.machines = MachineGroundTruth(truth)
+        self.user_force_deleted: set[str] = set()
+        """UIDs of the pods that a user force deletes."""
         self._settings = settings
         self._detached_by: dict[tuple[str, str], str] = {}
         self._last_node: dict[str, str] = {}
 
     def count(self, outcome: str) -> None:
-        """Note that one of ``draws.OUTCOMES`` was met."""
-        self.past.reached[f"outcomes {outcome}"] += 1
+        """Count a hit of one of the scenario's ``OUTCOMES``."""
+        self.history.coverage[f"outcomes {outcome}"] += 1
 
-    def _observe(self, _resource: Resource[Any], entry: Entry) -> None:
+    def _observe(self, _resource: Resource[Any], entry: WriteRecord) -> None:
         old, new = entry.old, entry.obj
-        if new.get("kind") == "Pod" and entry.type == "DELETED" and has_containers(new):
+        if new.get("kind") == "Pod" and entry.type == "DELETED" and has_running_containers(new):
             self._check_force_deletion(new)
         elif new.get("kind") == "VolumeAttachment" and old is not None:
             node, volume = new["spec"]["nodeName"], new["spec"]["source"]["persistentVolumeName"]
-            if true.is_deleting(new) and not true.is_deleting(old):
+            if raw.is_deleting(new) and not raw.is_deleting(old):
                 self._detached_by.setdefault((node, volume), self._cause_of_detach(node, volume))
-            elif status(new).get("attached") and not status(old).get("attached"):
+            elif get_status(new).get("attached") and not get_status(old).get("attached"):
                 self._check_attach(node, volume)
         super()._observe(_resource, entry)
-        self.machines.note(entry, is_ours=self._witness.acting is not None)
+        self.machines.record(entry, by_unmoor=self._audit_log.current_write is not None)
 
-    def _judge(self, act: Act, entry: Entry) -> None:
+    def _check_write(self, write: AuditedWrite, entry: WriteRecord) -> None:
         old, kind = entry.old or entry.obj, entry.obj.get("kind")
         if kind == "Node":
-            self._say("a-taint-needs-proof", self._unproven(old, entry.obj), act, entry)
-            self._say("a-taint-of-a-person-stays", self._untainted(old, entry.obj), act, entry)
-        if act.who.startswith(AGENT):
+            self._report_all(
+                "a-taint-needs-proof", self._check_taint_added(old, entry.obj), write, entry
+            )
+            self._report_all(
+                "a-taint-of-a-person-stays", self._check_taint_removed(old, entry.obj), write, entry
+            )
+        if write.writer.startswith(AGENT_PREFIX):
             if kind == "Node":
-                self._apply("a-cordon-of-a-person-stays", cordon_of_a_person_stays, act, entry)
-        elif kind == "Pod" and act.call.verb == "delete" and self._may_be_cleaned_up(old):
+                self._run_check("a-cordon-of-a-person-stays", user_cordon_is_kept, write, entry)
+        elif kind == "Pod" and write.call.verb == "delete" and self._may_be_cleaned_up(old):
             self.count("pod cleaned up")
         else:
-            super()._judge(act, entry)
+            super()._check_write(write, entry)
 
     def _may_be_cleaned_up(self, pod: JSON) -> bool:
-        is_by_shutdown = status(pod).get("message", "").endswith(SHUTDOWN_MESSAGES)
-        return KEPT_PODS in self._settings and phase(pod) in true.TERMINAL and is_by_shutdown
+        is_by_shutdown = get_status(pod).get("message", "").endswith(SHUTDOWN_MESSAGES)
+        return (
+            KEPT_PODS_SETTING in self._settings
+            and get_phase(pod) in raw.TERMINAL_POD_PHASES
+            and is_by_shutdown
+        )
 
-    def _unproven(self, old: JSON, new: JSON) -> Iterator[str]:
-        if all(one in taints(old) for one in taints(new)):
+    def _check_taint_added(self, old: JSON, new: JSON) -> Iterator[str]:
+        if all(taint in get_taints(old) for taint in get_taints(new)):
             return
-        on_s = self.truth.time_s() - self.machines.off_until.get(true.name(new), -math.inf)
+        on_s = self.truth.time_s() - self.machines.off_until.get(raw.name(new), -math.inf)
         self.count("tainted" if on_s < 0 else "tainted after power-on")
-        if "fencing" in true.marks_of(new).get(names.OUT_OF_SERVICE_RECORD, ""):
+        if "fencing" in raw.get_annotations(new).get(names.OUT_OF_SERVICE_RECORD, ""):
             self.count("tainted on proof from fencing")
-        if self._settings[AUTOMATION] != "true":
-            yield f"{AUTOMATION} is off"
-        if on_s > PROOF_S:
-            yield f"its machine was not off in the last {PROOF_S:g} s"
-        if self.machines.running[true.name(new)]:
+        if self._settings[OUT_OF_SERVICE_SETTING] != "true":
+            yield f"{OUT_OF_SERVICE_SETTING} is off"
+        if on_s > MAX_PROOF_AGE_S:
+            yield f"its machine was not off in the last {MAX_PROOF_AGE_S:g} s"
+        if self.machines.running[raw.name(new)]:
             yield "pods are running on it"
 
-    def _untainted(self, old: JSON, new: JSON) -> Iterator[str]:
-        if any(one not in taints(new) for one in self.machines.manual_taints(old)):
+    def _check_taint_removed(self, old: JSON, new: JSON) -> Iterator[str]:
+        if any(taint not in get_taints(new) for taint in self.machines.manual_taints(old)):
             yield "the out-of-service taint was a person's"
-        elif len(taints(new)) < len(taints(old)):
-            self.count(f"untainted {'when' if is_true(new, 'Ready') else 'before'} Ready")
+        elif len(get_taints(new)) < len(get_taints(old)):
+            self.count(f"untainted {'when' if has_condition(new, 'Ready') else 'before'} Ready")
 
     def _check_force_deletion(self, pod: JSON) -> None:
-        name, uid = pod["spec"]["nodeName"], true.uid(pod)
+        name, uid = pod["spec"]["nodeName"], raw.uid(pod)
         is_tainted = bool(self.machines.manual_taints(self.truth.get("Node", name)))
         if uid not in self.machines.running[name]:
             self.count("dead pod force deleted")
-        elif self._witness.acting is None and (is_tainted or uid in self.forced_by_hand):
+        elif self._audit_log.current_write is None and (
+            is_tainted or uid in self.user_force_deleted
+        ):
             self.count("live pod force deleted by a person")
         else:
-            message = f"pod {true.name(pod)} was removed while it may be running on {name}"
-            self.breach("no-live-pod-is-force-deleted", message, NODES.ref(name))
+            message = f"pod {raw.name(pod)} was removed while it may be running on {name}"
+            self.report("no-live-pod-is-force-deleted", message, NODES.ref(name))
 
     def _cause_of_detach(self, name: str, volume: str) -> str:
-        """Who other than unmoor answers for it if the volume is still mounted; "" for nobody."""
+        """Return the cause, other than unmoor, that excuses detaching a mounted volume, or ""."""
         node, now_s = self.truth.get("Node", name), self.truth.time_s()
         if self.machines.manual_taints(node):
             return "a person's taint"
-        waited_s = now_s - self.machines.wanted_until.get((name, volume), now_s)
-        is_timeout = waited_s >= FORCE_DETACH_S and not is_true(node, "Ready") and not taints(node)
+        waited_s = now_s - self.machines.needed_until.get((name, volume), now_s)
+        is_timeout = (
+            waited_s >= FORCE_DETACH_S and not has_condition(node, "Ready") and not get_taints(node)
+        )
         return "Kubernetes' timeout" if is_timeout else ""
 
     def _check_attach(self, name: str, volume: str) -> None:
@@ -135,4 +161,4 @@ class ShutdownCheckers(Checkers):
                 mounted.remove(volume)
             else:
                 message = f"volume {volume} is attached to {name} and may be mounted on {other}"
-                self.breach("a-volume-has-one-live-node", message, NODES.ref(other))
+                self.report("a-volume-has-one-live-node", message, NODES.ref(other))

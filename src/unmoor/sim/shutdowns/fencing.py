@@ -1,6 +1,6 @@
-"""The fencing plug-in of a shutdown world.
+"""The fencing plug-in for shutdown runs.
 
-Must not: lie. Each answer was true when it was read, though it may no longer be when it arrives.
+Each response was true when it was read, but can be stale when it arrives.
 """
 
 from __future__ import annotations
@@ -10,38 +10,38 @@ from random import Random
 
 from unmoor.model.fencing import FencingTarget, PowerState
 from unmoor.runtime.ports import Unreachable
-from unmoor.sim.mischief import Crew
-from unmoor.sim.shutdowns.truth import OFF, phase, taints
+from unmoor.sim.mischief import ChaosRunner
+from unmoor.sim.shutdowns.truth import OFF_PHASES, get_phase, get_taints
 
-ANSWER_S = (0.5, 2.0, 9.0)
+RESPONSE_DELAYS_S = (0.5, 2.0, 9.0)
 
 
 class FaultyFencing:
-    """Slow, failing and overtaken by power-ons, until ``is_calm`` is set."""
+    """Is slow, fails and races with power-ons, until ``faults_disabled`` is set."""
 
-    def __init__(self, crew: Crew, power_on: Callable[[str], Awaitable[None]]) -> None:
-        """``power_on`` starts the machine of that name. Faults are counted in ``crew.counts``."""
-        self.is_calm = False
-        self._crew, self._power_on = crew, power_on
-        self._dice = Random(f"fencing/{crew.draw.seed}")
+    def __init__(self, chaos: ChaosRunner, power_on: Callable[[str], Awaitable[None]]) -> None:
+        """``power_on`` starts an instance by name. Faults are counted in ``chaos.counts``."""
+        self.faults_disabled = False
+        self._chaos, self._power_on = chaos, power_on
+        self._rng = Random(f"fencing/{chaos.scenario.seed}")
 
     async def power_state(self, target: FencingTarget) -> PowerState:
         """Read the machine's Instance. Raises Unreachable."""
-        truth = self._crew.checkers.truth
-        now = phase(truth.get("Instance", target.name))
-        if self._strikes("fencing failed", 8):
+        truth = self._chaos.checker.truth
+        instance_phase = get_phase(truth.get("Instance", target.name))
+        if self._should_inject("fencing failed", 8):
             raise Unreachable("the BMC does not answer (injected)")
-        if not now or self._strikes("fencing unknown", 8):
+        if not instance_phase or self._should_inject("fencing unknown", 8):
             return PowerState.UNKNOWN
-        is_proof = now == "Stopped" and not taints(truth.get("Node", target.name))
-        if is_proof and self._strikes("power-on during the proof", 3):
+        is_proof = instance_phase == "Stopped" and not get_taints(truth.get("Node", target.name))
+        if is_proof and self._should_inject("power-on during the proof", 3):
             await self._power_on(target.name)
-        if not self.is_calm:
-            await self._crew.world.clock.sleep(self._dice.choice(ANSWER_S))
-        return PowerState.OFF if now in OFF else PowerState.ON
+        if not self.faults_disabled:
+            await self._chaos.env.clock.sleep(self._rng.choice(RESPONSE_DELAYS_S))
+        return PowerState.OFF if instance_phase in OFF_PHASES else PowerState.ON
 
-    def _strikes(self, fault: str, one_in: int) -> bool:
-        if self.is_calm or self._dice.randrange(one_in):
+    def _should_inject(self, fault: str, one_in: int) -> bool:
+        if self.faults_disabled or self._rng.randrange(one_in):
             return False
-        self._crew.counts[fault] += 1
+        self._chaos.counts[fault] += 1
         return True

@@ -1,8 +1,6 @@
-"""What befalls the nodes of a shutdown world, and what do people do about it?
+"""Node outages in a shutdown run, and users' reactions to them.
 
-Outages overlap, and often hit the node of the previous one: races need two things at once.
-
-Must not: judge.
+Outages overlap and often hit the same node as the previous one, to provoke races.
 """
 
 from __future__ import annotations
@@ -16,76 +14,84 @@ from unmoor.model import names
 from unmoor.model.base import JSON
 from unmoor.model.kinds import NODES
 from unmoor.runtime.ports import ApiError, DeleteOptions
-from unmoor.sim import truth as true
-from unmoor.sim.mischief import Crew
-from unmoor.sim.person import ref_of
-from unmoor.sim.shutdowns.checkers import FORCE_DETACH_S, ShutdownCheckers
+from unmoor.sim import truth as raw
+from unmoor.sim.mischief import ChaosRunner
+from unmoor.sim.person import name_ref
+from unmoor.sim.shutdowns.checkers import FORCE_DETACH_S, ShutdownInvariantChecker
 from unmoor.sim.shutdowns.fencing import FaultyFencing
-from unmoor.sim.shutdowns.managers import UNHEARD_S, Manager
-from unmoor.sim.shutdowns.truth import is_true, taints
+from unmoor.sim.shutdowns.managers import MAX_DOWNTIME_S, MonitoredShutdownManager
+from unmoor.sim.shutdowns.truth import get_taints, has_condition
 
 LONG_PARTITION_EVERY = 6
-WATCH_S = 120
-"""How long a power-on waits for its awkward moment."""
+TRIGGER_TIMEOUT_S = 120
+"""How long a power-on waits for its trigger."""
 
 
-class Outages:
-    """The outages of one world. ``log``: (time, node, what happened)."""
+class OutageInjector:
+    """Injects the outages of one run. ``log`` holds (time, node, event)."""
 
-    def __init__(self, crew: Crew, checkers: ShutdownCheckers) -> None:
+    def __init__(self, chaos: ChaosRunner, checker: ShutdownInvariantChecker) -> None:
         """Nothing happens before ``run``."""
-        self.managers: dict[str, Manager] = {}
+        self.managers: dict[str, MonitoredShutdownManager] = {}
         self.log: list[tuple[float, str, str]] = []
         self.overridden: set[str] = set()
-        """Nodes whose out-of-service taint a person has set or removed."""
-        self.fencing = FaultyFencing(crew, self._power_on)
-        self._crew, self._world = crew, crew.world
-        self._checkers, self._truth = checkers, checkers.truth
-        self._dice = Random(f"outages/{crew.draw.seed}")
+        """Nodes whose out-of-service taint a user has added or removed."""
+        self.fencing = FaultyFencing(chaos, self._power_on)
+        self._chaos, self._env = chaos, chaos.env
+        self._checker, self._truth = checker, checker.truth
+        self._rng = Random(f"outages/{chaos.scenario.seed}")
         self._seen: set[str] = set()
         self._tasks = asyncio.TaskGroup()
 
     async def run(self) -> None:
-        """Let outages happen until cancelled."""
-        dice, name = self._dice, ""
-        outages = (self._power_cut, self._zone, self._partition, self._shutdown, self._disturb)
-        weights = [dice.randint(1, most) for most in (10, 1, 5, 14, 2)]
-        pause_s = dice.choice((60.0, 120.0, 200.0))
+        """Inject outages until cancelled."""
+        rng, name = self._rng, ""
+        outages = (
+            self._power_cut,
+            self._zone_outage,
+            self._partition,
+            self._shutdown,
+            self._disrupt_manager,
+        )
+        weights = [rng.randint(1, max_weight) for max_weight in (10, 1, 5, 14, 2)]
+        pause_s = rng.choice((60.0, 120.0, 200.0))
         async with self._tasks:
-            if self._crew.draw.seed % LONG_PARTITION_EVERY == 0:
+            if self._chaos.scenario.seed % LONG_PARTITION_EVERY == 0:
                 await self._outlast_force_detach()
             while True:
-                self._install()
-                await self._world.clock.sleep(dice.expovariate(1 / pause_s))
-                nodes = [true.name(one) for one in self._truth.all("Node")]
+                self._install_managers()
+                await self._env.clock.sleep(rng.expovariate(1 / pause_s))
+                nodes = [raw.name(node) for node in self._truth.all("Node")]
                 busy = [pod["spec"].get("nodeName") for pod in self._truth.all("Pod")]
-                if nodes and (name not in nodes or dice.randrange(3)):
-                    (name,) = dice.choices(nodes, [1 + busy.count(one) for one in nodes])
+                if nodes and (name not in nodes or rng.randrange(3)):
+                    (name,) = rng.choices(nodes, [1 + busy.count(node) for node in nodes])
                 if nodes:
-                    self._start(dice.choices(outages, weights)[0](name))
+                    self._start(rng.choices(outages, weights)[0](name))
 
-    def calm(self) -> None:
+    def disable_faults(self) -> None:
         """End partitions and the faults of agents and fencing. Machines that are off stay off."""
-        self.fencing.is_calm = True
+        self.fencing.faults_disabled = True
         for name, manager in self.managers.items():
-            manager.api.calm()
+            manager.api.disable_faults()
             self._connect(name)
 
     async def repair(self) -> None:
-        """Power every machine on, and have people remove their own taints."""
+        """Power on every machine and remove the users' taints."""
         for instance in list(self._truth.all("Instance")):
             if instance["spec"].get("poweredOff"):
-                await self._power_on(true.name(instance))
+                await self._power_on(raw.name(instance))
         for name in sorted(self.overridden):
-            if manual := self._checkers.machines.manual_taints(self._node(name)):
+            if manual := self._checker.machines.manual_taints(self._node(name)):
                 await self._edit_taints(name, manual, [])
 
-    def _install(self) -> None:
+    def _install_managers(self) -> None:
         """Most new nodes get a shutdown manager."""
-        for name in map(true.name, self._truth.all("Node")):
-            if name not in self._seen and self._dice.randrange(6):
-                manager = self.managers[name] = Manager(self._crew, self._checkers, name)
-                self._note(name, f"manager in {manager.mode}")
+        for name in map(raw.name, self._truth.all("Node")):
+            if name not in self._seen and self._rng.randrange(6):
+                manager = self.managers[name] = MonitoredShutdownManager(
+                    self._chaos, self._checker, name
+                )
+                self._log_event(name, f"manager in {manager.mode}")
             self._seen.add(name)
 
     def _start(self, outage: Coroutine[None, None, None]) -> None:
@@ -94,83 +100,85 @@ class Outages:
     def _node(self, name: str) -> JSON | None:
         return self._truth.get("Node", name)
 
-    def _note(self, name: str, what: str) -> None:
-        self.log.append((self._truth.time_s(), name, what))
+    def _log_event(self, name: str, event: str) -> None:
+        self.log.append((self._truth.time_s(), name, event))
 
-    async def _pause(self, *most_s: float) -> None:
-        await self._world.clock.sleep(self._dice.uniform(0.0, self._dice.choice(most_s)))
+    async def _pause(self, *max_s: float) -> None:
+        await self._env.clock.sleep(self._rng.uniform(0.0, self._rng.choice(max_s)))
 
     # Power and network.
 
     async def power_off(self, name: str) -> None:
-        """Cut the power of the machine of that name."""
-        self._note(name, "power cut")
-        with suppress(ApiError):  # the cloud has forgotten the machine
-            await self._world.machines.power_off(name)
+        """Cut the power of a machine."""
+        self._log_event(name, "power cut")
+        with suppress(ApiError):  # the Instance is gone
+            await self._env.machines.power_off(name)
 
     async def _power_cut(self, name: str) -> None:
         await self.power_off(name)
         await self._stay_off(name)
 
     async def _stay_off(self, name: str) -> None:
-        """Until any time, or just when the node is found to be lost, or is tainted."""
-        if self._dice.randrange(4) == 0:
+        """Power on after a random time, or just as the node becomes unready or is tainted."""
+        if self._rng.randrange(4) == 0:
             self._start(self._intervene(name))
-        cues: tuple[Callable[[JSON | None], object], ...] = (
-            lambda node: not is_true(node, "Ready"),
-            taints,
+        triggers: tuple[Callable[[JSON | None], object], ...] = (
+            lambda node: not has_condition(node, "Ready"),
+            get_taints,
         )
-        if self._dice.randrange(2):
+        if self._rng.randrange(2):
             await self._pause(60.0, 300.0, 1200.0)
         else:
-            cue = self._dice.choice(cues)
-            for _ in range(WATCH_S):
-                await self._world.clock.sleep(1.0)
-                if cue(self._node(name)):
+            trigger = self._rng.choice(triggers)
+            for _ in range(TRIGGER_TIMEOUT_S):
+                await self._env.clock.sleep(1.0)
+                if trigger(self._node(name)):
                     break
         await self._power_on(name)
-        if self._dice.randrange(4) == 0:
+        if self._rng.randrange(4) == 0:
             await self._pause(60.0)
             await self._partition(name)
 
     async def _power_on(self, name: str) -> None:
-        self._note(name, "power on")
+        self._log_event(name, "power on")
         with suppress(ApiError):
-            await self._world.machines.power_on(name)
+            await self._env.machines.power_on(name)
 
-    async def _zone(self, name: str) -> None:
-        self._note(name, "zone lost")
-        zones = {true.name(one): one["spec"]["zone"] for one in self._truth.all("Instance")}
-        outage = self._power_cut if self._dice.randrange(4) else self._partition
+    async def _zone_outage(self, name: str) -> None:
+        self._log_event(name, "zone lost")
+        zones = {
+            raw.name(instance): instance["spec"]["zone"] for instance in self._truth.all("Instance")
+        }
+        outage = self._power_cut if self._rng.randrange(4) else self._partition
         for other, zone in zones.items():
             if zone == zones.get(name):
                 self._start(outage(other))
 
     async def _partition(self, name: str) -> None:
-        for_s = self._dice.uniform(10.0, self._dice.choice((200.0, 900.0)))
-        self._note(name, "partition")
-        self._world.kubelets.crash(name, for_s)
+        for_s = self._rng.uniform(10.0, self._rng.choice((200.0, 900.0)))
+        self._log_event(name, "partition")
+        self._env.kubelets.crash(name, for_s)
         if name in self.managers:
             self.managers[name].partition(is_cut=True)
-        if self._dice.randrange(2):
+        if self._rng.randrange(2):
             self._start(self._intervene(name))
-        await self._world.clock.sleep(for_s)
+        await self._env.clock.sleep(for_s)
         self._connect(name)
 
     async def _outlast_force_detach(self) -> None:
-        """A partition that no other outage cuts short: by chance, few reach Kubernetes' timeout."""
-        await self._world.clock.sleep(60.0)
-        mounted, for_s = self._checkers.machines.mounted, FORCE_DETACH_S + 60.0
-        if name := next((one for one, volumes in mounted.items() if volumes), None):
-            self._note(name, "partition")
-            self._world.kubelets.crash(name, for_s)
-            self._note(name, "manual force deletion")
+        """Run an uninterrupted partition; random ones rarely reach the force detach timeout."""
+        await self._env.clock.sleep(60.0)
+        mounted, for_s = self._checker.machines.mounted, FORCE_DETACH_S + 60.0
+        if name := next((node_name for node_name, volumes in mounted.items() if volumes), None):
+            self._log_event(name, "partition")
+            self._env.kubelets.crash(name, for_s)
+            self._log_event(name, "manual force deletion")
             await self._force_delete(name)
-            await self._world.clock.sleep(for_s)
+            await self._env.clock.sleep(for_s)
 
     def _connect(self, name: str) -> None:
-        self._note(name, "connected")
-        self._world.kubelets.crash(name, 0.0)
+        self._log_event(name, "connected")
+        self._env.kubelets.crash(name, 0.0)
         if name in self.managers:
             self.managers[name].partition(is_cut=False)
 
@@ -179,61 +187,65 @@ class Outages:
     async def _shutdown(self, name: str) -> None:
         if self._node(name) is None:
             return
-        host, is_reboot = self._world.host(name), bool(self._dice.randrange(3))
+        host, is_reboot = self._env.host(name), bool(self._rng.randrange(3))
         if name in self.managers:
-            self.managers[name].note_signal()
-        self._note(name, "reboot" if is_reboot else "power-off")
+            self.managers[name].record_signal()
+        self._log_event(name, "reboot" if is_reboot else "power-off")
         (host.reboot if is_reboot else host.power_off)()
         if not is_reboot:
             self._start(self._stay_off(name))
-        if self._dice.randrange(3):
+        if self._rng.randrange(3):
             await self._pause(1.0, 10.0, 30.0)
         else:  # the lock is released, and the machine has not halted yet
             await host.logind.going_down.wait()
-        if self._dice.randrange(3) == 0:
-            await self._disturb(name)
+        if self._rng.randrange(3) == 0:
+            await self._disrupt_manager(name)
             await self._pause(3.0)
-        if self._dice.randrange(3) == 0 and host.logind.is_preparing:
-            self._note(name, "cancel")
+        if self._rng.randrange(3) == 0 and host.logind.is_preparing:
+            self._log_event(name, "cancel")
             host.cancel()
-            if self._dice.randrange(3) == 0:
+            if self._rng.randrange(3) == 0:
                 await self._pause(1.0, 30.0)
                 await self._shutdown(name)
 
-    async def _disturb(self, name: str) -> None:
+    async def _disrupt_manager(self, name: str) -> None:
         if name in self.managers:
-            host, is_bus = self.managers[name].host, bool(self._dice.randrange(2))
-            self._note(name, "bus lost" if is_bus else "agent restart")
+            host, is_bus = self.managers[name].host, bool(self._rng.randrange(2))
+            self._log_event(name, "bus lost" if is_bus else "agent restart")
             (host.drop_bus if is_bus else host.restart_agent)(
-                self._dice.choice((0.5, 5.0, UNHEARD_S))
+                self._rng.choice((0.5, 5.0, MAX_DOWNTIME_S))
             )
 
-    # People, who do not check that the machine is off.
+    # User actions. Users do not check that the machine is off.
 
     async def _intervene(self, name: str) -> None:
         await self._pause(180.0)
-        what = self._dice.choice(("taint", "taint", "untaint", "force deletion"))
-        self._note(name, f"manual {what}")
-        if what == "force deletion":
+        event = self._rng.choice(("taint", "taint", "untaint", "force deletion"))
+        self._log_event(name, f"manual {event}")
+        if event == "force deletion":
             await self._force_delete(name)
             return
-        if what == "taint":  # as `kubectl taint --overwrite` does
-            effect = self._dice.choice(("NoExecute", "NoExecute", "NoSchedule"))
+        if event == "taint":  # as `kubectl taint --overwrite` does
+            effect = self._rng.choice(("NoExecute", "NoExecute", "NoSchedule"))
             taint = {"key": names.OUT_OF_SERVICE, "value": "nodeshutdown", "effect": effect}
-            same = [one for one in taints(self._node(name)) if one["effect"] == effect]
+            same = [
+                existing
+                for existing in get_taints(self._node(name))
+                if existing["effect"] == effect
+            ]
             await self._edit_taints(name, same, [taint])
             await self._pause(120.0, 900.0)
-            self._note(name, "manual untaint")
-        await self._edit_taints(name, taints(self._node(name)), [])
+            self._log_event(name, "manual untaint")
+        await self._edit_taints(name, get_taints(self._node(name)), [])
 
     async def _force_delete(self, name: str) -> None:
         for pod in self._truth.pods_on(name):
-            self._checkers.forced_by_hand.add(true.uid(pod))
+            self._checker.user_force_deleted.add(raw.uid(pod))
             with suppress(ApiError):
-                await self._world.api.delete(ref_of(pod), DeleteOptions(grace_s=0))
+                await self._env.api.delete(name_ref(pod), DeleteOptions(grace_s=0))
 
     async def _edit_taints(self, name: str, removed: list[JSON], added: list[JSON]) -> None:
         if (node := self._node(name)) is not None and (removed or added):
             self.overridden.add(name)
-            kept = [one for one in node["spec"].get("taints") or () if one not in removed]
-            await self._world.api.patch(NODES.ref(name), {"spec": {"taints": kept + added or None}})
+            kept = [taint for taint in node["spec"].get("taints") or () if taint not in removed]
+            await self._env.api.patch(NODES.ref(name), {"spec": {"taints": kept + added or None}})

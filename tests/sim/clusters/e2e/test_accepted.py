@@ -1,4 +1,4 @@
-"""Does a real API server take every object as it stands, with all that it usually admits by?"""
+"""A real API server with its default admission plugins accepts every generated object."""
 
 from __future__ import annotations
 
@@ -10,17 +10,21 @@ from http import HTTPStatus
 import pytest
 
 from tests.controlplane import Component, ControlPlane, eventually
-from tests.e2e.rest import Refused, Rest
-from tests.sim.clusters.worlds import fresh, generate
+from tests.e2e.rest import RawClient, RequestError
+from tests.sim.clusters.worlds import generate, without_server_fields
 from unmoor.model import crds
 from unmoor.model.base import JSON
-from unmoor.sim.clusters.mix import Kind, Mix, hard
-from unmoor.sim.stored import SERVED
+from unmoor.sim.clusters.mix import ClusterFeature, ClusterProfile, hard_profile
+from unmoor.sim.stored import SERVED_KINDS
 
-FIRST = ("Namespace", "PriorityClass", "RuntimeClass")
-"""Others are not admitted without these; the rest is only tried."""
+PREREQUISITE_KINDS = ("Namespace", "PriorityClass", "RuntimeClass")
+"""Admission of other objects needs these; the rest are created as dry runs."""
 NO_ACCOUNTS = ["--disable-admission-plugins=ServiceAccount"]
-MIXES = (*(hard(seed) for seed in range(12)), *(hard(3, kind) for kind in Kind), Mix(nodes=20))
+PROFILES = (
+    *(hard_profile(seed) for seed in range(12)),
+    *(hard_profile(3, feature) for feature in ClusterFeature),
+    ClusterProfile(nodes=20),
+)
 
 
 @pytest.fixture(scope="module")
@@ -37,37 +41,39 @@ def plane(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ControlPlane]:
 
 def is_served(plane: ControlPlane, name: str) -> bool:
     conditions = plane.get("crd", name).get("status", {}).get("conditions", [])
-    return {c["type"]: c["status"] for c in conditions}.get("Established") == "True"
+    return {condition["type"]: condition["status"] for condition in conditions}.get(
+        "Established"
+    ) == "True"
 
 
 @pytest.fixture
-async def rest(plane: ControlPlane) -> AsyncIterator[Rest]:
-    async with Rest(plane) as opened:
-        yield opened
+async def rest(plane: ControlPlane) -> AsyncIterator[RawClient]:
+    async with RawClient(plane) as client:
+        yield client
 
 
-async def refusal(rest: Rest, body: JSON) -> str:
-    """What the server says against an object, "" when it takes it."""
-    resource = SERVED[body["kind"]]
+async def rejection(rest: RawClient, body: JSON) -> str:
+    """Return the server's error for an object, or "" if it is accepted."""
+    resource = SERVED_KINDS[body["kind"]]
     path = resource.path(body["metadata"].get("namespace", ""))
-    query = "" if body["kind"] in FIRST else "&dryRun=All"
+    query = "" if body["kind"] in PREREQUISITE_KINDS else "&dryRun=All"
     try:
-        await rest.post(f"{path}?fieldValidation=Strict{query}", fresh(body))
-    except Refused as refused:
-        if refused.status != HTTPStatus.CONFLICT:
-            return f"{body['kind']} {body['metadata']['name']}: {refused}"
+        await rest.post(f"{path}?fieldValidation=Strict{query}", without_server_fields(body))
+    except RequestError as error:
+        if error.status != HTTPStatus.CONFLICT:
+            return f"{body['kind']} {body['metadata']['name']}: {error}"
     return ""
 
 
 @pytest.mark.timeout(300)
-async def test_every_object_is_taken(rest: Rest) -> None:
-    bodies = [body for mix in MIXES for _, body in generate(mix)]
+async def test_every_object_is_accepted(rest: RawClient) -> None:
+    bodies = [body for profile in PROFILES for _, body in generate(profile)]
     for is_first in (True, False):
-        some = [body for body in bodies if (body["kind"] in FIRST) == is_first]
-        said = await asyncio.gather(*(refusal(rest, body) for body in some))
-        assert [one for one in said if one] == []
+        batch = [body for body in bodies if (body["kind"] in PREREQUISITE_KINDS) == is_first]
+        errors = await asyncio.gather(*(rejection(rest, body) for body in batch))
+        assert [error for error in errors if error] == []
     assert len(bodies) > 3000
 
     pod = next(body for body in bodies if body["kind"] == "Pod")
     misspelt = {**pod, "spec": {**pod["spec"], "nodename": "a"}}
-    assert "nodename" in await refusal(rest, misspelt)
+    assert "nodename" in await rejection(rest, misspelt)

@@ -1,4 +1,1 @@
-"""Who owns which field, and what may stand in it? From schemas and objects alone.
-
-Must not: know the store, or any kind.
-"""
+"""Field ownership and type checking, modelled on structured-merge-diff."""

@@ -1,9 +1,8 @@
-"""Who owns which fields of an object: the entries of ``managedFields``, and how a write moves them.
+"""Field managers: the entries of ``managedFields`` and how writes change them.
 
-An update takes over what it changes. An apply owns what it says, drops what it said before and says
-no more, and conflicts with others who own what it wants to change.
-
-Must not: know the store, or wait; time is handed in.
+An update takes ownership of the fields that it changes. An apply owns the fields in its
+configuration, removes those that it no longer sets, and conflicts when it changes fields that other
+managers own.
 """
 
 from __future__ import annotations
@@ -14,38 +13,38 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 
 from unmoor.model.base import JSON
-from unmoor.sim.apiserver.fields.merging import merged, without
+from unmoor.sim.apiserver.fields.merging import merge_config, remove_fields
 from unmoor.sim.apiserver.fields.paths import (
-    NOTHING,
-    Difference,
-    Path,
-    Paths,
-    from_fields,
-    paths_of,
-    text_of,
-    to_fields,
-    with_named,
+    EMPTY_SET,
+    FieldDiff,
+    FieldPath,
+    FieldSet,
+    decode_fields_v1,
+    encode_fields_v1,
+    format_path,
+    to_field_set,
+    with_named_ancestors,
 )
-from unmoor.sim.apiserver.fields.shape import Shape
+from unmoor.sim.apiserver.fields.shape import Schema
 
 APPLY, UPDATE = "Apply", "Update"
 BEFORE_FIRST_APPLY = "before-first-apply"
-ANCIENT = "ancient-changes"
-UPDATERS_LIMIT = 10
-"""Entries of updates that are kept apart; older ones are merged into one."""
+ANCIENT_CHANGES = "ancient-changes"
+MAX_UPDATE_MANAGERS = 10
+"""Update entries kept separately; older ones are merged into one."""
 
 _META = ("creationTimestamp", "generation", "managedFields", "name", "namespace")
-_UNOWNED: Paths = frozenset(
+_UNOWNED: FieldSet = frozenset(
     {("f:apiVersion",), ("f:kind",), ("f:metadata",)}
     | {("f:metadata", f"f:{name}") for name in (*_META, "resourceVersion", "selfLink", "uid")}
 )
 
-Keeps: TypeAlias = Callable[[Path], bool]
-"""Which fields count at the door through which a write comes."""
+PathFilter: TypeAlias = Callable[[FieldPath], bool]
+"""Selects the fields that are tracked for the subresource being written."""
 
 
-class Identity(NamedTuple):
-    """Whose fields an entry lists."""
+class ManagerIdentity(NamedTuple):
+    """The key of a managedFields entry."""
 
     manager: str
     operation: str
@@ -53,58 +52,60 @@ class Identity(NamedTuple):
     subresource: str = ""
 
     def __str__(self) -> str:
-        """As conflicts name it."""
+        """Format the manager for conflict messages."""
         text = msgspec.json.encode(self.manager).decode()
         if self.subresource:
             text = f'{text} with subresource "{self.subresource}"'
         return f"{text} using {self.api_version}" if self.operation == UPDATE else text
 
 
-class Owned(NamedTuple):
-    """What somebody owns, and since when."""
+class OwnedFields(NamedTuple):
+    """The fields that a manager owns, and the entry's timestamp."""
 
-    paths: Paths
+    paths: FieldSet
     time: str
 
 
-Owners: TypeAlias = dict[Identity, Owned]
+ManagedFields: TypeAlias = dict[ManagerIdentity, OwnedFields]
 
 
-class Conflict(Exception):
-    """An apply wants to change what others own."""
+class ApplyConflictError(Exception):
+    """An apply would change fields that other managers own."""
 
-    def __init__(self, found: dict[Identity, Paths]) -> None:
-        """Keep who owns what."""
+    def __init__(self, by_manager: dict[ManagerIdentity, FieldSet]) -> None:
+        """Store the conflicting fields by manager."""
         super().__init__("conflict")
-        self.paths = found
-        self.found = sorted(
-            (str(identity), text_of(path)) for identity, paths in found.items() for path in paths
+        self.paths = by_manager
+        self.conflicts = sorted(
+            (str(identity), format_path(path))
+            for identity, paths in by_manager.items()
+            for path in paths
         )
 
     @property
     def message(self) -> str:
-        """As the real server says it."""
-        count = len(self.found)
+        """The message in kube-apiserver's format."""
+        count = len(self.conflicts)
         if count == 1:
-            manager, field = self.found[0]
+            manager, field = self.conflicts[0]
             return f"Apply failed with 1 conflict: conflict with {manager}: {field}"
         lines: list[str] = []
-        for manager in dict.fromkeys(manager for manager, _ in self.found):
+        for manager in dict.fromkeys(manager for manager, _ in self.conflicts):
             lines.append(f"conflicts with {manager}:")
-            lines += [f"- {field}" for owner, field in self.found if owner == manager]
+            lines += [f"- {field}" for owner, field in self.conflicts if owner == manager]
         listed = "\n".join(lines)
         return f"Apply failed with {count} conflicts: {listed}"
 
 
-# --------------------------------------------------------------------------------------- entries
+# Encoding
 
 
-def decode(entries: Any) -> Owners | None:
-    """The owners that ``managedFields`` lists; None when it cannot be read."""
-    found: Owners = {}
+def decode(entries: Any) -> ManagedFields | None:
+    """Decode ``managedFields``. Return None if it is malformed."""
+    result: ManagedFields = {}
     try:
         for entry in entries or ():
-            identity = Identity(
+            identity = ManagerIdentity(
                 entry.get("manager", ""),
                 entry["operation"],
                 entry["apiVersion"],
@@ -112,16 +113,18 @@ def decode(entries: Any) -> Owners | None:
             )
             if entry["operation"] not in {APPLY, UPDATE} or entry["fieldsType"] != "FieldsV1":
                 return None
-            found[identity] = Owned(from_fields(entry.get("fieldsV1") or {}), entry.get("time", ""))
+            result[identity] = OwnedFields(
+                decode_fields_v1(entry.get("fieldsV1") or {}), entry.get("time", "")
+            )
     except (AttributeError, KeyError, TypeError, ValueError):
         return None
-    return found
+    return result
 
 
-def encode(owners: Owners, before: list[JSON]) -> list[JSON]:
-    """The entries; the very same list as before when they tell of nothing but another time."""
+def encode(managed: ManagedFields, previous: list[JSON]) -> list[JSON]:
+    """Encode ``managedFields``. Return ``previous`` if only timestamps would change."""
     entries = []
-    for identity, owned in sorted(owners.items(), key=_order):
+    for identity, owned in sorted(managed.items(), key=_sort_key):
         entry: JSON = {
             "manager": identity.manager,
             "operation": identity.operation,
@@ -129,135 +132,156 @@ def encode(owners: Owners, before: list[JSON]) -> list[JSON]:
         }
         if owned.time:
             entry["time"] = owned.time
-        entry |= {"fieldsType": "FieldsV1", "fieldsV1": to_fields(owned.paths)}
+        entry |= {"fieldsType": "FieldsV1", "fieldsV1": encode_fields_v1(owned.paths)}
         if identity.subresource:
             entry["subresource"] = identity.subresource
         entries.append(entry)
-    return before if is_same_but_time(entries, before) else entries
+    return previous if is_equal_ignoring_time(entries, previous) else entries
 
 
-def is_same_but_time(entries: list[JSON], others: list[JSON]) -> bool:
-    """True when both say the same, whenever it was said."""
-    return _timeless(entries) == _timeless(others)
+def is_equal_ignoring_time(entries: list[JSON], others: list[JSON]) -> bool:
+    """Compare two lists of entries, ignoring timestamps and order."""
+    return _strip_times(entries) == _strip_times(others)
 
 
-def _timeless(entries: list[JSON]) -> list[JSON]:
-    found = [{name: one for name, one in entry.items() if name != "time"} for entry in entries]
-    return sorted(found, key=lambda entry: (entry["operation"], entry["manager"], str(entry)))
+def _strip_times(entries: list[JSON]) -> list[JSON]:
+    stripped = [
+        {name: value for name, value in entry.items() if name != "time"} for entry in entries
+    ]
+    return sorted(stripped, key=lambda entry: (entry["operation"], entry["manager"], str(entry)))
 
 
-def _order(item: tuple[Identity, Owned]) -> tuple[str, ...]:
+def _sort_key(item: tuple[ManagerIdentity, OwnedFields]) -> tuple[str, ...]:
     identity, owned = item
     return (identity.operation, owned.time, identity.manager, identity.api_version, identity[3])
 
 
-# ---------------------------------------------------------------------------------------- writes
+# Writes
 
 
-class Owning:
-    """One write, seen from those who own fields: the kind's shape, whose it is, what counts."""
+class FieldManager:
+    """Computes field ownership for one write."""
 
-    def __init__(self, shape: Shape, identity: Identity, keeps: Keeps, now: str) -> None:
-        """Say who writes, and through which door."""
-        self.shape = shape
+    def __init__(
+        self, schema: Schema, identity: ManagerIdentity, is_tracked: PathFilter, now: str
+    ) -> None:
+        """Store the schema, the writing manager and the filter for tracked fields."""
+        self.schema = schema
         self.identity = identity
-        self.keeps = keeps
+        self.is_tracked = is_tracked
         self.now = now
-        self.replicas: Path = ("f:spec", "f:replicas")
-        """What the scale door writes."""
+        self.replicas_path: FieldPath = ("f:spec", "f:replicas")
+        """The field that the scale subresource writes."""
 
-    def _counted(self, paths: Paths) -> Paths:
-        return frozenset(path for path in paths if path not in _UNOWNED and self.keeps(path))
+    def _filter_tracked(self, paths: FieldSet) -> FieldSet:
+        return frozenset(path for path in paths if path not in _UNOWNED and self.is_tracked(path))
 
-    def update(self, live: JSON, new: JSON, owners: Owners) -> Owners:
-        """The owners after an update made one object of the other."""
-        difference = Difference(self.shape, live, new)
-        result = _less(owners, difference.written | difference.removed)
-        written = self._counted(difference.written)
-        mine = result.pop(self.identity, Owned(NOTHING, ""))
-        before = owners.get(self.identity)
-        kept = before.paths - difference.removed if before is not None else mine.paths
+    def update(self, live: JSON, new: JSON, managed: ManagedFields) -> ManagedFields:
+        """Return the managed fields after an update from ``live`` to ``new``."""
+        diff = FieldDiff(self.schema, live, new)
+        result = _remove_paths(managed, diff.written | diff.removed)
+        written = self._filter_tracked(diff.written)
+        current = result.pop(self.identity, OwnedFields(EMPTY_SET, ""))
+        previous = managed.get(self.identity)
+        kept = previous.paths - diff.removed if previous is not None else current.paths
         if kept | written:
-            result[self.identity] = Owned(kept | written, self.now)
-        return _capped(result)
+            result[self.identity] = OwnedFields(kept | written, self.now)
+        return _cap_update_managers(result)
 
-    def create(self, new: JSON) -> Owners:
-        """The owners of an object that was not there."""
-        return self.update(self.zero, new, {})
+    def create(self, new: JSON) -> ManagedFields:
+        """Return the managed fields of a new object."""
+        return self.update(self.zero_object, new, {})
 
     @property
-    def zero(self) -> JSON:
-        """An object of which nothing was said: structs that are no pointers are there already."""
-        return self.shape.zero if self.shape.name else {}
+    def zero_object(self) -> JSON:
+        """The kind's Go zero value, in which non-pointer structs already exist."""
+        return self.schema.zero_value if self.schema.name else {}
 
     def apply(
-        self, live: JSON, config: JSON, owners: Owners, *, force: bool
-    ) -> tuple[JSON, Owners]:
-        """The object and its owners after an apply; raises Conflict.
+        self, live: JSON, config: JSON, managed: ManagedFields, *, force: bool
+    ) -> tuple[JSON, ManagedFields]:
+        """Return the object and managed fields after an apply. Raises ApplyConflictError.
 
-        Where everything was taken off stands a null, which is for the caller to judge.
+        A container whose fields were all removed becomes null; the caller handles it.
         """
-        owners = dict(owners)
-        if not owners and live:
-            first = Identity(BEFORE_FIRST_APPLY, UPDATE, *self.identity[2:])
-            owners = Owning(self.shape, first, self.keeps, self.now).create(live)
-        last = owners.get(self.identity)
-        said = paths_of(self.shape, config)
-        mine = self._counted(said)
-        # What is never noted as owned, such as the name, is held all the same by who says it.
-        owners[self.identity] = Owned(frozenset(filter(self.keeps, said)), self.now)
-        new = merged(self.shape, live, config)
-        if last is not None and last.paths:
-            new = self._pruned(new, last.paths, owners)
-        difference = Difference(self.shape, live, new)
-        others = {who: owned for who, owned in owners.items() if who != self.identity}
+        managed = dict(managed)
+        if not managed and live:
+            initial_manager = ManagerIdentity(BEFORE_FIRST_APPLY, UPDATE, *self.identity[2:])
+            managed = FieldManager(self.schema, initial_manager, self.is_tracked, self.now).create(
+                live
+            )
+        previous = managed.get(self.identity)
+        config_paths = to_field_set(self.schema, config)
+        tracked = self._filter_tracked(config_paths)
+        # Untracked fields such as the name must also survive pruning.
+        managed[self.identity] = OwnedFields(
+            frozenset(filter(self.is_tracked, config_paths)), self.now
+        )
+        new = merge_config(self.schema, live, config)
+        if previous is not None and previous.paths:
+            new = self._prune(new, previous.paths, managed)
+        diff = FieldDiff(self.schema, live, new)
+        others = {
+            identity: owned for identity, owned in managed.items() if identity != self.identity
+        }
         conflicts = {
-            who: common
-            for who, owned in others.items()
-            if (common := owned.paths & difference.written)
+            identity: common
+            for identity, owned in others.items()
+            if (common := owned.paths & diff.written)
         }
         if conflicts and not force:
-            raise Conflict(conflicts)
-        result = _less(others, difference.written | difference.removed)
-        if mine:
-            # Who only says what is there already has said it whenever it was said.
-            is_new = bool(difference.written or difference.removed)
-            time = self.now if is_new else "" if last is None else last.time
-            result[self.identity] = Owned(mine, time)
+            raise ApplyConflictError(conflicts)
+        result = _remove_paths(others, diff.written | diff.removed)
+        if tracked:
+            # A no-op apply keeps its previous timestamp.
+            has_changes = bool(diff.written or diff.removed)
+            time = self.now if has_changes else "" if previous is None else previous.time
+            result[self.identity] = OwnedFields(tracked, time)
         return new, result
 
-    def _pruned(self, new: JSON, last: Paths, owners: Owners) -> JSON:
-        """Without what this applier said last time, unless somebody owns it now."""
-        shape = self.shape
-        everything = with_named(shape, paths_of(shape, new))
-        rest = without(shape, new, with_named(shape, last)) or {}
-        claimed = frozenset().union(*(with_named(shape, one.paths) for one in owners.values()))
-        kept = with_named(shape, paths_of(shape, rest))
-        rest = without(shape, new, everything - kept - claimed) or {}
-        kept = with_named(shape, paths_of(shape, rest))
-        found: JSON = without(shape, new, (everything - kept) & with_named(shape, last)) or {}
-        return found
+    def _prune(self, new: JSON, last_paths: FieldSet, managed: ManagedFields) -> JSON:
+        """Remove the fields of this manager's last apply that no manager owns now."""
+        schema = self.schema
+        all_paths = with_named_ancestors(schema, to_field_set(schema, new))
+        pruned = remove_fields(schema, new, with_named_ancestors(schema, last_paths)) or {}
+        claimed = frozenset().union(
+            *(with_named_ancestors(schema, owned.paths) for owned in managed.values())
+        )
+        kept = with_named_ancestors(schema, to_field_set(schema, pruned))
+        pruned = remove_fields(schema, new, all_paths - kept - claimed) or {}
+        kept = with_named_ancestors(schema, to_field_set(schema, pruned))
+        result: JSON = (
+            remove_fields(
+                schema, new, (all_paths - kept) & with_named_ancestors(schema, last_paths)
+            )
+            or {}
+        )
+        return result
 
 
-def _less(owners: Owners, paths: Paths) -> Owners:
-    found = {}
-    for identity, owned in owners.items():
-        left = owned.paths - paths
-        if left:
-            found[identity] = owned if len(left) == len(owned.paths) else Owned(left, owned.time)
-    return found
+def _remove_paths(managed: ManagedFields, paths: FieldSet) -> ManagedFields:
+    result = {}
+    for identity, owned in managed.items():
+        remaining = owned.paths - paths
+        if remaining:
+            result[identity] = (
+                owned if len(remaining) == len(owned.paths) else OwnedFields(remaining, owned.time)
+            )
+    return result
 
 
-def _capped(owners: Owners) -> Owners:
-    """Merge the oldest updates into one when there are too many."""
-    updates = [item for item in sorted(owners.items(), key=_order) if item[0].operation == UPDATE]
-    if len(updates) <= UPDATERS_LIMIT:
-        return owners
-    result = dict(owners)
-    surplus = len(updates) - UPDATERS_LIMIT + 1
+def _cap_update_managers(managed: ManagedFields) -> ManagedFields:
+    """Merge the oldest Update entries when there are too many."""
+    updates = [
+        item for item in sorted(managed.items(), key=_sort_key) if item[0].operation == UPDATE
+    ]
+    if len(updates) <= MAX_UPDATE_MANAGERS:
+        return managed
+    result = dict(managed)
+    surplus = len(updates) - MAX_UPDATE_MANAGERS + 1
     for identity, owned in updates[:surplus]:
         del result[identity]
-        ancient = Identity(ANCIENT, UPDATE, *identity[2:])
-        before = result.get(ancient, Owned(NOTHING, ""))
-        result[ancient] = Owned(before.paths | owned.paths, max(before.time, owned.time))
+        ancient = ManagerIdentity(ANCIENT_CHANGES, UPDATE, *identity[2:])
+        previous = result.get(ancient, OwnedFields(EMPTY_SET, ""))
+        result[ancient] = OwnedFields(previous.paths | owned.paths, max(previous.time, owned.time))
     return result

@@ -1,110 +1,120 @@
-"""What an object becomes when a configuration is applied to it, and when fields are taken off.
-
-Must not: know who owns what; ``managers`` decides what is taken off.
-"""
+"""Merges an apply configuration into an object, and removes fields from it."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from unmoor.sim.apiserver.fields.paths import Path, Paths, elements, is_leaf, members
-from unmoor.sim.apiserver.fields.shape import ANY, Shape
+from unmoor.sim.apiserver.fields.paths import (
+    FieldPath,
+    FieldSet,
+    index_items,
+    is_leaf,
+    iter_children,
+)
+from unmoor.sim.apiserver.fields.shape import ANY, Schema
 
 
-def merged(shape: Shape, live: Any, config: Any) -> Any:
-    """The live value with the configuration laid over it."""
-    if config is None or is_leaf(shape, config) or is_leaf(shape, live):
+def merge_config(schema: Schema, live: Any, config: Any) -> Any:
+    """Overlay the configuration on the live value."""
+    if config is None or is_leaf(schema, config) or is_leaf(schema, live):
         return config
     if isinstance(config, dict):
         if not isinstance(live, dict):
             return {
-                name: merged(shape.child(name) or ANY, None, value)
+                name: merge_config(schema.child(name) or ANY, None, value)
                 for name, value in config.items()
             }
         result = dict(live)
         for name, value in config.items():
-            result[name] = merged(shape.child(name) or ANY, live.get(name), value)
+            result[name] = merge_config(schema.child(name) or ANY, live.get(name), value)
         return result
-    return _merged_list(shape, live if isinstance(live, list) else [], config)
+    return _merge_list(schema, live if isinstance(live, list) else [], config)
 
 
-def _merged_list(shape: Shape, live: list[Any], config: list[Any]) -> list[Any]:
-    """Elements in the order of the configuration; what only the live list has keeps its place."""
-    inner = shape.element or ANY
-    before, wanted = elements(shape, live), elements(shape, config)
-    waiting = list(before)
-    shared = [element for element in wanted if element in before]
+def _merge_list(schema: Schema, live: list[Any], config: list[Any]) -> list[Any]:
+    """Merge in configuration order; live-only items keep their position."""
+    item_schema = schema.element or ANY
+    live_items, config_items = index_items(schema, live), index_items(schema, config)
+    pending = list(live_items)
+    shared = [element for element in config_items if element in live_items]
     result: list[Any] = []
-    for element, value in wanted.items():
-        following = shared[0] if shared else None
-        while waiting and waiting[0] != element:
-            if waiting[0] not in wanted:
-                result.append(before[waiting.pop(0)])
-            elif following is not None and waiting[0] != following:
-                waiting.pop(0)  # It moves to where the configuration has it.
+    for element, value in config_items.items():
+        next_shared = shared[0] if shared else None
+        while pending and pending[0] != element:
+            if pending[0] not in config_items:
+                result.append(live_items[pending.pop(0)])
+            elif next_shared is not None and pending[0] != next_shared:
+                pending.pop(0)  # The configuration determines its position.
             else:
                 break
-        result.append(merged(inner, before.get(element), value))
-        if waiting and waiting[0] == element:
-            waiting.pop(0)
-        if following == element:
+        result.append(merge_config(item_schema, live_items.get(element), value))
+        if pending and pending[0] == element:
+            pending.pop(0)
+        if next_shared == element:
             shared.pop(0)
-    return [*result, *(before[element] for element in waiting if element not in wanted)]
+    return [*result, *(live_items[element] for element in pending if element not in config_items)]
 
 
-def without(shape: Shape, value: Any, paths: Paths) -> Any:
-    """The value without some of its fields; null when nothing is left."""
-    if not paths or not value or is_leaf(shape, value):
+def remove_fields(schema: Schema, value: Any, paths: FieldSet) -> Any:
+    """Remove fields from a value. Return None if nothing is left."""
+    if not paths or not value or is_leaf(schema, value):
         return value
-    inner_paths: dict[str, set[Path]] = {}
-    gone: set[str] = set()
+    child_paths: dict[str, set[FieldPath]] = {}
+    removed: set[str] = set()
     for path in paths:
         if len(path) == 1:
-            gone.add(path[0])
+            removed.add(path[0])
         elif path:
-            inner_paths.setdefault(path[0], set()).add(path[1:])
+            child_paths.setdefault(path[0], set()).add(path[1:])
     kept: list[tuple[str, Any]] = []
-    for element, inner, one in members(shape, value):
-        if element in gone:
+    for element, child_schema, child in iter_children(schema, value):
+        if element in removed:
             continue
-        below = inner_paths.get(element)
-        kept.append((element, one if below is None else without(inner, one, frozenset(below))))
+        subpaths = child_paths.get(element)
+        kept.append(
+            (
+                element,
+                child
+                if subpaths is None
+                else remove_fields(child_schema, child, frozenset(subpaths)),
+            )
+        )
     if not kept:
         return None
     if isinstance(value, dict):
-        return {element[2:]: one for element, one in kept}
-    return [one for _, one in kept]
+        return {element[2:]: child for element, child in kept}
+    return [child for _, child in kept]
 
 
-def lean(shape: Shape, value: Any) -> Any:
-    """The value as a real server keeps it: without lists and maps in which nothing stands.
+def omit_empty(schema: Schema, value: Any) -> Any:
+    """Drop empty lists and maps, like Go's ``omitempty``.
 
-    What has to be there stays, and so does a struct, which may say something by being there.
+    Required fields are kept, and so are empty structs, whose presence can be meaningful.
     """
     if isinstance(value, list):
-        inner = shape.element or ANY
-        items = [lean(inner, one) for one in value]
+        item_schema = schema.element or ANY
+        items = [omit_empty(item_schema, item) for item in value]
         return value if all(a is b for a, b in zip(items, value, strict=True)) else items
-    if not isinstance(value, dict) or shape.kind != "map":
+    if not isinstance(value, dict) or schema.kind != "map":
         return value
-    required = shape.schema.get("required") or ()
+    required = schema.raw.get("required") or ()
     new = {}
-    for name, one in value.items():
-        child = shape.child(name) or ANY
-        is_void = one in ([], {}) and child.kind in {"list", "map"} and not child.fields
-        if not is_void or name in required:
-            new[name] = lean(child, one)
-    is_same = len(new) == len(value) and all(new[name] is value[name] for name in new)
-    return value if is_same else new
+    for name, item in value.items():
+        child = schema.child(name) or ANY
+        is_empty = item in ([], {}) and child.kind in {"list", "map"} and not child.fields
+        if not is_empty or name in required:
+            new[name] = omit_empty(child, item)
+    is_unchanged = len(new) == len(value) and all(new[name] is value[name] for name in new)
+    return value if is_unchanged else new
 
 
-def tidied(value: Any) -> Any:
-    """The value without the nulls that are left where all fields were taken off; else itself."""
+def drop_nulls(value: Any) -> Any:
+    """Drop the nulls that field removal leaves. Return the same value if there are none."""
     if isinstance(value, list):
-        items = [tidied(one) for one in value]
+        items = [drop_nulls(item) for item in value]
         return value if all(a is b for a, b in zip(items, value, strict=True)) else items
     if not isinstance(value, dict):
         return value
-    new = {name: tidied(one) for name, one in value.items() if one is not None}
-    is_same = len(new) == len(value) and all(new[name] is value[name] for name in new)
-    return value if is_same else new
+    new = {name: drop_nulls(item) for name, item in value.items() if item is not None}
+    is_unchanged = len(new) == len(value) and all(new[name] is value[name] for name in new)
+    return value if is_unchanged else new

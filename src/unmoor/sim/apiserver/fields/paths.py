@@ -1,9 +1,7 @@
-"""Sets of fields: what an object consists of, and in what two objects differ.
+"""Field paths and field sets: the fields of an object, and the diff of two objects.
 
-A path is a tuple of elements, each written as in ``fieldsV1``: ``f:name`` for a field, ``k:{...}``
-for an element of a list with keys, ``v:...`` for one of a set.
-
-Must not: know who owns what.
+A path is a tuple of ``fieldsV1`` elements: ``f:name`` for a field, ``k:{...}`` for an item of a
+keyed list and ``v:...`` for an item of a set.
 """
 
 from __future__ import annotations
@@ -15,236 +13,246 @@ from typing import Any, Final, TypeAlias
 import msgspec
 
 from unmoor.model.base import JSON
-from unmoor.sim.apiserver.fields.shape import ANY, Shape
+from unmoor.sim.apiserver.fields.shape import ANY, Schema
 
-Path: TypeAlias = tuple[str, ...]
-Paths: TypeAlias = frozenset[Path]
+FieldPath: TypeAlias = tuple[str, ...]
+FieldSet: TypeAlias = frozenset[FieldPath]
 
-NOTHING: Paths = frozenset()
+EMPTY_SET: FieldSet = frozenset()
 SELF = "."
-SETS_KEPT = 500
-"""Sets of fields whose ``fieldsV1`` is remembered: every pod of a workload has the same ones."""
+MAX_CACHED_SETS = 500
+"""Field sets with a cached ``fieldsV1`` encoding; pods of one workload share theirs."""
 
 
 class _Absent:
-    """No value, which is not null."""
+    """Marks a missing value, as distinct from null."""
 
 
 ABSENT: Final = _Absent()
 
 
-class DuplicateKey(ValueError):
-    """Two elements of a list have the same key, or one has none."""
+class ListKeyError(ValueError):
+    """A list item lacks one of its merge keys."""
 
 
-def element_of(shape: Shape, item: Any) -> str:
-    """The path element of a list's item."""
-    if not shape.keys:
+def to_path_element(schema: Schema, item: Any) -> str:
+    """Return the path element of a list item."""
+    if not schema.keys:
         return "v:" + msgspec.json.encode(item).decode()
     values = {}
-    for key in shape.keys:
-        value = item.get(key, shape.key_defaults.get(key)) if isinstance(item, dict) else None
+    for key in schema.keys:
+        value = item.get(key, schema.key_defaults.get(key)) if isinstance(item, dict) else None
         if value is None:
-            raise DuplicateKey(key)
+            raise ListKeyError(key)
         values[key] = value
     return "k:" + msgspec.json.encode(values).decode()
 
 
-def elements(shape: Shape, items: Any) -> dict[str, Any]:
-    """The items of a list by their path elements; of equal ones the first."""
-    found: dict[str, Any] = {}
+def index_items(schema: Schema, items: Any) -> dict[str, Any]:
+    """Index list items by path element, keeping the first of any duplicates."""
+    by_element: dict[str, Any] = {}
     for item in items if isinstance(items, list) else ():
         try:
-            found.setdefault(element_of(shape, item), item)
-        except DuplicateKey:
+            by_element.setdefault(to_path_element(schema, item), item)
+        except ListKeyError:
             continue
-    return found
+    return by_element
 
 
-def members(shape: Shape, value: Any) -> Iterator[tuple[str, Shape, Any]]:
-    """What a granular map or list consists of: path element, shape and value."""
+def iter_children(schema: Schema, value: Any) -> Iterator[tuple[str, Schema, Any]]:
+    """Yield the path element, schema and value of each child of a granular map or list."""
     if isinstance(value, dict):
-        for name, inner in value.items():
-            yield "f:" + name, shape.child(name) or ANY, inner
+        for name, child in value.items():
+            yield "f:" + name, schema.child(name) or ANY, child
     elif isinstance(value, list):
-        for element, item in elements(shape, value).items():
-            yield element, shape.element or ANY, item
+        for element, item in index_items(schema, value).items():
+            yield element, schema.element or ANY, item
 
 
-def is_leaf(shape: Shape, value: Any) -> bool:
-    """True when nothing in the value has an owner of its own."""
-    if shape.is_atomic:
+def is_leaf(schema: Schema, value: Any) -> bool:
+    """Check whether the value is owned as a whole."""
+    if schema.is_atomic:
         return True
     if isinstance(value, dict):
-        return shape.kind not in {"map", "any"}
-    return not (isinstance(value, list) and shape.kind == "list")
+        return schema.kind not in {"map", "any"}
+    return not (isinstance(value, list) and schema.kind == "list")
 
 
-# ------------------------------------------------------------------------------- of one object
+# Fields of one object
 
 
-def paths_of(shape: Shape, value: JSON) -> Paths:
-    """The fields that an object has: what an applier owns."""
-    found: set[Path] = set()
-    _collect(shape, value, (), found)
-    return frozenset(found)
+def to_field_set(schema: Schema, value: JSON) -> FieldSet:
+    """Return the fields of an object, as an applier would own them."""
+    field_set: set[FieldPath] = set()
+    _collect(schema, value, (), field_set)
+    return frozenset(field_set)
 
 
-def _collect(shape: Shape, value: Any, path: Path, found: set[Path]) -> None:
-    if is_leaf(shape, value):
-        found.add(path)
+def _collect(schema: Schema, value: Any, path: FieldPath, field_set: set[FieldPath]) -> None:
+    if is_leaf(schema, value):
+        field_set.add(path)
         return
-    for element, inner_shape, inner in members(shape, value):
-        inner_path = (*path, element)
-        _collect(inner_shape, inner, inner_path, found)
-        is_declared = element.startswith("f:") and element[2:] in shape.fields
-        if inner in (None, {}) or not is_declared:
-            found.add(inner_path)
+    for element, child_schema, child in iter_children(schema, value):
+        child_path = (*path, element)
+        _collect(child_schema, child, child_path, field_set)
+        is_declared = element.startswith("f:") and element[2:] in schema.fields
+        if child in (None, {}) or not is_declared:
+            field_set.add(child_path)
 
 
-# ------------------------------------------------------------------------------ of two objects
+# Diff of two objects
 
 
-class Difference:
-    """Which fields came, changed and went."""
+class FieldDiff:
+    """The fields that were added, modified and removed between two objects."""
 
-    def __init__(self, shape: Shape, old: JSON, new: JSON) -> None:
-        """Compare."""
-        self.added: set[Path] = set()
-        self.modified: set[Path] = set()
-        self.removed: set[Path] = set()
-        self._compare(shape, (old, new), ())
+    def __init__(self, schema: Schema, old: JSON, new: JSON) -> None:
+        """Compare ``old`` with ``new``."""
+        self.added: set[FieldPath] = set()
+        self.modified: set[FieldPath] = set()
+        self.removed: set[FieldPath] = set()
+        self._compare(schema, (old, new), ())
 
     @property
-    def written(self) -> Paths:
-        """What came or changed."""
+    def written(self) -> FieldSet:
+        """The added and modified fields."""
         return frozenset(self.added | self.modified)
 
-    def _compare(self, shape: Shape, values: tuple[Any, Any], path: Path) -> None:
+    def _compare(self, schema: Schema, values: tuple[Any, Any], path: FieldPath) -> None:
         old, new = values
         if old is new:
             return
         if old is ABSENT:
-            _take_all(shape, new, path, self.added)
+            _collect_subtree(schema, new, path, self.added)
         elif new is ABSENT:
-            _take_all(shape, old, path, self.removed)
-        elif self._are_of_two_kinds(old, new):
-            self._exchange(shape, values, path)
-        elif not self._is_leaf(shape, old, new):
-            self._descend(shape, values, path)
+            _collect_subtree(schema, old, path, self.removed)
+        elif self._is_type_change(old, new):
+            self._compare_type_change(schema, values, path)
+        elif not self._is_leaf(schema, old, new):
+            self._compare_children(schema, values, path)
         elif old != new or (isinstance(old, bool) is not isinstance(new, bool)):
             self.modified.add(path)
 
-    def _is_leaf(self, shape: Shape, old: Any, new: Any) -> bool:
-        there = [one for one in (old, new) if one is not None]
-        if not any(there):  # Both empty: the difference between empty and absent counts.
+    def _is_leaf(self, schema: Schema, old: Any, new: Any) -> bool:
+        present = [value for value in (old, new) if value is not None]
+        if not any(present):  # Both are empty; empty and null still differ.
             return True
-        return any(is_leaf(shape, one) for one in there)
+        return any(is_leaf(schema, value) for value in present)
 
-    def _are_of_two_kinds(self, old: Any, new: Any) -> bool:
-        """One is a map and the other is not, which may be where a schema lets anything stand."""
+    def _is_type_change(self, old: Any, new: Any) -> bool:
+        """Check whether only one value is a map, which an untyped schema allows."""
         if old is None or new is None:
             return False
         return isinstance(old, dict) is not isinstance(new, dict)
 
-    def _exchange(self, shape: Shape, values: tuple[Any, Any], path: Path) -> None:
-        """A map in the place of a plain value, or the other way round: the parts come or go."""
+    def _compare_type_change(
+        self, schema: Schema, values: tuple[Any, Any], path: FieldPath
+    ) -> None:
+        """Record a change between a map and a non-map, including the map's children."""
         self.modified.add(path)
         old, new = values
-        for element, inner, one in members(shape, old if isinstance(old, dict) else None):
-            _take_all(inner, one, (*path, element), self.removed)
-        for element, inner, one in members(shape, new if isinstance(new, dict) else None):
-            _take_all(inner, one, (*path, element), self.added)
+        for element, child_schema, child_value in iter_children(
+            schema, old if isinstance(old, dict) else None
+        ):
+            _collect_subtree(child_schema, child_value, (*path, element), self.removed)
+        for element, child_schema, child_value in iter_children(
+            schema, new if isinstance(new, dict) else None
+        ):
+            _collect_subtree(child_schema, child_value, (*path, element), self.added)
 
-    def _descend(self, shape: Shape, values: tuple[Any, Any], path: Path) -> None:
-        parts: dict[str, tuple[Shape, Any, Any]] = {}
-        for element, inner, value in members(shape, values[0]):
-            parts[element] = (inner, value, ABSENT)
-        for element, inner, value in members(shape, values[1]):
-            before = parts.get(element)
-            parts[element] = (inner, ABSENT if before is None else before[1], value)
-        for element, (inner, old, new) in parts.items():
-            self._compare(inner, (old, new), (*path, element))
-
-
-def _take_all(shape: Shape, value: Any, path: Path, found: set[Path]) -> None:
-    """Take everything in a value that came or went as a whole."""
-    found.add(path)
-    if value and not is_leaf(shape, value):
-        for element, inner, one in members(shape, value):
-            _take_all(inner, one, (*path, element), found)
+    def _compare_children(self, schema: Schema, values: tuple[Any, Any], path: FieldPath) -> None:
+        children: dict[str, tuple[Schema, Any, Any]] = {}
+        for element, child_schema, value in iter_children(schema, values[0]):
+            children[element] = (child_schema, value, ABSENT)
+        for element, child_schema, value in iter_children(schema, values[1]):
+            existing = children.get(element)
+            children[element] = (child_schema, ABSENT if existing is None else existing[1], value)
+        for element, (child_schema, old, new) in children.items():
+            self._compare(child_schema, (old, new), (*path, element))
 
 
-# ------------------------------------------------------------------------------- sets of fields
+def _collect_subtree(
+    schema: Schema, value: Any, path: FieldPath, field_set: set[FieldPath]
+) -> None:
+    """Collect every path in a value that was added or removed as a whole."""
+    field_set.add(path)
+    if value and not is_leaf(schema, value):
+        for element, child_schema, child_value in iter_children(schema, value):
+            _collect_subtree(child_schema, child_value, (*path, element), field_set)
 
 
-def with_named(shape: Shape, paths: Iterable[Path]) -> Paths:
-    """The set with every declared field on the way to one of its members."""
-    found: set[Path] = set()
+# Field sets
+
+
+def with_named_ancestors(schema: Schema, paths: Iterable[FieldPath]) -> FieldSet:
+    """Add to the set every declared field that is an ancestor of a member."""
+    field_set: set[FieldPath] = set()
     for path in paths:
-        found.add(path)
-        place: Shape | None = shape
+        field_set.add(path)
+        current: Schema | None = schema
         for end, element in enumerate(path[:-1], 1):
-            if place is None:
+            if current is None:
                 break
             is_field = element.startswith("f:")
-            if is_field and element[2:] in place.fields:
-                found.add(path[:end])
-            place = place.child(element[2:]) if is_field else place.element
-    return frozenset(found)
+            if is_field and element[2:] in current.fields:
+                field_set.add(path[:end])
+            current = current.child(element[2:]) if is_field else current.element
+    return frozenset(field_set)
 
 
-@lru_cache(maxsize=SETS_KEPT)
-def to_fields(paths: Paths) -> JSON:
-    """The set as ``fieldsV1``; many objects share one, as they share what nobody writes into."""
+@lru_cache(maxsize=MAX_CACHED_SETS)
+def encode_fields_v1(paths: FieldSet) -> JSON:
+    """Encode a set as ``fieldsV1``. The result is shared and must not be modified."""
     root: JSON = {}
     for path in sorted(paths):
         node = root
         for element in path:
             node = node.setdefault(element, {})
         node[SELF] = {}
-    return {name: _folded(inner) for name, inner in root.items() if name != SELF}
+    return {name: _collapse_leaves(child) for name, child in root.items() if name != SELF}
 
 
-def _folded(node: JSON) -> JSON:
+def _collapse_leaves(node: JSON) -> JSON:
     if node.keys() == {SELF}:
         return {}
-    return {name: {} if name == SELF else _folded(inner) for name, inner in node.items()}
+    return {name: {} if name == SELF else _collapse_leaves(child) for name, child in node.items()}
 
 
-def from_fields(fields: Any) -> Paths:
-    """The set that ``fieldsV1`` describes; raises ValueError for what describes none."""
-    found: set[Path] = set()
-    _unfold(fields, (), found)
-    return frozenset(found)
+def decode_fields_v1(fields: Any) -> FieldSet:
+    """Decode ``fieldsV1``. Raises ValueError if it is malformed."""
+    field_set: set[FieldPath] = set()
+    _decode_node(fields, (), field_set)
+    return frozenset(field_set)
 
 
-def _unfold(node: Any, path: Path, found: set[Path]) -> None:
+def _decode_node(node: Any, path: FieldPath, field_set: set[FieldPath]) -> None:
     if not isinstance(node, dict):
-        raise ValueError(f"{node!r} is no set of fields")  # noqa: TRY004 - as for bad elements
+        # same type as for bad elements
+        raise ValueError(f"{node!r} is no set of fields")  # noqa: TRY004
     if path and (not node or SELF in node):
-        found.add(path)
-    for element, inner in node.items():
+        field_set.add(path)
+    for element, child in node.items():
         if element == SELF:
             continue
         if element[:2] not in {"f:", "k:", "v:", "i:"}:
             raise ValueError(f"{element!r} is no path element")
-        _unfold(inner, (*path, element), found)
+        _decode_node(child, (*path, element), field_set)
 
 
-def text_of(path: Path) -> str:
-    """``.spec.containers[name="a"].image``: a path as people read it."""
-    return "".join(_element_text(element) for element in path)
+def format_path(path: FieldPath) -> str:
+    """Format a path for messages: ``.spec.containers[name="a"].image``."""
+    return "".join(_format_element(element) for element in path)
 
 
-def _element_text(element: str) -> str:
-    kind, value = element[:2], element[2:]
-    if kind == "f:":
+def _format_element(element: str) -> str:
+    prefix, value = element[:2], element[2:]
+    if prefix == "f:":
         return f".{value}"
-    if kind == "k:":
+    if prefix == "k:":
         keys: JSON = msgspec.json.decode(value)
         listed = ",".join(
-            f"{key}={msgspec.json.encode(one).decode()}" for key, one in sorted(keys.items())
+            f"{key}={msgspec.json.encode(key_value).decode()}"
+            for key, key_value in sorted(keys.items())
         )
         return f"[{listed}]"
-    return f"[={value}]" if kind == "v:" else f"[{value}]"
+    return f"[={value}]" if prefix == "v:" else f"[{value}]"

@@ -1,10 +1,7 @@
-"""What is wrong with the form of an object: wrong types, unknown fields, doubled names.
+"""Finds wrong types, unknown fields and duplicate fields in an object.
 
-Three readers of a real API server complain in three ways, and here are all of them: the decoder of
-built-in kinds stops at the first wrong type, strict reading lists what is unknown, and an applied
-configuration is told everything at once.
-
-Must not: judge values of the right type; ``checks`` does.
+It imitates three decoders of kube-apiserver: the typed decoder stops at the first wrong type,
+strict decoding lists unknown fields, and server-side apply reports all errors at once.
 """
 
 from __future__ import annotations
@@ -18,245 +15,254 @@ from typing import Any
 
 from unmoor.model import quantity
 from unmoor.model.base import JSON
-from unmoor.sim.apiserver.fields.paths import DuplicateKey, element_of, text_of
-from unmoor.sim.apiserver.fields.shape import ANY, Shape
+from unmoor.sim.apiserver.fields.paths import ListKeyError, format_path, to_path_element
+from unmoor.sim.apiserver.fields.shape import ANY, Schema
 
-QUANTITY_RULE = (
+QUANTITY_MESSAGE = (
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
 )
 _TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d([.,]\d+)?(Z|[+-]\d\d:\d\d)")
-_LAYOUTS = {"time": "2006-01-02T15:04:05Z07:00", "micro-time": "2006-01-02T15:04:05.000000Z07:00"}
-_WORDS = {str: "string", bool: "bool", list: "array", dict: "object"}
-_LIMITS = {"int32": 2**31, "int64": 2**63}
+_TIME_LAYOUTS = {
+    "time": "2006-01-02T15:04:05Z07:00",
+    "micro-time": "2006-01-02T15:04:05.000000Z07:00",
+}
+_JSON_TYPE_NAMES = {str: "string", bool: "bool", list: "array", dict: "object"}
+_INT_LIMITS = {"int32": 2**31, "int64": 2**63}
 
 
-# ------------------------------------------------------------------------- the wrong type
+# Type errors
 
 
-def wrong_type(shape: Shape, obj: Any) -> str:
-    """What a decoder of built-in kinds says to the first value of a wrong type; "" to none."""
-    return next(_wrong(shape, obj, shape.short, ""), "")
+def find_type_error(schema: Schema, obj: Any) -> str:
+    """Return the Go decoder's error for the first value of a wrong type, or ""."""
+    return next(_check_type(schema, obj, schema.go_name, ""), "")
 
 
-def _wrong(shape: Shape, value: Any, owner: str, path: str) -> Iterator[str]:
-    if value is None or shape.kind == "any":
+def _check_type(schema: Schema, value: Any, struct_name: str, path: str) -> Iterator[str]:
+    if value is None or schema.kind == "any":
         return
-    match shape.kind:
+    match schema.kind:
         case "map":
-            yield from _wrong_map(shape, value, owner, path)
+            yield from _check_map(schema, value, struct_name, path)
         case "list":
             if not isinstance(value, list):
-                yield _unfit(value, owner, path, shape.go_type)
+                yield _format_unmarshal_error(value, struct_name, path, schema.go_type)
                 return
             for item in value:
-                yield from _wrong(shape.element or ANY, item, owner, path)
+                yield from _check_type(schema.element or ANY, item, struct_name, path)
         case "quantity":
             if not quantity.is_quantity(value):
-                yield QUANTITY_RULE
+                yield QUANTITY_MESSAGE
         case _:
-            yield from _wrong_scalar(shape, value, owner, path)
+            yield from _check_scalar(schema, value, struct_name, path)
 
 
-def _wrong_map(shape: Shape, value: Any, owner: str, path: str) -> Iterator[str]:
+def _check_map(schema: Schema, value: Any, struct_name: str, path: str) -> Iterator[str]:
     if not isinstance(value, dict):
-        yield _unfit(value, owner, path, shape.go_type)
+        yield _format_unmarshal_error(value, struct_name, path, schema.go_type)
         return
-    for name, inner in value.items():
-        field = shape.fields.get(name)
+    for name, field_value in value.items():
+        field = schema.fields.get(name)
         if field is not None:
-            yield from _wrong(field, inner, shape.short, f"{path}.{name}" if path else name)
-        elif shape.element is not None:
-            yield from _wrong(shape.element, inner, owner, path)
+            yield from _check_type(
+                field, field_value, schema.go_name, f"{path}.{name}" if path else name
+            )
+        elif schema.element is not None:
+            yield from _check_type(schema.element, field_value, struct_name, path)
 
 
-def _wrong_scalar(shape: Shape, value: Any, owner: str, path: str) -> Iterator[str]:
-    kind = shape.kind
-    is_right = {
-        "integer": _is_integer(shape, value),
+def _check_scalar(schema: Schema, value: Any, struct_name: str, path: str) -> Iterator[str]:
+    kind = schema.kind
+    is_valid = {
+        "integer": _is_integer(schema, value),
         "number": isinstance(value, int | float) and not isinstance(value, bool),
         "boolean": isinstance(value, bool),
-        "int-or-string": isinstance(value, str) or _is_integer(shape, value),
+        "int-or-string": isinstance(value, str) or _is_integer(schema, value),
     }.get(kind, isinstance(value, str))
-    if not is_right:
-        yield _unfit(value, owner, path, shape.go_type)
-    elif kind in _LAYOUTS and not _TIME.fullmatch(value):
-        layout = _LAYOUTS[kind]
-        rest = '"" as "2006"' if not value else f'"{value}" as "2006"'
-        yield f'parsing time "{value}" as "{layout}": cannot parse {rest}'
+    if not is_valid:
+        yield _format_unmarshal_error(value, struct_name, path, schema.go_type)
+    elif kind in _TIME_LAYOUTS and not _TIME.fullmatch(value):
+        layout = _TIME_LAYOUTS[kind]
+        detail = '"" as "2006"' if not value else f'"{value}" as "2006"'
+        yield f'parsing time "{value}" as "{layout}": cannot parse {detail}'
     elif kind == "bytes":
         try:
             base64.b64decode(value, validate=True)
         except (binascii.Error, ValueError):
-            yield f"illegal base64 data at input byte {_first_bad_byte(value)}"
+            yield f"illegal base64 data at input byte {_find_bad_base64_byte(value)}"
 
 
-def _first_bad_byte(text: str) -> int:
-    found = re.search(r"[^A-Za-z0-9+/]", text)
-    return found.start() if found else len(text) // 4 * 4
+def _find_bad_base64_byte(text: str) -> int:
+    bad_char = re.search(r"[^A-Za-z0-9+/]", text)
+    return bad_char.start() if bad_char else len(text) // 4 * 4
 
 
-def _is_integer(shape: Shape, value: Any) -> bool:
+def _is_integer(schema: Schema, value: Any) -> bool:
     if not isinstance(value, int) or isinstance(value, bool):
         return False
-    limit = _LIMITS.get(shape.go_type, _LIMITS["int64"])
+    limit = _INT_LIMITS.get(schema.go_type, _INT_LIMITS["int64"])
     return -limit <= value < limit
 
 
-def word(value: Any) -> str:
-    """What JSON calls a value of this type."""
-    return _WORDS.get(type(value), "number")
+def json_type_name(value: Any) -> str:
+    """Return the name that Go's JSON decoder uses for the value's type."""
+    return _JSON_TYPE_NAMES.get(type(value), "number")
 
 
-def _unfit(value: Any, owner: str, path: str, go_type: str) -> str:
-    found = word(value)
-    if found == "number" and go_type.startswith("int"):
-        found = f"number {json.dumps(value)}"
-    where = f"Go struct field {owner}.{path}" if path else "Go value"
-    return f"json: cannot unmarshal {found} into {where} of type {go_type}"
+def _format_unmarshal_error(value: Any, struct_name: str, path: str, go_type: str) -> str:
+    actual = json_type_name(value)
+    if actual == "number" and go_type.startswith("int"):
+        actual = f"number {json.dumps(value)}"
+    target = f"Go struct field {struct_name}.{path}" if path else "Go value"
+    return f"json: cannot unmarshal {actual} into {target} of type {go_type}"
 
 
-# -------------------------------------------------------------------- unknown and doubled fields
+# Unknown and duplicate fields
 
 
-def unknown(shape: Shape, obj: JSON) -> list[str]:
-    """The paths of fields that the schema does not know, in the order of the object."""
-    return list(_unknown(shape, obj, ""))
+def find_unknown_fields(schema: Schema, obj: JSON) -> list[str]:
+    """Return the paths of fields that are not in the schema, in document order."""
+    return list(_iter_unknown_fields(schema, obj, ""))
 
 
-def _unknown(shape: Shape, value: Any, path: str) -> Iterator[str]:
+def _iter_unknown_fields(schema: Schema, value: Any, path: str) -> Iterator[str]:
     if isinstance(value, dict):
-        for name, inner in value.items():
-            where = f"{path}.{name}" if path else name
-            child = shape.child(name)
+        for name, field_value in value.items():
+            field_path = f"{path}.{name}" if path else name
+            child = schema.child(name)
             if child is None:
-                if shape.kind == "map":
-                    yield where
+                if schema.kind == "map":
+                    yield field_path
             else:
-                yield from _unknown(child, inner, where)
-    elif isinstance(value, list) and shape.element is not None:
+                yield from _iter_unknown_fields(child, field_value, field_path)
+    elif isinstance(value, list) and schema.element is not None:
         for index, item in enumerate(value):
-            yield from _unknown(shape.element, item, f"{path}[{index}]")
+            yield from _iter_unknown_fields(schema.element, item, f"{path}[{index}]")
 
 
-def known(shape: Shape, value: Any) -> Any:
-    """The value without the fields that the schema does not know."""
-    if isinstance(value, dict) and shape.kind == "map":
-        children = ((name, shape.child(name), inner) for name, inner in value.items())
-        return {name: known(child, inner) for name, child, inner in children if child is not None}
-    if isinstance(value, list) and shape.element is not None:
-        return [known(shape.element, item) for item in value]
+def drop_unknown_fields(schema: Schema, value: Any) -> Any:
+    """Return the value without the fields that are not in the schema."""
+    if isinstance(value, dict) and schema.kind == "map":
+        children = ((name, schema.child(name), field_value) for name, field_value in value.items())
+        return {
+            name: drop_unknown_fields(child, field_value)
+            for name, child, field_value in children
+            if child is not None
+        }
+    if isinstance(value, list) and schema.element is not None:
+        return [drop_unknown_fields(schema.element, item) for item in value]
     return value
 
 
-class _Doubled(dict[str, Any]):
-    """An object in whose text a name stood twice."""
+class _DictWithDuplicates(dict[str, Any]):
+    """A JSON object whose source had duplicate keys."""
 
     names: tuple[str, ...] = ()
 
 
-def read(text: bytes | str) -> tuple[Any, tuple[str, ...]]:
-    """Parse JSON; return it with the paths of names that an object had twice. Raises ValueError."""
-    found = json.loads(text, object_pairs_hook=_object, parse_constant=_no_constant)
-    return found, tuple(_doubled(found, ""))
+def parse_with_duplicates(text: bytes | str) -> tuple[Any, tuple[str, ...]]:
+    """Parse JSON and return it with the paths of duplicate keys. Raises ValueError."""
+    value = json.loads(text, object_pairs_hook=_build_object, parse_constant=_reject_constant)
+    return value, tuple(_iter_duplicates(value, ""))
 
 
-def _no_constant(name: str) -> Any:
+def _reject_constant(name: str) -> Any:
     raise ValueError(f"invalid character '{name[0]}' looking for beginning of value")
 
 
-def _object(pairs: list[tuple[str, Any]]) -> JSON:
-    found = dict(pairs)
-    if len(found) == len(pairs):
-        return found
+def _build_object(pairs: list[tuple[str, Any]]) -> JSON:
+    obj = dict(pairs)
+    if len(obj) == len(pairs):
+        return obj
     seen: set[str] = set()
-    doubled = _Doubled(found)
-    doubled.names = tuple(
+    with_duplicates = _DictWithDuplicates(obj)
+    with_duplicates.names = tuple(
         dict.fromkeys(name for name, _ in pairs if name in seen or seen.add(name))  # type: ignore[func-returns-value]
     )
-    return doubled
+    return with_duplicates
 
 
-def _doubled(value: Any, path: str) -> Iterator[str]:
+def _iter_duplicates(value: Any, path: str) -> Iterator[str]:
     if isinstance(value, dict):
-        for name, inner in value.items():
-            yield from _doubled(inner, f"{path}.{name}" if path else name)
-        if isinstance(value, _Doubled):
+        for name, field_value in value.items():
+            yield from _iter_duplicates(field_value, f"{path}.{name}" if path else name)
+        if isinstance(value, _DictWithDuplicates):
             yield from (f"{path}.{name}" if path else name for name in value.names)
     elif isinstance(value, list):
         for index, item in enumerate(value):
-            yield from _doubled(item, f"{path}[{index}]")
+            yield from _iter_duplicates(item, f"{path}[{index}]")
 
 
-# -------------------------------------------------------------------- an applied configuration
+# Apply configurations
 
 
-def misfits(shape: Shape, config: JSON) -> list[str]:
-    """What an applied configuration is told, each with its path, sorted."""
-    return sorted(_misfits(shape, config, ()))
+def find_apply_errors(schema: Schema, config: JSON) -> list[str]:
+    """Return all schema errors of an apply configuration, sorted by path."""
+    return sorted(_check_apply_value(schema, config, ()))
 
 
-def _misfits(shape: Shape, value: Any, path: tuple[str, ...]) -> Iterator[str]:
-    if value is None or shape.kind == "any":
+def _check_apply_value(schema: Schema, value: Any, path: tuple[str, ...]) -> Iterator[str]:
+    if value is None or schema.kind == "any":
         return
-    where = text_of(path)
-    match shape.kind:
+    field_path = format_path(path)
+    match schema.kind:
         case "map":
             if not isinstance(value, dict):
-                yield f"{where}: expected map, got {_in_go(value)}"
+                yield f"{field_path}: expected map, got {_format_unstructured(value)}"
                 return
-            for name, inner in value.items():
-                child = shape.child(name)
+            for name, field_value in value.items():
+                child = schema.child(name)
                 if child is None:
-                    yield f"{where}.{name}: field not declared in schema"
+                    yield f"{field_path}.{name}: field not declared in schema"
                 else:
-                    yield from _misfits(child, inner, (*path, f"f:{name}"))
+                    yield from _check_apply_value(child, field_value, (*path, f"f:{name}"))
         case "list":
             if not isinstance(value, list):
-                yield f"{where}: expected list, got {_in_go(value)}"
+                yield f"{field_path}: expected list, got {_format_unstructured(value)}"
             else:
-                yield from _misfit_items(shape, value, path)
+                yield from _check_apply_items(schema, value, path)
         case _:
-            yield from _misfit_scalar(shape, value, where)
+            yield from _check_apply_scalar(schema, value, field_path)
 
 
-def _misfit_items(shape: Shape, items: list[Any], path: tuple[str, ...]) -> Iterator[str]:
+def _check_apply_items(schema: Schema, items: list[Any], path: tuple[str, ...]) -> Iterator[str]:
     seen = set()
     for index, item in enumerate(items):
         element = f"i:{index}"
-        if not shape.is_atomic:
+        if not schema.is_atomic:
             try:
-                element = element_of(shape, item)
-            except DuplicateKey as missing:
+                element = to_path_element(schema, item)
+            except ListKeyError as missing:
                 text = "associative list with keys has an element that omits key field"
-                where = f"{text_of(path)}: element {index}"
-                yield f'{where}: {text} "{missing}" (and doesn\'t have default value)'
+                field_path = f"{format_path(path)}: element {index}"
+                yield f'{field_path}: {text} "{missing}" (and doesn\'t have default value)'
                 continue
             if element in seen:
-                key = text_of((element,))
-                yield f"{text_of(path)}: duplicate entries for key {key}"
+                key = format_path((element,))
+                yield f"{format_path(path)}: duplicate entries for key {key}"
             seen.add(element)
-        yield from _misfits(shape.element or ANY, item, (*path, element))
+        yield from _check_apply_value(schema.element or ANY, item, (*path, element))
 
 
-def _misfit_scalar(shape: Shape, value: Any, where: str) -> Iterator[str]:
+def _check_apply_scalar(schema: Schema, value: Any, field_path: str) -> Iterator[str]:
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
-    match shape.kind:
+    match schema.kind:
         case "integer" | "number":
             if not is_number:
-                yield f"{where}: expected numeric (int or float), got {_type_in_go(value)}"
+                yield f"{field_path}: expected numeric (int or float), got {_go_type_name(value)}"
         case "boolean":
             if not isinstance(value, bool):
-                yield f"{where}: expected boolean, got {_in_go(value)}"
+                yield f"{field_path}: expected boolean, got {_format_unstructured(value)}"
         case "quantity" | "int-or-string":
             if isinstance(value, dict | list):
                 text = "expected scalar (string, number or boolean)"
-                yield f"{where}: {text}, got {_type_in_go(value)}"
+                yield f"{field_path}: {text}, got {_go_type_name(value)}"
         case _:
             if not isinstance(value, str):
-                yield f"{where}: expected string, got {_in_go(value)}"
+                yield f"{field_path}: expected string, got {_format_unstructured(value)}"
 
 
-def _type_in_go(value: Any) -> str:
+def _go_type_name(value: Any) -> str:
     match value:
         case bool():
             return "bool"
@@ -268,22 +274,25 @@ def _type_in_go(value: Any) -> str:
             return "map[string]interface {}"
 
 
-def _in_go(value: Any) -> str:
-    """As Go's ``%v`` shows it in the places where a real server does."""
+def _format_unstructured(value: Any) -> str:
+    """Format a value as structured-merge-diff does in its errors."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return f"&value.valueUnstructured{{Value:{value}}}"
-    return f"&{{{in_go(value)}}}"
+    return f"&{{{format_go_value(value)}}}"
 
 
-def in_go(value: Any) -> str:
-    """As Go's ``%v`` shows a value."""
+def format_go_value(value: Any) -> str:
+    """Format a value like Go's ``%v``."""
     match value:
         case bool():
             return "true" if value else "false"
         case list():
-            return f"[{' '.join(in_go(one) for one in value)}]"
+            return f"[{' '.join(format_go_value(item) for item in value)}]"
         case dict():
-            return f"map[{' '.join(f'{key}:{in_go(one)}' for key, one in sorted(value.items()))}]"
+            return (
+                "map["
+                f"{' '.join(f'{key}:{format_go_value(item)}' for key, item in sorted(value.items()))}]"
+            )
         case None:
             return "<nil>"
         case _:

@@ -1,9 +1,7 @@
-"""What may stand in one place of an object: its type, and how lists and maps in it are merged.
+"""Schema nodes: the type of a field and the merge strategy of its lists and maps.
 
-Read from OpenAPI as a real API server publishes it (built-in kinds, by reference) or as a CRD has
-it (custom kinds, written out). Shapes are made when first looked at: some contain themselves.
-
-Must not: look at any value.
+Built from kube-apiserver's OpenAPI document (with references) or from a CRD (inline). Nodes are
+built lazily because some schemas are recursive.
 """
 
 from __future__ import annotations
@@ -13,7 +11,7 @@ from typing import Literal, TypeAlias
 
 from unmoor.model.base import JSON
 
-Kind: TypeAlias = Literal[
+SchemaKind: TypeAlias = Literal[
     "any",
     "boolean",
     "bytes",
@@ -28,11 +26,11 @@ Kind: TypeAlias = Literal[
     "time",
 ]
 
-REF = "#/components/schemas/"
-PRESERVE = "x-kubernetes-preserve-unknown-fields"
+REF_PREFIX = "#/components/schemas/"
+PRESERVE_UNKNOWN_FIELDS = "x-kubernetes-preserve-unknown-fields"
 INT_OR_STRING = "x-kubernetes-int-or-string"
 OBJECT_META = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"
-_SPECIAL: dict[str, Kind] = {
+_WELL_KNOWN_KINDS: dict[str, SchemaKind] = {
     "io.k8s.apimachinery.pkg.api.resource.Quantity": "quantity",
     "io.k8s.apimachinery.pkg.util.intstr.IntOrString": "int-or-string",
     "io.k8s.apimachinery.pkg.apis.meta.v1.Time": "time",
@@ -40,7 +38,7 @@ _SPECIAL: dict[str, Kind] = {
     "io.k8s.apimachinery.pkg.apis.meta.v1.FieldsV1": "any",
     "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSON": "any",
 }
-_PLAIN: dict[str, Kind] = {
+_OPENAPI_KINDS: dict[str, SchemaKind] = {
     "array": "list",
     "object": "map",
     "string": "string",
@@ -50,84 +48,84 @@ _PLAIN: dict[str, Kind] = {
 }
 
 
-class Shape:
-    """One place. ``name`` is the schema it comes from, "" when it is written out in place."""
+class Schema:
+    """One schema node. ``name`` is its OpenAPI name, or "" if it is inline."""
 
-    def __init__(self, schema: JSON, book: Book, name: str = "") -> None:
-        """Take a schema without a reference at its root."""
-        self.schema = schema
+    def __init__(self, raw: JSON, registry: SchemaRegistry, name: str = "") -> None:
+        """Wrap an OpenAPI schema whose root is not a reference."""
+        self.raw = raw
         self.name = name
-        self._book = book
+        self._registry = registry
 
     @cached_property
-    def kind(self) -> Kind:
-        """What stands here."""
-        schema = self.schema
-        if self.name in _SPECIAL:
-            return _SPECIAL[self.name]
-        if schema.get(INT_OR_STRING):
+    def kind(self) -> SchemaKind:
+        """The type of the value."""
+        raw = self.raw
+        if self.name in _WELL_KNOWN_KINDS:
+            return _WELL_KNOWN_KINDS[self.name]
+        if raw.get(INT_OR_STRING):
             return "int-or-string"
-        if schema.get("format") == "byte" and self._book.is_typed:
+        if raw.get("format") == "byte" and self._registry.is_typed:
             return "bytes"
-        kind = _PLAIN.get(schema.get("type", ""))
+        kind = _OPENAPI_KINDS.get(raw.get("type", ""))
         if kind is None or (kind == "map" and not (self.fields or self.element)):
             return "any"
         return kind
 
     @cached_property
-    def fields(self) -> dict[str, Shape]:
+    def fields(self) -> dict[str, Schema]:
         """The declared fields of a map."""
-        properties = self.schema.get("properties") or {}
-        return {name: self._book.shape(one) for name, one in properties.items()}
+        properties = self.raw.get("properties") or {}
+        return {name: self._registry.resolve(raw) for name, raw in properties.items()}
 
     @cached_property
-    def element(self) -> Shape | None:
-        """What a list, or a map beside its declared fields, is made of; None: of nothing more."""
-        schema = self.schema
-        inner = schema.get("items")
-        if inner is None:
-            inner = schema.get("additionalProperties")
-        if isinstance(inner, dict):
-            return self._book.shape(inner)
-        if inner is True or schema.get(PRESERVE):
+    def element(self) -> Schema | None:
+        """The schema of list items or additional properties; None if none are allowed."""
+        raw = self.raw
+        element_raw = raw.get("items")
+        if element_raw is None:
+            element_raw = raw.get("additionalProperties")
+        if isinstance(element_raw, dict):
+            return self._registry.resolve(element_raw)
+        if element_raw is True or raw.get(PRESERVE_UNKNOWN_FIELDS):
             return ANY
         return None
 
     @cached_property
     def is_atomic(self) -> bool:
-        """It has one owner as a whole."""
-        schema = self.schema
+        """True if the list or map is owned as a whole."""
+        raw = self.raw
         if self.kind == "list":
-            return bool(schema.get("x-kubernetes-list-type", "atomic") == "atomic")
-        return self.kind == "map" and bool(schema.get("x-kubernetes-map-type") == "atomic")
+            return bool(raw.get("x-kubernetes-list-type", "atomic") == "atomic")
+        return self.kind == "map" and bool(raw.get("x-kubernetes-map-type") == "atomic")
 
     @cached_property
     def keys(self) -> tuple[str, ...]:
-        """What identifies an element of a list; none in a list that is a set."""
-        if self.schema.get("x-kubernetes-list-type") != "map":
+        """The merge keys of a list; empty for a set."""
+        if self.raw.get("x-kubernetes-list-type") != "map":
             return ()
-        return tuple(sorted(self.schema.get("x-kubernetes-list-map-keys") or ()))
+        return tuple(sorted(self.raw.get("x-kubernetes-list-map-keys") or ()))
 
     @cached_property
     def key_defaults(self) -> JSON:
-        """The value of a key that an element leaves out."""
+        """Default values for merge keys that an item omits."""
         if self.element is None:
             return {}
         fields = self.element.fields
         return {
-            key: fields[key].schema["default"]
+            key: fields[key].raw["default"]
             for key in self.keys
-            if key in fields and "default" in fields[key].schema
+            if key in fields and "default" in fields[key].raw
         }
 
     @cached_property
-    def short(self) -> str:
-        """``PodSpec``: the name of the struct that a real server reads it into."""
+    def go_name(self) -> str:
+        """The Go struct name, such as ``PodSpec``."""
         return self.name.rpartition(".")[2]
 
     @cached_property
     def go_type(self) -> str:
-        """The type of the field in a real server, as its complaints name it."""
+        """The Go type, as it appears in kube-apiserver's errors."""
         match self.kind:
             case "list":
                 return f"[]{self.element.go_type if self.element else 'string'}"
@@ -136,7 +134,7 @@ class Shape:
             case "map":
                 return f"map[string]{self.element.go_type if self.element else 'string'}"
             case "integer":
-                return str(self.schema.get("format", "int64"))
+                return str(self.raw.get("format", "int64"))
             case "number":
                 return "float64"
             case "boolean":
@@ -148,64 +146,62 @@ class Shape:
             case _:
                 return "string"
 
-    def child(self, name: str) -> Shape | None:
-        """What stands under a name; None when the schema does not know it."""
+    def child(self, name: str) -> Schema | None:
+        """Return the schema of a field, or None if it is unknown."""
         if self.kind == "any":
             return ANY
         return self.fields.get(name) or self.element
 
     @cached_property
-    def zero(self) -> JSON:
-        """What a real server has here before anything was said: a struct that is no pointer."""
-        found: JSON = {}
-        required = self.schema.get("required") or ()
-        for name, shape in self.fields.items():
-            if shape.schema.get("default") in ({}, "", 0, False) and "default" in shape.schema:
-                found[name] = shape.zero if shape.kind == "map" else shape.schema["default"]
-            elif (
-                name in required and shape.kind in {"list", "map"} and "default" not in shape.schema
-            ):
-                found[name] = [] if shape.kind == "list" else {}
-        return found
+    def zero_value(self) -> JSON:
+        """The Go zero value, in which non-pointer structs already exist."""
+        zero: JSON = {}
+        required = self.raw.get("required") or ()
+        for name, field in self.fields.items():
+            if field.raw.get("default") in ({}, "", 0, False) and "default" in field.raw:
+                zero[name] = field.zero_value if field.kind == "map" else field.raw["default"]
+            elif name in required and field.kind in {"list", "map"} and "default" not in field.raw:
+                zero[name] = [] if field.kind == "list" else {}
+        return zero
 
 
-class Book:
-    """Schemas by name, and the shapes made of them. ``is_typed``: a Go struct stands behind it."""
+class SchemaRegistry:
+    """Schemas by name. ``is_typed`` is True if they describe Go structs."""
 
     def __init__(self, schemas: JSON, *, is_typed: bool = True) -> None:
-        """Take the schemas of an OpenAPI document."""
+        """Wrap the schemas of an OpenAPI document."""
         self.schemas = schemas
-        self._named: dict[str, Shape] = {}
+        self._by_name: dict[str, Schema] = {}
         self.is_typed = is_typed
 
-    def named(self, name: str) -> Shape:
-        """The shape of this name."""
-        found = self._named.get(name)
-        if found is None:
-            found = self._named[name] = Shape(self.schemas[name], self, name)
-        return found
+    def get(self, name: str) -> Schema:
+        """Return the schema with this name."""
+        schema = self._by_name.get(name)
+        if schema is None:
+            schema = self._by_name[name] = Schema(self.schemas[name], self, name)
+        return schema
 
-    def shape(self, schema: JSON) -> Shape:
-        """The shape of a schema, or of what it refers to."""
-        inner = schema.get("allOf")
-        ref = schema.get("$ref") or (inner[0].get("$ref") if inner and len(inner) == 1 else None)
+    def resolve(self, raw: JSON) -> Schema:
+        """Build a node from an OpenAPI schema, following its reference if it has one."""
+        all_of = raw.get("allOf")
+        ref = raw.get("$ref") or (all_of[0].get("$ref") if all_of and len(all_of) == 1 else None)
         if ref is None:
-            return Shape(schema, self)
-        name = ref.removeprefix(REF)
-        extra = {key: one for key, one in schema.items() if key not in {"$ref", "allOf"}}
+            return Schema(raw, self)
+        name = ref.removeprefix(REF_PREFIX)
+        extra = {key: value for key, value in raw.items() if key not in {"$ref", "allOf"}}
         if not extra:
-            return self.named(name)
-        return Shape({**self.schemas[name], **extra}, self, name)
+            return self.get(name)
+        return Schema({**self.schemas[name], **extra}, self, name)
 
 
-ANY = Shape({}, Book({}, is_typed=False))
-"""Anything: maps have an owner for each field, lists one for all."""
+ANY = Schema({}, SchemaRegistry({}, is_typed=False))
+"""An untyped value: maps are granular and lists are atomic."""
 
 
-def custom_shape(root: JSON, meta: Shape) -> Shape:
-    """The shape of a custom kind: the schema of its CRD, and the metadata that every kind has."""
-    book = Book({}, is_typed=False)
-    shape = Shape({"type": "object", **root}, book)
-    strings = {name: book.shape({"type": "string"}) for name in ("apiVersion", "kind")}
-    shape.fields.update(strings | {"metadata": meta})
-    return shape
+def build_custom_schema(root: JSON, meta: Schema) -> Schema:
+    """Build a custom kind's schema from its CRD and the standard metadata."""
+    registry = SchemaRegistry({}, is_typed=False)
+    schema = Schema({"type": "object", **root}, registry)
+    strings = {name: registry.resolve({"type": "string"}) for name in ("apiVersion", "kind")}
+    schema.fields.update(strings | {"metadata": meta})
+    return schema
